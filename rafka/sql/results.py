@@ -3,10 +3,12 @@
 DuckDB converts every value to text, so no value passes through a Python type that could change it.
 """
 
+import json
 import re
 from collections.abc import Callable, Iterator, Sequence
 from concurrent.futures import Future, wait
 from itertools import chain, repeat
+from tempfile import TemporaryFile
 from threading import Thread
 from typing import TypeVar
 
@@ -105,15 +107,30 @@ def _csv_text(text: str) -> str:
     return quoted(f"'{text}" if is_risky else text)
 
 
+def _once_complete(pages: Iterator[Sequence[TextRow]]) -> Iterator[Sequence[TextRow]]:
+    """Yield the pages only when the last has been computed. Until then, they wait in a file."""
+    with TemporaryFile("w+", encoding="ascii") as file:
+        file.writelines(json.dumps(page) + "\n" for page in pages)
+        file.seek(0)
+        yield from map(json.loads, file)
+
+
 class QueryResult:
     """The result of a query. Nothing is cached: each method that returns rows runs the query again.
 
     `strings` says for each column whether to print its decimals and times as the strings that a pipeline writes.
+    With `is_atomic`, a query that fails yields no page, so that the caller can try again without repeating rows.
     """
 
     def __init__(
-        self, database: DuckDBPyConnection, relation: DuckDBPyRelation, strings: Sequence[bool] = ()
+        self,
+        database: DuckDBPyConnection,
+        relation: DuckDBPyRelation,
+        strings: Sequence[bool] = (),
+        *,
+        is_atomic: bool = False,
     ) -> None:
+        self._is_atomic = is_atomic
         self._strings = strings
         self._database = database
         self._relation = relation
@@ -122,10 +139,17 @@ class QueryResult:
         """The column names, made distinct."""
 
     def first(self, count: int) -> "QueryResult":
-        return QueryResult(self._database, self._relation.limit(count), self._strings)
+        return QueryResult(
+            self._database, self._relation.limit(count), self._strings, is_atomic=self._is_atomic
+        )
 
     def count(self) -> int:
         return int(self._run(self._relation.count("*").fetchall)[0][0])
+
+    def try_out(self) -> None:
+        """Compute every value, and discard it. Raises the query's error."""
+        for _ in self.text_pages():
+            pass
 
     def _run(self, work: Callable[[], T]) -> T:
         """Run work in another thread and wait for it, because a thread that computes a query cannot receive Ctrl-C."""
@@ -160,8 +184,8 @@ class QueryResult:
         )
         # A relation would compute all rows before its first, whatever the limit of memory.
         cursor = self._run(lambda: self._database.execute(self._relation.project(columns).sql_query()))
-        while page := self._run(lambda: cursor.fetchmany(PAGE_ROWS)):
-            yield page
+        pages = iter(lambda: self._run(lambda: cursor.fetchmany(PAGE_ROWS)), [])
+        yield from _once_complete(pages) if self._is_atomic else pages
 
     def text_pages(self) -> Iterator[Sequence[TextRow]]:
         """Yield rows of texts; None is NULL."""

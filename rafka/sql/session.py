@@ -5,7 +5,7 @@ Its columns are inferred from the records. All files are in one temporary direct
 """
 
 import os
-from collections.abc import Collection, Container, Iterator, Mapping
+from collections.abc import Callable, Collection, Container, Iterator, Mapping
 from contextlib import contextmanager, suppress
 from difflib import get_close_matches
 from glob import glob
@@ -18,12 +18,13 @@ import duckdb
 
 from rafka.client.views import ViewDefinition
 from rafka.core.errors import RafkaError
+from rafka.formats.compatibility import behaves_like_0_2
 from rafka.sql.columns import quoted
 from rafka.sql.records import SchemaReaders
 from rafka.sql.results import QueryResult
 from rafka.sql.spool import SpoolFormat, TopicSpool
 from rafka.sql.statement import LATEST, WATERMARK_MACRO, SqlStatement
-from rafka.sql.text_columns import fewest_text_columns, used_as_text
+from rafka.sql.text_columns import fewest_text_columns, has_impossible_cast, used_as_text
 
 THREAD_BYTES = 250_000_000
 """The memory that one of DuckDB's threads needs to read and sort, however little data there is."""
@@ -34,6 +35,8 @@ _UNKNOWN_FIELD = (
     "Referenced table",
 )
 """Parts of DuckDB's error messages for an unknown column or field."""
+_VALUE_ERRORS = (duckdb.DataError, duckdb.InvalidInputException)
+"""DuckDB's errors for a value that a cast or a function cannot take."""
 
 
 class UnknownField(RafkaError):
@@ -98,6 +101,8 @@ class SqlSession:
         """The topic behind each table of the query, by the table's name in lower case."""
         self.text_columns: set[str] = set()
         """The columns that the query reads as text, despite their table headers. Names are in lower case."""
+        self._failing_columns: set[str] = set()
+        """Those of the `text_columns` with whose types the query binds, but fails when it runs."""
 
     def choose_topics(
         self, topics: Collection[str], choices: TableChoices, views: Mapping[str, ViewDefinition]
@@ -117,6 +122,7 @@ class SqlSession:
                 {name: self._database.sqltype(kind) for name, kind in types.items()},
                 "text" if topic in views else choices.keys.get(topic) or choices.keys.get("", "text"),
                 is_view=topic in views,
+                reads_table_headers=not behaves_like_0_2(),
             )
             file = self._directory / f"{len(self.spools)}.jsonl"
             schemas = choices.schemas and choices.schemas.of_topic(topic)
@@ -135,10 +141,46 @@ class SqlSession:
         if not (types := self._typed_strings()):
             self.text_columns = set()
             return
-        as_text = used_as_text(self._database, self.statement.root, types)
+        as_text = used_as_text(self._database, self.statement.root, types) | self._failing_columns
         if not self._column_types(as_text):
             as_text |= fewest_text_columns(types, lambda more: bool(self._column_types(as_text | more)))
         self.text_columns = as_text
+
+    def avoid_impossible_casts(self) -> None:
+        """Read columns as text if the query would fail for some rows otherwise. A continuous query cannot try first."""
+
+        def is_safe(as_text: set[str]) -> bool:
+            return bool(self._column_types(as_text)) and not has_impossible_cast(
+                self._database, self.statement.text, self.tables
+            )
+
+        self._add_text_columns(is_safe)
+
+    def _add_text_columns(self, works: Callable[[set[str]], bool]) -> bool:
+        """Read as few further columns as text as make the query work. Return whether there are such columns."""
+        self.choose_text_columns()
+        types = self._typed_strings()
+        if not types or works(self.text_columns):
+            return False
+        columns = fewest_text_columns(types, lambda more: works(self.text_columns | more))
+        self._failing_columns |= columns
+        return bool(columns)
+
+    def _runs(self, as_text: set[str]) -> bool:
+        try:
+            QueryResult(self._database, self._relation(as_text)).try_out()
+        except (*_VALUE_ERRORS, duckdb.BinderException, UnknownField):
+            return False
+        return True
+
+    def write_result(self, write: Callable[[QueryResult], None]) -> None:
+        """Call `write` with the result. If the types of a table header make the query fail, call it again with text."""
+        try:
+            write(self.result())
+        except _VALUE_ERRORS:
+            if not self._add_text_columns(self._runs):
+                raise
+            write(self.result())
 
     def _typed_strings(self) -> dict[str, str]:
         return {name: kind for spool in self.spools.values() for name, kind in spool.typed_strings().items()}
@@ -149,7 +191,7 @@ class SqlSession:
         types = self._typed_strings()
         # A result column that is text without the headers is still printed as a string, for the scripts that parse it.
         strings = [kind == "VARCHAR" for kind in self._column_types(types)] if types else []
-        return QueryResult(self._database, self._relation(self.text_columns), strings)
+        return QueryResult(self._database, self._relation(self.text_columns), strings, is_atomic=bool(types))
 
     def _column_types(self, as_text: Container[str]) -> list[str]:
         """Return the types of the result if some columns are read as text, or none if the query then does not bind."""
@@ -187,6 +229,10 @@ class SqlSession:
             return self.result().count() == self.statement.limit
         except (UnknownField, duckdb.BinderException):
             return False  # later records may bring the field, or its type
+        except _VALUE_ERRORS:
+            if not self._add_text_columns(self._runs):
+                raise
+            return self.has_reached_limit()
 
 
 @contextmanager

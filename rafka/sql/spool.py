@@ -81,6 +81,7 @@ class SpoolFormat:
     """The format of the keys."""
     is_view: bool = False
     """Whether the topic is a view. Then `types` are all of its columns, and each key's last record is a row."""
+    reads_table_headers: bool = True
 
 
 class TopicSpool:
@@ -192,7 +193,8 @@ class TopicSpool:
                 self._losses["object"] += 1 if looks_like_object(data) else 0
             value, has_schema = None, False
         if type(value) is dict:
-            table = table_header(headers) if headers and not (has_schema or self._form.is_view) else None
+            may_have_header = self._form.reads_table_headers and not (has_schema or self._form.is_view)
+            table = table_header(headers) if headers and may_have_header else None
             line["f"] = fields = value
             if table:
                 self._declare(RowSchema.of(table))

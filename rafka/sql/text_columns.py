@@ -4,11 +4,13 @@ A decimal, a date or a timestamp is a string in JSON, and was a text column in 0
 string, such as `substr(placed_at, 1, 10)`, has to keep its result. All column names here are in lower case.
 """
 
-from collections.abc import Callable, Iterator, Mapping
+import json
+from collections.abc import Callable, Iterable, Iterator, Mapping
 from typing import Any
 
 import duckdb
 
+from rafka.sql.columns import quoted
 from rafka.sql.statement import nodes_of
 
 _STRINGIFYING_FUNCTIONS = frozenset({"||", "concat", "concat_ws", "string_agg", "format", "printf"})
@@ -37,16 +39,42 @@ def used_as_text(database: duckdb.DuckDBPyConnection, tree: Any, types: Mapping[
     return columns
 
 
-def fewest_text_columns(types: Mapping[str, str], binds: Callable[[set[str]], bool]) -> set[str]:
-    """Return columns among `types` that make a query bind as text, without any that can keep its type.
+def has_impossible_cast(database: duckdb.DuckDBPyConnection, query: str, tables: Iterable[str]) -> bool:
+    """Whether a query's plan casts a string literal to a number or time that it is not, as `nullif(total, '')` does.
+
+    This replaces the views named in `tables` with empty ones, because DuckDB cannot export a plan that reads a JSON file.
+    """
+    for table in map(quoted, tables):
+        view = database.sql(f"FROM {table}")
+        nulls = (
+            f"NULL::{kind} AS {quoted(name)}" for name, kind in zip(view.columns, view.types, strict=True)
+        )
+        database.execute(f"CREATE OR REPLACE VIEW {table} AS SELECT {', '.join(nulls)} LIMIT 0")
+    ((plan,),) = database.execute("SELECT json_serialize_plan(?)", [query]).fetchall()
+    for node in nodes_of(json.loads(plan)):
+        match node:
+            case {
+                "type": "OPERATOR_CAST",
+                "function_data": {"try_cast": False},
+                "return_type": {"id": str(kind)},
+                "children": [{"value": {"type": {"id": "VARCHAR"}, "value": str(text)}}],
+            } if kind.startswith(("DECIMAL", "DATE", "TIME")):
+                # A DECIMAL without its width would refuse large numbers.
+                if not _can_cast(database, text, "DOUBLE" if kind == "DECIMAL" else kind):
+                    return True
+    return False
+
+
+def fewest_text_columns(types: Mapping[str, str], works: Callable[[set[str]], bool]) -> set[str]:
+    """Return columns among `types` that make a query work as text, without any that can keep its type.
 
     The result is empty if text does not help.
     """
     moments = {name for name, kind in types.items() if not kind.startswith("DECIMAL")}
     for columns in (set(types), moments, *({name} for name in sorted(types))):
-        if binds(columns):
+        if works(columns):
             for name in sorted(columns):
-                if binds(columns - {name}):
+                if works(columns - {name}):
                     columns.remove(name)
             return columns
     return set()

@@ -248,6 +248,9 @@ def _run(
                     )
                 SpoolFiller(cluster, session, bounds).follow(ResultPrinter(form, sys.stdout.buffer))
                 return
-            if session.spools:
-                SpoolFiller(cluster, session, bounds).fill()
-        write_whole(session.result(), form, output)
+            filler = SpoolFiller(cluster, session, bounds) if session.spools else None
+            if filler:
+                filler.fill()
+        session.write_result(lambda result: write_whole(result, form, output))
+        if filler:
+            filler.warn_of_text_columns()

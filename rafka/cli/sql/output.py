@@ -32,8 +32,8 @@ class ResultPrinter:
         """Write the only result. A short table is fitted to the terminal."""
         names = result.names
         if self._form != "table":
-            self._head(result)
             self.show(result)
+            self._head(result)  # for a result without rows
             return
         pages = result.text_pages()
         first = list(islice(pages, 2))

@@ -25,6 +25,7 @@ from rafka.client.errors import NotAuthorized
 from rafka.client.reports.views import REBUILDING, ViewStatus
 from rafka.client.views import VIEWS_TOPIC, CatalogContents, SourceSchemas, ViewDefinition
 from rafka.core.errors import RafkaError
+from rafka.formats.compatibility import behaves_like_0_2
 from rafka.formats.units import size_text
 from rafka.sql.records import SchemaReaders
 from rafka.sql.session import THREAD_BYTES, TableChoices, sql_session
@@ -264,6 +265,7 @@ def _defined(
             is_view=statement.verb != "insert",
             primary_key=statement.primary_key,
             schemas=schemas,
+            derives_key=not behaves_like_0_2(),
         )
         return attrs.evolve(view, format=statement.format)
 

@@ -88,6 +88,7 @@ def retyped(
         is_view=view.is_view,
         primary_key=view.primary_key,
         schemas=view.details.schemas if view.details else None,
+        derives_key=view.details is None,  # otherwise `primary_key` has the key, if there is one
     )
     if view.details and version.details:  # the schemas that the old version has checked must be checked again
         version = attrs.evolve(

@@ -263,7 +263,7 @@ class ViewPlanner:
         return stored_relation(flow, columns, can_retract=bool(store), keys=(key,) if has_key else ())
 
 
-def definition_of(
+def definition_of(  # noqa: PLR0913 – the last four are options
     name: str,
     query: str,
     sources: dict[str, ViewSource],
@@ -273,11 +273,13 @@ def definition_of(
     is_view: bool,
     primary_key: Sequence[str] = (),
     schemas: Mapping[str, SourceSchemas] | None = None,
+    derives_key: bool = True,
 ) -> ViewDefinition:
     """Return the definition of a continuous query, after checking that it can be planned. Raises RafkaError.
 
     `views` are the existing views, which the query may read. `primary_key` is the key that the user has declared.
-    `schemas` says what is known of the source tables.
+    `schemas` says what is known of the source tables. Without `derives_key`, rows whose key is neither declared nor
+    that of a GROUP BY get hashes as their keys.
     """
     details = ViewDetails(query, time.time_ns() // 1_000_000, dict(schemas or {}))
     planner = ViewPlanner(query, sources, partitions, None, details=details)
@@ -289,6 +291,8 @@ def definition_of(
     application = f"{APPLICATION_PREFIX}{name}-{secrets.token_hex(4)}"
     derived_keys = planner.derived_keys(is_view=is_view)
     key = planner.declared_key(primary_key, is_view=is_view) or next(iter(derived_keys), ())
+    if key and not (primary_key or derives_key) and planner.keyed_query(key):
+        key = ()
     is_key_proven = not key or any(set(derived) <= set(key) for derived in derived_keys)
     if key and (keyed_query := planner.keyed_query(key)):
         query, planner = keyed_query, ViewPlanner(keyed_query, sources, partitions, None)

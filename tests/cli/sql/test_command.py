@@ -361,3 +361,36 @@ def test_a_schemas_bytes_nanoseconds_and_null_fields_keep_their_types(cli, sql):
         fill(cli, "typed", [write({"b": b"\xff\\a", "ns": 1_000_000_001, "n": None})])
         found = sql.column("SELECT hex(b), ns, typeof(n) FROM typed", "--registry", client.base_url)
     assert found == ["FF5C61", "1970-01-01T00:00:01.000000001Z", "BIGINT"]
+
+
+@pytest.fixture(scope="module")
+def amounts(cli):
+    """A typed topic with more rows than DuckDB computes at once."""
+    header = ("rafka.table", b'{"columns":{"id":"int64","total":"decimal(9,2)","tax":"decimal(9,2)"}}')
+    with Producer(cli.bootstrap) as producer:
+        for number in range(5000):
+            producer.enqueue("amounts", b'{"id":%d,"total":"9.50","tax":"1.00"}' % number, headers=[header])
+        producer.flush()
+
+
+@pytest.mark.usefixtures("amounts")
+@pytest.mark.parametrize("options", [[], ["--follow", "--from-beginning"]])
+def test_a_query_that_needs_text_only_for_its_last_row_prints_each_row_once(sql, options):
+    query = (
+        "SELECT id, CASE WHEN id = 4999 THEN 'n/a' ELSE total END AS x, tax * 2 AS y FROM amounts LIMIT 5000"
+    )
+    result = sql(query, "--format", "csv", *options)
+    _, *rows = csv.reader(io.StringIO(result.stdout))
+    assert [int(row[0]) for row in rows] == list(range(5000))
+    assert rows[-2:] == [["4998", "9.50", "2.00"], ["4999", "n/a", "2.00"]]
+    assert "uses total as text" in result.stderr
+
+
+@pytest.mark.usefixtures("amounts")
+def test_an_error_that_text_does_not_cure_is_reported(sql):
+    assert "Could not convert" in sql("SELECT total, ('x' || id)::INT FROM amounts", code=1).stderr
+
+
+def test_an_unknown_release_is_refused_with_the_choices(sql, monkeypatch):
+    monkeypatch.setenv("RAFKA_COMPATIBILITY", "old")
+    assert "choose one of 0.2.0, 0.3.0" in sql("FROM orders", code=1).stderr
