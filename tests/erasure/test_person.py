@@ -202,3 +202,31 @@ def test_a_transform_keeps_the_person_neither_in_its_output_nor_in_its_dead_lett
     assert erasing.erase("raw", "--key", "u7", "--follow")["done"]
     assert erasing.values("parsed") == ["Bo"]
     assert files_with(erasing.data_dir, b"Quirinus") == []
+
+
+@pytest.mark.parametrize(
+    ("topic", "sink", "values", "committed", "code"),
+    [
+        ("deleted", "sqlite", [b"Ada", None], 2, 0),
+        ("not-yet-deleted", "sqlite", [b"Ada", None], 1, 3),
+        ("written-again", "sqlite", [None, b"Ada"], 2, 3),
+        ("appended", "file", [b"Ada", None], 2, 3),
+        ("never-written", "file", [], 0, 0),
+    ],
+)
+def test_a_sink_fails_an_erasure_only_if_it_has_not_deleted_the_row(
+    erasing, topic, sink, values, committed, code
+):
+    fill(erasing, topic, [*((b"u7", value) for value in values), (b"u8", b"Bo")])
+    register_pipeline(erasing, topic, inputs=(topic,), sink=f"{sink} {topic}")
+    with Admin(erasing.broker.bootstrap) as admin:
+        admin.alter_group_offsets(f"connect-{topic}", {TopicPartition(topic, 0): committed})
+    assert erasing.remaining(topic, "--key", "u7", code=code).keys() == {f"{sink} {topic}"}
+
+
+def test_the_command_says_when_it_matches_other_bytes_than_the_given_ones(erasing):
+    fill(erasing, "spelled", [(b'{"id":7}', b"Ada"), (b'{"id":"7"}', b"Bo")])
+    for words in (["--dry-run"], []):
+        assert (
+            "includes 1 other spelling" in erasing.run("erase", "spelled", "--key", '{"id":7}', *words).stderr
+        )

@@ -88,7 +88,8 @@ def erasure(shop):
     remaining = {row["copy"]: row["state"] for row in first_run["copies"] if row["state"] != "done"}
     server = f"postgres 127.0.0.1:{shop.database.service.port}"
     databases = f"{server}/warehouse", f"{server}/postgres ({', '.join(COPIES)})"
-    assert remaining == dict.fromkeys((*databases, "the objects of the backup"), "not done")
+    assert remaining == dict.fromkeys(databases, "not done")
+    assert "the objects of the backup" in [row["copy"] for row in first_run["possible_copies"]]
     shop.site.admin(*words, *(f"--confirm={name}" for name in databases))
 
 

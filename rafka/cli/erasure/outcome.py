@@ -28,7 +28,10 @@ class CopyOutcome:
     is_certain: bool = True
     """False if the cluster cannot tell whether the copy has the person, or the copy is one that only expires."""
     is_known: bool = True
-    """False if the cluster cannot tell whether the copy exists at all, as for a consumer group's own storage."""
+    """False if the cluster cannot tell whether the copy exists at all, as for a consumer group's own storage.
+
+    Also false for the backup's objects, because nobody can do anything about them but wait.
+    """
 
     @property
     def remains(self) -> bool:
@@ -56,6 +59,8 @@ class ErasureOutcome:
         self.occurrences: list[KeyOccurrence] = []
         self.erasure_counts: dict[str, int] = {}
         """The length of each erased topic's list of erasures."""
+        self.other_spellings: dict[str, int] = {}
+        """For each topic, the number of matching keys whose bytes the user has not given."""
 
     def add(self, copy: CopyOutcome) -> None:
         """Note the state of a copy. Several topics share a broker's other files, and the worse state counts."""
@@ -77,6 +82,11 @@ class ErasureOutcome:
             yield
         except RafkaError as error:
             self.add(CopyOutcome(name, NOT_DONE, f"{error}; remove the cause, and {AGAIN}"))
+
+    def only_warn_of(self, names: Iterable[str]) -> None:
+        """Let these copies decide neither the exit code nor whether the erasure is done."""
+        for name in self.copies.keys() & names:
+            self.copies[name] = attrs.evolve(self.copies[name], is_certain=False, is_known=False)
 
     def is_not_done(self, name: str) -> bool:
         return name in self.copies and self.copies[name].state == NOT_DONE

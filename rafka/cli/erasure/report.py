@@ -90,6 +90,9 @@ def warnings_of(outcome: ErasureOutcome, topics: Sequence[str], keys: Sequence[W
         elif not verdicts[key.label]:
             advice = "check its spelling, and use --base64 for a key that is not plain text"
             yield f"no record of {where} had {subject}: {advice}"
+    for topic, count in outcome.other_spellings.items():
+        spellings = counted(count, "other spelling")
+        yield f"the erasure of {topic} includes {spellings} of the keys; --exact matches only the given bytes"
     yield from remaining_lines(outcome, f"{AGAIN} later")
 
 

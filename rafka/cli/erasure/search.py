@@ -79,6 +79,8 @@ class TopicSearch:
         self.record_count = 0
         self.last_offsets: dict[TopicPartition, int] = {}
         """The offset of the last matching record, in each partition that has one."""
+        self.undeleted: set[tuple[TopicPartition, bytes]] = set()
+        """The partition and spelling of each matching key whose last record is no tombstone."""
         self.similar_count = 0
         """The number of records whose key resembles a wanted one (`DocumentIndex.resembles`)."""
         self.unreadable: Counter[str] = Counter()
@@ -98,7 +100,7 @@ def search_topic(cluster: ConnectionPool, topic: str, matcher: KeyMatcher) -> To
     """Read a topic from its start to its present end. Raises RafkaError."""
     search = TopicSearch()
     first_times_ms: dict[TopicPartition, int] = {}
-    for partition, (key, _, headers, timestamp, offset) in stored_records(cluster, topic):
+    for partition, (key, value, headers, timestamp, offset) in stored_records(cluster, topic):
         first_times_ms.setdefault(partition, max(timestamp, 1))
         search.total_count += 1
         if key is None:
@@ -115,6 +117,10 @@ def search_topic(cluster: ConnectionPool, topic: str, matcher: KeyMatcher) -> To
             search.records.update(match.positions)
             search.record_count += 1
             search.last_offsets[partition] = offset
+            if value is None:
+                search.undeleted.discard((partition, key))
+            else:
+                search.undeleted.add((partition, key))
     shortened = [
         partition for partition, offsets in perform(cluster, offset_ranges, topic).items() if offsets.start
     ]

@@ -26,6 +26,7 @@ from rafka.cli.erasure.outcome import (
 from rafka.cli.erasure.programs import has_passed, log_keys
 from rafka.cli.erasure.rebuilds import QueryRebuilds
 from rafka.cli.erasure.search import TopicSearch, is_compacted, may_read, search_topic
+from rafka.cli.erasure.sinks import has_applied_tombstones, sql_pipelines
 from rafka.cli.erasure.topics import TopicEraser, WaitLimit, await_copies
 from rafka.cli.erasure.unreached import advice_for, copies_elsewhere, is_tenants_view
 from rafka.cli.network.pool import ConnectionPool
@@ -37,6 +38,7 @@ from rafka.client.reports.lineage.graph import (
     INSERT,
     INTERNAL,
     SHARE_GROUP,
+    SYSTEM,
     TOPIC,
     VIEW,
     WRITES,
@@ -74,6 +76,8 @@ class ErasureChoices(NamedTuple):
     counts_records: bool
     """Whether the topics are read even if the erasure itself does not need it."""
     confirmed: Collection[str]
+    only_warns_of_other_copies: bool
+    """Whether only the named topics, their forks and their views decide if the erasure is done."""
 
 
 class LineageErasure:
@@ -109,6 +113,8 @@ class LineageErasure:
         """The topics that the user has named."""
         self._certain: set[str] = set()
         """The ids of the nodes that are certain to get records from the named topics."""
+        self._deleted_by_sink: set[tuple[str, str]] = set()
+        """Each topic whose tombstones have deleted the person in a database, with the id of the pipeline."""
 
     def find_topics(self) -> list[str]:
         """Return the readable topics that have the keys, or may have them. Raises RafkaError."""
@@ -149,8 +155,14 @@ class LineageErasure:
         for topic in self._searches:
             if topic not in self._checked:
                 self._note_occurrences(topic)
-        for copy in (*remarks.values(), *self._copies_beside_the_lineage(nodes)):
+        other_copies = [*remarks.values(), *self._copies_beside_the_lineage(nodes)]
+        for copy in other_copies:
             self._outcome.add(copy)
+        if self._choices.only_warns_of_other_copies:
+            binding = {
+                self._graph.nodes[node_id].title for node_id in reachable(starts, self._derived_targets)
+            }
+            self._outcome.only_warn_of(copy.name for copy in other_copies if copy.name not in binding)
         return self._outcome
 
     def _visit(self, node: LineageNode) -> None:
@@ -180,6 +192,21 @@ class LineageErasure:
         targets = (self._graph.nodes[edge.target] for edge in self._graph.outgoing(node_id))
         return [target.id for target in targets if target.kind not in (APPLICATION, GROUP, SHARE_GROUP)]
 
+    def _derived_targets(self, node_id: str) -> list[str]:
+        """Return the forks and views of a topic, or the topics of a view."""
+        targets = (self._graph.nodes[edge.target] for edge in self._graph.outgoing(node_id))
+        return [target.id for target in targets if target.kind in (TOPIC, VIEW)]
+
+    def _seems_clean(self, system: LineageNode) -> bool:
+        """Whether each topic that feeds an outside system never had the person, or has deleted the person there."""
+        verdicts = [
+            self._eraser.cleaned_ms.get(topic) == 0 or (topic, edge.source) in self._deleted_by_sink
+            for edge in self._graph.incoming(system.id)
+            for topic in self._graph.input_topics(edge.source)
+            if topic_node_id(topic) in self._certain
+        ]
+        return bool(verdicts) and all(verdicts)
+
     def _may_have_read_person(self, part: LineageNode) -> bool:
         return any(map(self._eraser.cleaned_ms.get, self._graph.input_topics(part.id)))
 
@@ -207,13 +234,16 @@ class LineageErasure:
         advice = advice_for(self._graph, node)
         is_known = node.kind not in (GROUP, SHARE_GROUP)
         is_certain = node.id in self._certain or is_tenants_view(node)
+        if is_certain and node.kind == SYSTEM and self._seems_clean(node):
+            advice += ", if it keeps deleted rows or has other sources"
+            is_certain = False
         self._outcome.add(CopyOutcome(node.title, NOT_DONE, advice, is_certain, is_known))
 
     def _copies_beside_the_lineage(self, nodes: list[LineageNode]) -> Iterator[CopyOutcome]:
         yield from copies_elsewhere(self._graph, self._topics, {node.id for node in nodes})
         if BACKUP_LIST in self._outcome.copies:
             advice = "they have the records until they expire; a restore applies the erasure"
-            yield CopyOutcome(BACKUP_OBJECTS, NOT_DONE, advice, is_certain=False)
+            yield CopyOutcome(BACKUP_OBJECTS, NOT_DONE, advice, is_certain=False, is_known=False)
         if self._matcher.needs_registry:
             advice = "a key begins with a schema id: give --registry to erase it under every schema version"
             yield CopyOutcome("other schema versions", NOT_DONE, advice, is_certain=False)
@@ -225,6 +255,10 @@ class LineageErasure:
         search = self._search(node)
         given = [key.data for key in self._matcher.keys]
         cleaned_ms = self._clean_since_ms(topic, search)
+        if search is not None:
+            self._note_deletions(node, search, given)
+            if other_spellings := search.spellings.difference(given):
+                self._outcome.other_spellings[topic] = len(other_spellings)
         if 0 < cleaned_ms < inf and not self._has_newly_erased_origin(node):
             self._eraser.watch(topic)
         else:
@@ -239,6 +273,16 @@ class LineageErasure:
             )
         if search is not None:
             self._note_missed_records(node, search)
+
+    def _note_deletions(self, node: LineageNode, search: TopicSearch, keys: list[bytes]) -> None:
+        pipelines = list(sql_pipelines(self._graph, node))
+        # An earlier erasure has removed the records that would tell.
+        if not pipelines or self._eraser.last_erasures(node.name, keys):
+            return
+        limit = WaitLimit(0) if self._choices.is_dry_run else self._limit
+        for pipeline in pipelines:
+            if has_applied_tombstones(self._cluster, pipeline, search, limit):
+                self._deleted_by_sink.add((node.name, pipeline.id))
 
     def _check_topic(self, node: LineageNode) -> None:
         """Report whether a program's output has the keys, and leave its records as they are."""

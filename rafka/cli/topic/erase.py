@@ -18,7 +18,7 @@ from rafka.cli.backup.erasures import read_list
 from rafka.cli.command import Command
 from rafka.cli.erasure.key_file import keys_in_file
 from rafka.cli.erasure.matching import KeyMatcher, WantedKey
-from rafka.cli.erasure.outcome import ErasureOutcome
+from rafka.cli.erasure.outcome import UNCHECKED, ErasureOutcome
 from rafka.cli.erasure.report import (
     copy_fields,
     earlier_runs,
@@ -41,6 +41,7 @@ from rafka.cli.terminal.text import printable
 from rafka.cli.web.options import with_registry
 from rafka.client.erasure import adopt_erasures, list_erasures
 from rafka.core.errors import RafkaError
+from rafka.formats.compatibility import behaves_like_0_2
 from rafka.formats.stream import InputError
 from rafka.formats.timestamps import duration_ms
 from rafka.hosting.extras import missing_extra
@@ -191,6 +192,7 @@ def erase(  # noqa: PLR0913 – one parameter for each option
     if len(topics) != 1:
         raise click.UsageError("--status, --export and --import take one TOPIC")
     (topic,) = topics
+    is_like_0_2 = behaves_like_0_2()
     listed = None if saved is None else read_list(saved)
     with ConnectionPool(bootstrap, [topic]) as cluster:
         if is_export:
@@ -200,6 +202,8 @@ def erase(  # noqa: PLR0913 – one parameter for each option
         count = 0 if listed is None else perform(cluster, adopt_erasures, topic, *listed)
         count, copies = await_copies(cluster, topic, count, limit)
         outcome = topic_status(cluster, topic, copies)
+    if is_like_0_2:
+        outcome.only_warn_of(copy.name for copy in outcome.remaining if copy.state == UNCHECKED)
     _show_status(topic, count, outcome, as_json=as_json)
 
 
@@ -247,6 +251,12 @@ def _erase_keys(  # noqa: PLR0913 – one parameter for each option
     else:
         earlier_runs(report_path)
         need_writable(str(report_path))
+    # A command with --follow or --registry was not written for 0.2.0, which has neither option.
+    has_registry = (
+        click.get_current_context().get_parameter_source("registry_url") is ParameterSource.COMMANDLINE
+    )
+    is_like_0_2 = behaves_like_0_2() and not (follows or has_registry)
+    is_exact = is_exact or is_like_0_2
     registry = _registry(registry_url, registry_ca) if registry_url and not is_exact else None
     matcher = KeyMatcher(keys, registry, is_exact=is_exact)
     choices = ErasureChoices(
@@ -256,6 +266,7 @@ def _erase_keys(  # noqa: PLR0913 – one parameter for each option
         allows_loss=allows_loss,
         counts_records=report_path is not None,
         confirmed=confirmed,
+        only_warns_of_other_copies=is_like_0_2,
     )
     with ConnectionPool(bootstrap, topics or None) as cluster:
         cluster_id = cluster.described.cluster_id

@@ -1,0 +1,43 @@
+"""Finds the SQL sinks that have already deleted a person's rows, because the rows' last records are tombstones."""
+
+from collections.abc import Iterator
+from contextlib import suppress
+from functools import partial
+from typing import Final
+
+from rafka.cli.erasure.programs import has_passed
+from rafka.cli.erasure.search import TopicSearch
+from rafka.cli.erasure.topics import WaitLimit
+from rafka.cli.network.pool import ConnectionPool
+from rafka.client.reports.lineage.graph import SYSTEM, LineageGraph, LineageNode
+from rafka.core.errors import RafkaError
+
+_SQL_SINKS: Final = ("sqlite ", "postgres ", "mysql ")
+"""The name of an outside system begins with the type of its connector."""
+
+
+def sql_pipelines(graph: LineageGraph, topic: LineageNode) -> Iterator[LineageNode]:
+    """Yield the pipelines that write a topic to a database."""
+    for read in graph.outgoing(topic.id):
+        outputs = (graph.nodes[edge.target] for edge in graph.outgoing(read.target))
+        if any(output.kind == SYSTEM and output.name.startswith(_SQL_SINKS) for output in outputs):
+            yield graph.nodes[read.target]
+
+
+def has_applied_tombstones(
+    cluster: ConnectionPool, pipeline: LineageNode, search: TopicSearch, limit: WaitLimit
+) -> bool:
+    """Whether a pipeline has deleted the rows of all keys that a search has found. A running one is waited for.
+
+    Ask before the topic is erased: afterwards the pipeline passes the tombstones' offsets without seeing them.
+    """
+    if search.undeleted or search.unreadable:
+        return False
+    is_running = pipeline.state == "running"
+    if not search.record_count:
+        # Compaction removes a tombstone only after a delay, but retention also removes the records of live rows.
+        return is_running and not search.complete_since_ms
+    is_applied = partial(has_passed, cluster, pipeline, search.last_offsets)
+    with suppress(RafkaError):  # the user may not see the pipeline's offsets
+        return limit.wait_for(is_applied) if is_running else is_applied()
+    return False
