@@ -48,12 +48,16 @@ def require_commit(commit):
         pytest.skip(_skip_reason([commit]))
 
 
-def source_of(release, base):
+def source_of(release, base, *, with_tests=False):
     """Return the directory of a released source, or skip the test. The workers of a run share the directory."""
     require_commit(release)
     directory = (base.parent if "PYTEST_XDIST_WORKER" in os.environ else base) / f"released-{release}"
+    folders = ["rafka"]
+    if with_tests:
+        directory = directory.with_suffix(".tests")
+        folders += ["tests", "tools"]
     if not directory.exists():
-        archive = subprocess.check_output(["git", "archive", release, "rafka"], cwd=ROOT)
+        archive = subprocess.check_output(["git", "archive", release, *folders], cwd=ROOT)
         unpacked = Path(mkdtemp(dir=base))
         subprocess.run(["tar", "-x"], input=archive, cwd=unpacked, check=True)
         subprocess.run([sys.executable, "-m", "compileall", "-q", unpacked], check=True)
