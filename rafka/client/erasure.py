@@ -11,6 +11,7 @@ batches, and the leader is among those that have answered.
 from collections.abc import Iterable, Iterator, Mapping, Sequence
 from typing import Final
 
+from rafka.client.capabilities import is_understood
 from rafka.client.errors import ClientError, Unanswered, Unsupported, check
 from rafka.client.network.discovery import fetch_metadata
 from rafka.client.network.topology import Topology
@@ -288,6 +289,6 @@ def _erase(request: EraseRecordsRequest) -> Steps[int]:
 
 def _need_erasures() -> Steps[None]:
     """Ask first, because a broker closes the connection at a request that it does not know."""
-    features = (yield from call(versions_request(), ApiVersionsResponse)).supported_features
-    if not ERASURES.is_in({feature.name: (feature.min_version, feature.max_version) for feature in features}):
+    versions = yield from call(versions_request(), ApiVersionsResponse)
+    if not is_understood(ERASURES, versions):
         raise Unsupported(f"the broker runs a version without {ERASURES.subject}: {ERASURES.remedy}")

@@ -23,7 +23,7 @@ MOVED_MODULES: Final = {
 
 
 class _OldModuleImporter:
-    """An import hook that builds the modules in MOVED_MODULES. It has no base class, as `importlib.abc` loads slowly."""
+    """An import hook that builds the modules in MOVED_MODULES. Its usual base classes are slow to import."""
 
     def find_spec(self, name: str, _path: object, _target: object = None) -> ModuleSpec | None:
         loader: Any = self

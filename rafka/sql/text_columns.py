@@ -42,7 +42,7 @@ def used_as_text(database: duckdb.DuckDBPyConnection, tree: Any, types: Mapping[
 def has_impossible_cast(database: duckdb.DuckDBPyConnection, query: str, tables: Iterable[str]) -> bool:
     """Whether a query's plan casts a string literal to a number or time that it is not, as `nullif(total, '')` does.
 
-    This replaces the views named in `tables` with empty ones, because DuckDB cannot export a plan that reads a JSON file.
+    This replaces the views named in `tables` with empty ones, because DuckDB cannot export a plan that reads JSON.
     """
     for table in map(quoted, tables):
         view = database.sql(f"FROM {table}")

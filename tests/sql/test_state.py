@@ -170,10 +170,14 @@ def test_views_of_release_0_2_go_on_with_their_state(tmp_path_factory):
         assert Counter(comparable(row) for row in rows.values() if row) == once(query, records), query
 
 
-@pytest.mark.parametrize(("finalized", "is_sorted"), [(200, False), (300, True), (None, True)])
-def test_state_is_sorted_only_once_the_upgrade_is_finalized(finalized, is_sorted):
+@pytest.mark.parametrize(
+    ("release", "finalized", "is_sorted"),
+    [(200, None, False), (400, 200, False), (400, 300, True), (400, None, True), (None, None, True)],
+)
+def test_state_is_sorted_only_once_the_upgrade_is_finalized(release, finalized, is_sorted):
     levels = [SimpleNamespace(name=RELEASE_FEATURE, max_version_level=finalized)] if finalized else []
-    versions = SimpleNamespace(supported_features=[], finalized_features=levels)
+    supported = [SimpleNamespace(name=RELEASE_FEATURE, min_version=0, max_version=release)] if release else []
+    versions = SimpleNamespace(supported_features=supported, finalized_features=levels)
     catalog = ViewCatalog(SimpleNamespace(perform=lambda *_: versions), "")
     view = ViewDefinition("v", True, "", "", 1, {}, {}, ViewLineage([], {}), has_sorted_state=True)
     assert catalog.with_allowed_state(view).has_sorted_state == is_sorted

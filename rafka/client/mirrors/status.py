@@ -7,6 +7,7 @@ partition's leader knows how far the copying has come.
 from collections.abc import Iterable, Iterator, Mapping
 from typing import Any, Final
 
+from rafka.client.capabilities import is_understood, is_usable
 from rafka.client.errors import ClientError, Unanswered, Unsupported, check
 from rafka.client.network.discovery import fetch_metadata
 from rafka.client.network.topology import Topology
@@ -26,8 +27,6 @@ from rafka.core.config.topic import MIRRORING
 from rafka.core.message.wire import STRING_LENGTH_MAX
 from rafka.core.metadata.capabilities import HISTORIES, MIRRORS
 from rafka.core.metadata.features import (
-    is_unfinalized,
-    release_in,
     release_of,
     supported_in,
     versions_request,
@@ -241,9 +240,7 @@ def _some(names: list[str]) -> str:
 
 def knows_mirrors(versions: ApiVersionsResponse) -> bool:
     """Return whether a broker knows mirrors and `read.only`. One that does not would close the connection."""
-    return MIRRORS.is_in(
-        {feature.name: (feature.min_version, feature.max_version) for feature in versions.supported_features}
-    )
+    return is_understood(MIRRORS, versions)
 
 
 def has_mirrors() -> Steps[bool]:
@@ -254,7 +251,7 @@ def has_mirrors() -> Steps[bool]:
 def stores_failovers() -> Steps[bool]:
     """Ask a broker whether its cluster stores failovers, which drills and the reports of pipelines need."""
     versions = yield from call(versions_request(), ApiVersionsResponse)
-    return (release_in(versions) or 0) >= HISTORIES.level and not is_unfinalized(versions, HISTORIES.level)
+    return is_usable(HISTORIES, versions)
 
 
 def _need_mirrors() -> Steps[None]:

@@ -7,6 +7,7 @@ advertised address forever, and a leader whether or not it serves. So each broke
 from collections import defaultdict
 from collections.abc import Iterable, Mapping, Sequence
 
+from rafka.client.capabilities import is_usable
 from rafka.client.errors import ClientError, NotAuthorized, Unsupported, is_retriable
 from rafka.client.mirrors.status import knows_mirrors, merged
 from rafka.client.network.discovery import fetch_metadata
@@ -30,7 +31,8 @@ from rafka.core.api.metadata_response import (
     MetadataResponse,
     MetadataResponseTopic,
 )
-from rafka.core.metadata.features import RELEASE_0_2, is_unfinalized, release_in, versions_request
+from rafka.core.metadata.capabilities import LOG_COMPARISON
+from rafka.core.metadata.features import versions_request
 from rafka.core.metadata.mirrors.model import PAUSED
 from rafka.core.shape import field, value
 
@@ -115,7 +117,7 @@ def cluster_health(topology: Topology) -> Steps[ClusterHealth]:
         if broker.node_id in prober.silent
     }
     compares_logs = bool(versions) and all(
-        release_in(response) and not is_unfinalized(response, RELEASE_0_2) for response in versions.values()
+        is_usable(LOG_COMPARISON, response) for response in versions.values()
     )
     return ClusterHealth(
         cluster_id=metadata.cluster_id or "",

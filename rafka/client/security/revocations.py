@@ -60,11 +60,10 @@ def revoke_user(principal: str, *, forget: bool) -> Steps[None]:
 
 def _check_support() -> Steps[None]:
     """Ask first, because a broker closes the connection at a request that it does not know."""
+    from rafka.client.capabilities import is_understood
     from rafka.core.metadata.capabilities import REVOCATIONS
 
     request = ApiVersionsRequest(client_software_name="rafka", client_software_version="unknown")
-    features = (yield from call(request, ApiVersionsResponse)).supported_features
-    if not REVOCATIONS.is_in(
-        {feature.name: (feature.min_version, feature.max_version) for feature in features}
-    ):
+    versions = yield from call(request, ApiVersionsResponse)
+    if not is_understood(REVOCATIONS, versions):
         raise Unsupported(f"the broker runs a version without {REVOCATIONS.subject}: {REVOCATIONS.remedy}")

@@ -11,6 +11,7 @@ from typing import Any, NamedTuple
 import attrs
 
 from rafka.client.blocking import Admin, Producer
+from rafka.client.capabilities import SORTED_VIEW_STATE, is_usable
 from rafka.client.errors import BrokerError, NotAuthorized, NotThere
 from rafka.client.offsets import EARLIEST, LATEST, TopicPartition
 from rafka.client.positions import TopicAncestry, look_up_histories
@@ -33,7 +34,7 @@ from rafka.client.views import (
 )
 from rafka.core.api.api_versions_response import ApiVersionsResponse
 from rafka.core.errors import ErrorCode, RafkaError
-from rafka.core.metadata.features import RELEASE_0_2, is_unfinalized, release_in, versions_request
+from rafka.core.metadata.features import release_in, versions_request
 from rafka.net.compression import Compression
 
 LOOK_S = 1.0
@@ -273,8 +274,9 @@ class ViewCatalog:
         versions = self.admin.perform(
             lambda _: call(versions_request(), ApiVersionsResponse), "the cluster's release"
         )
-        may_return = release_in(versions) == RELEASE_0_2 or is_unfinalized(versions, RELEASE_0_2 + 1)
-        return attrs.evolve(view, has_sorted_state=not may_return)
+        # Apache Kafka has no upgrade of Rafka to wait for.
+        is_allowed = release_in(versions) is None or is_usable(SORTED_VIEW_STATE, versions)
+        return attrs.evolve(view, has_sorted_state=is_allowed)
 
     def _as_stored(self, view: ViewDefinition) -> ViewDefinition:
         return self._with_topic_ids(self.with_allowed_state(view))

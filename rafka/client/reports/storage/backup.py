@@ -3,6 +3,7 @@
 from collections.abc import Mapping
 from typing import Final
 
+from rafka.client.capabilities import is_understood
 from rafka.client.errors import Unanswered, Unsupported, check
 from rafka.client.network.discovery import fetch_metadata
 from rafka.client.network.topology import Topology
@@ -104,6 +105,4 @@ def _coordinators(answers: Mapping[int, DescribeBackupResponse]) -> DescribeBack
 
 
 def _knows_backups(versions: ApiVersionsResponse) -> bool:
-    return BACKUPS.is_in(
-        {feature.name: (feature.min_version, feature.max_version) for feature in versions.supported_features}
-    )
+    return is_understood(BACKUPS, versions)

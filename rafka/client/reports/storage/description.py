@@ -6,6 +6,7 @@ A fork is a topic that shares the stored objects of its parent. The shared bytes
 from collections.abc import Iterator, Mapping
 from typing import Final
 
+from rafka.client.capabilities import is_understood
 from rafka.client.errors import ClientError, Unanswered, Unsupported, check
 from rafka.client.network.discovery import fetch_metadata
 from rafka.client.network.topology import Topology
@@ -118,9 +119,7 @@ def _failure(versions: Mapping[int, ApiVersionsResponse]) -> ClientError:
 
 
 def _knows_storage(versions: ApiVersionsResponse) -> bool:
-    return STORAGE_REPORTS.is_in(
-        {feature.name: (feature.min_version, feature.max_version) for feature in versions.supported_features}
-    )
+    return is_understood(STORAGE_REPORTS, versions)
 
 
 def _summed(rows: list[DescribedStorageTopic]) -> TopicStorage:

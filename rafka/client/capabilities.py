@@ -1,0 +1,25 @@
+"""Tells from a broker's ApiVersions response whether a client may use a capability.
+
+`core/metadata/capabilities.py` has the capabilities of the brokers. Those that only clients check are defined here.
+"""
+
+from typing import Final
+
+from rafka.core.api.api_versions_response import ApiVersionsResponse
+from rafka.core.metadata.capabilities import Capability
+from rafka.core.metadata.features import RELEASE_0_3, RELEASE_FEATURE, is_unfinalized, supported_in
+
+SORTED_VIEW_STATE: Final = Capability("views with sorted state", RELEASE_0_3)
+
+
+def is_understood(capability: Capability, versions: ApiVersionsResponse) -> bool:
+    """Whether a broker knows a capability's requests. It would close the connection at an unknown one."""
+    return capability.is_in(supported_in(versions))
+
+
+def is_usable(capability: Capability, versions: ApiVersionsResponse) -> bool:
+    """Whether a broker has a capability, and using it would not prevent the rollback of an unfinalized upgrade."""
+    waits_for_finalize = capability.feature == RELEASE_FEATURE and not capability.undo
+    if waits_for_finalize and is_unfinalized(versions, capability.level):
+        return False
+    return is_understood(capability, versions)
