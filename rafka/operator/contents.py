@@ -36,11 +36,14 @@ from rafka.operator.access import ClientAccess, read_access
 from rafka.operator.api import ApiFailure, NamespaceApi, at
 from rafka.operator.cluster import ManagedCluster, client_settings
 from rafka.operator.declarations import CONTENT_KINDS, Declaration, declare, name_in_cluster
-from rafka.operator.identity import deletes_users
 from rafka.operator.managed_names import read_managed_names
 from rafka.operator.manifests import identity_name
 from rafka.operator.metrics import resource_samples
 from rafka.operator.nodes import once
+from rafka.operator.older_clusters import (
+    deletes_users,
+    needs_new_operator,
+)
 from rafka.operator.resources import (
     CLUSTER_LABEL,
     DELETE,
@@ -49,7 +52,7 @@ from rafka.operator.resources import (
     StatusReason,
     is_marked,
 )
-from rafka.operator.status import first_condition, needs_new_operator, reason_of, report_status
+from rafka.operator.status import first_condition, reason_of, report_status
 from rafka.operator.steps import (
     ApiObject,
     ClusterScript,

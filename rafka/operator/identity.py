@@ -7,8 +7,6 @@ Each claim is annotated with a cluster id, so that the volumes of different clus
 from collections.abc import Mapping
 from typing import Final
 
-import attrs
-
 from rafka.balance.nodes.facts import ClusterFacts
 from rafka.core.shape import evolve
 from rafka.operator import manifests
@@ -16,6 +14,9 @@ from rafka.operator.api import at
 from rafka.operator.cluster import ManagedCluster
 from rafka.operator.manifests import CLUSTER_ID, LOGINS, ClusterIdentity
 from rafka.operator.objects import check_managed
+from rafka.operator.older_clusters import (
+    deletes_users,
+)
 from rafka.operator.resources import Obstacle, is_marked
 from rafka.operator.steps import ApiObject
 
@@ -72,18 +73,6 @@ def identity_of(
     return ClusterIdentity(
         volumes_id, cluster_id, data.get("FIRST_VOTERS", ""), restored, deletes_users(found)
     )
-
-
-def deletes_users(config_map: ApiObject | None) -> bool:
-    """Return the default of `spec.deleteUsers` that a cluster's ConfigMap records."""
-    return bool(at(config_map, "data", "DELETE_USERS"))
-
-
-def with_defaults_of_creation(cluster: ManagedCluster, identity: ClusterIdentity) -> ManagedCluster:
-    """Return a cluster with `allowInterruption: false` as its default, if the operator of 0.2.0 has created it."""
-    if identity.deletes_users or cluster.spec.allowInterruption is not None:
-        return cluster
-    return evolve(cluster, spec=attrs.evolve(cluster.spec, allowInterruption=False))
 
 
 def _volumes_id(recorded_id: str | None, claims: Mapping[int, ApiObject]) -> str | None:

@@ -35,19 +35,23 @@ from rafka.client.network.network_client import NetworkClient
 from rafka.client.script import Steps
 from rafka.client.settings import ClientSettings
 from rafka.core.machine import Entropy
-from rafka.core.metadata.features import RELEASE_FEATURE, release_text
 from rafka.operator import manifests, objects
 from rafka.operator.access import ClientAccess, read_access
 from rafka.operator.api import ApiFailure, NamespaceApi, at
 from rafka.operator.cluster import PORTS, ManagedCluster, client_settings
-from rafka.operator.identity import advanced, identity_of, with_defaults_of_creation
+from rafka.operator.identity import advanced, identity_of
 from rafka.operator.managed_names import ManagedNames, read_managed_names
 from rafka.operator.manifests import GENERATION
+from rafka.operator.older_clusters import (
+    NEW_OPERATOR_ONLY,
+    has_finalized_upgrade,
+    needs_new_operator,
+    with_defaults_of_creation,
+)
 from rafka.operator.pod_template import PodTemplate
 from rafka.operator.resources import StatusReason
 from rafka.operator.services import ensure_bootstrap_service, ensure_external
 from rafka.operator.shared_settings import converge_settings
-from rafka.operator.status import MIN_OPERATOR_RELEASE, needs_new_operator
 from rafka.operator.steps import ApiObject, ClusterScript, OperatorSteps, TaskNote
 from rafka.operator.warnings import (
     bootstrap_warning,
@@ -62,7 +66,6 @@ T = TypeVar("T")
 RESTARTED: Final = "kubectl.kubernetes.io/restartedAt"
 """The annotation that `kubectl rollout restart` gives to the pods' template."""
 FULL_DISK: Final = "full_disk"
-_NEW_OPERATOR_ONLY: Final = {"minOperatorVersion": release_text(MIN_OPERATOR_RELEASE)}
 _ADVICE: Final = {
     WaitRemedy.MORE_REPLICAS: "add replicas, or set spec.allowInterruption to true",
     WaitRemedy.FEWER_REPLICAS: "lower the topic's replicas",
@@ -109,7 +112,7 @@ class NodesPass:
         )
         self.fields |= {"clusterId": identity.cluster_id, "spreadOverNodes": spread_over_nodes}
         if needs_new_operator(cluster.resource):
-            self.fields |= _NEW_OPERATOR_ONLY
+            self.fields |= NEW_OPERATOR_ONLY
         if existing_set is None:
             yield from objects.ensure_login(api, cluster, self.entropy)
         settings = yield from client_settings(api, cluster)
@@ -241,8 +244,8 @@ class NodesPass:
             facts = f"the nodes answer for the cluster {observed.facts.cluster_id}, not for {cluster_id}"
         else:
             facts = observed.facts
-            if facts.levels.get(RELEASE_FEATURE, 0) >= MIN_OPERATOR_RELEASE:
-                self.fields |= _NEW_OPERATOR_ONLY
+            if has_finalized_upgrade(facts):
+                self.fields |= NEW_OPERATOR_ONLY
             self._warn(FULL_DISK, full_disk_warning(cluster, observed.full_nodes))
         self._warn("scarce_topics", scarce_topic_warning(cluster, facts))
         self._warn("shared_machine", shared_machine_warning(cluster, pods))

@@ -3,9 +3,6 @@
 The first condition always carries the state (a `StatusReason`) and its message. The conditions follow the
 conventions of kstatus, which Helm and Flux use to wait for a resource: they keep waiting while `Ready` is false,
 and give up if `Stalled` is true.
-
-The operator of 0.2.0 crashes on a status with two conditions. So the resources of a cluster that it has managed get
-no `Stalled` condition until that cluster's upgrade is finalized, which its `status.minOperatorVersion` records.
 """
 
 from contextlib import suppress
@@ -17,8 +14,6 @@ from rafka.operator.resources import DELETE, PAUSE, StatusReason, is_marked
 from rafka.operator.steps import ApiObject, OperatorSteps, ReadClock
 
 MESSAGE_MAX: Final = 2000
-MIN_OPERATOR_RELEASE: Final = 300
-"""The first release whose operator reads a status with several conditions."""
 _EVENT_MESSAGE_MAX: Final = 1000
 _FAILURES: Final = ("Invalid", "Refused")
 
@@ -44,11 +39,6 @@ def reason_of(resource: ApiObject) -> str | None:
     if is_marked(resource, DELETE) and resource["kind"] != "RafkaCluster":
         return None if reason == "Ready" else reason
     return None if reason == "Deleted" else reason
-
-
-def needs_new_operator(cluster: ApiObject) -> bool:
-    """Whether a RafkaCluster cannot go back to the operator of 0.2.0: it is new, or its upgrade is finalized."""
-    return bool(at(cluster, "status", "minOperatorVersion")) or not at(cluster, "status", "clusterId")
 
 
 def report_status(

@@ -19,6 +19,9 @@ from rafka.operator.contents import ContentsPass
 from rafka.operator.declarations import CONTENT_KINDS
 from rafka.operator.metrics import RESOURCES, WARNINGS, resource_samples
 from rafka.operator.nodes import NodesPass
+from rafka.operator.older_clusters import (
+    needs_new_operator,
+)
 from rafka.operator.resources import (
     CLUSTER_LABEL,
     PAUSE,
@@ -26,7 +29,7 @@ from rafka.operator.resources import (
     StatusReason,
     is_marked,
 )
-from rafka.operator.status import needs_new_operator, reason_of, report_status
+from rafka.operator.status import reason_of, report_status
 from rafka.operator.steps import (
     ROOT,
     ApiObject,

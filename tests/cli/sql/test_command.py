@@ -365,10 +365,9 @@ def test_a_schemas_bytes_nanoseconds_and_null_fields_keep_their_types(cli, sql):
 
 @pytest.fixture(scope="module")
 def amounts(cli):
-    """A typed topic with more rows than DuckDB computes at once."""
     header = ("rafka.table", b'{"columns":{"id":"int64","total":"decimal(9,2)","tax":"decimal(9,2)"}}')
     with Producer(cli.bootstrap) as producer:
-        for number in range(5000):
+        for number in range(10_000):
             producer.enqueue("amounts", b'{"id":%d,"total":"9.50","tax":"1.00"}' % number, headers=[header])
         producer.flush()
 
@@ -376,13 +375,13 @@ def amounts(cli):
 @pytest.mark.usefixtures("amounts")
 @pytest.mark.parametrize("options", [[], ["--follow", "--from-beginning"]])
 def test_a_query_that_needs_text_only_for_its_last_row_prints_each_row_once(sql, options):
-    query = (
-        "SELECT id, CASE WHEN id = 4999 THEN 'n/a' ELSE total END AS x, tax * 2 AS y FROM amounts LIMIT 5000"
-    )
+    # The wide column makes DuckDB deliver the first rows before it has computed the last.
+    columns = "id, CASE WHEN id = 9999 THEN 'n/a' ELSE total END, tax * 2, repeat('x', 2000) || id"
+    query = f"SELECT {columns} FROM amounts" + (" LIMIT 10000" if options else "")
     result = sql(query, "--format", "csv", *options)
     _, *rows = csv.reader(io.StringIO(result.stdout))
-    assert [int(row[0]) for row in rows] == list(range(5000))
-    assert rows[-2:] == [["4998", "9.50", "2.00"], ["4999", "n/a", "2.00"]]
+    assert [int(row[0]) for row in rows] == list(range(10_000))
+    assert [row[:3] for row in rows[-2:]] == [["9998", "9.50", "2.00"], ["9999", "n/a", "2.00"]]
     assert "uses total as text" in result.stderr
 
 
