@@ -216,6 +216,10 @@ def show_version(ctx: click.Context, _param: click.Parameter, is_given: bool) ->
 )
 def rafka() -> None:
     """Rafka is a Kafka-compatible streaming platform in Python, from a broker inside a test to a replicated cluster."""
+    if os.environ.get("RAFKA_COMPATIBILITY"):
+        from rafka.formats.compatibility import selected_release
+
+        selected_release()  # refuses a bad value here, where a worker process would be restarted again and again
 
 
 def forget_output() -> None:

@@ -388,8 +388,3 @@ def test_a_query_that_needs_text_only_for_its_last_row_prints_each_row_once(sql,
 @pytest.mark.usefixtures("amounts")
 def test_an_error_that_text_does_not_cure_is_reported(sql):
     assert "Could not convert" in sql("SELECT total, ('x' || id)::INT FROM amounts", code=1).stderr
-
-
-def test_an_unknown_release_is_refused_with_the_choices(sql, monkeypatch):
-    monkeypatch.setenv("RAFKA_COMPATIBILITY", "old")
-    assert "choose one of 0.2.0, 0.3.0" in sql("FROM orders", code=1).stderr

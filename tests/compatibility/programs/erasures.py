@@ -26,11 +26,9 @@ def copied_ids():
 
 
 def has_registered(user):
-    """Whether the lineage shows both pipelines, or the version has no lineage."""
+    """Whether the lineage shows both pipelines as running, or the version has no lineage."""
     result = user.run("lineage --json")
-    return result.exit_code == 2 or (
-        "copy.db" in result.stdout and "writes" in user.run("lineage raw --json").stdout
-    )
+    return result.exit_code == 2 or result.stdout.count('"running"') >= len(PIPELINES)
 
 
 def erase_below_pipelines(user, broker):
