@@ -29,7 +29,7 @@ from tests.cli.process import ENVIRONMENT, ROOT, rafka, running
 from tests.clients.support import until
 from tests.process.cluster import Cluster
 from tests.process.trial import QUIET, SETTINGS, Trial
-from tests.releases import FIRST, RELEASES, SECOND, SINCE_0_2, THIRD, VERSIONS, source_of
+from tests.releases import FIRST, SECOND, SINCE_0_2, THIRD, VERSIONS, source_of
 
 pytestmark = [QUIET, pytest.mark.timeout(400)]
 SECURITY_CHANGES = (
@@ -39,7 +39,7 @@ SECURITY_CHANGES = (
 )
 
 
-@pytest.fixture(params=RELEASES)
+@pytest.fixture(params=[FIRST, SECOND, *SINCE_0_2])
 def released(request, tmp_path_factory):
     return source_of(request.param, tmp_path_factory.getbasetemp())
 

@@ -7,7 +7,7 @@ from rafka.sim.profile import PROFILES, ProfileError, with_nodes
 from rafka.sim.run import run
 from rafka.sim.runs.campaign import Job
 from rafka.sim.upgrade import release
-from tests.releases import VERSIONS, needs_commits
+from tests.releases import SECOND, SINCE_0_2, VERSIONS, needs_commits
 from tests.sim.seed_search import run_until_checked
 
 BOTH = ("starts of the new release", "starts of the previous release", "acknowledged", "UP1")
@@ -16,10 +16,10 @@ needs_history = needs_commits(*release.COMMITS.values())
 
 @needs_history
 @pytest.mark.parametrize("nodes", [1, 3])
-@pytest.mark.parametrize("previous", [VERSIONS[commit] for commit in release.COMMITS.values()])
+@pytest.mark.parametrize("commit", [SECOND, *SINCE_0_2], ids=VERSIONS.get)
 @pytest.mark.parametrize("end", ["rolled back", "finalized"])
-def test_nothing_is_lost_on_the_way_forwards_or_back(nodes, previous, end):
-    checks = (*BOTH, f"upgrades from {previous} {end}")
+def test_nothing_is_lost_on_the_way_forwards_or_back(nodes, commit, end):
+    checks = (*BOTH, f"upgrades from {VERSIONS[commit]} {end}")
     assert run_until_checked(with_nodes(PROFILES["upgrade"], nodes), checks, 2500, range(1, 46))
 
 
