@@ -14,6 +14,9 @@ from rafka.operator.api import at
 from rafka.operator.cluster import ManagedCluster
 from rafka.operator.manifests import CLUSTER_ID, LOGINS, ClusterIdentity
 from rafka.operator.objects import check_managed
+from rafka.operator.older_clusters import (
+    deletes_users,
+)
 from rafka.operator.resources import Obstacle, is_marked
 from rafka.operator.steps import ApiObject
 
@@ -70,11 +73,6 @@ def identity_of(
     return ClusterIdentity(
         volumes_id, cluster_id, data.get("FIRST_VOTERS", ""), restored, deletes_users(found)
     )
-
-
-def deletes_users(config_map: ApiObject | None) -> bool:
-    """Return the default of `spec.deleteUsers` that a cluster's ConfigMap records."""
-    return bool(at(config_map, "data", "DELETE_USERS"))
 
 
 def _volumes_id(recorded_id: str | None, claims: Mapping[int, ApiObject]) -> str | None:

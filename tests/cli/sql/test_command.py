@@ -361,3 +361,30 @@ def test_a_schemas_bytes_nanoseconds_and_null_fields_keep_their_types(cli, sql):
         fill(cli, "typed", [write({"b": b"\xff\\a", "ns": 1_000_000_001, "n": None})])
         found = sql.column("SELECT hex(b), ns, typeof(n) FROM typed", "--registry", client.base_url)
     assert found == ["FF5C61", "1970-01-01T00:00:01.000000001Z", "BIGINT"]
+
+
+@pytest.fixture(scope="module")
+def amounts(cli):
+    header = ("rafka.table", b'{"columns":{"id":"int64","total":"decimal(9,2)","tax":"decimal(9,2)"}}')
+    with Producer(cli.bootstrap) as producer:
+        for number in range(10_000):
+            producer.enqueue("amounts", b'{"id":%d,"total":"9.50","tax":"1.00"}' % number, headers=[header])
+        producer.flush()
+
+
+@pytest.mark.usefixtures("amounts")
+@pytest.mark.parametrize("options", [[], ["--follow", "--from-beginning"]])
+def test_a_query_that_needs_text_only_for_its_last_row_prints_each_row_once(sql, options):
+    # The wide column makes DuckDB deliver the first rows before it has computed the last.
+    columns = "id, CASE WHEN id = 9999 THEN 'n/a' ELSE total END, tax * 2, repeat('x', 2000) || id"
+    query = f"SELECT {columns} FROM amounts" + (" LIMIT 10000" if options else "")
+    result = sql(query, "--format", "csv", *options)
+    _, *rows = csv.reader(io.StringIO(result.stdout))
+    assert [int(row[0]) for row in rows] == list(range(10_000))
+    assert [row[:3] for row in rows[-2:]] == [["9998", "9.50", "2.00"], ["9999", "n/a", "2.00"]]
+    assert "uses total as text" in result.stderr
+
+
+@pytest.mark.usefixtures("amounts")
+def test_an_error_that_text_does_not_cure_is_reported(sql):
+    assert "Could not convert" in sql("SELECT total, ('x' || id)::INT FROM amounts", code=1).stderr
