@@ -373,7 +373,10 @@ def check_object_store(settings: Settings, notes: LogOutput) -> None:
     """Raise RafkaError if a broker's object store refuses it, or is unsafe."""
     if STORE_URL in settings.given and BROKER in settings.membership.roles:
         from rafka.io.storage.object_store import check_at_start, store_of
+        from rafka.objects.environment import environment_warnings
 
+        for warning in environment_warnings(settings.revealed()):
+            notes(Note("warning", "setting", {"what": warning}))
         check_at_start(store_of(settings), notes)
 
 

@@ -10,6 +10,7 @@ import re
 from collections.abc import Iterator
 from contextlib import contextmanager
 from datetime import timedelta
+from functools import partial
 from pathlib import Path
 from typing import Any
 
@@ -26,6 +27,7 @@ from obstore.store import S3Store
 from rafka.core.config.security.secret import HIDDEN, Secret
 from rafka.formats.urls import url_problem
 from rafka.objects.credentials import KEY_TEXT, CredentialsFile, check_role, readable_token_file
+from rafka.objects.environment import has_foreign_token
 from rafka.objects.errors import BucketSettingError, ObjectStoreRefusal, ObjectStoreUnavailable
 
 REFUSAL = re.compile(
@@ -33,6 +35,8 @@ REFUSAL = re.compile(
 )
 TEMPORARY = re.compile(r"RequestTimeout|<Code>(?:BadDigest|IDPCommunicationError|Throttling)<")
 """Errors that have the status 400, although another attempt may succeed."""
+STALE_TOKEN = re.compile(r"<Code>(?:ExpiredToken|ExpiredTokenException|InvalidIdentityToken)<")
+"""Refusals that end when a token is renewed, or when the token service reaches the token's issuer again."""
 CODE = re.compile(r"<Code>(\w+)</Code>")
 EXPLANATION = re.compile(r"<Message>([^<]*)</Message>")
 EXPLANATION_LENGTH_MAX = 300
@@ -114,9 +118,12 @@ class BucketSettings:
         ObjectStoreRefusal.
         """
         config: Any = self._credentials() if self.role is None else self._role_config()
-        provider = None
+        provider: Any = None
         if self.credentials_file is not None:
             provider = CredentialsFile(self.credentials_file, self._credentials())
+        elif self.role is None and self.session_token is None and has_foreign_token(config["access_key_id"]):
+            # Only a provider keeps the library from adding the environment's token, with which every request fails.
+            provider = partial(dict, self._credentials(), token=None, expires_at=None)
         config["region"] = self.region
         # Some stores that are compatible with S3 refuse checksums.
         if self.checksum or (self.checksum is None and self.endpoint is None):
@@ -191,7 +198,7 @@ def store_errors() -> Iterator[None]:
             f"{summary(error)}: rename that object, or set a prefix without it"
         ) from error
     except (BaseError, FileNotFoundError) as error:
-        if is_refusal(error):
+        if is_refusal(error) and not STALE_TOKEN.search(str(error)):
             raise ObjectStoreRefusal(
                 f"the store refuses; check the keys and the region: {summary(error)}"
             ) from error

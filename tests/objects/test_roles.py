@@ -10,11 +10,13 @@ from urllib.parse import parse_qsl, urlsplit
 
 import pytest
 
-from rafka.connect import SettingError
+from rafka.connect import RetriableError, SettingError
+from rafka.connect.connectors.s3.errors import connector_errors
 from rafka.connect.connectors.s3.sink import S3SinkSettings
 from rafka.connect.settings import SettingsReader
 from rafka.core.config.settings import Settings
 from rafka.core.errors import RafkaError
+from rafka.io.broker import check_object_store
 from rafka.io.storage.object_store import store_of
 from rafka.objects import StoreFailure, StoreRequestError, credentials
 from rafka.tls.authority import init_directory
@@ -23,6 +25,7 @@ from tests.objects.servers import FakeBucket
 
 ROLE = "arn:aws:iam::123456789012:role/lake"
 LONG_TOKEN = "eyJhbGciOiJSUzI1NiJ9." * 5
+STS_ERRORS = ("InvalidIdentityToken", "ExpiredTokenException")
 
 
 class TokenHandler(BaseHTTPRequestHandler):
@@ -36,6 +39,8 @@ class TokenHandler(BaseHTTPRequestHandler):
         if token == LONG_TOKEN:
             answer = f"<ErrorResponse><Error><Message>untrusted {token}</Message></Error></ErrorResponse>"
             answer = json.dumps({"error_description": f"untrusted {token}"}) if body else answer
+        elif token in STS_ERRORS:
+            answer = f"<ErrorResponse><Error><Code>{token}</Code></Error></ErrorResponse>"
         elif body:
             answer = json.dumps({"access_token": f"for-{token}", "expires_in": 60})
         else:
@@ -45,7 +50,7 @@ class TokenHandler(BaseHTTPRequestHandler):
                 f"<SecretAccessKey>key</SecretAccessKey><SessionToken>for-{token}</SessionToken>"
                 f"<Expiration>{expiry}</Expiration></Credentials></AssumeRoleWithWebIdentityResult></Response>"
             )
-        self.send_response(400 if token == LONG_TOKEN else 200)
+        self.send_response(400 if token in (LONG_TOKEN, *STS_ERRORS) else 200)
         self.send_header("content-length", str(len(answer)))
         self.end_headers()
         self.wfile.write(answer.encode())
@@ -201,3 +206,42 @@ def test_a_file_of_credentials_is_followed(bucket, tmp_path, monkeypatch):
     assert "Credential=new/" in bucket.headers[-1]["authorization"]
     file.unlink()
     assert token_of_a_put(bucket, store) == "second"
+
+
+@pytest.mark.parametrize("code", [*STS_ERRORS, "ExpiredToken"])
+def test_a_connector_outlasts_a_token_that_is_refused_for_a_while(bucket, tokens, code):
+    given = {"bucket": "lake", "endpoint": bucket.endpoint, "ca_file": tokens.ca_file}
+    role = {"role": ROLE, "token_file": str(tokens.file), "token_endpoint": tokens.endpoint}
+    store = SettingsReader().read(S3SinkSettings, given | role).store()
+    tokens.file.write_text(code)
+    bucket.error = (400, "ExpiredToken")
+    with pytest.raises(RetriableError, match=code), connector_errors():
+        store.put("o", b"1")
+    tokens.file.write_text("renewed")
+    bucket.error = None
+    store.put("o", b"1")
+
+
+@pytest.mark.parametrize(("owner", "sent"), [("fixed", "token"), ("other", None)])
+def test_the_environments_session_token_goes_only_with_its_own_key(bucket, monkeypatch, owner, sent):
+    monkeypatch.setenv("AWS_ACCESS_KEY_ID", owner)
+    monkeypatch.setenv("AWS_SESSION_TOKEN", "token")
+    token_of_a_put(bucket, open_at(bucket, "s3", {"access.key": "fixed", "secret.key": "key"}))
+    assert bucket.headers[-1]["x-amz-security-token"] == sent
+    assert "Credential=fixed/" in bucket.headers[-1]["authorization"]
+
+
+def test_a_broker_names_the_variables_that_stand_in_for_its_settings(bucket, monkeypatch):
+    monkeypatch.setenv("AWS_ENDPOINT_URL", bucket.endpoint)
+    monkeypatch.setenv("AWS_SESSION_TOKEN", "token")
+    # One store has no endpoint, so no request may be made.
+    monkeypatch.setattr("rafka.io.storage.object_store.check_at_start", lambda *_: None)
+    pairs = {"remote.storage.endpoint": bucket.endpoint, "backup.storage.session.token": "own"}
+    for store in ("remote", "backup"):
+        given = {"url": f"s3://{store}", "access.key": "fixed", "secret.key": "key"}
+        pairs |= {f"{store}.storage.{name}": text for name, text in given.items()}
+    notes = []
+    check_object_store(Settings.from_pairs(pairs), notes.append)
+    token, endpoint = map(str, notes)
+    assert "remote.storage.session.token is taken from the environment variable AWS_SESSION_TOKEN" in token
+    assert "backup.storage.endpoint is taken from the environment variable AWS_ENDPOINT_URL" in endpoint

@@ -97,7 +97,7 @@ class PartitionManifest:
 
     def _exists(self, path: str) -> bool:
         try:
-            self._store.head(path)
+            self._store.get(path)  # the answer to a HEAD would not say why a token is refused
         except FileNotFoundError:
             return False
         return True
