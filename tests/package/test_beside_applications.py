@@ -91,6 +91,11 @@ def test_every_dependency_has_a_wheel_for_macos_on_arm(monkeypatch):
     assert "fastcrc==" in resolve(*options, *(f"--extra={extra}" for extra in extras.split()))
 
 
+def test_the_brokers_locked_dependencies_have_wheels_for_intel_macs():
+    options = ["--python-platform=x86_64-apple-darwin", "--only-binary=:all:", "-c", "requirements.lock"]
+    assert "cryptography==" in resolve(*options)
+
+
 @pytest.fixture(scope="module")
 def python(tmp_path_factory):
     """The Python of an environment with an old application, and Rafka without extras."""
