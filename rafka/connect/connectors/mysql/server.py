@@ -7,6 +7,7 @@ from typing import Any, NamedTuple
 from zlib import crc32
 
 import pymysql
+from pymysql.constants import ER
 
 from rafka.connect.connectors.mysql.binlog import FIRST_OFFSET, UNAVAILABLE, BinlogStream
 from rafka.connect.connectors.mysql.connection import MysqlAccess, error_code
@@ -15,8 +16,11 @@ from rafka.connect.connectors.mysql.statements import TableName
 from rafka.connect.connectors.mysql.table_maps import ServerDialect
 from rafka.connect.connectors.mysql.values import CharacterSets, MysqlColumn
 from rafka.connect.errors import FatalError, UnexplainedError
+from rafka.formats.temporal import DAY_S
 
 SYSTEM_SCHEMAS = ("mysql", "sys", "information_schema", "performance_schema")
+RDS_RETENTION = "SELECT value FROM mysql.rds_configuration WHERE name = 'binlog retention hours'"
+"""Amazon RDS and Aurora delete logs by this setting, whatever binlog_expire_logs_seconds says."""
 NEEDED = {
     "log_bin": "ON",
     "binlog_format": "ROW",
@@ -254,9 +258,27 @@ class MysqlServer:
             if is_replica:
                 raise FatalError("a replica needs log_slave_updates = 'ON'")
 
-    def retention_s(self) -> int:
-        """Return how long the server keeps its log; 0 for ever."""
-        return int(self.variables.get("binlog_expire_logs_seconds", 0))
+    def retention_warning(self) -> str | None:
+        """Return a sentence if the server keeps its log for less than a day, or may do so."""
+        risk = "so a longer stop or snapshot loses changes"
+        advice = "CALL mysql.rds_set_configuration('binlog retention hours', 168)"
+        try:
+            rds_rows = self.rows(RDS_RETENTION)
+        except pymysql.Error as error:
+            if error_code(error) not in (
+                ER.NO_SUCH_TABLE,
+                ER.TABLEACCESS_DENIED_ERROR,
+                ER.DBACCESS_DENIED_ERROR,
+            ):
+                raise
+            rds_rows = []
+        if rds_rows:
+            hours = int(rds_rows[0][0] or 0)  # NULL is the default, and keeps no log
+            return f"Amazon RDS keeps the log for {hours} hours, {risk}: {advice}" if hours < 24 else None
+        if self.variables.get("basedir", "").startswith("/rdsdbbin/"):
+            return f"by default Amazon RDS keeps no log, and this user cannot read the setting: if unset, {advice}"
+        seconds = int(self.variables.get("binlog_expire_logs_seconds", 0))
+        return f"binlog_expire_logs_seconds is {seconds}, {risk}" if 0 < seconds < DAY_S else None
 
     def logs_cascades(self) -> bool:
         return self.variables.get("innodb_native_foreign_keys") == "OFF"

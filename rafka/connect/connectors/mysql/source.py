@@ -42,7 +42,6 @@ from rafka.connect.settings import suggestion
 
 BINLOG, SNAPSHOTS, SELECTION = "binlog", "snapshots", "selection"
 GONE_ROWS, REQUESTS = "gone_rows", "requests"
-DAY_S = 86_400
 
 
 @contextmanager
@@ -94,10 +93,11 @@ class MysqlSource(SourceConnector):
             self._server.rows(f"SELECT * FROM {quoted(*table)} LIMIT 0")
         if not self._server.is_mariadb and self.settings.snapshot:
             self._server.check_locking({schema for schema, _ in tables})
-        if 0 < (seconds := self._server.retention_s()) < DAY_S:
-            self.context.log(
-                f"binlog_expire_logs_seconds is {seconds}, so a longer stop or snapshot loses changes"
-            )
+        self._check_retention()
+
+    def _check_retention(self) -> None:
+        if warning := self._server.retention_warning():
+            self.context.log(warning)
 
     @_translated_errors()
     def open(self, positions: SourcePositions) -> None:
@@ -124,6 +124,7 @@ class MysqlSource(SourceConnector):
                 snapshots.request(name)
         if BINLOG in positions and self._resume(*split_position(positions[BINLOG])):
             return
+        self._check_retention()
         anchor = self._server.anchor()
         if snapshots.due and BINLOG not in positions:
             point = snapshots.open_view(list(snapshots.due)).point
