@@ -50,7 +50,7 @@ from rafka.operator.older_clusters import (
 )
 from rafka.operator.pod_template import PodTemplate
 from rafka.operator.resources import StatusReason
-from rafka.operator.services import ensure_bootstrap_service, ensure_external
+from rafka.operator.services import ensure_bootstrap_service, ensure_external, ingress_warning
 from rafka.operator.shared_settings import converge_settings
 from rafka.operator.steps import ApiObject, ClusterScript, OperatorSteps, TaskNote
 from rafka.operator.warnings import (
@@ -172,6 +172,7 @@ class NodesPass:
         self.fields["bootstrapServers"] = access.bootstrap
         self.fields["externalBootstrapServers"] = cluster.external_bootstrap
         self._warn("no_bootstrap_service", bootstrap_warning(access))
+        self._warn("ingress_without_address", (yield from ingress_warning(self.api, cluster)))
         has_ready_pod = any(state_of(pod) is NodeProcessState.READY for pod in pods.values())
         pending = access.external_problems(min(nodes, cluster.spec.nodes))
         if not access.is_bootstrap_name_taken:

@@ -27,6 +27,14 @@ from rafka.operator.steps import ApiObject
 SETTINGS: Final = f"{GROUP}/settings"
 """The annotation that holds a pod's broker settings, in TOML."""
 _PATCH_PATH: Final = ("spec", "pod", "template")
+_INHERITED_FIELDS: Final = (
+    "env",
+    "envFrom",
+    "volumeMounts",
+    "resources",
+    "securityContext",
+    "imagePullPolicy",
+)
 _TRAP: Final = "trap 'exit 143' TERM\n"
 """The shell is process 1, for which the kernel drops a SIGTERM that has no handler."""
 _SETTINGS_FOLDER: Final = "/etc/rafka/settings"
@@ -103,6 +111,10 @@ class PodTemplate:
         self.manifest: ApiObject = merge_patch(own, cluster.spec.pod.template, _PATCH_PATH) or {}
         """The template for the StatefulSet."""
         _check_patched(own, self.manifest)
+        if cluster.spec.restore:
+            self.manifest["spec"]["initContainers"] = _init_containers(
+                own, self.manifest, cluster.spec.pod.template
+            )
 
     def _revision(self, toml: str) -> str:
         """Return the revision of a pod with these settings. A change to this digest restarts every cluster."""
@@ -193,6 +205,21 @@ def _check_patched(own: ApiObject, patched: ApiObject) -> None:
         if at(containers.get(node["name"]), *field) != at(node, *field):
             why = f"the operator sets {'.'.join(field)} of the container {node['name']}; leave it out"
             raise SettingError((*_PATCH_PATH, "spec", "containers"), why)
+
+
+def _init_containers(own: ApiObject, patched: ApiObject, patch: ApiObject) -> list[ApiObject]:
+    """Return the init containers of a pod that restores a backup.
+
+    The restore needs the same store and credentials as the broker. So its container inherits what the template gives
+    the broker's, and runs after the user's init containers, unless the template lists it among them.
+    """
+    broker = next(container for container in patched["spec"]["containers"] if container["name"] == "rafka")
+    (restorer,) = own["spec"]["initContainers"]
+    restorer = restorer | {field: broker[field] for field in _INHERITED_FIELDS if field in broker}
+    listed = at(patch, "spec", "initContainers") or []
+    order = [container["name"] for container in (*listed, restorer)]
+    merged = merge_patch([restorer], listed, (*_PATCH_PATH, "spec", "initContainers"))
+    return sorted(merged, key=lambda container: order.index(container["name"]))
 
 
 def _pod_spec(cluster: ManagedCluster) -> ApiObject:

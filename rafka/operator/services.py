@@ -17,10 +17,14 @@ EXTERNAL_LABEL: Final = f"{GROUP}/external"
 """The label of the Services and the Ingress for clients outside Kubernetes."""
 _SERVICE_TYPES: Final = {"loadBalancer": "LoadBalancer", "nodePort": "NodePort"}
 _PASS_THROUGH: Final = {
+    "haproxy-ingress.github.io/ssl-passthrough": "true",
+    "haproxy.org/ssl-passthrough": "true",
     "nginx.ingress.kubernetes.io/ssl-passthrough": "true",
     "route.openshift.io/termination": "passthrough",
 }
-"""The annotations that make ingress-nginx and OpenShift's router forward TLS connections without ending them."""
+"""The annotations that make ingress controllers and OpenShift's router forward TLS connections without ending them."""
+_DNS_NAMES: Final = ("external-dns.kubernetes.io/hostname", "external-dns.alpha.kubernetes.io/hostname")
+"""ExternalDNS reads only the first of these annotations since its version 0.22, and only the second before."""
 
 
 def _bootstrap_service(cluster: ManagedCluster, *, has_ready_pod: bool) -> ApiObject:
@@ -63,9 +67,9 @@ def _external_service(
         "ports": [port | {"nodePort": endpoint.port} if external.type == "nodePort" else port],
         "loadBalancerSourceRanges": list(external.sourceRanges),
     }
-    annotations = {}
+    annotations: dict[str, str] = {}
     if external.type in _SERVICE_TYPES:
-        annotations["external-dns.alpha.kubernetes.io/hostname"] = endpoint.host
+        annotations |= dict.fromkeys(_DNS_NAMES, endpoint.host)
     if external.type != "ingress":
         annotations |= external.annotations
     return _external_object(cluster, "Service", endpoint.service, spec, annotations)
@@ -126,6 +130,18 @@ def ensure_external(
             yield from api.delete(surplus)
             yield TaskNote(f"{cluster.name}: delete the {kind} {name}")
     return pending
+
+
+def ingress_warning(api: NamespaceApi, cluster: ManagedCluster) -> OperatorSteps[str | None]:
+    """Return a sentence if the Ingress has no address. It may work even so, since a controller need not publish one."""
+    external = cluster.spec.external
+    if external is None or external.type != "ingress":
+        return None
+    for ingress in (yield from api.read_all("Ingress", f"{EXTERNAL_LABEL}={cluster.name}")):
+        if not at(ingress, "status", "loadBalancer", "ingress"):
+            name = ingress["metadata"]["name"]
+            return f"no controller has given the Ingress {name} an address: check external.className"
+    return None
 
 
 def _key(manifest: ApiObject) -> tuple[str, str]:

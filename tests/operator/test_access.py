@@ -11,7 +11,7 @@ from rafka.operator.access import read_access
 from rafka.operator.api import NamespaceApi, plural_of
 from rafka.operator.pod_template import SETTINGS
 from rafka.operator.resources import Obstacle
-from rafka.operator.services import external_objects
+from rafka.operator.services import external_objects, ingress_warning
 from rafka.operator.steps import ApiResponse
 from rafka.operator.warnings import bootstrap_warning
 from rafka.tls.authority import as_pem, issue, new_authority
@@ -107,6 +107,29 @@ def test_an_ingress_routes_each_name_to_its_service():
     }
     assert [service["spec"]["type"] for service in services] == ["ClusterIP"] * 2
     assert plural_of(ingress["kind"]) == "ingresses"
+    assert ingress["metadata"]["annotations"]["haproxy.org/ssl-passthrough"] == "true"
+
+
+@pytest.mark.parametrize("addresses", [[], [{"ip": "192.0.2.1"}]])
+def test_an_ingress_without_an_address_is_warned_of(addresses):
+    shop = cluster(external={"domain": "example.com", "type": "ingress"})
+    ingress = external_objects(shop, 1, has_ready_pod=True)[-1] | {
+        "status": {"loadBalancer": {"ingress": addresses}}
+    }
+    steps = ingress_warning(NamespaceApi("test"), shop)
+    next(steps)
+    with pytest.raises(StopIteration) as end:
+        steps.send(
+            ApiResponse(200, {"apiVersion": ingress["apiVersion"], "metadata": {}, "items": [ingress]})
+        )
+    assert (end.value.value is None) == bool(addresses)
+
+
+@pytest.mark.parametrize("prefix", ["external-dns.kubernetes.io", "external-dns.alpha.kubernetes.io"])
+def test_old_and_new_versions_of_external_dns_find_each_name(prefix):
+    services = external_objects(cluster(external={"domain": "example.com"}), 2, has_ready_pod=True)
+    names = {service["metadata"]["annotations"][f"{prefix}/hostname"] for service in services}
+    assert names == {"shop-0.example.com", "shop-1.example.com"}
 
 
 @pytest.mark.parametrize(

@@ -123,3 +123,21 @@ def test_each_node_advertises_its_own_node_port(tmp_path):
     external = {"domain": "example.com", "type": "nodePort", "port": 30100}
     done = start_node(tmp_path, 'echo "$KAFKA_ADVERTISED_LISTENERS"', tlsSecret="tls", external=external)
     assert done.stdout.endswith(",EXTERNAL://shop-2.example.com:30103\n")
+
+
+def test_the_restore_gets_what_the_template_gives_the_broker():
+    mount, variable = {"name": "store", "mountPath": "/store"}, {"name": "HTTPS_PROXY", "value": "proxy"}
+    node = {"name": "rafka", "volumeMounts": [mount], "env": [variable]}
+
+    def init_containers(*listed):
+        patch = {"spec": {"containers": [node], "initContainers": list(listed)}}
+        shop = cluster(pod={"template": patch}, restore={"source": "a", "store": "/store"})
+        return PodTemplate(shop).manifest["spec"]["initContainers"]
+
+    login, restore = init_containers({"name": "login"})
+    assert login == {"name": "login"}
+    assert (restore["volumeMounts"][-1], restore["env"][-1]) == (mount, variable)
+    assert "livenessProbe" not in restore
+    read_only = mount | {"readOnly": True}
+    restore, _ = init_containers({"name": "restore", "volumeMounts": [read_only]}, {"name": "afterwards"})
+    assert [entry for entry in restore["volumeMounts"] if entry["name"] == "store"] == [read_only]
