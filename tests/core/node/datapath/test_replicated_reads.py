@@ -73,3 +73,7 @@ def test_a_follower_whose_log_has_diverged_gets_no_records_and_commits_none(clus
     data = fetch_as(cluster[3], leader, 2, last_fetched_epoch=0)
     assert (data.diverging_epoch.epoch, data.diverging_epoch.end_offset, values(data)) == (0, 1, [])
     assert leader.ends() == (0, 1, 3)
+
+
+def test_a_follower_beyond_the_end_of_the_log_is_refused(cluster):
+    assert fetch_as(cluster[2], cluster[1], 2).error_code == ErrorCode.OFFSET_OUT_OF_RANGE
