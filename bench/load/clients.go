@@ -9,6 +9,8 @@ import (
 	"github.com/twmb/franz-go/pkg/kgo"
 )
 
+const maxBufferedRecords = 100_000
+
 var codecs = map[string]kgo.CompressionCodec{
 	"none":   kgo.NoCompression(),
 	"gzip":   kgo.GzipCompression(),
@@ -29,8 +31,12 @@ func runApplication() report {
 			kgo.FetchMaxWait(500*time.Millisecond),
 		))
 	}
-	for range *connections {
-		load.producers = append(load.producers, newProducer(kgo.StickyKeyPartitioner(nil)))
+	for index := range *connections {
+		if *commitInterval > 0 {
+			load.producers = append(load.producers, newTransactionalProducer(index))
+		} else {
+			load.producers = append(load.producers, newProducer(kgo.StickyKeyPartitioner(nil)))
+		}
 	}
 	defer load.close()
 	load.warmUp(time.Second) // returns when the group has formed and caught up
@@ -70,28 +76,33 @@ func emptyValue() []byte {
 }
 
 // newProducer returns an idempotent producer with acks=all.
-func newProducer(partitioner kgo.Partitioner) *kgo.Client {
+func newProducer(partitioner kgo.Partitioner, options ...kgo.Opt) *kgo.Client {
 	codec, isKnown := codecs[*compression]
 	if !isKnown {
 		log.Fatal("-compression must be none, gzip, snappy, lz4 or zstd")
 	}
-	return must(kgo.NewClient(
+	return must(kgo.NewClient(append(options,
 		kgo.SeedBrokers(bootstrapAddresses()...),
+		kgo.DialTLSConfig(tlsConfig()),
 		kgo.DefaultProduceTopic(*topic),
 		kgo.RecordPartitioner(partitioner),
 		kgo.ProducerBatchMaxBytes(int32(*batchBytes)),
 		kgo.ProducerLinger(*linger),
 		kgo.ProducerBatchCompression(codec),
-		kgo.MaxBufferedRecords(100_000),
-	))
+		kgo.MaxBufferedRecords(maxBufferedRecords),
+	)...))
 }
 
 func newConsumer(options ...kgo.Opt) *kgo.Client {
+	if *commitInterval > 0 {
+		options = append(options, kgo.FetchIsolationLevel(kgo.ReadCommitted()))
+	}
 	if !*sessions {
 		options = append(options, kgo.DisableFetchSessions())
 	}
 	return must(kgo.NewClient(append(options,
 		kgo.SeedBrokers(bootstrapAddresses()...),
+		kgo.DialTLSConfig(tlsConfig()),
 		kgo.ConsumeTopics(*topic),
 		kgo.ConsumeResetOffset(kgo.NewOffset().AtStart()),
 	)...))

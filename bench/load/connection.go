@@ -2,10 +2,13 @@ package main
 
 import (
 	"bufio"
+	"crypto/tls"
+	"crypto/x509"
 	"encoding/binary"
 	"io"
 	"log"
 	"net"
+	"os"
 	"slices"
 	"time"
 
@@ -24,7 +27,26 @@ type connection struct {
 
 func dial(address string) *connection {
 	conn := must(net.DialTimeout("tcp", address, 5*time.Second))
+	if config := tlsConfig(); config != nil {
+		config.ServerName, _, _ = net.SplitHostPort(address)
+		conn = tls.Client(conn, config)
+	}
 	return &connection{Conn: conn, reader: bufio.NewReaderSize(conn, 1<<16)}
+}
+
+// tlsConfig returns nil if connections are plaintext.
+func tlsConfig() *tls.Config {
+	if *authorityFile == "" {
+		return nil
+	}
+	config := &tls.Config{RootCAs: x509.NewCertPool()}
+	if !config.RootCAs.AppendCertsFromPEM(must(os.ReadFile(*authorityFile))) {
+		log.Fatalf("%s has no PEM certificate", *authorityFile)
+	}
+	if *certificateFile != "" {
+		config.Certificates = []tls.Certificate{must(tls.LoadX509KeyPair(*certificateFile, *certificateFile))}
+	}
+	return config
 }
 
 // encode returns a request's frame. Responses arrive in order, so the correlation id is not needed.

@@ -15,6 +15,7 @@ import (
 const usage = `usage: load COMMAND -bootstrap HOST:PORT [flags]
 
   application   idempotent producers send keyed records at a fixed rate, and a consumer group reads them
+  external      the same, from a program that is named after the flags and uses another client library
   latency       one producer sends records at a fixed rate, and one consumer reads them
   produce       a minimal client repeats one Produce request as fast as the broker answers
   fetch         a minimal client reads the first partition of -topic from its start to its end
@@ -40,6 +41,10 @@ var (
 	members     = flag.Int("members", 2, "application: members of each consumer group")
 	sessions    = flag.Bool("fetch-sessions", true, "application, latency: consumers use fetch sessions (KIP-227), which librdkafka does not")
 
+	commitInterval  = flag.Duration("commit-interval", 0, "application: producers commit a transaction this often, and consumers read only committed records")
+	authorityFile   = flag.String("ca", "", "connect with TLS, and trust the certificates in this PEM file")
+	certificateFile = flag.String("certificate", "", "with -ca: a PEM file with the client's key and certificate")
+
 	recordLimit  = flag.Int64("records", 0, "produce: stop after this many records instead of after -secs")
 	batchRecords = flag.Int("batch-records", 1, "produce: records in a request")
 	inFlight     = flag.Int("inflight", 1, "produce: requests in flight on each connection")
@@ -48,6 +53,7 @@ var (
 
 var commands = map[string]func() report{
 	"application": runApplication,
+	"external":    runExternal,
 	"latency":     runLatency,
 	"produce":     runProduce,
 	"fetch":       runFetch,

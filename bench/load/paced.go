@@ -18,11 +18,18 @@ const (
 	arrivalTimeout = 20 * time.Second
 )
 
+// producer is a *kgo.Client or a *transactionalProducer.
+type producer interface {
+	Produce(context.Context, *kgo.Record, func(*kgo.Record, error))
+	Flush(context.Context) error
+	Close()
+}
+
 // pacedLoad is a set of clients that send records at -rate and measure their end-to-end latency. A record's latency
 // counts from the time at which it was due, so a broker that blocks the producers cannot hide the delay.
 type pacedLoad struct {
 	newRecord func() *kgo.Record
-	producers []*kgo.Client
+	producers []producer
 	consumers []*kgo.Client
 	origin    time.Time // of the due times
 	copies    int64     // how many consumers receive each record
@@ -74,8 +81,7 @@ func (load *pacedLoad) measure() report {
 
 	load.mutex.Lock()
 	defer load.mutex.Unlock()
-	slices.Sort(load.latencies)
-	result.MedianMs, result.P99Ms = quantileMs(load.latencies, 0.5), quantileMs(load.latencies, 0.99)
+	result.setLatencies(load.latencies)
 	return result
 }
 
@@ -108,9 +114,17 @@ func (load *pacedLoad) awaitArrival() {
 }
 
 func (load *pacedLoad) close() {
-	for _, client := range slices.Concat(load.producers, load.consumers) {
-		client.Close()
+	for _, producer := range load.producers {
+		producer.Close()
 	}
+	for _, consumer := range load.consumers {
+		consumer.Close()
+	}
+}
+
+func (result *report) setLatencies(latencies []time.Duration) {
+	slices.Sort(latencies)
+	result.MedianMs, result.P99Ms = quantileMs(latencies, 0.5), quantileMs(latencies, 0.99)
 }
 
 func quantileMs(sorted []time.Duration, quantile float64) float64 {

@@ -15,12 +15,12 @@ type report struct {
 	Megabytes float64 `json:"megabytes"`
 	Requests  int64   `json:"requests"` // only of produce and fetch
 
-	// Only of application and latency.
+	// Only of application, external and latency.
 	Missing  int64   `json:"missing"`
 	MedianMs float64 `json:"median_ms"`
 	P99Ms    float64 `json:"p99_ms"`
 
-	// CPU seconds. "Other" is all that neither the brokers in -pids nor this program used.
+	// CPU seconds. "Other" is all that neither the brokers in -pids nor the clients used.
 	BrokerUser   float64 `json:"broker_user_s"`
 	BrokerKernel float64 `json:"broker_kernel_s"`
 	ClientCPU    float64 `json:"client_cpu_s"`
@@ -33,9 +33,15 @@ type clocks struct {
 	brokerUser, brokerKernel, client, machine float64
 }
 
+// clientPids names the processes that generate the load.
+var clientPids = []string{"self"}
+
 func readClocks() clocks {
-	user, kernel := processSeconds("self")
-	now := clocks{client: user + kernel, machine: machineSeconds()}
+	now := clocks{machine: machineSeconds()}
+	for _, pid := range clientPids {
+		user, kernel := processSeconds(pid)
+		now.client += user + kernel
+	}
 	for _, pid := range strings.FieldsFunc(*brokerPids, func(r rune) bool { return r == ',' }) {
 		user, kernel := processSeconds(pid)
 		now.brokerUser += user

@@ -1,7 +1,7 @@
 """Rafka beside Apache Kafka and other servers under the same loads: Markdown tables of ratios and goals.
 
     make bench                                                              # every row and every build
-    make bench BENCH="--rows 'app-*' --no-pure --rounds 2"                  # the compiled build: 12 minutes
+    make bench BENCH="--rows 'app-*' --no-pure --rounds 2"                  # the compiled build only
     make bench BENCH="--rows 'small-*,fsync' --redis 127.0.0.1:6379@PID --nats 127.0.0.1:4222@PID"
 
 Rafka is measured in both builds. `make run` and pip give the compiled build, or the pure build without a C compiler.
@@ -92,6 +92,11 @@ def arguments() -> argparse.Namespace:
     parser.add_argument("--no-pure", action="store_true", help="do not measure the pure build")
     parser.add_argument("--no-compiled", action="store_true", help="do not measure the compiled build")
     parser.add_argument(
+        "--no-flush-os",
+        action="store_true",
+        help="leave the extra server with flush=os out of the app-* rows",
+    )
+    parser.add_argument(
         "--chart",
         type=Path,
         default=ROOT / "build" / "bench.svg",
@@ -125,7 +130,9 @@ def arguments() -> argparse.Namespace:
         if not any(fnmatch(name, pattern) for name in NAMES):
             parser.error(f"no row matches {pattern}; the rows are {', '.join(NAMES)}")
     args.rows = [name for name in NAMES if any(fnmatch(name, pattern) for pattern in patterns)]
-    needs_java = not args.no_kafka or any(name.startswith("transactions") for name in args.rows)
+    needs_java = not args.no_kafka or any(
+        row.needs_java for row in (*APPLICATIONS, *ROWS) if row.name in args.rows
+    )
     if missing := machine.missing_tools(needs_java):
         parser.exit(
             2, f"The benchmark needs {' and '.join(missing)}. Install what is missing, and add it to PATH.\n"
@@ -168,8 +175,11 @@ class Comparison:
             ["go", "build", "-o", self.temp / "load"], cwd=ROOT / "bench" / "load", check=False
         ).returncode:
             sys.exit("The load generator cannot be built. It needs Go 1.26 or later, and downloads franz-go.")
+        plaintext = [row for row in APPLICATIONS if not row.is_secure]
+        secure = [row for row in APPLICATIONS if row.is_secure]
         for nodes in (1, 3):
-            self.compare(APPLICATIONS, nodes, Launcher.for_applications, self.of_applications)
+            self.compare(plaintext, nodes, Launcher.for_applications, self.of_applications)
+            self.compare(secure, nodes, Launcher.for_secure_applications, self.of_applications)
         self.compare(FSYNC_COSTS, 3, Launcher.for_fsync_costs, self.of_applications)
         if "start" in self.args.rows:
             for build in self.builds:

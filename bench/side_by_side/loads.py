@@ -3,7 +3,9 @@
 import json
 import os
 import subprocess
+import sys
 import time
+from collections.abc import Sequence
 from contextlib import ExitStack, suppress
 from pathlib import Path
 
@@ -11,6 +13,7 @@ from bench.side_by_side.results import Sample, Server
 from bench.side_by_side.rows import Row
 from bench.side_by_side.servers import FLOOR_TOPIC, HERE
 from rafka.client import Admin, ClientError
+from tests.jvm.support import LOGGING, compiled, jars
 
 TICKS = os.sysconf("SC_CLK_TCK")
 MB_A_SECOND = 120
@@ -30,6 +33,17 @@ def cpu_seconds(pids: str) -> tuple[float, float]:
         Path(f"/proc/{pid}/stat").read_text().rpartition(")")[2].split() for pid in pids.split(",") if pid
     ]
     return sum(int(one[11]) for one in stats) / TICKS, sum(int(one[12]) for one in stats) / TICKS
+
+
+def client_program(client: str) -> list[str]:
+    """Return the command for the application load from a client library. franz-go is built in, and has none."""
+    sources = HERE.parent / "load"
+    if client == "librdkafka":
+        return [sys.executable, str(sources / "librdkafka_load.py")]
+    if client == "Java":
+        classes = compiled("server", sources / "ApplicationLoad.java")
+        return ["java", LOGGING, "-cp", f"{classes}:{jars('server')}/*", "ApplicationLoad"]
+    return []
 
 
 class Loads:
@@ -107,12 +121,14 @@ class Loads:
     def _application(self, row: Row, seconds: float) -> Sample:
         """Run a load on a new topic. Its figure is the median latency.
 
-        The load generator creates the topic, forms the group and warms up for two seconds before it measures, so
+        The load generator creates the topic, forms the group and warms up before it measures, so
         only the load generator can read the CPU times at the right moment.
         """
+        program = client_program(row.client)
         report = self._call(
             self.generator,
-            "application",
+            "external" if program else "application",
+            program=program,
             pids=self.server.pids,
             replicas=row.nodes,
             partitions=row.partitions,
@@ -121,9 +137,13 @@ class Loads:
             size=row.value_bytes,
             compression=row.codec,
             fetch_sessions=row.has_fetch_sessions,
+            commit_interval=f"{row.commit_interval_ms}ms",
             secs=seconds,
         )
         records = report["records"]
+        machine_s = sum(
+            report[part] for part in ("broker_user_s", "broker_kernel_s", "client_cpu_s", "other_cpu_s")
+        )
         return Sample(
             report["median_ms"],
             user=1e6 * report["broker_user_s"] / records,
@@ -132,6 +152,7 @@ class Loads:
             p99_ms=report["p99_ms"],
             records_per_s=records / report["secs"],
             client_cpu=1e6 * report["client_cpu_s"] / records,
+            machine_cpu=1e6 * machine_s / records,
         )
 
     def _topic(self, row: Row) -> str:
@@ -149,17 +170,21 @@ class Loads:
         return self.topics[key]
 
     def _delete_topics(self) -> None:
+        if not self.topics:
+            return
         with suppress(ClientError), Admin(self.server.bootstrap) as admin:
             for topic in self.topics.values():
                 admin.delete_topic(topic)
 
-    def _call(self, *command, **options) -> dict:
+    def _call(self, *command, program: Sequence[str] = (), **options) -> dict:
         """Run a load generator, and return its report."""
         options["bootstrap"] = self.server.bootstrap
+        if certificates := self.server.certificates:
+            options |= {"ca": certificates.ca, "certificate": certificates.client()}
         flags = [f"-{name.replace('_', '-')}={value}" for name, value in options.items()]
         timeout_s = options.get("secs", 0) + LOAD_S_MAX
         done = subprocess.run(
-            [*command, *flags], capture_output=True, text=True, check=False, timeout=timeout_s
+            [*command, *flags, *program], capture_output=True, text=True, check=False, timeout=timeout_s
         )
         if done.returncode:
             raise LoadError(done.stderr.strip())

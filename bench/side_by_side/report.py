@@ -18,17 +18,16 @@ from bench.side_by_side.results import (
     with_default_durability,
 )
 from bench.side_by_side.rows import (
-    APPLICATION_GOALS,
     FSYNC_COST_GOAL,
     IDLE_MIB_GOAL,
-    REPLICATED_GOALS,
+    P99_GOAL,
     START_MS_GOAL,
     SYNCED_REDIS_GOAL,
     Row,
 )
 
 FIGURE_NAMES = "median", "99th percentile", "CPU time"
-CIRCUMSTANCES = "user space", "kernel", "load generator", "rate", "other load"
+CIRCUMSTANCES = "user space", "kernel", "load generator", "whole machine", "rate", "other load"
 UNITS = {
     "small": "requests/s",
     "produce": "MB/s",
@@ -89,7 +88,7 @@ def applications(results: Results) -> Iterator[str]:
     yield line(
         "load", "broker", "median ms", "ratio", "p99 ms", "ratio", "CPU µs a record", "ratio", *CIRCUMSTANCES
     )
-    yield "|---|---|--:|---|--:|---|--:|---|--:|--:|--:|---|--:|"
+    yield "|---|---|--:|---|--:|---|--:|---|--:|--:|--:|--:|---|--:|"
     for row, by_server in without_failures(results).items():
         kafka = kafka_figures(by_server) or Figures(0, 0, 0)
         for index, (server, samples) in enumerate(by_server.items()):
@@ -107,14 +106,19 @@ def causes(results: Results) -> Iterator[str]:
     for row, by_server in without_failures(results).items():
         kafka = kafka_figures(by_server)
         for server, samples in by_server.items():
-            if kafka and (missed := missed_goals(row, server, figures(samples), kafka)):
+            missed = missed_goals(row, server, figures(samples), kafka) if kafka else []
+            if server.build and falls_behind(row, samples):
+                missed.append("rate")
+            if missed:
                 cores = (f"{share:.2f}" for share in busy_cores(samples))
                 yield line(row.title, server.name, ", ".join(missed), *cores)
 
 
 def goals_of(row: Row, server: Server) -> tuple[float | None, ...]:
     """Return the highest ratio to Kafka for each of an application's figures."""
-    return (APPLICATION_GOALS if row.nodes == 1 else REPLICATED_GOALS).get(server.name, (None,) * 3)
+    if server.build == "compiled" and server.is_synced:
+        return row.goal, P99_GOAL, row.cpu_goal
+    return None, None, None
 
 
 def missed_goals(row: Row, server: Server, measured: Figures, kafka: Figures) -> list[str]:
@@ -142,7 +146,7 @@ def busy_cores(samples: list[Sample]) -> list[float]:
 
 def fsync_costs(results: Results) -> Iterator[str]:
     yield line("load", "nodes", "median ms", "ratio", "p99 ms", "CPU µs a record", *CIRCUMSTANCES)
-    yield "|---|---|--:|---|--:|--:|--:|--:|--:|---|--:|"
+    yield "|---|---|--:|---|--:|--:|--:|--:|--:|--:|---|--:|"
     for row, by_server in without_failures(results).items():
         unsynced_ms = {
             server.build: figures(samples).median_ms
@@ -160,11 +164,14 @@ def fsync_costs(results: Results) -> Iterator[str]:
 
 def circumstances(row: Row, samples: list[Sample]) -> tuple[str, ...]:
     """Return an application's cells for the columns CIRCUMSTANCES."""
-    rounds = [(sample.user, sample.kernel, sample.client_cpu, sample.others) for sample in samples]
-    user, kernel, client, others = (median(column) for column in zip(*rounds, strict=True))
+    rounds = [
+        (sample.user, sample.kernel, sample.client_cpu, sample.machine_cpu, sample.others)
+        for sample in samples
+    ]
+    *cpu_times, others = (median(column) for column in zip(*rounds, strict=True))
     verdict = "**falls behind**" if falls_behind(row, samples) else "keeps up"
     rate = f"{share_of_rate(row, samples):.0%}: {verdict}"
-    return number(user), number(kernel), number(client), rate, f"{others:.0%}"
+    return *map(number, cpu_times), rate, f"{others:.0%}"
 
 
 def goals(results: Results) -> Iterator[str]:

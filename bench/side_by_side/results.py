@@ -5,6 +5,7 @@ from statistics import median
 from typing import NamedTuple
 
 from bench.side_by_side.rows import KEEPS_UP_GOAL, Row
+from rafka.tls.authority import TlsDirectory
 
 KAFKA = "Kafka"
 """The name of the server with which the others are compared."""
@@ -16,6 +17,7 @@ class Server:
 
     is_synced: whether it syncs before each response; a row can also ask a Kafka broker for that, by its topic.
     build: pure or compiled, if the run has started this server from the checkout.
+    certificates: the files for its clients, if it requires TLS.
     """
 
     name: str
@@ -24,6 +26,7 @@ class Server:
     pids: str
     is_synced: bool = False
     build: str = ""
+    certificates: TlsDirectory | None = None
 
     def serves(self, row: Row) -> bool:
         if self.protocol == "kafka":
@@ -48,6 +51,8 @@ class Sample:
     records_per_s: float = 0
     client_cpu: float = 0
     """The load generator's CPU time, in µs a record."""
+    machine_cpu: float = 0
+    """The whole machine's CPU time, in µs a record: the server, the load, the kernel's threads and all else."""
 
     @property
     def cpu(self) -> float:

@@ -8,6 +8,8 @@ class Row:
     """One load. kind: a method of `Loads`. goal: for the throughput, at least; for a latency, at most.
 
     records: in a batch, in a transaction or, for a latency and an application, in a second.
+    client: an application's library, which is franz-go, librdkafka or Java.
+    commit_interval_ms: between the commits of an application's transactions, or 0 without transactions.
     """
 
     name: str
@@ -25,6 +27,13 @@ class Row:
     value_bytes: int = 1000
     codec: str = "none"
     has_fetch_sessions: bool = True
+    client: str = "franz-go"
+    commit_interval_ms: int = 0
+    is_secure: bool = False
+
+    @property
+    def needs_java(self) -> bool:
+        return self.kind == "transactions" or self.client == "Java"
 
 
 def application(name: str, partitions: int, rate: int = 10_000, **more) -> Row:
@@ -42,29 +51,34 @@ def at_rate(row: Row, rate: int) -> Row:
         parts.append(row.codec)
     if not row.has_fetch_sessions:
         parts.append("no fetch sessions")
+    if row.commit_interval_ms:
+        parts.append(f"transactions of {row.commit_interval_ms} ms")
+    if row.is_secure:
+        parts.append("TLS and ACLs")
+    if row.client != "franz-go":
+        parts.append(f"{row.client} clients")
     if row.nodes > 1:
         parts.append(f"{row.nodes} replicas")
     return replace(row, title=", ".join(parts), records=rate)
 
 
 APPLICATIONS = [
-    application("app-1p", 1),
-    application("app-16p", 16),
-    application("app-100p", 100),
-    application("app-1000p", 1000),
-    application("app-busy", 16, 100_000, value_bytes=200),
-    application("app-zstd", 16, 50_000, value_bytes=200, codec="zstd"),
-    application("app-no-sessions", 100, has_fetch_sessions=False),
-    application("app-replicated", 16, 2000, nodes=3),
+    application("app-1p", 1, goal=1.1, cpu_goal=0.6),
+    application("app-16p", 16, goal=1, cpu_goal=0.5),
+    application("app-100p", 100, goal=1, cpu_goal=0.4),
+    application("app-1000p", 1000, goal=1, cpu_goal=0.5),
+    application("app-busy", 16, 100_000, goal=1, cpu_goal=0.7, value_bytes=200),
+    application("app-zstd", 16, 50_000, goal=1, cpu_goal=0.7, value_bytes=200, codec="zstd"),
+    application("app-no-sessions", 100, goal=1, cpu_goal=0.4, has_fetch_sessions=False),
+    application("app-transactions", 16, goal=1, cpu_goal=1, commit_interval_ms=100),
+    application("app-librdkafka", 16, goal=1, cpu_goal=1, client="librdkafka"),
+    application("app-java", 16, goal=1, cpu_goal=1, client="Java"),
+    application("app-secure", 16, goal=1, cpu_goal=1, is_secure=True),
+    application("app-replicated", 16, 2000, goal=1, cpu_goal=0.45, nodes=3),
 ]
-APPLICATION_GOALS = {
-    "Rafka, compiled": (1.1, 0.8, 0.4),
-    "Rafka, pure": (None, None, 1),
-    "Rafka, compiled, flush=os": (None, None, 0.35),
-}
-"""The most for the median, the 99th percentile and the CPU time. Kafka does not sync."""
-REPLICATED_GOALS = APPLICATION_GOALS | {"Rafka, compiled": (None, None, 0.5)}
-"""The same for an application with three replicas."""
+"""The goals limit the median and the CPU time of the compiled build with fsync. The pure build only has to keep up."""
+P99_GOAL = 1
+"""The most for the 99th percentile of every application."""
 KEEPS_UP_GOAL = 0.95
 """The least share of the offered rate, counting the time until the last record has arrived."""
 

@@ -4,13 +4,15 @@ import argparse
 import socket
 import subprocess
 import tempfile
+from collections.abc import Sequence
 from contextlib import ExitStack
-from dataclasses import dataclass
+from dataclasses import dataclass, replace
 from pathlib import Path
 
 from apache_kafka import Kafka
 from peers import Nodes, Rafka
 
+from bench.side_by_side import security
 from bench.side_by_side.machine import has_c_compiler
 from bench.side_by_side.results import KAFKA, Server
 from rafka.core.api.metadata_response import (
@@ -21,6 +23,7 @@ from rafka.core.api.metadata_response import (
 )
 from rafka.core.api.produce_response import PartitionProduceResponse, ProduceResponse, TopicProduceResponse
 from rafka.core.message import encode
+from rafka.tls.authority import init_directory
 
 HERE = Path(__file__).parent
 FLOOR_TOPIC = "floor"
@@ -62,9 +65,19 @@ class Launcher:
         servers = [*self._kafka(nodes), *(self._rafka(nodes, build, "fsync") for build in self.builds)]
         if nodes > 1:
             return servers
-        if "compiled" in self.builds:
+        if "compiled" in self.builds and not self.args.no_flush_os:
             servers.append(self._rafka(1, "compiled", "os"))
         return [*servers, *self.args.others]
+
+    def for_secure_applications(self, nodes: int) -> list[Server]:
+        """Kafka and each build with their default durability, TLS and ACLs."""
+        certificates = init_directory(self._directory())
+        settings = security.broker_settings(certificates)
+        servers = self._kafka(nodes, settings)
+        servers += [self._rafka(nodes, build, "fsync", settings) for build in self.builds]
+        for server in servers:
+            security.authorize_load(server.bootstrap, certificates)
+        return [replace(server, certificates=certificates) for server in servers]
 
     def for_fsync_costs(self, nodes: int) -> list[Server]:
         return [self._rafka(nodes, build, flush) for build in self.builds for flush in ("fsync", "os")]
@@ -73,21 +86,22 @@ class Launcher:
         servers = [*(self._rafka(nodes, build, "os") for build in self.builds), *self._kafka(nodes)]
         return servers if nodes > 1 else [*servers, *self.args.others, *self._floors()]
 
-    def _rafka(self, nodes: int, build: str, flush: str) -> Server:
+    def _rafka(self, nodes: int, build: str, flush: str, settings: Sequence[str] = ()) -> Server:
+        settings = [*AS_KAFKA, *settings]
         if nodes == 1:
-            rafka = Rafka(self._directory(), flush, self.args.driver, AS_KAFKA, build=build)
+            rafka = Rafka(self._directory(), flush, self.args.driver, settings, build=build)
         else:
             rafka = Nodes(
-                self._directory(), argparse.Namespace(brokers=nodes, flush=flush), AS_KAFKA, build=build
+                self._directory(), argparse.Namespace(brokers=nodes, flush=flush), settings, build=build
             )
         self.stack.callback(rafka.stop)
         name = f"Rafka, {build}" if flush == "fsync" else f"Rafka, {build}, flush=os"
         return Server(name, "kafka", rafka.bootstrap, rafka.pids, flush == "fsync", build)
 
-    def _kafka(self, nodes: int) -> list[Server]:
+    def _kafka(self, nodes: int, settings: Sequence[str] = ()) -> list[Server]:
         if self.args.no_kafka:
             return []
-        kafka = Kafka(self._directory(), "os", nodes)
+        kafka = Kafka(self._directory(), "os", nodes, settings)
         self.stack.callback(kafka.stop)
         return [Server(KAFKA, "kafka", kafka.bootstrap, kafka.pids)]
 

@@ -73,14 +73,27 @@ def test_nothing_is_compared_without_figures_of_kafka(others):
 @pytest.mark.parametrize(
     ("row", "build", "ratios"),
     [
-        (ONE_PARTITION, "compiled", ["1.00 ≤ 1.1: met", "0.90 ≤ 0.8: **missed**", "0.45 ≤ 0.4: **missed**"]),
-        (REPLICATED, "compiled", ["1.00", "0.90", "0.45 ≤ 0.5: met"]),
-        (ONE_PARTITION, "pure", ["1.00", "0.90", "0.45 ≤ 1: met"]),
+        (ONE_PARTITION, "compiled", ["1.05 ≤ 1.1: met", "0.90 ≤ 1: met", "0.55 ≤ 0.6: met"]),
+        (REPLICATED, "compiled", ["1.05 ≤ 1: **missed**", "0.90 ≤ 1: met", "0.55 ≤ 0.45: **missed**"]),
+        (ONE_PARTITION, "pure", ["1.05", "0.90", "0.55"]),
     ],
 )
 def test_each_build_is_judged_by_its_own_goals(row, build, ratios):
-    results = {row: {kafka(): [sample(10, 100, 100)], rafka(build): [sample(10, 90, 45)]}}
+    results = {row: {kafka(): [sample(10, 100, 100)], rafka(build): [sample(10.5, 90, 55)]}}
     assert list(report.applications(results))[-1].split(" | ")[3:8:2] == ratios
+
+
+def test_the_pure_build_misses_its_goal_only_by_falling_behind():
+    (missed,) = list(report.causes(RESULTS))[2:]
+    assert missed.startswith(f"| {MANY_PARTITIONS.title} | Rafka, pure | rate |")
+
+
+@pytest.mark.parametrize("table", [report.applications, report.fsync_costs])
+def test_the_cpu_time_of_the_whole_machine_has_a_column(table):
+    rounds = [Sample(5, 15, 5, 0, machine_cpu=cpu_us) for cpu_us in (70, 200, 80)]
+    headings, rule, cells = (line.split("|") for line in table({ONE_PARTITION: {rafka(): rounds}}))
+    assert len(headings) == len(rule) == len(cells)
+    assert cells[headings.index(" whole machine ")] == " 80.0 "
 
 
 def test_the_cost_of_fsync_compares_each_build_with_itself():
