@@ -67,8 +67,8 @@ class Now:
     @hot
     def __init__(self, mono: float, wall: float) -> None:
         # A user's clock for a client may give floats, which a compiled class cannot store.
-        self.mono = MonoNs(int(mono))
-        self.wall = WallMs(int(wall))
+        self.mono = MonoNs(int(mono))  # type: ignore[misc]  # a value is frozen only for mypy
+        self.wall = WallMs(int(wall))  # type: ignore[misc]
 
     def at(self, mono: MonoNs) -> "Now":
         """Return both times of another moment, supposing that the wall clock has kept pace."""

@@ -184,7 +184,7 @@ class SimProcess:
         time_ns = self._world.time_ns
         wall = self._wall_at_start + int((time_ns - self.started_ns) * self.wall_rate) // MS
         mono: MonoNs = self._mono_at_0 + time_ns  # type: ignore[assignment]  # a call a turn, for the checker alone
-        return Now(mono, wall)  # type: ignore[arg-type]
+        return Now(mono, wall)
 
     # ---- external events -----------------------------------------------------------------------------
 

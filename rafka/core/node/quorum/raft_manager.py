@@ -101,7 +101,7 @@ class RaftManager:
         """Whether `tick` has work."""
         self._is_troubled = False
         """Whether the disk has failed since the last successful sync of the log."""
-        self._now = Now(MonoNs(0), 0)  # type: ignore[arg-type]
+        self._now = Now(MonoNs(0), 0)
         """The time of the latest call, for the callbacks that get none."""
         self._ticket = 0
         self._waiters: dict[int, CommitWaiter] = {}
