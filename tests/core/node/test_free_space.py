@@ -15,6 +15,8 @@ from rafka.core.node.free_space import NEARLY_FULL
 from rafka.core.record.builder import build_batch
 from tests.core.coordinator.transaction.conftest import TransactionWorld
 from tests.core.node.brokers import Cluster
+from tests.core.node.datapath.batches import made
+from tests.core.node.datapath.test_produce import only, producing
 from tests.core.node.replicas.test_manager import Producer
 from tests.core.node.replicas.test_offline_replicas import Sick
 from tests.core.node.world import WALL_MS, World
@@ -201,3 +203,15 @@ def test_the_handovers_end_if_no_replica_has_room():
     keep_trying(25)
     assert 0 < cluster.image().leader_epoch == leader_epoch
     assert sorted(cluster.image().isr) == [1, 2, 3], "so markers can be committed"
+
+
+def test_an_internal_topic_may_use_the_space_that_is_kept():
+    world = World(offsets_topic_num_partitions="1")
+    world.create("t", 1)
+    client = world.connect()
+    client.ask(FindCoordinatorRequest(coordinator_keys=["group"]))
+    leave(world, 0)
+    assert produce(world, 1000).error_code == REFUSED
+    batch = made([bytes(1000)], key=b"key")
+    response = client.ask(producing("__consumer_offsets", batch), 9, client_id="__admin_client")
+    assert only(response).error_code == 0

@@ -280,3 +280,14 @@ def test_batches_that_may_have_left_the_page_cache_are_not_served_unchecked():
     assert log.newest_slice(1, 2, consumer.world.now) is not None
     consumer.wait(2 * TRUST_NS // 1_000_000 + 1)
     assert log.newest_slice(1, 2, consumer.world.now) is None
+
+
+def test_a_consumer_that_is_behind_gets_all_its_partitions_in_one_response(monkeypatch):
+    """Its partitions stay awake, so an early response would cost it a round trip and save nothing."""
+    consumer = caught_up_consumer(10)
+    limit_partitions_a_turn(monkeypatch, 4)
+    consumer.produce_to_all()
+    consumer.produce_to_all()
+    consumer.fetch(USUAL[0], {"partition_max_bytes": 100})  # one batch
+    consumer.wait(0)
+    assert consumer.positions == dict.fromkeys(range(10), 2)

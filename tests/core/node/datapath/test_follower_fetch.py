@@ -1,5 +1,7 @@
 """Followers that keep up get the newest batches of the leader's logs without a search."""
 
+from rafka.core.api.fetch_request import FetchPartition, FetchRequest, FetchTopic
+from rafka.core.node.datapath import fetch
 from rafka.core.record.batch import Header
 from tests.core.node.brokers import Cluster
 from tests.core.node.datapath.batches import made
@@ -66,3 +68,17 @@ def test_followers_need_no_search_after_more_changed_partitions_than_a_turn_allo
             topic.produce(index, 1)
         topic.cluster.wait(1200, step=300)
     assert {broker.ends("t", index) for broker in topic.cluster.up() for index in (0, 1)} == {(0, 3, 3)}
+
+
+def test_a_follower_without_a_session_is_not_paced_like_a_consumer(monkeypatch):
+    topic = ReplicatedTopic()
+    topic.produce(0, 1)
+    topic.cluster.wait(1200, step=300)
+    monkeypatch.setattr(fetch, "WIDE_PARTITIONS", 0)
+    wanted = FetchTopic(topic="t", partitions=[FetchPartition(partition_max_bytes=1 << 20)])
+    followers = {node_id: topic.cluster[1].connect() for node_id in (2, 3)}
+    for node_id, follower in followers.items():
+        limits = {"max_wait_ms": 60_000, "min_bytes": 1, "max_bytes": 1 << 20}
+        follower.send(FetchRequest(replica_id=node_id, session_epoch=-1, topics=[wanted], **limits), 12)
+    topic.cluster[1].run()
+    assert [len(follower.answers()) for follower in followers.values()] == [1, 1]
