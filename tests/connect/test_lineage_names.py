@@ -10,6 +10,12 @@ from rafka.connect.supervisor.child import ConnectorProcess, RunSettings
 from rafka.connect.supervisor.lineage import STUCK_S, pipeline_record, system_name
 
 
+def connectors_of(text):
+    pipeline = parse_pipeline(Path("copy.toml"), text)
+    settings = RunSettings(ConnectCluster("unused"), "0", print)
+    return [ConnectorProcess(pipeline, index, settings, None) for index in range(len(pipeline.tasks))]
+
+
 @pytest.mark.parametrize(
     ("sink", "name"),
     [
@@ -32,9 +38,7 @@ def test_a_system_is_named_without_credentials(sink, name, monkeypatch):
 
 def test_a_pipeline_has_the_state_of_its_worse_connector():
     text = 'source = { type = "file", path = "in.csv" }\nsink = { type = "sqlite", path = "out.db" }'
-    pipeline = parse_pipeline(Path("copy.toml"), text)
-    settings = RunSettings(ConnectCluster("unused"), "0", print)
-    source, sink = connectors = [ConnectorProcess(pipeline, index, settings, None) for index in (0, 1)]
+    source, sink = connectors = connectors_of(text)
     source.status.state = "finished"
     sink.status.state = "running"
     assert pipeline_record(connectors).state == "running"

@@ -4,15 +4,18 @@ import hashlib
 import json
 from base64 import b64encode
 
+import attrs
 import pytest
 from confluent_kafka.schema_registry import SchemaRegistryClient
 from confluent_kafka.schema_registry.avro import AvroSerializer
 from confluent_kafka.serialization import SerializationContext
 
 from rafka.client import Admin, TopicPartition
+from rafka.connect.supervisor.lineage import pipeline_record
 from rafka.serdes import SchemaRegistry
 from tests.cli import process
 from tests.cli.test_lineage import register
+from tests.connect.test_lineage_names import connectors_of
 from tests.erasure.files import files_with
 from tests.wasm.support import COPY, RECORD, TRAP, module, when
 
@@ -218,10 +221,45 @@ def test_a_sink_fails_an_erasure_only_if_it_has_not_deleted_the_row(
     erasing, topic, sink, values, committed, code
 ):
     fill(erasing, topic, [*((b"u7", value) for value in values), (b"u8", b"Bo")])
-    register_pipeline(erasing, topic, inputs=(topic,), sink=f"{sink} {topic}")
+    register_pipeline(
+        erasing, topic, inputs=(topic,), sink=f"{sink} {topic}", applies_tombstones=sink == "sqlite"
+    )
     with Admin(erasing.broker.bootstrap) as admin:
         admin.alter_group_offsets(f"connect-{topic}", {TopicPartition(topic, 0): committed})
     assert erasing.remaining(topic, "--key", "u7", code=code).keys() == {f"{sink} {topic}"}
+
+
+@pytest.mark.parametrize(
+    ("topic", "runs", "code"),
+    [
+        ("upserted", ["", ""], 0),
+        ("inserted", ['sink.mode = "insert"'], 3),
+        ("formerly-inserted", ['sink.mode = "insert"', ""], 3),
+        ("later-inserted", ["", 'sink.mode = "insert"'], 3),
+        ("keyed-by-value", ['sink.key = ["email"]'], 3),
+        ("transformed", ['transform = [{ type = "unwrap" }]'], 3),
+        ("set-aside", ['dead_letters = "refused-rows"'], 3),
+    ],
+)
+def test_a_committed_tombstone_counts_only_if_the_sink_is_known_to_apply_it(erasing, topic, runs, code):
+    fill(erasing, topic, [(b"u7", b"Ada"), (b"u7", None)])
+    text = (
+        f'source = {{ type = "topic", topic = "{topic}" }}\nsink.type = "sqlite"\nsink.path = "{topic}.db"\n'
+    )
+    with Admin(erasing.broker.bootstrap) as admin:
+        for setting in runs:
+            record = pipeline_record(connectors_of(text + setting))
+            register(admin, f"connect-{topic}", **attrs.asdict(record, recurse=False))
+        admin.alter_group_offsets(f"connect-{topic}", {TopicPartition(topic, 0): 2})
+    assert len(erasing.remaining(topic, "--key", "u7", code=code)) == 1
+
+
+def test_a_sink_behind_another_pipeline_may_have_the_person_under_another_key(erasing):
+    fill(erasing, "members", [(b"u7", b"Ada"), (b"u7", None), (b"u8", b"Bo")])
+    fill(erasing, "aliases", [(b"ada", b"Ada"), (b"u8", b"Bo")])
+    register_pipeline(erasing, "alias", inputs=("members",), outputs=("aliases",))
+    register_pipeline(erasing, "aliases", inputs=("aliases",), sink="sqlite aliases", applies_tombstones=True)
+    assert "sqlite aliases" in erasing.remaining("members", "--key", "u7", code=3)
 
 
 def test_the_command_says_when_it_matches_other_bytes_than_the_given_ones(erasing):

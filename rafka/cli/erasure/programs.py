@@ -17,11 +17,11 @@ from rafka.core.api.offset_fetch_response import OffsetFetchResponse
 
 def has_passed(cluster: ConnectionPool, program: LineageNode, offsets: Mapping[TopicPartition, int]) -> bool:
     """Whether a program or a group has committed its work on the records at these offsets. Raises RafkaError."""
-    committed = perform(cluster, _committed_offsets, _group_of(program), list(offsets))
+    committed = perform(cluster, _committed_offsets, group_of(program), list(offsets))
     return all(committed.get(partition, -1) > offset for partition, offset in offsets.items())
 
 
-def _group_of(program: LineageNode) -> str:
+def group_of(program: LineageNode) -> str:
     """Return the group of a program or a plain group. The field `group` is empty until a program has committed."""
     return program.id.partition(":")[2]
 
@@ -42,7 +42,7 @@ def log_keys(cluster: ConnectionPool, graph: LineageGraph, program: LineageNode)
 
     A message can quote a record in any form, so no search could tell which messages are about the person.
     """
-    status_prefix = _group_of(program).removeprefix("connect-").encode() + b"/"
+    status_prefix = group_of(program).removeprefix("connect-").encode() + b"/"
 
     def is_log_line(key: bytes, _line: bytes) -> bool:
         return program.kind == TRANSFORM and key == program.name.encode()

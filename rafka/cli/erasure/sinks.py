@@ -3,25 +3,28 @@
 from collections.abc import Iterator
 from contextlib import suppress
 from functools import partial
-from typing import Final
 
-from rafka.cli.erasure.programs import has_passed
+from rafka.cli.erasure.programs import group_of, has_passed
 from rafka.cli.erasure.search import TopicSearch
 from rafka.cli.erasure.topics import WaitLimit
 from rafka.cli.network.pool import ConnectionPool
+from rafka.cli.network.scripts import perform
 from rafka.client.reports.lineage.graph import SYSTEM, LineageGraph, LineageNode
+from rafka.client.reports.lineage.record import read_record
 from rafka.core.errors import RafkaError
 
-_SQL_SINKS: Final = ("sqlite ", "postgres ", "mysql ")
-"""The name of an outside system begins with the type of its connector."""
 
-
-def sql_pipelines(graph: LineageGraph, topic: LineageNode) -> Iterator[LineageNode]:
-    """Yield the pipelines that write a topic to a database."""
+def deleting_pipelines(
+    cluster: ConnectionPool, graph: LineageGraph, topic: LineageNode
+) -> Iterator[LineageNode]:
+    """Yield the pipelines that are known to apply a topic's tombstones to a database."""
     for read in graph.outgoing(topic.id):
-        outputs = (graph.nodes[edge.target] for edge in graph.outgoing(read.target))
-        if any(output.kind == SYSTEM and output.name.startswith(_SQL_SINKS) for output in outputs):
-            yield graph.nodes[read.target]
+        reader, record = graph.nodes[read.target], None
+        if any(graph.nodes[edge.target].kind == SYSTEM for edge in graph.outgoing(reader.id)):
+            with suppress(RafkaError):  # an unreadable record proves nothing
+                record = perform(cluster, read_record, group_of(reader))
+        if record is not None and record.applies_tombstones:
+            yield reader
 
 
 def has_applied_tombstones(

@@ -26,7 +26,7 @@ from rafka.cli.erasure.outcome import (
 from rafka.cli.erasure.programs import has_passed, log_keys
 from rafka.cli.erasure.rebuilds import QueryRebuilds
 from rafka.cli.erasure.search import TopicSearch, is_compacted, may_read, search_topic
-from rafka.cli.erasure.sinks import has_applied_tombstones, sql_pipelines
+from rafka.cli.erasure.sinks import deleting_pipelines, has_applied_tombstones
 from rafka.cli.erasure.topics import TopicEraser, WaitLimit, await_copies
 from rafka.cli.erasure.unreached import advice_for, copies_elsewhere, is_tenants_view
 from rafka.cli.network.pool import ConnectionPool
@@ -199,8 +199,12 @@ class LineageErasure:
 
     def _seems_clean(self, system: LineageNode) -> bool:
         """Whether each topic that feeds an outside system never had the person, or has deleted the person there."""
+        cleaned_ms = self._eraser.cleaned_ms
+        # A program between a named topic and the sink's input may have given the person another key.
+        never_had_person = all(cleaned_ms.get(topic) == 0 for topic in self._topics)
         verdicts = [
-            self._eraser.cleaned_ms.get(topic) == 0 or (topic, edge.source) in self._deleted_by_sink
+            (never_had_person or topic in self._topics)
+            and (cleaned_ms.get(topic) == 0 or (topic, edge.source) in self._deleted_by_sink)
             for edge in self._graph.incoming(system.id)
             for topic in self._graph.input_topics(edge.source)
             if topic_node_id(topic) in self._certain
@@ -275,7 +279,7 @@ class LineageErasure:
             self._note_missed_records(node, search)
 
     def _note_deletions(self, node: LineageNode, search: TopicSearch, keys: list[bytes]) -> None:
-        pipelines = list(sql_pipelines(self._graph, node))
+        pipelines = list(deleting_pipelines(self._cluster, self._graph, node))
         # An earlier erasure has removed the records that would tell.
         if not pipelines or self._eraser.last_erasures(node.name, keys):
             return

@@ -7,6 +7,7 @@ from typing import Final
 from urllib.parse import urlsplit
 
 from rafka.client.reports.lineage.record import PIPELINE, ProgramRecord
+from rafka.connect.connectors.sql.database import UpsertSettings
 from rafka.connect.pipeline.topics import PLACEHOLDER
 from rafka.connect.supervisor.child import ConnectorProcess
 from rafka.connect.worker.task import ConnectTask
@@ -50,7 +51,18 @@ def pipeline_record(connectors: Sequence[ConnectorProcess]) -> ProgramRecord:
         error=worst.status.error,
         lag=first.status.lag.get("records", -1) if reads is None else -1,
         has_open_outputs=has_open_outputs,
+        applies_tombstones=reads is not None and _applies_tombstones(last.task),
     )
+
+
+def _applies_tombstones(task: ConnectTask) -> bool:
+    """Whether a sink task commits a tombstone's offset only after it has deleted the row of the tombstone's key."""
+    settings = task.settings
+    if not isinstance(settings, UpsertSettings) or settings.mode != "upsert":
+        return False
+    # A transform may drop a tombstone or change a key, and the setting `key` may identify rows by a field of the
+    # value. With a dead-letter topic, the task continues after a deletion that the database has refused.
+    return not (task.transforms or settings.key or task.dead_letters)
 
 
 def connector_state(connector: ConnectorProcess) -> str:

@@ -3,7 +3,7 @@
 import pytest
 
 from rafka.client.offsets import TopicPartition
-from rafka.client.reports.lineage.record import ProgramRecord, register_program
+from rafka.client.reports.lineage.record import ProgramRecord, encode_record, read_record, register_program
 from rafka.client.reports.lineage.report import describe_lineage
 from tests.mirrors.pair import CODECS, sites
 
@@ -38,3 +38,15 @@ def test_a_stopped_program_outlives_the_retention_of_offsets():
     site.admin("delete_topic", "orders")
     site.admin("create_topic", "orders")
     site.until(lambda: not site.script(describe_lineage, CODECS, 0).parts())
+
+
+@pytest.mark.parametrize("finalized", [300, 400])
+def test_a_record_mentions_tombstones_only_once_the_upgrade_is_finalized(finalized, monkeypatch):
+    (site,) = sites(1)
+    site.admin("create_topic", "orders")
+    monkeypatch.setattr("rafka.client.capabilities.is_unfinalized", lambda _, release: finalized < release)
+    record = ProgramRecord(kind="pipeline", state="running", inputs=("orders",), applies_tombstones=True)
+    for _ in range(2):
+        site.script(register_program, "connect-export", record)
+        text = encode_record(site.script(read_record, "connect-export"))
+        assert ("applies_tombstones" in text) == (finalized == 400)

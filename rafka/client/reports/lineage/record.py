@@ -19,16 +19,19 @@ from typing import Final
 
 import attrs
 
+from rafka.client.capabilities import TOMBSTONE_REPORTS, is_usable
 from rafka.client.errors import ClientError, check
 from rafka.client.group.requests import commit_request, find_coordinator, offset_fetch_request
 from rafka.client.network.topology import Topology, metadata_request
 from rafka.client.offsets import Position, TopicPartition
 from rafka.client.script import Steps, call
 from rafka.client.views import APPLICATION_PREFIX
+from rafka.core.api.api_versions_response import ApiVersionsResponse
 from rafka.core.api.metadata_response import MetadataResponse
 from rafka.core.api.offset_commit_response import OffsetCommitResponse
 from rafka.core.api.offset_fetch_response import OffsetFetchResponse, OffsetFetchResponseGroup
 from rafka.core.errors import ErrorCode
+from rafka.core.metadata.features import versions_request
 from rafka.core.security.acl.model import AclOperation
 from rafka.core.types import LINEAGE_SUFFIX
 from rafka.formats.secret_text import hide_secrets
@@ -76,6 +79,8 @@ class ProgramRecord:
     """The records that wait in the outside source, or -1 if that is unknown."""
     has_open_outputs: bool = False
     """Whether the records decide which topics are written. The stored outputs of earlier runs are then kept."""
+    applies_tombstones: bool = False
+    """Whether each tombstone is known to delete its key's row in the sink. Stored only if true of all earlier runs."""
     omitted: int = 0
     """The number of topics for which the stored record had no room."""
     reported_ms: int = attrs.field(default=0, eq=False)
@@ -150,6 +155,8 @@ def _shortened(text: str, chars_max: int) -> str:
 def encode_record(stored: ProgramRecord) -> str:
     """Return a stored record as ASCII text. If the topics do not fit, the longest list loses its last ones."""
     fields = attrs.asdict(stored)
+    if not stored.applies_tombstones:
+        del fields["applies_tombstones"]  # a cluster with an unfinalized upgrade must not get a new field
     topics = {field: list(getattr(stored, field)) for field in TOPIC_FIELDS}
     while True:
         fields |= {field: " ".join(tags) for field, tags in topics.items()}
@@ -256,7 +263,12 @@ def register_program(
             stored,
             error=stored.error or _shortened(earlier.error, ERROR_CHARS_MAX + 6),
             outputs=tuple(dict.fromkeys([*stored.outputs, *kept_outputs])),
+            # The sink still has the rows whose tombstones an earlier run has ignored.
+            applies_tombstones=stored.applies_tombstones and earlier.applies_tombstones,
         )
+    elif stored.applies_tombstones:
+        versions = yield from call(versions_request(), ApiVersionsResponse, node=node)
+        stored = attrs.evolve(stored, applies_tombstones=is_usable(TOMBSTONE_REPORTS, versions))
 
     positions = {TopicPartition(name, 0): Position(NO_OFFSET) for name in readable[:COPIES_MAX]}
     commit = commit_request(topology, group, positions, "", -1)
