@@ -78,6 +78,8 @@ def run_tests(name: str, options: argparse.Namespace, pytest_options: Sequence[s
         "-q",
         "--continue-on-collection-errors",
         f"--hypothesis-seed={ROUND}",
+        # A property with `derandomize` has chosen fixed examples, which no round changes.
+        f"-Wignore:The --hypothesis-seed={ROUND} option has no effect",
         *shlex.split(suite.options),
     ]
     share = options.share
