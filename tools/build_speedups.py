@@ -40,6 +40,7 @@ C_FLAGS = (
     "-DCYTHON_INLINE=",
     "-shared",
     "-fPIC",
+    "-fno-plt",
     "-fwrapv",
     "-fvisibility=hidden",
     "-w",
@@ -49,6 +50,13 @@ REDIRECTED = {
     "__Pyx_PyLong_From_wide": "box",
     "__Pyx_PyLong_As_wide": "unbox",
     "__Pyx_AddTraceback": "add_frame",
+    "__Pyx_PyObject_GetAttrStr": "get_attribute",
+    "__Pyx_PyObject_SetAttrStr": "set_attribute",
+    "__Pyx_PyObject_FastCallMethod": "call_method",
+    "__Pyx_TypeTest": "has_c_type",
+    "__Pyx_PyList_Append": "append_item",
+    "__Pyx_PyList_Pop": "pop_item",
+    "__Pyx_PyBytes_Join": "join_buffers",
 }
 """The functions of Cython's runtime in whose place those of `support.h` are called."""
 
@@ -141,10 +149,14 @@ def compile_library(translation: Translation, folder: Path, extra_flags: Sequenc
 
 
 def _redirected(c_code: str) -> str:
-    """Rename the calls of the REDIRECTED functions. Their declarations and definitions begin with `static`."""
+    """Rename the calls of the REDIRECTED functions. Their declarations and definitions begin with `static` or `#`."""
     names = re.compile(rf"\b(?:{'|'.join(REDIRECTED)})\b")
+    # Only the clean-up after an exception releases a temporary variable in a line of its own.
+    c_code = re.sub(r"(?m)^ *__Pyx_XDECREF(?=\(.*__pyx_t_\d+\)+;$)", "release", c_code)
     return "".join(
-        line if line.startswith("static") else names.sub(lambda name: REDIRECTED[name[0]], line)
+        line
+        if line.lstrip().startswith(("static", "#"))
+        else names.sub(lambda name: REDIRECTED[name[0]], line)
         for line in c_code.splitlines(keepends=True)
     )
 

@@ -55,7 +55,7 @@ def test_the_sample_is_clean_until_a_check_of_bounds_is_removed(sanitized, tmp_p
     build(tree, **sanitized)
     assert sanitized_result(tree, sanitized, "sample_calls.py", "outcomes")
 
-    header, check = tree / "tools/speedups/support.h", "position <= view.len - size"
+    header, check = tree / "tools/speedups/buffers.h", "position <= view.len - size"
     assert check in header.read_text("utf-8")
     header.write_text(header.read_text("utf-8").replace(check, "position <= view.len"), "utf-8")
     build(tree, **sanitized)

@@ -4,7 +4,6 @@ The translation keeps Python's meaning, and only chooses cheaper operations wher
 
     log.log_end_offset + 1     a field of a C struct, and an addition of C integers
     log.refuses(now)           a direct C call, if the method is hot
-    data.high_watermark        a read of the slot, if the class is not hot
     ENTRY.pack(...)            a C function (`layouts.py`)
 
 Local variables get the prefix `v_` and fields `f_`, so that no name is a keyword of Cython or C.
@@ -44,8 +43,6 @@ class Needs:
     fields: set[tuple[Class, str]] = field(default_factory=set)
     """The fields that hot code uses. Only these get C types."""
     struct_methods: dict[tuple[layouts.Layout, str], None] = field(default_factory=dict)
-    slots: dict[tuple[Class, str], int] = field(default_factory=dict)
-    """The number of the cache for each field of a class that is not hot."""
     constants: dict[tuple[str, str], int] = field(default_factory=dict)
     """The number of the cache for each class and constant, by module and name."""
 
@@ -182,13 +179,6 @@ class Expressions:
             return _unparsed(ast.BoolOp(node.op, [ast.Name(self.condition(part)) for part in node.values]))
         return f"({self.typed(node)} != 0)" if self.scope.type_of(node) == INT else self.text(node)
 
-    def slot_cache(self, receiver: ast.expr, name: str) -> str | None:
-        """Return the address of the cache for a field of a class that is not hot."""
-        cls = self.scope.type_of(receiver).cls
-        if cls is None or cls.is_hot or cls.owner_of(name) is None:
-            return None
-        return f"&slot_caches[{self.needs.slots.setdefault((cls, name), len(self.needs.slots))}]"
-
     def _with_translated_parts(self, node: ast.expr) -> ast.expr:
         result = copy.copy(node)
         for name, part in ast.iter_fields(node):
@@ -227,8 +217,6 @@ class Expressions:
         if cls is not None and cls.is_hot and (owner := cls.owner_of(name)):
             self.needs.fields.add((owner, name))
             return f"{self.typed(receiver)}.f_{name}"
-        if cache := self.slot_cache(receiver, name):
-            return f"get_slot({self.text(receiver)}, {name!r}, {cache})"
         return f"{self.boxed(receiver) if cls else self.text(receiver)}.{name}"
 
     def _item(self, node: ast.Subscript, container: ast.expr, index: ast.expr) -> str:
@@ -383,6 +371,8 @@ class Expressions:
                 INT,
             ):
                 return f"append_number({self.text(numbers)}, {self.text(number)})"
+            case ast.Attribute(items, "clear"), [] if type_of(items).name == "list":
+                return f"clear_list({self.text(items)})"
             case ast.Name("len"), [value]:
                 method = self.scope.method(value, "__len__")
                 return f"{method.c_name if method and method.is_hot else 'len'}({self.text(value)})"

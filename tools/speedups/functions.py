@@ -161,29 +161,9 @@ class FunctionTranslator:
     def _assignment(self, targets: list[ast.expr], value: ast.expr, kind: Type) -> str:
         expressions = self._expressions
         value_text = expressions.text(value)
-        match targets:
-            case [ast.Attribute(receiver, name)] if cache := expressions.slot_cache(receiver, name):
-                return f"set_slot({value_text}, {expressions.text(receiver)}, {name!r}, {cache})"
-            case [ast.Tuple(parts)] if any(map(self._is_slot, parts)):
-                return self._unpacking(parts, value, kind)
         for target in targets:
             expressions.bind(target, kind)
         return " = ".join([*map(self._target, targets), value_text])
-
-    def _is_slot(self, target: ast.expr) -> bool:
-        return isinstance(target, ast.Attribute) and bool(
-            self._expressions.slot_cache(target.value, target.attr)
-        )
-
-    def _unpacking(self, targets: list[ast.expr], value: ast.expr, kind: Type) -> str:
-        """Unpack into temporary variables first, because a slot is assigned by a call."""
-        names = [f"{value.lineno}_{index}" for index in range(len(targets))]
-        self._scope.local_names.update(names)
-        temporaries: list[ast.expr] = [ast.Name(name) for name in names]
-        steps = [self._assignment([ast.Tuple(temporaries)], value, kind)]
-        for target, temporary in zip(targets, temporaries, strict=True):
-            steps.append(self._assignment([target], temporary, self._scope.type_of(temporary)))
-        return "; ".join(steps)
 
     def _update(self, node: ast.AugAssign) -> str:
         current = copy.copy(node.target)

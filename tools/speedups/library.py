@@ -76,7 +76,6 @@ class Library:
         ]:
             bodies[missing[0]] = FunctionTranslator(missing[0], needs).lines()
         self._add("cdef enum:", *(module.c_name for module in self._modules))
-        self._add(f"cdef SlotCache[{len(needs.slots) + 1}] slot_caches")
         self._add(f"cdef PyObject *constant_caches[{len(needs.constants) + 1}]")
         _refuse_recursion(bodies)
         for cls in self._classes:

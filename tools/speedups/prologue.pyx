@@ -5,13 +5,13 @@
 
 cimport cython
 from cpython.object cimport PyObject
+from libc.errno cimport errno
 
+import array
 import struct
 
 cdef extern from "support.h":
     ctypedef long long wide  # Cython needs only the kind of an external type, and not its size
-    ctypedef struct SlotCache:
-        pass
 
     wide multiply(wide, wide) except? -1
     wide shift_left(wide, wide) except? -1
@@ -25,6 +25,7 @@ cdef extern from "support.h":
     int pin(object, Py_buffer *) except -1
     void unpin "PyBuffer_Release"(Py_buffer *)
     int pinned_byte(Py_buffer *, wide) except -1
+    void keep_array_samples(object, object)
     wide number_at(object, wide) except? -1
     object append_number(object, wide)
     object buffer_slice(object, Py_ssize_t, Py_ssize_t)
@@ -40,16 +41,19 @@ cdef extern from "support.h":
     object constant_of(int, object, PyObject **)
     bint has_class(object, object)
     object blank_instance(object)
-    object get_slot(object, object, SlotCache *)
-    int set_slot(object, object, object, SlotCache *) except -1
+    object clear_list(object)
 
     bint is_interpreted
     int register_globals(const char *, dict) except -1
     object new_entry(const char *, object)
     list expose_fields(const char *, dict)
 
+cdef extern from "unistd.h" nogil:
+    long syscall(long, ...)
+
 # The names under which `expose_fields` finds the built-in types of fields.
 globals().update(list=list, dict=dict, object=object)
+keep_array_samples(array.array("q"), array.array("I"))
 
 
 def link_module(bytes name, dict names):
@@ -69,6 +73,16 @@ def interpret(bint is_wanted):
     cdef bint was_interpreted = is_interpreted
     is_interpreted = is_wanted
     return was_interpreted
+
+
+def system_call(long number, long first, long second, long third, long fourth, long fifth, long sixth):
+    """Return the result of a system call, or its negated errno. ctypes takes twenty times the instructions."""
+    cdef long result
+    with nogil:
+        result = syscall(number, first, second, third, fourth, fifth, sixth)
+        if result == -1:
+            result = -errno
+    return result
 
 
 cdef raise_like_struct(layout, method, tuple arguments):
