@@ -2,7 +2,7 @@
 
 A sequence counts records, wraps from 2^31 - 1 to 0, and starts at 0 in each epoch. The log remembers a producer's
 last five batches and answers a retry of one with its offset. An unknown producer (expired, or never seen) may start
-at any sequence. An entry is an immutable tuple, so a rollback puts the previous entry back.
+at any sequence. An entry is immutable (`producer_table.py`), so a rollback puts the previous entry back.
 
 If a batch is refused for lack of space or replicas, the next batch must not overtake it when the problem ends. For a
 known producer the sequence check ensures that. For an unknown producer the log remembers the earliest refused or lost
@@ -19,21 +19,24 @@ remembers the lowest sequence, but only for transactions.
 from collections.abc import Iterable
 
 from rafka.core.errors import ErrorCode
+from rafka.core.log.producer_table import (
+    BATCH,
+    BATCHES_KEPT,
+    HEAD,
+    HEAD_AND_BATCH,
+    BatchMetadata,
+    ProducerStateEntry,
+    ProducerTable,
+    packed,
+    unpacked,
+)
 from rafka.core.record.batch import Header
 from rafka.core.record.validate import BatchRejection
 from rafka.core.shape import value
 from rafka.speedups import hot
 
-BATCHES_KEPT = 5
 SEQUENCES = 1 << 31
 """The number of different sequences, at which they wrap."""
-_STILL_KEPT = slice(1 - BATCHES_KEPT, None)
-"""The remembered batches that stay when another is added."""
-
-BatchMetadata = tuple[int, int, int]
-"""The first sequence, last sequence and base offset of a batch."""
-ProducerStateEntry = tuple[int, tuple[BatchMetadata, ...], int]
-"""Producer epoch, the last batches (oldest first), wall-clock ms of the last append."""
 
 
 @value
@@ -67,8 +70,8 @@ class Producers:
     def __init__(self) -> None:
         self.is_changed = False
         """Whether the state has changed since the newest snapshot."""
-        self._states: dict[int, ProducerStateEntry] = {}
-        self._undo: list[tuple[int, int, ProducerStateEntry | None]] = []
+        self._states: dict[int, bytes] = {}
+        self._undo: list[tuple[int, int, bytes | None]] = []
         """For each batch that is not written yet: its base offset, its producer id and that producer's previous
         entry.
         """
@@ -86,16 +89,20 @@ class Producers:
     def check(self, header: Header) -> ErrorCode | Duplicate | None:
         """Return None if a batch may be appended, or else the reason. The state does not change."""
         state = self._states.get(header.producer_id)
-        if state is not None:
-            epoch, batches, _ = state
-            if header.producer_epoch == epoch and batches and header.base_sequence == batches[-1][1] + 1:
+        if state is not None and len(state) > HEAD.size:
+            epoch, _wall_ms, _first_sequence, last_sequence, _base_offset = HEAD_AND_BATCH.unpack_from(state)
+            if header.producer_epoch == epoch and header.base_sequence == last_sequence + 1:
                 return None  # the usual case: the next sequence
-        return None if header.is_control else self._check_unusual(header, state)  # markers have no sequence
+        return None if header.is_control else self._check_unusual(header)  # markers have no sequence
 
-    def _check_unusual(
-        self, header: Header, state: ProducerStateEntry | None
-    ) -> ErrorCode | Duplicate | None:
+    def entry(self, producer: int) -> ProducerStateEntry | None:
+        """Return a producer's state; None if the producer is unknown."""
+        state = self._states.get(producer)
+        return None if state is None else unpacked(state)
+
+    def _check_unusual(self, header: Header) -> ErrorCode | Duplicate | None:
         """Check a batch of records that does not simply continue its producer's last one."""
+        state = self.entry(header.producer_id)
         if state is None:
             awaited = self._awaited.get(header.producer_id)
             if awaited is None or awaited[0] != header.producer_epoch:
@@ -162,7 +169,7 @@ class Producers:
 
         That holds for all remembered batches: after a crash the state may have to be rebuilt from the log alone.
         """
-        state = self._states.get(header.producer_id)
+        state = self.entry(header.producer_id)
         if state is None or (header.is_transactional and header.producer_epoch < state[0]):
             return False
         durable_offsets = [base_offset for _, _, base_offset in state[1] if base_offset < durable_offset]
@@ -182,12 +189,7 @@ class Producers:
             return
         state = self._states.get(producer)
         self._undo.append((base_offset, producer, state))
-        batches = state[1] if state is not None and state[0] == header.producer_epoch else ()
-        if not header.attributes & 0x20:  # not a control batch
-            first_sequence = header.base_sequence
-            newest = (first_sequence, (first_sequence + header.last_offset_delta) % SEQUENCES, base_offset)
-            batches = batches[_STILL_KEPT] + (newest,)
-        self._states[producer] = (header.producer_epoch, batches, wall_ms)
+        self._states[producer] = _state_after(state, header, base_offset, wall_ms)
         self.is_changed = True
         if self._awaited:
             self._awaited.pop(producer, None)
@@ -217,9 +219,9 @@ class Producers:
         while undo and undo[-1][0] >= offset:
             _, producer, previous = undo.pop()
             if producer in self._states:
-                self._note_unwritten(producer, self._states[producer])
+                self._note_unwritten(producer, unpacked(self._states[producer]))
             if previous is None:
-                epoch, batches, wall_ms = self._states.pop(producer)
+                epoch, batches, wall_ms = unpacked(self._states.pop(producer))
                 if batches:
                     self._await(producer, epoch, batches[0][0], wall_ms)
             else:
@@ -227,7 +229,7 @@ class Producers:
 
     def load(self, states: dict[int, ProducerStateEntry]) -> None:
         """Replace the state by that of a snapshot."""
-        self._states = states
+        self._states = {producer: packed(entry) for producer, entry in states.items()}
         self._undo.clear()
         if self._awaited:
             self._awaited = {
@@ -242,7 +244,7 @@ class Producers:
         with the time of its last append.
         """
         states, unknown = {}, {}
-        for producer, (epoch, batches, wall_ms) in self._states.items():
+        for producer, (epoch, batches, wall_ms) in self.states().items():
             kept = tuple(batch for batch in batches if batch[2] < offset)
             if kept:
                 states[producer] = (epoch, kept, wall_ms)
@@ -261,7 +263,7 @@ class Producers:
         earlier_states = self.states()
         for base_offset, producer, previous in reversed(self._undo):
             if base_offset >= offset and previous is not None:
-                earlier_states[producer] = previous
+                earlier_states[producer] = unpacked(previous)
         states = {}
         for producer, (epoch, batches, wall_ms) in earlier_states.items():
             kept = tuple(batch for batch in batches if batch[2] < offset)
@@ -271,28 +273,33 @@ class Producers:
 
     def states(self) -> dict[int, ProducerStateEntry]:
         """Return a copy of the state."""
-        return dict(self._states)
+        return {producer: unpacked(state) for producer, state in self._states.items()}
+
+    def table(self) -> ProducerTable:
+        """Like `states`, for a caller that reads the copy over several turns. Taking it is quick."""
+        return ProducerTable(dict(self._states))
 
     def active(self) -> list[tuple[int, int, int, int]]:
         """List every producer: id, epoch, last sequence (-1: none), wall-clock ms of its last append."""
         return [
             (producer, epoch, batches[-1][1] if batches else -1, wall_ms)
-            for producer, (epoch, batches, wall_ms) in self._states.items()
+            for producer, (epoch, batches, wall_ms) in self.states().items()
         ]
 
+    @hot
     def epoch_of(self, producer: int) -> int:
         """Return a producer's latest epoch; -1 if it is unknown."""
         state = self._states.get(producer)
-        return -1 if state is None else state[0]
+        return -1 if state is None else _epoch_in(state)
 
     def batches_of(self, producer: int, epoch: int) -> tuple[BatchMetadata, ...]:
         """Return a producer's remembered batches, oldest first, if this is its latest epoch."""
-        state = self._states.get(producer)
+        state = self.entry(producer)
         return state[1] if state is not None and state[0] == epoch else ()
 
     def last_offset(self, producer: int) -> int:
         """Return the base offset of an active producer's last batch; -1 if none is remembered."""
-        batches = self._states[producer][1]
+        batches = unpacked(self._states[producer])[1]
         return batches[-1][2] if batches else -1
 
     def end_offset(self, producer: int) -> int:
@@ -321,11 +328,30 @@ class Producers:
         kept = {
             producer_id: state
             for producer_id, state in self._states.items()
-            if state[2] >= before_ms or producer_id in busy_producers
+            if HEAD.unpack_from(state)[1] >= before_ms or producer_id in busy_producers
         }
         if len(kept) < len(self._states):
             self._states = kept
             self.is_changed = True
+
+
+@hot
+def _state_after(state: bytes | None, header: Header, base_offset: int, wall_ms: int) -> bytes:
+    """Return a producer's packed entry after one more batch or marker. A new epoch forgets the earlier batches."""
+    epoch = header.producer_epoch
+    if state is None or _epoch_in(state) != epoch:
+        state = b""
+    if header.is_control:
+        return HEAD.pack(epoch, wall_ms) + state[HEAD.size :]
+    last_sequence = (header.base_sequence + header.last_offset_delta) % SEQUENCES
+    newest = HEAD_AND_BATCH.pack(epoch, wall_ms, header.base_sequence, last_sequence, base_offset)
+    return newest + state[HEAD.size : HEAD.size + (BATCHES_KEPT - 1) * BATCH.size]
+
+
+@hot
+def _epoch_in(state: bytes) -> int:
+    epoch, _wall_ms = HEAD.unpack_from(state)
+    return epoch
 
 
 def _follows(sequence: int, other: int) -> bool:

@@ -21,6 +21,7 @@ These words are Rafka's own:
 
 from abc import abstractmethod
 from bisect import bisect_right
+from collections.abc import Mapping
 from operator import attrgetter
 from typing import TYPE_CHECKING
 
@@ -35,7 +36,8 @@ from rafka.core.log.formats.chain import NO_PRODUCERS, seed
 from rafka.core.log.formats.producer_snapshot import TransactionSnapshot
 from rafka.core.log.formats.txn_index import TXN_INDEX
 from rafka.core.log.journal.queue import JournalQueue
-from rafka.core.log.producers import Producers, ProducerStateEntry
+from rafka.core.log.producer_table import ProducerStateEntry
+from rafka.core.log.producers import Producers
 from rafka.core.log.read.index_cache import IndexCache
 from rafka.core.log.read.tail import Tail
 from rafka.core.log.segment import Segment, file_name
@@ -123,7 +125,7 @@ class RecoveryPoint:
     latest_time: int
     epoch: tuple[int, int]
     """The newest leader epoch and its start offset."""
-    producers: dict[int, ProducerStateEntry] | None
+    producers: Mapping[int, ProducerStateEntry] | None
     """None if the last producer snapshot is still up to date."""
     is_end: bool
     """Whether the segment was rolled here."""
@@ -491,6 +493,7 @@ class LogState:
         return False
 
     @property
+    @hot
     def lacks_originals(self) -> bool:
         """Whether a hold's owner has yet to read batches that reached this replica compacted, or not at all."""
         for initial in self.config.holds:  # cheaper than a generator
@@ -570,6 +573,7 @@ class LogState:
         transaction_index = [] if self.transactions is None else [file_name(segment.base_offset, TXN_INDEX)]
         return segment.file_names() + transaction_index
 
+    @hot
     def has_open_transaction(self, producer_id: int) -> bool:
         """Return whether a producer has transactional batches after its last marker."""
         return self.transactions is not None and producer_id in self.transactions.open

@@ -19,7 +19,7 @@ from rafka.core.log.formats.chain import NO_PRODUCERS, UNKNOWN
 from rafka.core.log.formats.checkpoint import CLEANED_UP_TO, LOG_START, log_start_text, replace
 from rafka.core.log.formats.producer_snapshot import states_in
 from rafka.core.log.formats.txn_index import TXN_INDEX
-from rafka.core.log.producers import ProducerStateEntry
+from rafka.core.log.producer_table import ProducerStateEntry
 from rafka.core.log.read import index_loader, offsets, search
 from rafka.core.log.recovery import recovery_point
 from rafka.core.log.recovery.producer_search import search_producers

@@ -153,6 +153,7 @@ class Header:
         return self.attributes & TRANSACTIONAL != 0
 
     @property
+    @hot
     def is_control(self) -> bool:
         """Whether its records are markers, not data."""
         return self.attributes & CONTROL != 0

@@ -15,7 +15,8 @@ from collections.abc import Sequence
 
 from rafka.core.log.formats.log_ends import LOG_ENDS
 from rafka.core.log.log import Log
-from rafka.core.log.producers import BATCHES_KEPT, BatchMetadata, Producers
+from rafka.core.log.producer_table import BATCHES_KEPT, BatchMetadata
+from rafka.core.log.producers import Producers
 from rafka.core.log.segment import base_offset_of
 from rafka.core.node.datapath.delayed_fetch import DelayedFetch
 from rafka.core.node.node import Node

@@ -35,6 +35,8 @@ from rafka.core.coordinator.shard import ShardDecision
 from rafka.core.counters import Histogram
 from rafka.core.log.compaction.removals import LogErasure, Removals
 from rafka.core.log.log import Log
+from rafka.core.log.producer_table import packed
+from rafka.core.log.producers import Producers
 from rafka.core.log.segment import Segment
 from rafka.core.log.state import FileDeletions, PendingWrite, RecoveryPoints, StartCheckpoint
 from rafka.core.log.tiered.chunk import RemoteChunk
@@ -222,6 +224,8 @@ def _add_new_parts(converter: Converter, node: Node) -> None:
             new.policy = node.partitions.policy_for(new.log.config)
         elif isinstance(new, LogConfig):
             new.__attrs_post_init__()  # derives its flags
+        elif isinstance(new, Producers):
+            _pack_entries(new)
         elif isinstance(new, LeaderHints):
             new.partitions = node.partitions
         elif isinstance(new, ShareFetchHandler):
@@ -233,12 +237,19 @@ def _add_new_parts(converter: Converter, node: Node) -> None:
             new.rebalancer.history = GroupHistory(node.out)
 
 
+def _pack_entries(producers: Any) -> None:
+    """Pack the entries of producers, which the releases kept as tuples."""
+    producers._states = {producer: packed(entry) for producer, entry in producers._states.items()}
+    producers._undo = [
+        (offset, producer, entry and packed(entry)) for offset, producer, entry in producers._undo
+    ]
+
+
 def _renew_containers(new: object) -> None:
     """Replace the deques and sets that the releases had in every partition."""
     match new:
         case Log():
             new.queue, new.in_flight = list(new.queue), list(new.in_flight)
-            new.producers._undo = list(new.producers._undo)
             new.start_checkpoint.snapshots = tuple(new.start_checkpoint.snapshots)
             assert new.deletions is not None
             new.deletions.scheduled = list(new.deletions.scheduled)

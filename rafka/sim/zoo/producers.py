@@ -12,9 +12,9 @@ the bug's source, a description, the checkers that may report it (such as "LO1")
 from typing import Any
 
 from rafka.core.errors import ErrorCode
-from rafka.core.log import producers as producer_state
 from rafka.core.log import roll
 from rafka.core.log.formats import producer_snapshot
+from rafka.core.log.producer_table import BATCHES_KEPT, packed
 from rafka.core.log.producers import SEQUENCES, Duplicate, Producers
 from rafka.core.log.recovery import loader
 from rafka.core.metadata.producer_ids import BLOCK, ProducerIds
@@ -48,13 +48,13 @@ def _no_duplicates(plant: Plant) -> None:
 def _narrow_window(plant: Plant) -> None:
     def update(original: Any, producers: Any, header: Any, base_offset: int, wall_ms: int) -> None:
         original(producers, header, base_offset, wall_ms)
-        state = producers._states.get(header.producer_id)
+        state = producers.entry(header.producer_id)
         if state is None:
             return
         epoch, batches, appended_ms = state
         if len(batches) > 1:
             plant.hit()
-            producers._states[header.producer_id] = (epoch, batches[-1:], appended_ms)
+            producers._states[header.producer_id] = packed((epoch, batches[-1:], appended_ms))
 
     plant.patch(Producers, "update", update)
 
@@ -63,7 +63,7 @@ def _narrow_window(plant: Plant) -> None:
 def _no_wrap(plant: Plant) -> None:
     def check(original: Any, producers: Any, header: Any) -> Any:
         verdict = original(producers, header)
-        state = producers._states.get(header.producer_id)
+        state = producers.entry(header.producer_id)
         if verdict is None and state is not None and state[1]:
             _, last_sequence, _ = state[1][-1]
             if last_sequence == SEQUENCES - 1:
@@ -184,7 +184,7 @@ def _expires_active(plant: Plant) -> None:
 
 
 # The description of T02 names this number.
-assert producer_state.BATCHES_KEPT == 5
+assert BATCHES_KEPT == 5
 
 
 @bug(
@@ -220,7 +220,7 @@ def _cleans_the_former(plant: Plant) -> None:
     def needs(original: Any, producers: Any, header: Any, durable_offset: int) -> Any:
         if not original(producers, header, durable_offset):
             return False
-        _, batches, _ = producers._states[header.producer_id]
+        _, batches, _ = producers.entry(header.producer_id)
         if any(header.base_offset < base_offset < durable_offset for _, _, base_offset in batches):
             plant.hit()
             return False

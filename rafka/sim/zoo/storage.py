@@ -90,9 +90,9 @@ def _retries_sync(plant: Plant) -> None:
 )
 def _keeps_producers(plant: Plant) -> None:
     def roll_back(original: Any, producers: Any, offset: int) -> None:
-        states = producers.states()
+        states = dict(producers._states)
         original(producers, offset)
-        if producers.states() != states:
+        if producers._states != states:
             plant.hit()
             producers._states = states
 

@@ -25,10 +25,12 @@ a producer that retries several batches after a restart would be refused.
 Source: Kafka's `ProducerStateManager`.
 """
 
+from collections.abc import Mapping
 from struct import Struct, error
 from typing import Any
 
-from rafka.core.log.producers import SEQUENCES, BatchMetadata, ProducerStateEntry
+from rafka.core.log.producer_table import BatchMetadata, ProducerStateEntry
+from rafka.core.log.producers import SEQUENCES
 from rafka.core.record.crc32c import crc32c
 from rafka.core.record.stream import CpuSteps, finish
 from rafka.core.shape import value
@@ -63,21 +65,22 @@ class TransactionSnapshot:
 
 
 def snapshot_of(
-    states: dict[int, ProducerStateEntry], transactions: TransactionSnapshot | None = None
+    states: Mapping[int, ProducerStateEntry], transactions: TransactionSnapshot | None = None
 ) -> bytes:
     """Encode a snapshot in one step."""
     return finish(snapshot_steps(states, transactions))
 
 
 def snapshot_steps(
-    states: dict[int, ProducerStateEntry], transactions: TransactionSnapshot | None
+    states: Mapping[int, ProducerStateEntry], transactions: TransactionSnapshot | None
 ) -> CpuSteps[bytes]:
     """Encode a snapshot in steps that yield their CPU time. The arguments must not change between the steps."""
     epochs, starts = (
         ({}, {}) if transactions is None else (transactions.coordinator_epochs, transactions.open)
     )
     parts = [_count.pack(len(states))]
-    former = [_count.pack(sum(len(batches) > 1 for _, batches, _ in states.values()))]
+    former: list[bytes] = []
+    former_count = 0
     for producer, (epoch, batches, wall_ms) in states.items():
         last_sequence, last_offset, delta = -1, -1, 0
         if batches:
@@ -87,6 +90,7 @@ def snapshot_steps(
         transaction = epochs.get(producer, -1), starts.get(producer, -1)
         parts.append(_entry.pack(producer, epoch, last_sequence, last_offset, delta, wall_ms, *transaction))
         if len(batches) > 1:
+            former_count += 1
             former.append(_former.pack(producer, len(batches) - 1))
             former += [_batch.pack(*batch) for batch in batches[:-1]]
         yield ENTRY_NS
@@ -94,7 +98,7 @@ def snapshot_steps(
         former.append(transactions.settled_offset.to_bytes(8))
         for rows in (transactions.ended, transactions.indexes):
             former += [_count.pack(len(rows)), *(_row.pack(*row) for row in rows)]
-    content = b"".join(parts + former)
+    content = b"".join([*parts, _count.pack(former_count), *former])
     return _head.pack(VERSION, crc32c(content)) + content
 
 

@@ -75,7 +75,7 @@ from rafka.core.log.formats.producer_snapshot import (
     transactions_in,
 )
 from rafka.core.log.formats.txn_index import TXN_INDEX
-from rafka.core.log.producers import ProducerStateEntry
+from rafka.core.log.producer_table import ProducerStateEntry
 from rafka.core.log.read import index_loader
 from rafka.core.log.recovery import recovery_point, transaction_files
 from rafka.core.log.recovery.first_segment import missing_before

@@ -6,7 +6,8 @@ epoch, so most truncations of its log need a search, and must not read a whole s
 
 from collections.abc import Mapping
 
-from rafka.core.log.producers import BATCHES_KEPT, Producers, ProducerStateEntry
+from rafka.core.log.producer_table import BATCHES_KEPT, ProducerStateEntry
+from rafka.core.log.producers import Producers
 from rafka.core.log.read import search
 from rafka.core.log.segment import Segment
 from rafka.core.log.state import LogState

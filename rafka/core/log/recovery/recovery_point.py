@@ -78,7 +78,7 @@ def take(
     if is_newest:
         log.points.due_at = -1
         if log.producers.is_changed:
-            producers = log.producers.states()
+            producers = log.producers.table()
             log.producers.is_changed = False
     return RecoveryPoint(
         segment,
