@@ -53,7 +53,7 @@ class Turns:
 
     def make_ring(self):
         """Return an io_uring that drops syncs, and runs the client instead of waiting."""
-        from rafka.io.drivers.ring import FSYNC, NOP, SQ_TASKRUN, Ring
+        from rafka.io.drivers.ring import ENTER_GETEVENTS, FSYNC, NOP, SQ_TASKRUN, Ring
 
         ring = Ring()
         real_syscall, words, submissions = ring._syscall, ring._words, ring._sqes
@@ -72,9 +72,7 @@ class Turns:
                 self._client.switch()
             self._turn_start_s = time.thread_time()
             self._toggle_counting()
-            return real_syscall(
-                number, descriptor, submitted, 0, 1, None, None
-            )  # 1 is IORING_ENTER_GETEVENTS
+            return real_syscall(number, descriptor, submitted, 0, ENTER_GETEVENTS, 0, 0)
 
         ring._syscall = syscall
         return ring

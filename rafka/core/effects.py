@@ -68,7 +68,8 @@ class Write:
     precedes_sync: bool = False
     """Whether a Sync of the file follows, and nothing depends on the Written until that has been answered too.
 
-    The driver need not begin a turn for such a Written.
+    The driver need not begin a turn for such a Written. In a file of the journal, the driver may also overwrite the
+    rest of the write's last block with zeros.
     """
 
 

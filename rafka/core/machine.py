@@ -133,6 +133,7 @@ class Alarms(Generic[K]):
     not_before: int = 0
     """No alarm is due before this time, so a turn can skip `pop_due`."""
 
+    @hot
     def __contains__(self, key: K) -> bool:
         """Return whether the alarm `key` is set."""
         return key in self._due
@@ -438,7 +439,9 @@ class OffsetWaiters(Generic[W]):
             if reached > offset:
                 break
             released.append(waiter)
-        if released:
+        if len(released) == len(self._queue):
+            self._queue.clear()
+        else:
             del self._queue[: len(released)]
         return released
 

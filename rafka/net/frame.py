@@ -100,6 +100,7 @@ class Frames:
         self.is_mid_frame = self._body is not None or bool(self._head)
         return frames
 
+    @hot
     def _cut(self, data: memoryview, frames_max: int) -> list[memoryview]:
         assert not self._lent, "the driver receives into the lent buffer until it is full"
         frames: list[memoryview] = []

@@ -82,6 +82,18 @@ def replacements(judge: Judge) -> list[tuple[object, str, object]]:
 
         return sync
 
+    def write_of(real, sync):
+        def write(self, operation):
+            # A direct write is a sync too.
+            if problem("hang-write", operation.fd) or problem("hang-sync", operation.fd):
+                threading.Timer(HANG_POLL_S, self.soon, [lambda: write(self, operation)]).start()
+            elif number := problem("write", operation.fd) or problem("sync", operation.fd):
+                sync(self, Broken(operation, number), is_dir=False)
+            else:
+                real(self, operation)
+
+        return write
+
     def read_of(real, sync):
         def read(self, operation):
             number = problem("read", operation.fd)
@@ -98,6 +110,7 @@ def replacements(judge: Judge) -> list[tuple[object, str, object]]:
     for driver in (PortableDriver, UringDriver):
         found.append((driver, "sync", sync_of(driver.sync)))
         found.append((driver, "read", read_of(driver.read, driver.sync)))
+        found.append((driver, "write", write_of(driver.write, driver.sync)))
     return found
 
 

@@ -46,6 +46,24 @@ def disk(request, tmp_path):
     return played
 
 
+def test_frames_of_the_journal_follow_each_other_whatever_their_sizes(disk):
+    file, rng = File("journal/0"), Random(0)
+
+    def script(s):
+        yield from s.ask(MakeDir(File("journal")))
+        content = b""
+        for size in (1, 4095, 4096, 5000, 3, 2 << 20, 7, 20_000, 100):
+            frame, write_token, sync_token = rng.randbytes(size), s.token(), s.token()
+            write = Write(file, len(content), [frame[:16], frame[16:]], write_token, precedes_sync=True)
+            s.do(write, Sync(file, sync_token))
+            content += frame
+            assert (yield from s.ask(Read(file, 0, len(content)))).data == content
+            for answer in (Written(file, write_token), Synced(file, sync_token)):
+                yield from s.until(lambda answer=answer: answer in s.events)
+
+    disk(script)
+
+
 @pytest.mark.pure
 @pytest.mark.parametrize("driver", DRIVERS)
 @pytest.mark.parametrize("precedes_sync", [False, True])

@@ -3,6 +3,7 @@
 The rules are only what POSIX promises. They share no code with the simulator's disk:
 
 - A change of a file's content is durable once an fsync or fdatasync of that file, which began after the change, has ended.
+- A write through a descriptor with O_DSYNC is durable once it has ended.
 - A new, renamed or removed name is durable once such an fsync of its directory has ended.
 - Every other change may be kept or lost, independently of all others. A write may also be torn at sector boundaries, and
   may make its file longer without its data arriving.

@@ -4,8 +4,10 @@ The trace also has the broker's responses, so it tells exactly which requests we
 """
 
 import re
+from bisect import insort
 from collections import defaultdict
 from dataclasses import dataclass
+from operator import attrgetter
 from pathlib import Path, PurePosixPath
 
 from tests.power_cut.file_system import Change, Inode, NameChange, SizeChange, WriteChange
@@ -83,6 +85,8 @@ def _without_other_processes(calls: list[SystemCall]) -> list[SystemCall]:
 @dataclass
 class Descriptor:
     inode: Inode
+    is_synchronous: bool
+    """Whether it has O_DSYNC, with which a write makes its own bytes durable, and no others."""
     position: int = 0
     """Where `write` writes."""
 
@@ -130,7 +134,7 @@ class TracedHistory:
             if path.parent not in self._inodes:
                 return
             self._create(path, call.end_time, is_directory=False)
-        self._descriptors[call.result] = Descriptor(self._inodes[path])
+        self._descriptors[call.result] = Descriptor(self._inodes[path], "O_DSYNC" in call.numbers[2])
         if "O_TRUNC" in call.numbers[2]:
             self._add(SizeChange(self._inodes[path], call.end_time, 0, may_shrink=True))
 
@@ -167,6 +171,10 @@ class TracedHistory:
             case "write":
                 self._add(WriteChange(inode, time, descriptor.position, data))
                 descriptor.position += len(data)
+            case "pwrite64" if descriptor.is_synchronous:
+                position = int(call.numbers[-1])
+                change = WriteChange(inode, call.start_time, position, data, durable_time=time)
+                insort(self.changes, change, key=attrgetter("time"))
             case "pwrite64" | "pwritev":
                 self._add(WriteChange(inode, time, int(call.numbers[-1]), data))
             case "pwritev2":  # its last argument has flags

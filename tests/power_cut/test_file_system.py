@@ -53,3 +53,12 @@ def test_a_later_sector_may_survive_without_an_earlier_one(tmp_path):
 def test_an_unsynced_rename_leaves_the_old_name_or_the_new(tmp_path):
     rename = f"1 rename({quoted('/data/a')}, {quoted('/data/b')}) = 0"
     assert trees_after(tmp_path, [*CREATE, SYNC_NAMES, rename]) == {(("a", b""),), (("b", b""),)}
+
+
+def test_a_write_with_o_dsync_makes_only_its_own_bytes_durable(tmp_path):
+    synchronous = [
+        f"1 openat(AT_FDCWD, {quoted('/data/a')}, O_WRONLY|O_DSYNC|O_DIRECT) = 5",
+        f"1 pwrite64(5, {quoted('y')}, 1, 1) = 1",
+    ]
+    trees = trees_after(tmp_path, [*CREATE, SYNC_NAMES, WRITE, *synchronous])
+    assert trees == {(("a", b"xy"),), (("a", b"\0y"),)}

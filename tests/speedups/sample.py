@@ -394,3 +394,65 @@ def traceback() -> object:
         return method_of_none(Account(parent=Account(entries=None)))
     except AttributeError as error:
         return [(frame.filename, frame.name, frame.line) for frame in extract_tb(error.__traceback__)]
+
+
+# Cheaper forms of Python's operations
+
+
+@hot
+def joined(first: bytes, second: bytes) -> object:
+    return b"".join([first]), b"".join([first, second]), b"-".join([first, second]), b"".join((first, second))
+
+
+@hot
+def joined_with_anything(number: int | None) -> object:
+    return b"".join([b"a", array("q", [1]) if number else number])
+
+
+@hot
+def word_of_view(index: int) -> int:
+    words: memoryview = memoryview(bytes(range(240, 253)))[1:].cast("I")
+    return words[index]
+
+
+@hot
+def refilled(count: int) -> object:
+    items: list[object] = []
+    popped = []
+    for _ in range(2):
+        for index in range(max(min(count, 64), 0)):
+            items.append([index])
+        popped.append((items.pop(), len(items)))
+        items.clear()
+    return popped, items
+
+
+@hot
+def _use(item: Any) -> object:
+    item.number += 1
+    return item.number, item.title()
+
+
+def changing_classes() -> object:
+    """Let the same places in compiled code meet several classes, and a class that changes."""
+
+    class Slotted:
+        __slots__ = ("number",)
+
+        def title(self) -> str:
+            return "first"
+
+    class Open(Slotted):
+        pass
+
+    slotted, shadowed = Slotted(), Open()
+    slotted.number = shadowed.number = 0
+    results = [_use(shadowed)]
+    shadowed.title = lambda: "own"
+    results += [_use(shadowed), _use(slotted)]
+    Slotted.title = lambda _: "second"
+    results.append(_use(slotted))
+    Slotted.__setattr__ = lambda *_: None
+    results.append(_use(slotted))
+    Slotted.number = property(lambda _: -1)
+    return [*results, _use(slotted)]

@@ -22,6 +22,10 @@ INLINE Py_buffer *view_of(PyObject *data, char format, int size) {
 INLINE Py_buffer *plain_view(PyObject *data) { return view_of(data, 'B', 1); }
 
 OUTLINE PyObject *buffer_slice(PyObject *data, Py_ssize_t start, Py_ssize_t stop) {
+    if (PyBytes_CheckExact(data)) {
+        Py_ssize_t size = PySlice_AdjustIndices(Py_SIZE(data), &start, &stop, 1);
+        return size == Py_SIZE(data) ? Py_NewRef(data) : PyBytes_FromStringAndSize(PyBytes_AS_STRING(data) + start, size);
+    }
     Py_buffer *view = plain_view(data);
     if (!view) return PySequence_GetSlice(data, start, stop);
     Py_ssize_t length = PySlice_AdjustIndices(view->len, &start, &stop, 1);

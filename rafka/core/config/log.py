@@ -156,6 +156,7 @@ class LogConfig:
     """A connection's native APPENDs may share a batch, because the session can tell which of them would be refused."""
 
     @property
+    @hot
     def holds(self) -> tuple[Hold, ...]:
         """The holds that these settings require, at the offsets that apply after each start until their owners move
         them.

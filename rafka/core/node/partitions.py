@@ -81,6 +81,7 @@ class Partitions:
     def __iter__(self) -> Iterator[Partition]:
         return iter(list(self._by_log.values()))
 
+    @hot
     def __len__(self) -> int:
         return len(self._by_log)
 

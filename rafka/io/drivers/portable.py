@@ -14,6 +14,7 @@ import signal
 import socket
 import threading
 from collections.abc import Callable
+from functools import partial
 from typing import TYPE_CHECKING
 
 import trio
@@ -25,8 +26,8 @@ from rafka.io.drivers.sockets import SocketConnection
 from rafka.io.limits import tuned_gc
 from rafka.io.log_output import LogOutput, open_log_output
 from rafka.io.signals import handled_signals
-from rafka.io.storage.disk import DiskOperation, PendingRead
-from rafka.io.storage.positional_io import read_into
+from rafka.io.storage.disk import DiskOperation, PendingDirectWrite, PendingRead
+from rafka.io.storage.positional_io import pwrite, read_into
 from rafka.observe.tally import Tally
 from rafka.syncs import sync_data, sync_file
 
@@ -229,6 +230,11 @@ class PortableDriver:
         def call() -> int:
             return read_into(operation.fd, operation.rest(), operation.position())
 
+        self._nursery.start_soon(self._in_thread, operation, call)
+
+    def write(self, operation: PendingDirectWrite) -> None:
+        """Write in a thread."""
+        call = partial(pwrite, operation.fd, operation.blocks, operation.position)
         self._nursery.start_soon(self._in_thread, operation, call)
 
     async def _in_thread(self, operation: DiskOperation, call: Callable[[], int | None]) -> None:

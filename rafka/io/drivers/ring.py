@@ -27,10 +27,10 @@ import os
 import platform
 from collections.abc import Callable
 from struct import Struct
-from typing import Protocol
+from typing import Protocol, cast
 
 from rafka.core.time_units import SECOND
-from rafka.speedups import hot
+from rafka.speedups import MODULE, hot
 
 SETUP, ENTER = 425, 426
 """The numbers of the two system calls."""
@@ -49,7 +49,7 @@ FEATURES = FEATURE_SINGLE_MMAP | FEATURE_NODROP | FEATURE_EXT_ARG
 ENTER_GETEVENTS, ENTER_EXT_ARG = 1 << 0, 1 << 3
 SQES_OFFSET = 0x10000000
 
-NOP, FSYNC, POLL_ADD, CANCEL, READ = 0, 3, 6, 14, 22
+NOP, FSYNC, POLL_ADD, CANCEL, READ, WRITE = 0, 3, 6, 14, 22, 23
 """Opcodes, by their published numbers. Polls are ended by CANCEL, because POLL_REMOVE fails with EALREADY on a poll
 that was just woken, which then keeps its socket open (`io_poll_disarm` in Linux)."""
 FSYNC_DATASYNC = 1
@@ -75,11 +75,7 @@ class RingKernel(Protocol):
     """The kernel side of a ring: Linux, or a simulation of it."""
 
     syscall: Callable[..., int]
-    """Takes the number of a system call and its arguments, and returns -1 on a failure, with `ctypes.get_errno()`
-    set.
-
-    Arguments wider than 32 bits are `c_void_p`, `c_size_t` or None.
-    """
+    """Takes the number of a system call and six integers, and returns its result or the negated errno."""
 
     def map(self, fd: int, size: int, offset: int) -> mmap.mmap:
         """Map a ring's memory, shared with the kernel."""
@@ -106,11 +102,17 @@ class Linux:
 
 def _syscall_function() -> Callable[..., int]:
     """Return `RingKernel.syscall`."""
-    # `argtypes` is not set: it would take 1.5 us of 2.6 us per call. Plain ints are passed as 32 bits, so wider
-    # arguments must be ctypes objects.
+    if MODULE is not None:
+        return cast("Callable[..., int]", MODULE.system_call)
     function = ctypes.CDLL(None, use_errno=True).syscall
-    function.restype = ctypes.c_long
-    return function
+    function.restype = word = ctypes.c_long
+
+    def syscall(number: int, first: int, second: int, third: int, fourth: int, fifth: int, sixth: int) -> int:
+        # Plain integers are passed as 32 bits. Only these three can be wider, and `argtypes` would double the cost.
+        result: int = function(number, first, word(second), third, fourth, word(fifth), word(sixth))
+        return result if result >= 0 else -ctypes.get_errno()
+
+    return syscall
 
 
 @hot
@@ -135,8 +137,8 @@ class Ring:
         self._timespec = (ctypes.c_int64 * 2)()
         # The extended argument of `enter`: a signal mask (none), its size, and the address of the timeout.
         self._arg = (ctypes.c_uint64 * 3)(0, 0, ctypes.addressof(self._timespec))
-        self._arg_at = ctypes.c_void_p(ctypes.addressof(self._arg))
-        self._arg_size = ctypes.c_size_t(ctypes.sizeof(self._arg))
+        self._arg_at = ctypes.addressof(self._arg)
+        self._arg_size = ctypes.sizeof(self._arg)
 
     def _setup(self, entries: int, completions: int) -> tuple[int, int, list[int]]:
         """Create the ring with the best flags that the kernel accepts; return its descriptor, flags and parameters."""
@@ -144,15 +146,15 @@ class Ring:
             params = (ctypes.c_uint32 * (_PARAMS_SIZE // 4))()
             params[1] = completions
             params[2] = flags | SETUP_CLAMP | SETUP_CQSIZE
-            fd = self._syscall(SETUP, entries, ctypes.c_void_p(ctypes.addressof(params)))
+            fd = self._syscall(SETUP, entries, ctypes.addressof(params), 0, 0, 0, 0)
             if fd >= 0:
                 if params[5] & FEATURES == FEATURES:
                     return fd, flags, list(params)
                 self._kernel.close(fd)
                 raise OSError(errno.ENOSYS, "the kernel's io_uring is older than Linux 5.11")
-            if ctypes.get_errno() != errno.EINVAL:
+            if fd != -errno.EINVAL:
                 break
-        raise _error("io_uring_setup")
+        raise _error("io_uring_setup", -fd)
 
     def _map(self, params: list[int]) -> None:
         """Map the ring's memory, and locate its fields as indices of 32-bit words. The module docstring has the
@@ -208,18 +210,16 @@ class Ring:
         if self._early:
             wait_ns = 0
         if wait_ns is None:
-            result = self._syscall(ENTER, self.fd, count, 1, ENTER_GETEVENTS, None, None)
+            result = self._syscall(ENTER, self.fd, count, 1, ENTER_GETEVENTS, 0, 0)
         elif wait_ns == 0:
-            result = self._syscall(ENTER, self.fd, count, 0, ENTER_GETEVENTS, None, None)
+            result = self._syscall(ENTER, self.fd, count, 0, ENTER_GETEVENTS, 0, 0)
         else:
             _TIMESPEC.pack_into(self._timespec, 0, wait_ns // SECOND, wait_ns % SECOND)
             flags = ENTER_GETEVENTS | ENTER_EXT_ARG
             result = self._syscall(ENTER, self.fd, count, 1, flags, self._arg_at, self._arg_size)
-        if result < 0:
-            number = ctypes.get_errno()
-            # After a signal, the timeout or a full completion queue, the caller retries.
-            if number not in (errno.EINTR, errno.ETIME, errno.EBUSY, errno.EAGAIN):
-                raise _error("io_uring_enter")
+        # After a signal, the timeout or a full completion queue, the caller retries.
+        if result < 0 and -result not in (errno.ETIME, errno.EINTR, errno.EBUSY, errno.EAGAIN):
+            raise _error("io_uring_enter", -result)
 
     @hot
     def completions(self) -> list[Completion]:
@@ -230,9 +230,9 @@ class Ring:
         syncs.
         """
         completions = self._take()
-        for _ in range(REENTRIES_MAX):
-            if not self._words[self._sq_flags] & SQ_TASKRUN:
-                break
+        reentries = 0
+        while self._words[self._sq_flags] & SQ_TASKRUN and reentries < REENTRIES_MAX:
+            reentries += 1
             self.enter(0)
             completions += self._take()
         if self._early:
@@ -261,6 +261,7 @@ class Ring:
         self._kernel.close(self.fd)
 
 
+@hot
 def address_of(buffer: memoryview) -> int:
     """Return the address of a non-empty writable buffer. It must stay in place while the kernel may write to it."""
     return ctypes.addressof(ctypes.c_char.from_buffer(buffer))
@@ -309,6 +310,5 @@ def _reason(error: OSError) -> str:
     return f"io_uring does not work here: {error.strerror}"
 
 
-def _error(call: str) -> OSError:
-    number = ctypes.get_errno()
+def _error(call: str, number: int) -> OSError:
     return OSError(number, f"{call}: {os.strerror(number)}")

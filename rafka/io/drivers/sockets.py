@@ -69,7 +69,7 @@ class Slab:
     def __init__(self) -> None:
         self._memory = bytearray(SLAB_SIZE)
         self._previous: bytearray | None = None
-        self._view = memoryview(self._memory)
+        self._view: memoryview = memoryview(self._memory)
         self._end = 0
         self.is_full = False
         """Whether the last receive used all the space, so that its socket may have more data."""
@@ -199,6 +199,7 @@ class SocketConnection:
         """Whether the connection is established and has data to send."""
         return bool(self.outgoing) and not self.is_dialling and not self.is_handshaking
 
+    @hot
     def push(self, pieces: Sequence[Piece], files: OpenFiles) -> None:
         """Queue pieces for sending. Raises OSError if the file of a slice cannot be opened."""
         for piece in pieces:
@@ -208,6 +209,7 @@ class SocketConnection:
                 self.outgoing.append(piece)
                 self.unsent += len(piece)
 
+    @hot
     def _push_slice(self, piece: FileSlice, files: OpenFiles) -> None:
         """Queue the part of a slice that is in its file, and then a copy of the part that is not written yet."""
         start, end = piece.position, piece.position + piece.length

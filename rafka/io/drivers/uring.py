@@ -1,7 +1,8 @@
 """The Linux I/O driver: the event loop waits only on one io_uring. `engine.py` does the work between the waits.
 
 Operations that wait go through the ring: a multishot poll per connection and listener, a one-shot poll for a full
-socket, fdatasync, fsync of directories, and uncached reads. Receives, sends and appends are direct system calls:
+socket, fdatasync, fsync of directories, the journal's direct writes, and uncached reads.
+Receives, sends and appends are direct system calls:
 they never wait, and from Python a submission with its completion costs more than the call (see
 docs/decisions/0003-own-io-uring-ring.md). An idle connection costs one poll request in the kernel, and nothing per
 turn of the loop.
@@ -36,6 +37,7 @@ from rafka.io.drivers.ring import (
     POLL_ADD,
     POLL_MULTISHOT,
     READ,
+    WRITE,
     Ring,
     address_of,
 )
@@ -43,7 +45,7 @@ from rafka.io.drivers.sockets import SocketConnection
 from rafka.io.limits import tuned_gc
 from rafka.io.log_output import LogOutput, open_log_output
 from rafka.io.signals import TERMINATING, handled_signals
-from rafka.io.storage.disk import DiskOperation, PendingRead
+from rafka.io.storage.disk import DiskOperation, PendingDirectWrite, PendingRead
 from rafka.io.storage.positional_io import read_into
 from rafka.observe.tally import Tally
 from rafka.speedups import hot
@@ -111,16 +113,23 @@ class UringDriver:
                 self._soon.popleft()()
 
     def _loop(self) -> int:
-        engine, ring, ended = self._engine, self._ring, self._ended
-        while (code := engine.turns()) is None:
-            ring.enter(0 if ended else engine.wait_ns(monotonic_ns()))
-            completions = ring.completions()
-            if completions:
-                self._dispatch(completions)
-            for _ in range(min(len(ended), COMPLETIONS_A_TURN)):
-                self._completed(*ended.popleft())
-        ring.enter(0)  # closed sockets are released once their polls are removed
+        # The loop itself is interpreted, because only the interpreter runs signal handlers.
+        while (code := self._engine.turns()) is None:
+            self._wait()
+        self._ring.enter(0)  # closed sockets are released once their polls are removed
         return code
+
+    @hot
+    def _wait(self) -> None:
+        """Wait until the engine has work, and tell it what has happened."""
+        ring, ended = self._ring, self._ended
+        ring.enter(0 if ended else self._engine.wait_ns(monotonic_ns()))
+        completions = ring.completions()
+        if completions:
+            self._dispatch(completions)
+        for _ in range(min(len(ended), COMPLETIONS_A_TURN)):
+            number, result = ended.popleft()
+            self._completed(number, result)
 
     def _abandon_operations(self) -> None:
         """Wait for operations in flight after a turn has raised, so that the kernel never writes to freed memory."""
@@ -269,6 +278,20 @@ class UringDriver:
         )
 
     @hot
+    def write(self, operation: PendingDirectWrite) -> None:
+        """Write blocks, which are durable when the operation ends."""
+        blocks = operation.blocks
+        user_data = self._remember(operation) * KINDS + OPERATION
+        self._ring.push(
+            WRITE,
+            operation.fd,
+            user_data,
+            address=address_of(blocks),
+            length=len(blocks),
+            offset=operation.position,
+        )
+
+    @hot
     def _remember(self, operation: DiskOperation) -> int:
         number = self._number()
         self._operations[number] = operation
@@ -277,6 +300,9 @@ class UringDriver:
     @hot
     def _completed(self, number: int, result: int) -> None:
         operation = self._operations.pop(number)
+        if isinstance(operation, PendingDirectWrite):
+            operation.finish(result)  # it has its own way to try again
+            return
         is_dir = number in self._dirs
         if is_dir:
             self._dirs.remove(number)

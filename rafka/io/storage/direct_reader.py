@@ -13,15 +13,11 @@ from collections.abc import Callable
 from concurrent.futures import ThreadPoolExecutor
 from contextlib import suppress
 from functools import partial
-from typing import Final
 
 from rafka.core.effects import Read, ReadDirect
 from rafka.core.events import Loaded
 from rafka.io.storage.disk import Disk
-from rafka.io.storage.positional_io import read_into
-
-BLOCK_BYTES: Final = 4 << 10
-"""O_DIRECT needs the position, the length and the buffer's address to be multiples of the device's block size."""
+from rafka.io.storage.positional_io import BLOCK_BYTES, read_into
 
 
 class DirectReader:

@@ -13,7 +13,8 @@ keeps that promise:
     Sync              starts once no other Sync is in flight, so syncs complete in order
     all of them       wait behind earlier effects queued for this file
 
-The bytes of write-behinds (`write_behind.py`) are written out before any other operation on their file.
+The bytes of write-behinds (`write_behind.py`) are written out before any other operation on their file. A frame of
+the journal is written and synced by one background operation (`direct_writer.py`), for which all others wait.
 
 Rename and Unlink never wait, because an operation in flight holds a descriptor rather than a name. The storage of a
 removed file is freed in the background (`reclaimer.py`), and an Unlink is answered after that.
@@ -49,14 +50,26 @@ from rafka.core.errors import DISK_FULL
 from rafka.core.events import DiskEvent, Done, Event, Failed, Listed, Loaded, Measured, Synced, Written
 from rafka.core.log.directory import DELETED, is_deletion, removal_order
 from rafka.core.types import NO_ANSWER, File, Token
+from rafka.io.storage.direct_writer import DirectWriter
 from rafka.io.storage.files import OpenFile, OpenFiles
 from rafka.io.storage.headroom import Headroom
 from rafka.io.storage.metadata_reserve import first_room_at, reserve
-from rafka.io.storage.positional_io import read_cached
+from rafka.io.storage.positional_io import BLOCK_BYTES, read_cached
 from rafka.io.storage.reclaimer import Reclaimer, hold
 from rafka.io.storage.write_behind import WriteBehind
 from rafka.observe.tally import DIRECTORY, FILE, Tally
 from rafka.speedups import hot
+
+_NOT_ATTEMPTED = (
+    errno.EINVAL,
+    errno.EAGAIN,
+    errno.EINTR,
+    errno.ECANCELED,
+    errno.ENOMEM,
+    errno.EFBIG,
+    *DISK_FULL,
+)
+"""The errors of a direct write that say nothing against the device."""
 
 
 class DiskOperation(Protocol):
@@ -65,7 +78,7 @@ class DiskOperation(Protocol):
     fd: int
 
     def finish(self, result: int) -> None:
-        """Handle the result: bytes read or 0, or a negated errno."""
+        """Handle the result: the bytes read or written, 0, or a negated errno."""
 
 
 class Background(Protocol):
@@ -76,6 +89,9 @@ class Background(Protocol):
 
     def read(self, operation: "PendingRead") -> None:
         """Run one pread into `operation.rest()` at `operation.position()`."""
+
+    def write(self, operation: "PendingDirectWrite") -> None:
+        """Run one pwrite of `operation.blocks` at `operation.position`."""
 
 
 @hot
@@ -99,6 +115,7 @@ class Disk:
         self.pending = 0
         """The number of operations that are in flight or wait for their file."""
         self.behind = WriteBehind(files, self.fail)
+        self._direct = DirectWriter(files)
         self._reclaimer = reclaimer
         self._headroom = Headroom(files.root)
         """The reserved disk space, with which data can still be deleted on a full disk."""
@@ -174,6 +191,8 @@ class Disk:
             if opened.reads or opened.waiting:
                 self._wait(opened, effect)
                 return
+            if effect.precedes_sync and self._write_directly(opened, effect):
+                return
             opened.is_dirty = True
             if effect.position >= opened.room_at:
                 opened.room_at = reserve(opened.fd, effect.position)
@@ -187,6 +206,41 @@ class Disk:
         if effect.token:
             self.answers.append(Written(effect.file, effect.token))
             self.deferrable_answers += effect.precedes_sync
+
+    @hot
+    def _write_directly(self, opened: OpenFile, effect: Write) -> bool:
+        """Start a direct write if it can stand for the Sync that follows; return whether it has started."""
+        if opened.is_dirty or opened.syncing:
+            return False
+        blocks = self._direct.prepare(opened, effect)
+        if blocks is None:
+            return False
+        self._wait(opened, effect)  # it stays first in the queue, so that later effects wait behind it
+        self.background.write(PendingDirectWrite(self, opened, effect, blocks))
+        return True
+
+    @hot
+    def wrote_directly(self, operation: "PendingDirectWrite", result: int) -> None:
+        """Answer a direct write and its Sync. After a refusal or a partial write, repeat both in the ordinary way."""
+        opened, write = operation.opened, operation.effect
+        self._direct.is_writing = False
+        del opened.waiting[0]
+        if result == len(operation.blocks):
+            self.answer(Written(write.file, write.token))
+            sync = opened.waiting[0] if opened.waiting else None
+            if isinstance(sync, Sync):
+                del opened.waiting[0]
+                self.synced(FILE, operation.began, 0)
+                self.answer(Synced(sync.file, sync.token))
+                self._release(opened)
+        elif result >= 0 or -result in _NOT_ATTEMPTED:
+            self._direct.is_supported = result != -errno.EINVAL
+            self._write_late(opened, write)
+        else:
+            # The write or its sync has failed, and a second sync might not report that.
+            self.synced(FILE, operation.began, result)
+            self.fail(write.file, write.token, "sync", OSError(-result, os.strerror(-result)))
+        self.ended(opened)
 
     def _write_from_reserve(self, effect: Write, opened: OpenFile | None = None) -> bool:
         """Retry a write on a full disk with space from the reserve; return whether it succeeded."""
@@ -239,6 +293,7 @@ class Disk:
         else:
             self.answer(Loaded(effect.file, effect.token, bytes(data)))
 
+    @hot
     def _wait(self, opened: OpenFile, effect: DiskEffect) -> None:
         opened.waiting.append(effect)
         self.files.hold(opened)
@@ -297,6 +352,8 @@ class Disk:
 
     def _truncate(self, opened: OpenFile, effect: Truncate) -> None:
         opened.tail = b""
+        opened.direct_end = -1
+        opened.is_dirty = True
         try:
             os.ftruncate(opened.fd, effect.length)
             opened.room_at = first_room_at(opened.name)  # truncation frees the preallocated blocks
@@ -449,6 +506,28 @@ class PendingSync:
         else:
             self.disk.answer(Synced(effect.file, effect.token))
         self.disk.ended(self.opened)
+
+
+@hot
+class PendingDirectWrite:
+    """One write in flight that is durable when it ends."""
+
+    __slots__ = ("began", "blocks", "disk", "effect", "fd", "opened", "position")
+
+    @hot
+    def __init__(self, disk: Disk, opened: OpenFile, effect: Write, blocks: memoryview) -> None:
+        self.began = monotonic_ns()
+        self.disk = disk
+        self.opened = opened
+        self.effect = effect
+        self.blocks = blocks
+        self.position = effect.position - effect.position % BLOCK_BYTES
+        self.fd = opened.direct_fd
+
+    @hot
+    def finish(self, result: int) -> None:
+        """See `DiskOperation`."""
+        self.disk.wrote_directly(self, result)
 
 
 class EvictionSync:

@@ -18,7 +18,6 @@ sent, its next small writes stay in memory as the file's *tail*, and their slice
 import errno
 import os
 import stat
-from bisect import bisect_left, bisect_right
 from collections import OrderedDict
 from collections.abc import Callable, Sequence
 from operator import attrgetter
@@ -43,6 +42,7 @@ RENAMES_OPEN_FILES = os.name != "nt"
 BINARY: int = getattr(os, "O_BINARY", 0)
 _EXISTING = os.O_RDWR | BINARY
 _CREATED = _EXISTING | os.O_CREAT
+_DIRECT: int = os.O_WRONLY | getattr(os, "O_DIRECT", 0) | getattr(os, "O_DSYNC", 0)
 _NAME = attrgetter("name")
 
 
@@ -51,6 +51,8 @@ class OpenFile:
     """One open file, with the state of the operations on it."""
 
     __slots__ = (
+        "direct_end",
+        "direct_fd",
         "fd",
         "holds",
         "is_cached",
@@ -69,11 +71,15 @@ class OpenFile:
     def __init__(self, name: str, fd: int) -> None:
         self.name = name
         self.fd = fd
+        self.direct_fd = -1
+        """A second descriptor, for `direct_writer.py`; -1 if there is none."""
+        self.direct_end = -1
+        """The end of the last direct write. Whoever changes the file in another way must reset it to -1."""
         self.holds = 0
         """The number of operations and slices that keep it open."""
         self.is_cached = True
         self.is_dirty = False
-        """Whether it was written to since its last sync began."""
+        """Whether it was changed since its last sync began."""
         self.sync_error = 0
         """The negated errno of a failed sync that the machine has not heard of."""
         self.reads = 0
@@ -90,6 +96,13 @@ class OpenFile:
         self.waiting: list[DiskEffect] = []
         """The effects that wait for earlier ones on this file, in order; see `disk.py`."""
 
+    def close(self) -> None:
+        """Close the descriptors."""
+        if self.direct_fd >= 0:
+            os.close(self.direct_fd)
+        os.close(self.fd)
+
+    @hot
     def read_slice(self, length: int, position: int) -> bytes:
         """Like `read_some`, for bytes that are to be sent."""
         self.is_followed = True
@@ -103,15 +116,14 @@ class OpenFile:
 class UnwrittenBytes:
     """The end of a file, from `position` on, which is only in memory so far; see `write_behind.py`."""
 
-    __slots__ = ("due_at", "end", "has_failed", "pieces", "position", "starts")
+    __slots__ = ("due_at", "end", "has_failed", "pieces", "position")
 
+    @hot
     def __init__(self, position: int, due_at: int) -> None:
         self.position = position
         self.end = position
         self.pieces: list[bytes] = []
         """The bytes of each append. A single growing buffer would be copied about eight times as it grows."""
-        self.starts: list[int] = []
-        """The file position of each piece."""
         self.has_failed = False
         """Whether a failure to write them has been reported."""
         self.due_at = due_at
@@ -120,12 +132,17 @@ class UnwrittenBytes:
     @hot
     def read(self, start: int, end: int) -> bytes:
         """Return the bytes between two file positions, of which the first is not below `position`."""
-        starts = self.starts
-        if start == starts[-1] and end == self.end:  # what a consumer at the end of the log asks for
-            return self.pieces[-1]
-        first = bisect_right(starts, start) - 1
-        data = b"".join(self.pieces[first : bisect_left(starts, end)])
-        return data[start - starts[first] : end - starts[first]]
+        # Consumers ask for the newest pieces, so the search begins at the end.
+        pieces = self.pieces
+        first, first_position = len(pieces), self.end
+        after_last = first
+        while first_position > start:
+            if first_position >= end:
+                after_last = first
+            first -= 1
+            first_position -= len(pieces[first])
+        data: bytes = pieces[first] if after_last == first + 1 else b"".join(pieces[first:after_last])
+        return data[start - first_position : end - first_position]
 
 
 @hot
@@ -183,6 +200,16 @@ class OpenFiles:
             self._evict(excess, keep=opened)
         return opened
 
+    def open_direct(self, opened: OpenFile) -> bool:
+        """Give a file its `direct_fd`. Return False if the file system has no direct writes."""
+        if opened.direct_fd < 0:
+            try:
+                opened.direct_fd = _open_descriptor(self.path(opened.name), _DIRECT)
+            except OSError as error:
+                if error.errno != errno.EINVAL:
+                    raise
+        return opened.direct_fd >= 0
+
     def _open_fd(self, path: str, flags: int) -> int:
         try:
             return _open_descriptor(path, flags)
@@ -219,6 +246,7 @@ class OpenFiles:
     def write(self, opened: OpenFile, position: int, buffers: Sequence[Buffer]) -> None:
         """Write to a file. If a consumer is reading at its end, keep a copy of a small write as the tail."""
         tail, opened.tail = opened.tail, b""
+        opened.direct_end = -1
         size = write_all(opened.fd, position, buffers)
         # A slice since the last write begins a new tail. Otherwise a write can only extend the existing one.
         if opened.is_followed:
@@ -262,14 +290,14 @@ class OpenFiles:
         assert opened.holds > 0
         opened.holds -= 1
         if opened.holds == 0 and not opened.is_cached:
-            os.close(opened.fd)
+            opened.close()
 
     def _drop(self, opened: OpenFile) -> None:
         assert opened.is_cached
         self._remove(opened.name)
         opened.is_cached = False
         if opened.holds == 0:
-            os.close(opened.fd)
+            opened.close()
 
     def _add(self, opened: OpenFile) -> None:
         self._open[opened.name] = opened

@@ -6,6 +6,8 @@ from collections.abc import Callable
 
 from rafka.core.types import Buffer
 
+BLOCK_BYTES = 4 << 10
+"""O_DIRECT needs the position, the length and the buffer's address to be multiples of the device's block size."""
 CACHED_BYTES_MAX = 256 << 10
 """A larger read goes to the background even if it is cached, because its copy would lengthen the turn."""
 _NOWAIT: int = getattr(os, "RWF_NOWAIT", 0)

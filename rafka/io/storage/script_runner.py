@@ -4,13 +4,14 @@ A script is a generator that yields disk effects and receives their answers. `Re
 and opens files read-only. `ReadWriteRunner` performs every disk effect.
 """
 
+import errno
 from typing import TypeVar
 
 from rafka.core.effects import DiskEffect, List, Read, StoreEffect
 from rafka.core.events import DiskEvent, Event, Failed, Listed, Loaded
 from rafka.core.script import Script, with_token
 from rafka.core.types import Token
-from rafka.io.storage.disk import Disk, DiskOperation, PendingRead
+from rafka.io.storage.disk import Disk, DiskOperation, PendingDirectWrite, PendingRead
 from rafka.io.storage.files import OpenFiles
 from rafka.io.storage.positional_io import read_into
 from rafka.observe.tally import Tally
@@ -89,3 +90,7 @@ class _Synchronous:
         except OSError as error:
             count = -(error.errno or 5)
         operation.finish(count)
+
+    def write(self, operation: PendingDirectWrite) -> None:
+        """Refuse a direct write, so that it is repeated as an ordinary one. Only a running broker gains from it."""
+        operation.finish(-errno.EINVAL)

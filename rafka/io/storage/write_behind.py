@@ -56,18 +56,19 @@ class WriteBehind:
             assert position == unwritten.end
             piece = b"".join(write.buffers)
             unwritten.pieces.append(piece)
-            unwritten.starts.append(position)
             unwritten.end = position + len(piece)
             self.size_bytes += len(piece)
         if self.size_bytes > BUDGET_BYTES:
             self._write_oldest()
 
+    @hot
     def _begin(self, write: Write) -> UnwrittenBytes:
         unwritten = self._unwritten[write.file] = UnwrittenBytes(write.position, monotonic_ns() + AGE_NS)
         if self.due_at is None:
             self.due_at = unwritten.due_at
         return unwritten
 
+    @hot
     def write_out(self, file: str) -> None:
         """Write the unwritten bytes of a file, if it has any. Raises OSError, and then keeps them."""
         unwritten = self._unwritten.get(file)
@@ -121,6 +122,7 @@ class WriteBehind:
                 self._postpone(file)
                 return
 
+    @hot
     def _try_write_out(self, file: str) -> bool:
         try:
             self.write_out(file)
@@ -137,6 +139,7 @@ class WriteBehind:
         unwritten = self._unwritten[file] = self._unwritten.pop(file)
         unwritten.due_at = monotonic_ns() + AGE_NS
 
+    @hot
     def _forget(self, file: str) -> None:
         unwritten = self._unwritten.pop(file)
         self.size_bytes -= unwritten.end - unwritten.position

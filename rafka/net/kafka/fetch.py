@@ -63,6 +63,7 @@ _INT16 = Struct(">h")
 NO_TAGS = b"\0"
 _BYTE = Struct(">B")
 _TWO_BYTES = Struct(">BB")
+_THREE_BYTES = Struct(">BBB")
 _INT32 = Struct(">i")
 RESPONSE_HEAD = Struct(">ihi")
 _PARTITION = Struct(">ihqqq")
@@ -392,6 +393,8 @@ def _uvarint(number: int) -> bytes:
         return _BYTE.pack(number)
     if number < 0x4000:
         return _TWO_BYTES.pack(number & 0x7F | 0x80, number >> 7)
+    if number < 0x20_0000:
+        return _THREE_BYTES.pack(number & 0x7F | 0x80, number >> 7 & 0x7F | 0x80, number >> 14)
     out = bytearray()
     put_uvarint(out, number)
     return bytes(out)

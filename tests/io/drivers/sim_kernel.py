@@ -4,7 +4,7 @@ The ring is shared memory with the layout of <linux/io_uring.h>, so all of the c
 queue arithmetic, its handling of results, and the lifetimes of its buffers and descriptors. Behaviour that is rare
 in a real kernel is frequent here:
 
-    completions      late, in any order, short (reads), -EINTR, -EAGAIN; multishot polls given up, with or
+    completions      late, in any order, short, -EINTR, -EAGAIN; multishot polls given up, with or
                      without an error; polls that fire although they are being taken back
     enter            takes a part of the submissions, or none (EAGAIN); is interrupted (EINTR); keeps completions
                      back while the queue is full, and refuses submissions meanwhile (EBUSY, as before Linux 5.19)
@@ -28,6 +28,7 @@ from typing import Any
 import attrs
 
 from rafka.core.shape import value
+from rafka.io.storage.positional_io import BLOCK_BYTES
 from rafka.sim.random_streams import RandomStream
 
 SETUP = 425
@@ -36,7 +37,7 @@ FEATURES = (1 << 0) | (1 << 1) | (1 << 8)
 """One mmap for both queues, no dropped completions, a timeout for enter."""
 SQES_OFFSET = 0x10000000
 GETEVENTS, EXT_ARG = 1 << 0, 1 << 3
-NOP, FSYNC, POLL_ADD, CANCEL, READ = 0, 3, 6, 14, 22
+NOP, FSYNC, POLL_ADD, CANCEL, READ, WRITE = 0, 3, 6, 14, 22, 23
 FSYNC_DATASYNC = 1
 MULTISHOT = 1
 MORE = 1 << 1
@@ -110,17 +111,11 @@ class SimKernel:
     # ---- the system calls -------------------------------------------------------------------------
 
     def syscall(self, number: int, *arguments: Any) -> int:
-        """Run io_uring_setup or io_uring_enter. A failure returns -1 and sets errno."""
+        """Run io_uring_setup or io_uring_enter. A failure returns the negated errno."""
         if number == SETUP:
-            entries, params_at = arguments
-            result = self._setup(entries, params_at.value)
-        else:
-            _, count, least, flags, arg_at, _ = arguments
-            result = self._enter(count, least, flags, _timeout(arg_at.value) if flags & EXT_ARG else None)
-        if result < 0:
-            ctypes.set_errno(-result)
-            return -1
-        return result
+            return self._setup(*arguments[:2])
+        _, count, least, flags, arg_at, _ = arguments
+        return self._enter(count, least, flags, _timeout(arg_at) if flags & EXT_ARG else None)
 
     def map(self, fd: int, size: int, offset: int) -> mmap.mmap:
         """Return the memory of the queues, or of the submission entries."""
@@ -312,6 +307,11 @@ class SimKernel:
         if asked.opcode == FSYNC:
             (os.fdatasync if asked.flags & FSYNC_DATASYNC else os.fsync)(asked.fd)
             return 0
+        if asked.opcode == WRITE:
+            length = asked.length
+            if self._happens("short", self._faults.short):
+                length = BLOCK_BYTES * self._chance.below(length // BLOCK_BYTES)
+            return os.pwrite(asked.fd, (ctypes.c_char * length).from_address(asked.address), asked.offset)
         if asked.opcode != READ:
             return -errno.EINVAL
         length = asked.length

@@ -1,6 +1,5 @@
 """The queues of an io_uring against a simulated kernel: every submission completes once, whatever the kernel does."""
 
-import ctypes
 import errno
 import os
 import select
@@ -155,20 +154,17 @@ def test_a_descriptor_closed_under_an_operation_is_found_out(tmp_path):
 
 
 @pytest.mark.skipif(sys.platform != "linux", reason="calls the Linux kernel")
-def test_the_real_system_call_reports_failures_through_errno_too():
-    ctypes.set_errno(0)
-    assert Linux().syscall(ENTER, -1, 0, 0, 0, None, ctypes.c_size_t(0)) == -1
-    assert ctypes.get_errno() in (
-        errno.EBADF,
-        errno.ENOSYS,
-        errno.EPERM,
-    )  # io_uring may be absent or forbidden
+@pytest.mark.parametrize("uses_ctypes", [False, True])
+def test_the_real_system_call_returns_the_negated_errno_too(uses_ctypes, monkeypatch):
+    if uses_ctypes:
+        monkeypatch.setattr("rafka.io.drivers.ring.MODULE", None)
+    # io_uring may be absent or forbidden.
+    assert -Linux().syscall(ENTER, -1, 0, 0, 0, 0, 0) in (errno.EBADF, errno.ENOSYS, errno.EPERM)
 
 
-def test_failures_are_reported_through_errno():
+def test_an_interrupted_wait_returns_without_an_error():
     kernel = SimKernel(RandomStream(0), KernelFaults(interrupted=1.0))
     ring = Ring(4, 8, kernel)
     ring.enter(None)
-    assert ctypes.get_errno() == errno.EINTR
     assert kernel.fired == {"interrupted": 1}
     ring.close()

@@ -16,7 +16,7 @@ from collections.abc import Iterator
 from struct import Struct
 from typing import Final
 
-from rafka.core.record.crc32c import crc32c
+from rafka.core.record.crc32c import crc32c, summed
 from rafka.core.types import Buffer, File
 from rafka.speedups import hot
 
@@ -51,7 +51,7 @@ def id_of(name: str) -> bytes | None:
 def frame(file_id: bytes, parts: list[Buffer]) -> list[Buffer]:
     """Return the buffers of a frame. For each entry, `parts` has the packed ENTRY, the path and the data."""
     body = b"".join(parts)
-    return [FRAME.pack(file_id, len(body), crc32c(body)), body]
+    return [FRAME.pack(file_id, len(body), summed(body, 0)), body]
 
 
 def frames_in(data: bytes | bytearray, file_id: bytes) -> Iterator[tuple[int, memoryview]]:

@@ -22,6 +22,7 @@ from rafka.core.machine import Outbox
 from rafka.core.metadata.nodes.clock_majority import APART_MS, reading_of
 from rafka.core.shape import mutable
 from rafka.core.types import MonoNs, Now, WallMs
+from rafka.speedups import hot
 
 WRONG: Final = "clock is wrong"
 APART: Final = "clocks are apart"
@@ -35,6 +36,7 @@ GRACE_NS: Final = 60_000_000_000
 """How long a majority may be missing before skew is logged: nodes start one after another."""
 
 
+@hot
 @mutable(repr=False)
 class ClusterClock:
     """The wall clock of one node, corrected by the majority of the cluster."""
@@ -60,6 +62,7 @@ class ClusterClock:
     _said: str | None = None
     """The last logged problem, until it is resolved."""
 
+    @hot
     def take(self, host_time: Now) -> Now:
         """Return the corrected time for the host's time. It is constant within a turn."""
         if host_time is self._own:

@@ -68,6 +68,7 @@ class AlterPartitionManager:
         """Drop a partition that has left this broker."""
         self._line.pop(partition, None)
 
+    @hot
     def tick(self, now: Now) -> None:
         """Send the queued proposals if a request is due. Called once per turn."""
         if self._asked is not None and self.reporter.abandon():
@@ -108,6 +109,7 @@ class AlterPartitionManager:
             broker_id=self.brokers.node_id, broker_epoch=self.broker_epoch, topics=list(topics.values())
         )
 
+    @hot
     def deadline(self) -> MonoNs | None:
         """Return when queued proposals can be sent; None: no timer is needed."""
         return self.reporter.retry_at if self._line and self._asked is None else None

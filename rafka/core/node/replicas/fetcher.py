@@ -317,6 +317,7 @@ class ReplicaFetcher:
         if self._must_interrupt:
             self._interrupt()
 
+    @hot
     def deadline(self, now: Now) -> MonoNs | None:
         """Return when the next tick is due. Call it directly after `tick`."""
         if self._is_appending:
@@ -451,6 +452,7 @@ class ReplicaFetcher:
         self._read_on(now)
 
     @property
+    @hot
     def _is_appending(self) -> bool:
         return self._remainder is not None or bool(self._unread)
 

@@ -641,10 +641,12 @@ def is_spare(image: PartitionImage, node_id: int) -> bool:
     return not is_needed and image.leader not in (node_id, NO_NODE)
 
 
+@hot
 def _has_failed(partition: Partition) -> bool:
     return partition.log.is_offline or partition.log.is_damaged
 
 
+@hot
 def _is_outdated(partition: Partition) -> bool:
     return partition.following is not None and partition.following.is_outdated
 

@@ -27,6 +27,7 @@ from rafka.core.record.marker import ProducerIdAndEpoch
 from rafka.core.replication.partition import Partition
 from rafka.core.shape import field, mutable
 from rafka.core.types import Now, Token
+from rafka.speedups import hot
 
 UNVERIFIED: Final = ErrorCode.COORDINATOR_NOT_AVAILABLE
 """The result of every failure that a retry may overcome."""
@@ -151,6 +152,7 @@ class TransactionVerifier:
         return code
 
 
+@hot
 def _verdict_of_log(partition: Partition, producer_id: int, producer_epoch: int) -> ErrorCode | None:
     """Return the verdict that follows from a partition alone, if there is one."""
     if partition.following is not None:
