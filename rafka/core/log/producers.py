@@ -350,6 +350,7 @@ def _state_after(state: bytes | None, header: Header, base_offset: int, wall_ms:
 
 @hot
 def _epoch_in(state: bytes) -> int:
+    epoch: int
     epoch, _wall_ms = HEAD.unpack_from(state)
     return epoch
 

@@ -153,8 +153,8 @@ class Ring:
                 self._kernel.close(fd)
                 raise OSError(errno.ENOSYS, "the kernel's io_uring is older than Linux 5.11")
             if fd != -errno.EINVAL:
-                break
-        raise _error("io_uring_setup", -fd)
+                raise _error("io_uring_setup", -fd)
+        raise _error("io_uring_setup", errno.EINVAL)
 
     def _map(self, params: list[int]) -> None:
         """Map the ring's memory, and locate its fields as indices of 32-bit words. The module docstring has the

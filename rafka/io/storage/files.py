@@ -364,7 +364,10 @@ class OpenFiles:
 
     def room(self, file: str) -> tuple[int, int]:
         """Return the size of a file's volume and the space available to this user, in bytes."""
-        import shutil  # rarely needed, and would add 10 ms to start-up
+        if hasattr(os, "statvfs"):
+            volume = os.statvfs(self.path(file))
+            return volume.f_blocks * volume.f_frsize, volume.f_bavail * volume.f_frsize
+        import shutil  # for Windows only, because it loads two compression libraries
 
         usage = shutil.disk_usage(self.path(file))
         return usage.total, usage.free
