@@ -15,6 +15,11 @@ from rafka.client.offsets import TopicPartition
 from rafka.client.reports.problems import notices
 from rafka.client.script import RequestStep
 from rafka.core.api.fetch_response import FetchableTopicResponse, FetchResponse, PartitionData
+from rafka.core.api.list_offsets_response import (
+    ListOffsetsPartitionResponse,
+    ListOffsetsResponse,
+    ListOffsetsTopicResponse,
+)
 from rafka.core.errors import ErrorCode
 from rafka.core.metadata.mirrors.model import MirrorAction
 from rafka.core.record.batch import patch
@@ -206,7 +211,9 @@ def test_a_compacted_topic_keeps_its_gaps():
 
 def test_a_committed_read_crosses_a_compacted_gap_that_ends_at_an_open_transaction():
     # Compaction has left nothing between the offset and the last stable offset, so read_committed shows no batch.
-    topology = SimpleNamespace(leader=lambda *_: 1, topic_id=lambda _: bytes(16), addresses={1}, topics={})
+    topology = SimpleNamespace(leader=lambda *_: 1, topic_id=lambda _: bytes(16), addresses={1})
+    topology.topics = {"t": SimpleNamespace(leaders={0: 1})}
+    on_disk = ListOffsetsTopicResponse(name="t", partitions=[ListOffsetsPartitionResponse(offset=0)])
     transactional = bytearray(build_batch([b"open"], timestamp=1))
     patch(transactional, 5, 0)
 
@@ -216,7 +223,8 @@ def test_a_committed_read_crosses_a_compacted_gap_that_ends_at_an_open_transacti
 
     script = read_from(topology, FIRST, 3, isolation=1)
     assert next(script).request.isolation_level == 1
-    assert script.send(response_with(b"")).request.isolation_level == 0
+    script.send(response_with(b""))  # the script now asks whether the offset is only in the object store
+    assert script.send([ListOffsetsResponse(topics=[on_disk])]).request.isolation_level == 0
     with pytest.raises(StopIteration) as finished:
         script.send(response_with(bytes(transactional)))
     assert [batch.header.base_offset for batch in finished.value.value] == [5]
