@@ -81,7 +81,7 @@ def test_no_bytes_of_an_earlier_frame_follow_the_last_one(directory):
 
 @pytest.mark.parametrize(
     ("changes", "expected"),
-    [([Write(FILE, 0, [b"new"]), Sync(FILE, 3)], b"new!"), ([Truncate(FILE, 1)], b"o\0\0!")],
+    [([Write(FILE, 0, [b"new"]), Sync(FILE, 3)], b"new!"), ([Truncate(FILE, 1), Sync(FILE, 3)], b"o\0\0!")],
 )
 def test_a_frame_keeps_what_other_operations_have_made_of_its_first_block(directory, changes, expected):
     directory.frame(0, b"old")
