@@ -89,7 +89,7 @@ advertised with that host.
 
 Some settings below belong to features that have their own pages:
 
-| term in the tables | page |
+| term | page |
 |---|---|
 | object store | [Tiered topics](tiering.md), [diskless topics](diskless.md) and [backups](backup.md) |
 | erasure, legal hold | [Erasing personal data](erasure.md) |
@@ -105,8 +105,8 @@ Some settings below belong to features that have their own pages:
 TOPICS = """
 ## Topic settings
 
-If a topic does not set a value, it uses the broker setting in the last column. Where several are listed, the first one
-that is set applies.
+If a topic does not set a value, it uses the broker setting that its entry names. Where several are listed, the first
+one that is set applies.
 """
 
 GROUPS = """
@@ -115,14 +115,14 @@ GROUPS = """
 You can override these settings for a single consumer, share or streams group, even before the group exists. Use
 `rafka group config GROUP --set KEY=VALUE` or any admin client. A change applies from the group's next request. Broker
 settings such as `group.consumer.min.session.timeout.ms` and `group.consumer.max.session.timeout.ms` limit the values
-that you can set for a group. A group that sets no value uses the broker setting in the last column, even if that
+that you can set for a group. A group that sets no value uses the entry's broker setting, even if that
 setting is outside these limits.
 """
 
 BROKER = """
 ## Broker settings
 
-The broker settings that provide defaults for topics and groups are in the tables above.
+The broker settings that provide defaults for topics and groups are listed above.
 
 A broker reads most settings once, when it starts. You can change the following while it runs, with
 IncrementalAlterConfigs:
