@@ -106,7 +106,7 @@ run: $(VENV)/.runs
 fast fast-sim: $(VENV)/.ready
 	@RAFKA_COMPILE=1 $(BUILD)
 
-docs: setup $(VENV)/.docs
+docs: $(VENV)/.docs
 	$(BIN)/python -m tools.site
 
 lint: setup

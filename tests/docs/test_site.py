@@ -1,5 +1,6 @@
 """The site that `make docs` builds, opened from its folder in Chromium. It needs the extra `docs`."""
 
+import json
 import re
 import subprocess
 import sys
@@ -21,6 +22,18 @@ SEARCHES = {
     "consumer lag": ["groups", "metrics"],
     "exactly once": ["transactions"],
     "CI": ["testing"],
+    "retry with delay": ["streams/functions", "share-groups", "dead-letters", "client"],
+    "graceful shutdown": ["operating", "client"],
+    "--key-column": ["records"],
+    "how do I delete a topic": ["cli"],
+    "encryp": ["encryption"],
+    "glosary": ["glossary"],
+}
+ENTRIES = {
+    "retention.ms": "docs/configuration.html#retentionms",
+    "linger_ms": "docs/client-settings.html#linger_ms",
+    "rafka_group_lag_seconds": "docs/metrics.html#rafka_group_lag_seconds",
+    "rafka mirror pause": "commands/mirror.html#rafka-mirror-pause",
 }
 PHONE = {"width": 390, "height": 760}
 
@@ -74,19 +87,37 @@ def test_the_reference_has_every_public_name(site):
     assert missing == []
 
 
-def test_a_search_gives_the_right_page_first(site, tab):
+def first_results(site, tab, queries):
+    """Type each query, and yield it with the file and the anchor of its first result."""
     tab.goto((site / "index.html").as_uri())
     tab.locator(".md-search__button").click()
     field, first_result = tab.get_by_role("combobox"), tab.locator("ol > li > a:has(h2)").first
-    wrong = {}
-    for query, pages in SEARCHES.items():
+    for query in queries:
         field.fill(query)
-        address = urlsplit(first_result.get_attribute("href")).path
-        if address not in [f"{site}/docs/{page}.html" for page in pages]:
-            wrong[query] = address
+        address = urlsplit(first_result.get_attribute("href"))
+        yield query, address.path.removeprefix(f"{site}/"), address.fragment
         field.clear()
         first_result.wait_for(state="detached")
+
+
+def test_a_search_gives_the_right_page_first(site, tab):
+    wrong = {
+        query: file
+        for query, file, _ in first_results(site, tab, SEARCHES)
+        if file not in [f"docs/{page}.html" for page in SEARCHES[query]]
+    }
     assert wrong == {}
+
+
+def test_a_search_for_a_setting_metric_or_command_gives_its_entry_first(site, tab):
+    assert {query: f"{file}#{anchor}" for query, file, anchor in first_results(site, tab, ENTRIES)} == ENTRIES
+
+
+def test_the_search_leaves_out_the_pages_for_contributors(site):
+    locations = [item["location"] for item in json.loads((site / "search.json").read_bytes())["items"]]
+    assert "docs/quickstart.html" in locations
+    left_out = ("docs/internals/", "docs/decisions/", "ARCHITECTURE", "CONTRIBUTING")
+    assert [location for location in locations if location.startswith(left_out)] == []
 
 
 @pytest.mark.long

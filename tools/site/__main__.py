@@ -5,7 +5,6 @@ repository, links to source code lead there.
 """
 
 import gc
-import json
 import os
 import shutil
 import sys
@@ -16,6 +15,8 @@ from pathlib import Path
 import yaml
 
 from tools.public_api import PUBLIC
+from tools.site.commands import command_navigation, command_pages
+from tools.site.entries import REFERENCE_PAGES, with_entry_headings
 from tools.site.navigation import navigation
 from tools.site.pages import Page, faults, read_manual
 from tools.site.rendering import render
@@ -23,7 +24,7 @@ from tools.source_tree import ROOT
 
 HERE = Path(__file__).parent
 INDEX = ROOT / "docs/README.md"
-DECISIONS = ROOT / "docs/decisions"
+FOR_CONTRIBUTORS = ["ARCHITECTURE.md", "CONTRIBUTING.md", "docs/decisions", "docs/internals"]
 NOT_SEARCHED = "---\nsearch:\n  exclude: true\n---\n\n"
 
 
@@ -32,15 +33,18 @@ def write(path: Path, text: str) -> None:
     path.write_text(text, "utf-8")
 
 
+def is_searched(path: Path) -> bool:
+    """The index and the contributors' pages mention every subject, and would crowd the answers out of the results."""
+    return path != INDEX and not any(path.is_relative_to(ROOT / name) for name in FOR_CONTRIBUTORS)
+
+
 def write_pages(manual: dict[Path, Page], directory: Path) -> None:
     """The pages keep their places in the repository, so the README is the home page."""
     repository = os.environ.get("RAFKA_REPOSITORY", "").rstrip("/")
     version = tomllib.loads((ROOT / "pyproject.toml").read_text("utf-8"))["project"]["version"]
     source_url = f"{repository}/blob/v{version}" if repository else None
     for path, page in manual.items():
-        # The decision records would crowd the users' pages out of the results. Their index is searched.
-        is_searched = path.parent != DECISIONS or path.name == "README.md"
-        header = "" if is_searched else NOT_SEARCHED
+        header = "" if is_searched(path) else NOT_SEARCHED
         write(directory / path.relative_to(ROOT), header + render(page, manual, source_url))
     for module in PUBLIC:
         write(directory / f"api/{module}.md", f"# {module}\n\n::: {module}\n")
@@ -53,6 +57,7 @@ def write_configuration(manual: dict[Path, Page], path: Path) -> None:
     configuration["nav"] = [
         {"Home": [{"Rafka": "README.md"}, {"All pages": "docs/README.md"}]},
         *navigation(manual[INDEX], manual),
+        {"Commands": command_navigation()},
         {"Python API": [{module: f"api/{module}.md"} for module in sorted(PUBLIC)]},
     ]
     configuration["plugins"]["mkdocstrings"]["handlers"]["python"]["paths"] = [str(ROOT)]
@@ -67,22 +72,17 @@ def run_zensical(configuration: Path) -> None:
     cli(["build", "--strict", "--config-file", str(configuration)], standalone_mode=False)
 
 
-def embed_search_worker(site: Path) -> None:
-    """Give assets/search.js the source of the search worker, which a page opened from a folder may not load itself."""
-    (worker,) = site.glob("assets/javascripts/workers/search.*.js")
-    source = json.dumps(worker.read_text("utf-8"))
-    write(site / "assets/iframe-worker-replacement.js", f"const SEARCH_WORKER_SOURCE = {source};\n")
-
-
 def main(build: Path) -> None:
     if find_spec("zensical") is None:
         sys.exit("The site needs the extra `docs`: run `make docs`, or `pip install '.[docs]'`.")
-    manual = read_manual()
+    manual = read_manual() | command_pages()
     broken = [
         f"{path.relative_to(ROOT)}:{fault}" for path, page in manual.items() for fault in faults(page, manual)
     ]
     if broken:
         sys.exit("\n".join(broken))
+    for path in REFERENCE_PAGES:
+        manual[path] = with_entry_headings(manual[path])
     work, site = build / "site-source", build / "site"
     for directory in (work, site):
         shutil.rmtree(directory, ignore_errors=True)
@@ -90,7 +90,6 @@ def main(build: Path) -> None:
     write_configuration(manual, work / "mkdocs.yml")
     run_zensical(work / "mkdocs.yml")
     (work / "site").rename(site)
-    embed_search_worker(site)
     print(f"Open {site / 'index.html'} in a browser.")
 
 

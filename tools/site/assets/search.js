@@ -1,33 +1,123 @@
-// Two changes to Zensical's search worker, which is the only worker on the site. tests/docs/test_site.py checks both.
+// Ranks the manual's sections for a query, with BM25F. tests/docs/test_site.py has the queries that must succeed.
+// Zensical's own search requires every word of a question, and does not weigh a rare word above a common one.
 {
-  const SETUP = 0, QUERY = 2, RESULT = 3;
-  const wordsOf = (text) => text.toLowerCase().match(/\w+/g) ?? [];
+  const TAG_OR_NAME = /<[^>]*>|&#?\w+;|(\w+(?:[.-]\w+)*)/g;
+  const STOP_WORDS = new Set(
+    "a an and are as at be by can do does for from how i in into is it my of on or the to what when with".split(" "),
+  );
+  const SYNONYMS = new Map([["message", "record"], ["messages", "records"], ["postgres", "postgresql"]]);
+  const HEADING_WEIGHT = 4, PAGE_TITLE_WEIGHT = 2;
+  const SATURATION = 1.5, LENGTH_PENALTY = 0.5;  // BM25's k1 and b
+  // The heading of a setting, a metric or a Python name is made of common words, and would crowd out the guides.
+  const UNNAMED_ENTRY_BOOST = 0.5;
 
-  window.Worker = class extends Worker {
-    #sections = [];
-    #query = [];
+  /** Gives "retry", "retries" and "retrying" one form. */
+  const stem = (word) => (SYNONYMS.get(word) ?? word)
+    .replace(/(?<=..)ie[sd]$/, "y")
+    .replace(/(?<=..[^s])s$/, "")
+    .replace(/(?<=...)(ing|ion|ed|e)$/, "")
+    .replace(/(?<=..)([a-z])\1$/, "$1");
 
-    // A page that is opened from a folder may not start a worker from a file, but may start one from a blob.
-    constructor() {
-      super(URL.createObjectURL(new Blob([SEARCH_WORKER_SOURCE], { type: "text/javascript" })));
-      this.addEventListener("message", ({ data: message }) => {
-        if (message.type === RESULT) message.data.items.sort((a, b) => this.#rank(a) - this.#rank(b));
+  const termsByName = new Map();
+
+  /** A name such as `retention.ms` is a term, and so is each of its parts. */
+  function termsOfName(name) {
+    if (termsByName.has(name)) return termsByName.get(name);
+    const parts = name.toLowerCase().split(/[._-]/);
+    const terms = parts.filter((part) => part && !STOP_WORDS.has(part)).map(stem);
+    if (parts.length > 1) terms.push(parts.join("."));
+    termsByName.set(name, terms);
+    return terms;
+  }
+
+  const namesIn = (html) => [...html.matchAll(TAG_OR_NAME)].filter((match) => match[1]);
+  const termsIn = (html) => namesIn(html).flatMap(([name]) => termsOfName(name));
+
+  /** Whether one wrong, missing or extra letter, or two swapped letters, turn `term` into `typed`. */
+  function isMistyped(typed, term) {
+    let same = 0;
+    while (same < typed.length && typed[same] === term[same]) same++;
+    const typedRest = typed.slice(same), termRest = term.slice(same);
+    return [termRest, termRest.slice(1)].includes(typedRest.slice(1))
+      || [termRest.slice(1), termRest[1] + termRest[0] + termRest.slice(2)].includes(typedRest);
+  }
+
+  globalThis.SearchIndex = class {
+    /** For each term, its weighted frequency in each section that has it. */
+    #postings = new Map();
+    #headings = [];
+
+    /** `sections` are the items of Zensical's search.json. A section's id is its position there. */
+    constructor(sections) {
+      const averageLength = sections.reduce((sum, { text }) => sum + text.length, 0) / sections.length;
+      let pageTitle = [];
+      sections.forEach(({ level, path, text, title }, id) => {
+        const isEntry = path[0] === "Python API" || /^<code>[^ ]*<\/code>$/.test(title);
+        const terms = isEntry ? termsOfName(namesIn(title)[0][0]) : termsIn(title);
+        if (level === 1) pageTitle = terms;
+        const isPage = level === 1 && path[0] !== "Commands";
+        this.#headings.push({ terms, isEntry, isPage, depth: path.length });
+        this.#add(id, terms, HEADING_WEIGHT);
+        this.#add(id, pageTitle, PAGE_TITLE_WEIGHT);
+        this.#add(id, termsIn(text), 1 / (1 - LENGTH_PENALTY + LENGTH_PENALTY * text.length / averageLength));
       });
     }
 
-    postMessage(message) {
-      if (message.type === SETUP) this.#sections = message.data.items;
-      if (message.type === QUERY) this.#query = wordsOf(message.data.input);
-      super.postMessage(message);
+    /** The query's terms. An unknown term is completed, or else corrected, to the most common term that fits. */
+    termsOfQuery(query) {
+      const terms = termsIn(query).map((typed) => this.#postings.has(typed) ? typed
+        : this.#mostCommon((term) => term.startsWith(typed))
+          ?? this.#mostCommon((term) => typed.length > 3 && isMistyped(typed, term)));
+      return new Set(terms.filter(Boolean));
     }
 
-    // Zensical ranks all headings alike, and many pages have a section such as "Permissions". Within each batch of
-    // results, pages whose title has the query come first, and of those the page that is highest in the navigation.
-    #rank(result) {
-      const { level, title, path } = this.#sections[result.id];
-      const titleWords = wordsOf(title);
-      const hasQuery = this.#query.every((word) => titleWords.some((titleWord) => titleWord.startsWith(word)));
-      return level === 1 && hasQuery ? path.length : Number.MAX_SAFE_INTEGER;
+    /** The ids of the sections that have any of the terms, best first. */
+    search(terms) {
+      const hits = new Map();
+      for (const term of terms) {
+        for (const [id, frequency] of this.#postings.get(term)) {
+          const hit = hits.get(id) ?? { id, score: 0, termCount: 0 };
+          hit.score += this.#rarity(term) * frequency / (frequency + SATURATION);
+          hit.termCount++;
+          hits.set(id, hit);
+        }
+      }
+      for (const hit of hits.values()) hit.score *= Math.sqrt(hit.termCount) * this.#boost(hit.id, terms);
+      return [...hits.values()].sort((a, b) => b.score - a.score).map(({ id }) => id);
+    }
+
+    /** Where the terms stand in a section's HTML. */
+    static occurrences(terms, html) {
+      return namesIn(html)
+        .filter(([name]) => termsOfName(name).some((term) => terms.has(term)))
+        .map(({ 0: name, index }) => ({ start: index, end: index + name.length }));
+    }
+
+    #add(id, terms, weight) {
+      for (const term of terms) {
+        if (!this.#postings.has(term)) this.#postings.set(term, new Map());
+        const frequencies = this.#postings.get(term);
+        frequencies.set(id, (frequencies.get(id) ?? 0) + weight);
+      }
+    }
+
+    #rarity(term) {
+      return Math.log(1 + this.#headings.length / this.#postings.get(term).size);
+    }
+
+    #mostCommon(fits) {
+      return [...this.#postings.keys()].filter(fits).sort((a, b) => this.#rarity(a) - this.#rarity(b))[0];
+    }
+
+    /** Favours a page that has the query in its title and is high in the navigation, and then a similar heading. */
+    #boost(id, queryTerms) {
+      const { terms, isEntry, isPage, depth } = this.#headings[id];
+      const shared = new Set(terms.filter((term) => queryTerms.has(term))).size;
+      const similarity = shared / new Set([...terms, ...queryTerms]).size;
+      const isNamed = similarity === 1 || (terms.length > 1 && queryTerms.has(terms.at(-1)));
+      if (isEntry && !isNamed) return UNNAMED_ENTRY_BOOST;
+      if (isPage && shared === queryTerms.size) return 1.25 + 1 / depth;
+      return 1 + similarity / 4;
     }
   };
 }
