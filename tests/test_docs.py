@@ -272,7 +272,8 @@ def links(page):
 
 
 def test_the_architecture_page_names_files_that_exist():
-    paths = re.findall(r"`(\w+/[\w/.]*)`", (ROOT / "ARCHITECTURE.md").read_text("utf-8"))
+    pages = ("ARCHITECTURE.md", "docs/internals/source-map.md", "docs/internals/extending.md")
+    paths = re.findall(r"`(\w+/[\w/.]*)`", "".join((ROOT / page).read_text("utf-8") for page in pages))
     assert "core/node/node.py" in paths
     assert [
         path for path in paths if not (ROOT / "rafka" / path).exists() and not (ROOT / path).exists()
