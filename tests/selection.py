@@ -13,7 +13,6 @@ from tests.suites import MARKS_BY_PREFIX, ROUND, SUITES, share_of
 
 BRIEF_EXAMPLES = 0.25
 """The fraction of its examples that a property gets in a brief run."""
-COSTLY_TESTS = Path(__file__).with_name("costly_tests.txt")
 
 
 def pytest_addoption(parser: pytest.Parser) -> None:
@@ -27,23 +26,16 @@ def pytest_addoption(parser: pytest.Parser) -> None:
     parser.addoption("--write-marks", type=Path, metavar="FILE", help="Record the marks of each test.")
 
 
-def costly_tests() -> set[str]:
-    lines = COSTLY_TESTS.read_text("utf-8").splitlines()
-    return {line for line in lines if line and not line.startswith("#")}
-
-
 def marks_of(item: pytest.Item) -> set[str]:
     return {mark.name for mark in item.iter_markers()}
 
 
 def add_marks(items: Iterable[pytest.Item]) -> None:
-    costly = costly_tests()
     for item in items:
         for name, prefixes in MARKS_BY_PREFIX.items():
             if item.nodeid.startswith(prefixes):
                 item.add_marker(name)
-        is_long_case = any(item.callspec.id in mark.args for mark in item.iter_markers("long_cases"))
-        if is_long_case or costly & {item.nodeid, item.nodeid.partition("[")[0]}:
+        if any(item.callspec.id in mark.args for mark in item.iter_markers("long_cases")):
             item.add_marker("long")
 
 

@@ -247,6 +247,7 @@ def check_seed(databases, folder, seed, *, view_count, kill_count):
 
 
 @pytest.mark.parametrize("fixed_seed", [0, 1])
+@pytest.mark.long_cases("1")
 def test_a_few_views(databases, tmp_path, fixed_seed):
     check_seed(databases, tmp_path, fixed_seed, view_count=2, kill_count=1)
 

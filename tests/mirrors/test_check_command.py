@@ -1,5 +1,7 @@
 """`rafka mirror check`, the dry runs and the mistakes of `create`, between real brokers."""
 
+import pytest
+
 from rafka.core.config.properties import write_properties
 from tests.cli.command import in_process
 from tests.clients.support import until
@@ -10,6 +12,7 @@ def outcomes(result):
     return {(finding["kind"], finding["name"]): finding["outcome"] for finding in result["findings"]}
 
 
+@pytest.mark.long
 def test_the_report_names_what_stays_behind_also_without_the_source(operators, tmp_path):  # noqa: F811
     east, west = operators
     login = "--from-config", east.path

@@ -102,6 +102,7 @@ def test_a_consumer_goes_on_across_a_failover_and_back(operators, tmp_path):
 
 
 @pytest.mark.parametrize("remedy", ["give them up", "copy them"])
+@pytest.mark.long_cases("copy them")
 def test_a_failback_does_not_give_up_records_that_only_the_former_source_has_deleted(operators, remedy):
     east, west = operators
     for value in "abc":

@@ -262,6 +262,7 @@ def test_a_cluster_is_upgraded_rolled_back_and_upgraded_again_under_load(release
 
 
 @pytest.mark.parametrize("end", ["stop", "kill"])
+@pytest.mark.long_cases(f"{FIRST}-stop", f"{SECOND}-stop")
 def test_a_single_broker_changes_its_version_on_the_same_directory(released, tmp_path, end):
     written = []
     for step, (server, client) in enumerate([(released, ROOT), (ROOT, released)] * 2):
@@ -475,6 +476,7 @@ def record_produces(source, directory, count, size_bytes):
     return flight
 
 
+@pytest.mark.long_cases(FIRST, SECOND)
 def test_a_released_recording_replays_and_forks_from_its_start(released, tmp_path):
     replay = ["replay", record_produces(released, tmp_path, 3, 100), "--json"]
     *turns, _ = map(json.loads, command_of(released, *replay, "--show", "1..10000").splitlines())
@@ -491,6 +493,7 @@ def test_a_released_recording_replays_and_forks_from_its_start(released, tmp_pat
 
 # The snapshots of later releases are not migrated.
 @pytest.mark.parametrize("released", [FIRST, SECOND, THIRD], indirect=True)
+@pytest.mark.long_cases(SECOND)
 def test_a_released_recording_replays_and_forks_from_a_snapshot(released, tmp_path):
     flight = record_produces(released, tmp_path, 60, 500_000)
     min(flight.glob("*.flight")).unlink()

@@ -1,9 +1,8 @@
-"""The lists that choose the tests of `make test` and of CI name tests that exist."""
+"""The lists that choose the tests of `make test` name tests that exist."""
 
 import re
 
 from tests.quick import QUICK_PATHS, ROOT, slow_functions
-from tests.selection import costly_tests
 
 
 def exists(test_id):
@@ -20,7 +19,3 @@ def test_every_quick_path_exists():
 
 def test_every_slow_test_exists():
     assert sorted(test for test in slow_functions() if not exists(test)) == [], "edit tests/slow_tests.txt"
-
-
-def test_every_costly_test_exists():
-    assert sorted(test for test in costly_tests() if not exists(test)) == [], "edit tests/costly_tests.txt"

@@ -670,6 +670,10 @@ class TestRabbit(SystemTests):
         with servers.rabbitmq() as running_service:
             yield running_service
 
+    @pytest.mark.long
+    def test_both_wait_for_a_server_that_restarts(self, channel, broker, tmp_path):
+        super().test_both_wait_for_a_server_that_restarts(channel, broker, tmp_path)
+
     def test_the_manuals_example(self, channel, broker, manual):
         with manual(3) as run:
             await_subscription(broker, run)

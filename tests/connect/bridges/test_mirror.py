@@ -287,6 +287,7 @@ def test_what_would_mix_two_logs_is_refused(source, broker, mirror, name):
 
 
 @pytest.mark.parametrize("move", ["promote", "failover"])
+@pytest.mark.long_cases("promote")
 def test_the_mirror_continues_after_its_target_has_moved(source, mirror, name, move):
     def copied(target):
         return [record.value for record in committed(target, name) if record.partition == 0]

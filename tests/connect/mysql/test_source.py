@@ -32,6 +32,7 @@ def changed(database, name, setting):
         database.run(f"SET GLOBAL {name} = {old!r}")
 
 
+@pytest.mark.long_cases("mariadb")
 def test_the_manuals_pipeline(database, broker, tmp_path, monkeypatch):
     table = database.table(rows=1)
     monkeypatch.setenv("SHOP_PASSWORD", PASSWORD)

@@ -34,6 +34,7 @@ def test_an_application_counts_once_across_a_drill_and_a_consistent_failover():
     assert run_until_checked(profile, ("MR9", "MR10", "steps: consistent_failover"), 2000)
 
 
+@pytest.mark.long
 def test_groups_of_every_type_and_acls_follow_a_promotion_and_a_failover():
     profile = PROFILES["mirrors"]
     profile = evolve(profile, knobs={**profile.knobs, "mirror_groups": True, "nodes": 3})

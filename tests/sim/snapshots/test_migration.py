@@ -144,6 +144,7 @@ def test_migrated_snapshots_have_todays_fields_and_one_of_each_part(segments):
 
 
 @pytest.mark.simulator
+@pytest.mark.long
 def test_snapshots_of_the_second_release_have_todays_fields(tmp_path_factory, tmp_path):
     source = source_of(SECOND, tmp_path_factory.getbasetemp())
     run_released(source, HERE / "second_freezer.py", tmp_path, *SECOND_SCENARIOS)

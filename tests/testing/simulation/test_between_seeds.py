@@ -210,6 +210,7 @@ async def test_passed_once(rafka_simulation, tidy, table, tmp_path, caplog, caps
 """
 
 
+@pytest.mark.long
 def test_a_fixture_that_works_only_once_serves_all_seeds(tmp_path):
     printed = run_suite(tmp_path, SET_UP_ONCE)
     assert re.search(r"could be set up only once .*mkdir", printed), printed

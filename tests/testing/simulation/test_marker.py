@@ -134,6 +134,7 @@ def run(command, folder):
     return done.stdout + done.stderr
 
 
+@pytest.mark.long
 def test_a_failure_is_shrunk_shown_and_repeated_by_its_command(tmp_path):
     (tmp_path / "test_suite.py").write_text(SUITE, "utf-8")
     printed = run("python -m pytest -q --strict-markers", tmp_path)

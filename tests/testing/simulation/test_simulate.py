@@ -30,7 +30,7 @@ def test_clocks_randomness_and_sets_repeat_in_a_new_process(monkeypatch):
     assert first[0] != first[1]
 
 
-@pytest.mark.parametrize(("nodes", "seeds"), [(3, 2), long(1, 100), long(3, 100), long(5, 30)])
+@pytest.mark.parametrize(("nodes", "seeds"), [long(3, 2), long(1, 100), long(3, 100), long(5, 30)])
 def test_rafkas_client_copies_exactly_once(nodes, seeds):
     faults = {"ack.lost": "heavy", "app.kill-at-ack": "heavy"}
     outcomes = simulate(

@@ -196,7 +196,8 @@ def verdicts(printed):
     return worst
 
 
-@pytest.mark.parametrize("names", [NAMES[:3], pytest.param(NAMES[3:], marks=pytest.mark.long)])
+@pytest.mark.parametrize("names", [NAMES[:3], NAMES[3:]])
+@pytest.mark.long
 def test_the_simulator_agrees_with_plain_pytest(tmp_path, names):
     (tmp_path / "conftest.py").write_text(CONFTEST, "utf-8")
     (tmp_path / "test_suite.py").write_text(SUITE, "utf-8")
