@@ -3,6 +3,7 @@
 `tools/run_suites.py` runs a suite, and the plugin `tests/selection.py` chooses the suite's tests.
 """
 
+import os
 import tomllib
 import zlib
 from collections.abc import Callable
@@ -110,7 +111,12 @@ class Suite:
         return build == wanted_build and self.selects(marks)
 
 
-ALL_WORKLOADS = "--profile all --time 2000 --min-shares tests/sim/shares.json"
+def all_workloads(default_seed_count: int) -> str:
+    """Return the arguments of the simulation of every workload, as two variables of `make` may have changed them."""
+    seed_count = int(os.environ.get("WORKLOAD_SEEDS") or default_seed_count)
+    shares_option = os.environ.get("SHARES", "--min-shares tests/sim/shares.json")
+    return f"{seeds(seed_count)} --profile all --time 2000 {shares_option}"
+
 
 SUITES = {
     # The two halves of `make test` take about equally long. Each imports only its own files, whereas xdist's workers
@@ -138,7 +144,7 @@ SUITES = {
         of_kind("simulator"),
         "-n 2 --dist worksteal --timeout 1200",
         simulations=(
-            f"{seeds(100)} {ALL_WORKLOADS}",
+            all_workloads(100),
             f"{seeds(10)} --nodes 3 --time 1000",
             f"{seeds(4)} --profile topologies",
             f"{seeds(4)} --profile backup --time 2000",
@@ -170,7 +176,7 @@ SUITES = {
         paths="tests/package/test_interpreter.py tests/core tests/net tests/testing",
     ),
     "engines": Suite("release", of_kind("engines")),
-    "endurance": Suite("release", of_kind("endurance"), simulations=(f"{seeds(280)} {ALL_WORKLOADS}",)),
+    "endurance": Suite("release", of_kind("endurance"), simulations=(all_workloads(280),)),
     # Two tests assert which nodes are stopped, and the end of a stall can undo their own SIGSTOP.
     "stalls": Suite(
         "on request",

@@ -8,7 +8,7 @@ from itertools import combinations
 
 import pytest
 
-from tests.suites import MARKS_BY_PREFIX, NOT_ORDINARY, ROOT, SUITES, UNDIVIDED_FILES
+from tests.suites import MARKS_BY_PREFIX, NOT_ORDINARY, ROOT, SUITES, UNDIVIDED_FILES, all_workloads, seeds
 from tools.run_suites import expanded
 
 EXAMPLE = """
@@ -95,3 +95,9 @@ def test_a_file_that_cannot_be_imported_fails_the_suite(run_suites, tmp_path):
     done, _ = run_suites("long", "--brief")
     assert done.returncode == 1
     assert "FAILED in collect: tests/test_new.py" in done.stdout
+
+
+def test_two_variables_change_the_simulation_of_every_workload(monkeypatch):
+    monkeypatch.setenv("WORKLOAD_SEEDS", "7")
+    monkeypatch.setenv("SHARES", "")
+    assert all_workloads(100).strip() == f"{seeds(7)} --profile all --time 2000"
