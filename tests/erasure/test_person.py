@@ -3,6 +3,7 @@
 import hashlib
 import json
 from base64 import b64encode
+from contextlib import suppress
 
 import attrs
 import pytest
@@ -10,11 +11,12 @@ from confluent_kafka.schema_registry import SchemaRegistryClient
 from confluent_kafka.schema_registry.avro import AvroSerializer
 from confluent_kafka.serialization import SerializationContext
 
-from rafka.client import Admin, TopicPartition
+from rafka.client import Admin, Producer, TopicPartition
 from rafka.connect.supervisor.lineage import pipeline_record
 from rafka.serdes import SchemaRegistry
 from tests.cli import process
 from tests.cli.test_lineage import register
+from tests.connect.support import await_markers
 from tests.connect.test_lineage_names import connectors_of
 from tests.erasure.files import files_with
 from tests.wasm.support import COPY, RECORD, TRAP, module, when
@@ -252,6 +254,36 @@ def test_a_committed_tombstone_counts_only_if_the_sink_is_known_to_apply_it(eras
             register(admin, f"connect-{topic}", **attrs.asdict(record, recurse=False))
         admin.alter_group_offsets(f"connect-{topic}", {TopicPartition(topic, 0): 2})
     assert len(erasing.remaining(topic, "--key", "u7", code=code)) == 1
+
+
+@pytest.mark.parametrize(("ending", "code"), [("commit", 0), ("abort", 3)])
+def test_only_the_tombstone_of_a_committed_transaction_deletes_a_row(erasing, ending, code):
+    topic = f"tombstone-{ending}"
+    fill(erasing, topic, [(b"u7", b"Ada")])
+    with (
+        Producer(erasing.broker.bootstrap, transactional_id=topic) as producer,
+        suppress(InterruptedError),
+        producer.transaction(),
+    ):
+        producer.send(topic, None, key=b"u7")
+        producer.flush()
+        if ending == "abort":
+            raise InterruptedError
+    await_markers(erasing.broker)
+    register_pipeline(erasing, topic, inputs=(topic,), sink=f"sqlite {topic}", applies_tombstones=True)
+    with Admin(erasing.broker.bootstrap) as admin:
+        admin.alter_group_offsets(f"connect-{topic}", {TopicPartition(topic, 0): 3})
+    assert erasing.remaining(topic, "--key", "u7", code=code).keys() == {f"sqlite {topic}"}
+
+
+def test_a_sink_may_have_missed_a_tombstone_that_compaction_has_removed(erasing):
+    with Admin(erasing.broker.bootstrap) as admin:
+        admin.create_topic("compacted", partitions=1, configs={"cleanup.policy": "compact"})
+        erasing.broker.produce("compacted", None, key=b"u8")
+        admin.alter_group_offsets("connect-compacted", {TopicPartition("compacted", 0): 1})
+    fields = {"inputs": ("compacted",), "sink": "sqlite compacted", "applies_tombstones": True}
+    register_pipeline(erasing, "compacted", **fields)
+    assert erasing.remaining("compacted", "--key", "u7", "--key", "u8", code=3).keys() == {"sqlite compacted"}
 
 
 def test_a_sink_behind_another_pipeline_may_have_the_person_under_another_key(erasing):

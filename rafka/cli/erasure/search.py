@@ -81,6 +81,8 @@ class TopicSearch:
         """The offset of the last matching record, in each partition that has one."""
         self.undeleted: set[tuple[TopicPartition, bytes]] = set()
         """The partition and spelling of each matching key whose last record is no tombstone."""
+        self.tombstones: dict[tuple[TopicPartition, bytes], int] = {}
+        """The offset of the last tombstone of each matching key, by partition and spelling."""
         self.similar_count = 0
         """The number of records whose key resembles a wanted one (`DocumentIndex.resembles`)."""
         self.unreadable: Counter[str] = Counter()
@@ -119,6 +121,7 @@ def search_topic(cluster: ConnectionPool, topic: str, matcher: KeyMatcher) -> To
             search.last_offsets[partition] = offset
             if value is None:
                 search.undeleted.discard((partition, key))
+                search.tombstones[partition, key] = offset
             else:
                 search.undeleted.add((partition, key))
     shortened = [

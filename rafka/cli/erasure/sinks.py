@@ -9,9 +9,16 @@ from rafka.cli.erasure.search import TopicSearch
 from rafka.cli.erasure.topics import WaitLimit
 from rafka.cli.network.pool import ConnectionPool
 from rafka.cli.network.scripts import perform
+from rafka.client.network.discovery import fetch_metadata
+from rafka.client.network.topology import Topology
+from rafka.client.offsets import TopicPartition
 from rafka.client.reports.lineage.graph import SYSTEM, LineageGraph, LineageNode
 from rafka.client.reports.lineage.record import read_record
+from rafka.client.reports.records import fetch_batches
+from rafka.client.script import Steps
 from rafka.core.errors import RafkaError
+
+READ_COMMITTED = 1
 
 
 def deleting_pipelines(
@@ -36,11 +43,21 @@ def has_applied_tombstones(
     """
     if search.undeleted or search.unreadable:
         return False
-    is_running = pipeline.state == "running"
-    if not search.record_count:
-        # Compaction removes a tombstone only after a delay, but retention also removes the records of live rows.
-        return is_running and not search.complete_since_ms
     is_applied = partial(has_passed, cluster, pipeline, search.last_offsets)
     with suppress(RafkaError):  # the user may not see the pipeline's offsets
-        return limit.wait_for(is_applied) if is_running else is_applied()
+        if limit.wait_for(is_applied) if pipeline.state == "running" else is_applied():
+            return all(
+                perform(cluster, _is_committed, partition, offset)
+                for (partition, _), offset in search.tombstones.items()
+            )
     return False
+
+
+def _is_committed(topology: Topology, partition: TopicPartition, offset: int) -> Steps[bool]:
+    """Whether a sink gets the record at an offset. The search also finds the records of aborted transactions."""
+    yield from fetch_metadata([partition.topic], topology)
+    batches = yield from fetch_batches(topology, partition, offset, bytes_max=1, isolation=READ_COMMITTED)
+    return any(
+        batch.header.base_offset <= offset <= batch.header.last_offset and not batch.is_hidden
+        for batch in batches
+    )

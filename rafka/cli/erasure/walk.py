@@ -283,6 +283,10 @@ class LineageErasure:
         # An earlier erasure has removed the records that would tell.
         if not pipelines or self._eraser.last_erasures(node.name, keys):
             return
+        # A key without records may have had some, or a tombstone that expired while the pipeline was stopped.
+        has_all_keys = len(search.records) == len(keys)
+        if not has_all_keys and (search.complete_since_ms or is_compacted(self._cluster, node.name)):
+            return
         limit = WaitLimit(0) if self._choices.is_dry_run else self._limit
         for pipeline in pipelines:
             if has_applied_tombstones(self._cluster, pipeline, search, limit):
