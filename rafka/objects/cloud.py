@@ -22,6 +22,7 @@ from rafka.core.store.failures import StoreFailure
 from rafka.objects.bucket import BucketSettings, check_place, is_refusal, summary
 from rafka.objects.credentials import check_role, readable_token_file
 from rafka.objects.errors import BucketSettingError, ObjectStoreRefusal, StoreRequestError
+from rafka.objects.running_uploads import RUNNING_UPLOADS
 
 Client: TypeAlias = S3Store | AzureStore | GCSStore
 
@@ -98,7 +99,8 @@ class CloudStore:
             if is_exclusive or size <= PART_BYTES:
                 self._put_whole(name, b"".join(chunks), "create" if is_exclusive else "overwrite")
             else:
-                self._put_in_parts(name, chunks)
+                with RUNNING_UPLOADS.track(chunks) as interruptible_chunks:
+                    self._put_in_parts(name, interruptible_chunks)
 
     def _put_whole(self, name: str, content: bytes, mode: Any) -> None:
         """Store an object with one request. If the store takes it only without a checksum, send no more checksums."""

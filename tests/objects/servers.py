@@ -97,6 +97,7 @@ class FakeBucket(ThreadingHTTPServer):
         self.endpoint = f"http://127.0.0.1:{self.server_port}"
         self.objects = {}
         self.parts = {}
+        self.aborted_uploads = []
         self.received_bytes = []
         self.error = None
         self.trouble = lambda _request: None
@@ -159,6 +160,7 @@ class _Handler(BaseHTTPRequestHandler):
             bucket.parts[name, part] = body
             self.send(200)
         elif self.command == "DELETE":
+            bucket.aborted_uploads.append(name)
             self.send(204)
         else:
             parts = re.findall(r"<(?:PartNumber|Uncommitted)>([^<]+)", body.decode())
