@@ -139,7 +139,7 @@ def resume_from(
             # No later epoch has begun in the copy, so the rest of this one may still come.
             return Resumption(Continuity.BEHIND, None, has_moved=has_moved)
         return Resumption(Continuity.CUT, end, range(end.offset, stored.offset), has_moved)
-    if end is not None and stored.leader_epoch - end.leader_epoch >= FAILOVER_LEAP:
+    if end is not None and lacks_failover(stored, end):
         return Resumption(
             Continuity.DISCARDED, Position(stored.offset, end.leader_epoch), has_moved=has_moved
         )
@@ -150,6 +150,11 @@ def resume_from(
             Continuity.INTACT, Position(stored.offset, stored.leader_epoch), has_moved=has_moved
         )
     return Resumption(Continuity.UNVERIFIED, Position(stored.offset), has_moved=has_moved)
+
+
+def lacks_failover(stored: StoredPosition, epoch_end: Position) -> bool:
+    """Whether a position was taken after a failover of which the log has no records."""
+    return stored.leader_epoch - epoch_end.leader_epoch >= FAILOVER_LEAP
 
 
 def loss_message(partition: TopicPartition, lost: range) -> str:

@@ -16,7 +16,7 @@ from hashlib import sha256
 from typing import Any, Final, NamedTuple
 from zlib import crc32
 
-from rafka.client.offsets import TopicPartition
+from rafka.client.offsets import Position, TopicPartition
 from rafka.client.positions import (
     Continuity,
     Resumption,
@@ -25,6 +25,7 @@ from rafka.client.positions import (
     TopicAncestry,
     behind_message,
     discard_message,
+    lacks_failover,
     loss_message,
     resume_from,
 )
@@ -124,6 +125,34 @@ def position_of(stored: SinkOffset | int) -> StoredPosition:
     return StoredPosition(stored) if isinstance(stored, int) else stored.position
 
 
+def rewind_past_drill(
+    partition: TopicPartition, stored: StoredPosition, resumption: Resumption, group: StoredPosition | None
+) -> Resumption:
+    """Return where a sink resumes, if its position may be from a drill whose first offset the cluster has not recorded.
+
+    `group` is the offset of the sink's consumer group. The worker commits offsets with a leader epoch, so an offset
+    without one was set by the user, or by `rafka mirror rejoin`, which moves the group to where the drill began.
+    Raises FatalError if the sink would skip records.
+    """
+    position = resumption.position
+    is_discarded = resumption.continuity is Continuity.DISCARDED
+    # Another cluster's copy can also lack an epoch because compaction had removed the epoch's records.
+    if position is None or resumption.has_moved:
+        return resumption
+    if not (is_discarded or (resumption.lost and lacks_failover(stored, position))):
+        return resumption
+    if group is not None and group.leader_epoch < 0 and group.offset <= position.offset:
+        lost = range(group.offset, stored.offset)
+        return Resumption(Continuity.CUT, Position(group.offset), lost) if lost else resumption
+    if is_discarded:
+        raise FatalError(
+            f"the sink has reached offset {stored.offset} of {partition} in a drill or a failover that was undone,"
+            " and would skip the records that have these offsets now: use `rafka group reset-offsets` to move the"
+            " pipeline's group to the offset at which the drill began, or give the pipeline a new name"
+        )
+    return resumption
+
+
 class OffsetLedger:
     """Checks a sink's stored offsets against the topics that the worker reads, and computes new ones."""
 
@@ -176,7 +205,13 @@ class OffsetLedger:
         if resumption.continuity is Continuity.REPLACED:
             report_gap(f"{place} was made anew, and is read from its beginning")
         elif resumption.continuity is Continuity.CUT:
-            report_gap(loss_message(place, resumption.lost))
+            message = loss_message(place, resumption.lost)
+            cut = resumption.position
+            if cut is not None and cut.leader_epoch >= 0 and lacks_failover(stored, cut):
+                message += (
+                    "; if the sink ran in a drill that began before that offset, records are being skipped"
+                )
+            report_gap(message)
         elif resumption.continuity is Continuity.DISCARDED:
             report_gap(discard_message(place, stored))
         elif not resumption.has_moved:

@@ -17,18 +17,18 @@ def selected_release() -> int | None:
     version = os.environ.get(VARIABLE, "").strip()
     if not version:
         return None
-    releases = {
-        release_text(release): release for release in (*RELEASE_COMMITS, RELEASE) if release >= RELEASE_0_2
-    }
+    releases = {release_text(release): release for release in (*RELEASE_COMMITS, RELEASE)}
     release = releases.get(version) or releases.get(f"{version}.0")
     if release is None:
-        raise RafkaError(
-            f"{VARIABLE} is {version!r}: unset it, or choose one of {', '.join(releases)}."
-            " The behavior of 0.1.0 has its own settings, which docs/upgrading.md lists"
-        )
+        raise RafkaError(f"{VARIABLE} is {version!r}: unset it, or choose one of {', '.join(releases)}")
     return release
 
 
+def behaves_like_0_1() -> bool:
+    """Whether the user has selected the behavior of release 0.1.0. Raises RafkaError."""
+    return (selected_release() or RELEASE) < RELEASE_0_2
+
+
 def behaves_like_0_2() -> bool:
-    """Whether the user has selected the behavior of release 0.2.0. Raises RafkaError."""
-    return selected_release() == RELEASE_0_2
+    """Whether the user has selected the behavior of release 0.2.0 or an earlier one. Raises RafkaError."""
+    return (selected_release() or RELEASE) <= RELEASE_0_2

@@ -14,9 +14,7 @@ from rafka.operator.api import at
 from rafka.operator.cluster import ManagedCluster
 from rafka.operator.manifests import CLUSTER_ID, LOGINS, ClusterIdentity
 from rafka.operator.objects import check_managed
-from rafka.operator.older_clusters import (
-    deletes_users,
-)
+from rafka.operator.older_clusters import deletes_users, new_cluster_deletes_users
 from rafka.operator.resources import Obstacle, is_marked
 from rafka.operator.steps import ApiObject
 
@@ -59,8 +57,7 @@ def identity_of(
             f"logins. To open the data to everyone, remove the claims' annotation {LOGINS}"
         )
     voters = manifests.first_voters(cluster, new_id) if volumes_id is None else ""
-    # A cluster that is restored under its former name has its former users, and so keeps its former default.
-    deletes = volumes_id is None and (deletes_users(found) if restore and found else True)
+    deletes = volumes_id is None and new_cluster_deletes_users(found if restore else None)
     volumes_id = volumes_id or new_id
     # No ConfigMap describes these volumes yet.
     if data.get("VOLUMES_ID") != volumes_id:

@@ -1,7 +1,7 @@
 """What differs for a cluster that the operator of 0.2.0 has created or managed.
 
 Such a cluster keeps that release's defaults. Its ConfigMap lacks the entry DELETE_USERS, which later operators write
-for a new cluster.
+for a new cluster, unless RAFKA_COMPATIBILITY selects the defaults of 0.2.0.
 
 The operator of 0.2.0 also crashes on a status with two conditions. So the cluster's resources get no `Stalled`
 condition until its upgrade is finalized, which its `status.minOperatorVersion` records.
@@ -14,6 +14,7 @@ import attrs
 from rafka.balance.nodes.facts import ClusterFacts
 from rafka.core.metadata.features import RELEASE_0_3, RELEASE_FEATURE, release_text
 from rafka.core.shape import evolve
+from rafka.formats.compatibility import behaves_like_0_2
 from rafka.operator.api import at
 from rafka.operator.cluster import ManagedCluster
 from rafka.operator.manifests import ClusterIdentity
@@ -36,6 +37,14 @@ def needs_new_operator(cluster: ApiObject) -> bool:
 def deletes_users(config_map: ApiObject | None) -> bool:
     """Return the default of `spec.deleteUsers` that a cluster's ConfigMap records."""
     return bool(at(config_map, "data", "DELETE_USERS"))
+
+
+def new_cluster_deletes_users(former_config_map: ApiObject | None) -> bool:
+    """Return the default of `spec.deleteUsers` for a cluster with new volumes.
+
+    A cluster that is restored under its former name has its former users, and so keeps its former default.
+    """
+    return deletes_users(former_config_map) if former_config_map else not behaves_like_0_2()
 
 
 def with_defaults_of_creation(cluster: ManagedCluster, identity: ClusterIdentity) -> ManagedCluster:

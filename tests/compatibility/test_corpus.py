@@ -48,7 +48,7 @@ def breaks(recorded, rows, run):
     for commit, answers in expected.items():
         setting = ""
         if commit != RELEASES[-1] and not includes(today[""], answers):
-            setting = VERSIONS[max(commit, THIRD, key=RELEASES.index)]  # the setting has no value for 0.1.0
+            setting = VERSIONS[commit]
         if setting not in today:
             today[setting] = run(setting)
         for step, answer in answers.items():

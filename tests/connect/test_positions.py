@@ -53,6 +53,14 @@ def test_a_position_from_a_forgotten_drill_is_reported_and_may_be_overwritten():
     assert ledger.advanced(PARTITION, range(9, 12), stored).next == 12
 
 
+@pytest.mark.parametrize(("leader_epoch", "warns"), [(1010, True), (3, False)])
+def test_a_cut_warns_that_a_drill_may_have_begun_earlier(leader_epoch, warns):
+    stored, gaps = ledger_at(leader_epoch).advanced(PARTITION, range(9), None), []
+    cut = Resumption(Continuity.CUT, Position(7, 0), range(7, 9))
+    ledger_at(0).accept(PARTITION, stored.position, cut, gaps.append)
+    assert ("records are being skipped" in gaps[0]) == warns
+
+
 def test_a_pair_without_history_goes_on_in_a_copy_of_its_topic():
     pair = SinkOffset(*ledger_at(0).advanced(PARTITION, range(9), None))
     west, gaps = ledger_at(1000, b"west", (b"east",)), []

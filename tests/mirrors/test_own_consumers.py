@@ -11,8 +11,12 @@ from rafka.client import Admin
 from rafka.client.group.coordinator import CoordinatorClient
 from rafka.client.network.discovery import fetch_metadata
 from rafka.client.offsets import TopicPartition
+from rafka.client.script import call
 from rafka.connect import FatalError
 from rafka.connect.pipeline.file import parse_pipeline
+from rafka.core.api.leave_group_request import LeaveGroupRequest, MemberIdentity
+from rafka.core.api.leave_group_response import LeaveGroupResponse
+from rafka.core.metadata.mirrors import discards
 from rafka.core.node.mirrors.copier import PartitionCopier
 from rafka.sql.views.catalog import ViewCatalog
 from rafka.streams import Application, stream
@@ -90,6 +94,49 @@ def test_a_failover_cuts_what_a_sink_and_an_application_have_processed(clusters)
     count, status = clusters.count(west)
     assert (count, status.gaps) == (5, 1)
     assert "the local copy of app-counts-changelog-0" in status.last_gaps[0]
+
+
+def fail_over_after_a_drill(clusters, real_numbers):
+    """Run the file sink in a drill that begins at offset 2, undo the drill, and fail over with the real records."""
+    east, west = clusters.east, clusters.west
+    clusters.send(east, 0, 1)
+    clusters.follow()
+    until(lambda: len(west.records("orders")) == 2, "the records have followed")
+    clusters.mirror(west, "failover", "dr", "--drill")
+    clusters.send(west, 98, 99)
+    assert clusters.archive(west) == ([0, 1, 98, 99], 0)
+    # The pipeline is a static member of its group, so `rejoin` would have to wait for its session to expire.
+    leave = LeaveGroupRequest(group_id="connect-earliest", members=[MemberIdentity(group_instance_id="0")])
+    with Admin(west.bootstrap) as admin:
+        admin.perform(lambda _: call(leave, LeaveGroupResponse), "removing the pipeline's member")
+    clusters.send(east, *real_numbers)
+    clusters.mirror(west, "rejoin", "dr")
+    until(lambda: west.records("orders") == east.records("orders"), "the real records have followed")
+    clusters.mirror(west, "failover", "dr")
+
+
+@pytest.mark.parametrize("real_numbers", [[2], [2, 3, 4]])
+def test_a_sink_skips_nothing_after_a_drill_that_the_cluster_has_not_recorded(
+    clusters, monkeypatch, real_numbers
+):
+    monkeypatch.setattr(discards, "is_available", lambda *_: False)
+    fail_over_after_a_drill(clusters, real_numbers)
+    assert clusters.archive(clusters.west) == ([0, 1, 98, 99, *real_numbers], 1)
+    assert clusters.archive(clusters.west) == ([0, 1, 98, 99, *real_numbers], 0)
+
+
+def test_a_sink_stops_until_its_group_says_where_an_unrecorded_drill_began(clusters, monkeypatch):
+    monkeypatch.setattr(discards, "is_available", lambda *_: False)
+    fail_over_after_a_drill(clusters, [2, 3, 4, 5])
+    west = clusters.west
+    with Admin(west.bootstrap) as admin:
+        admin.alter_group_offsets("connect-earliest", {ORDERS: 6})  # the progress of the source's pipeline
+    with pytest.raises(FatalError, match="rafka group reset-offsets"):
+        clusters.archive(west)
+    in_process(
+        "group", "reset-offsets", "connect-earliest", "--to-offset", "2", "--execute", "-b", west.bootstrap
+    )
+    assert clusters.archive(west) == ([0, 1, 98, 99, 2, 3, 4, 5], 1)
 
 
 def stamped_offset(broker):

@@ -15,6 +15,7 @@ from rafka.cli.terminal.signals import exit_on_sigterm
 from rafka.cli.timestamps import read_duration, read_moment
 from rafka.cli.web.options import registry_login, with_registry
 from rafka.core.errors import RafkaError
+from rafka.formats.compatibility import behaves_like_0_1
 from rafka.formats.units import without_unit
 from rafka.serdes.errors import RegistryUnavailable
 
@@ -203,6 +204,8 @@ def _schemas(url: str | None, authority: str | None, as_text: tuple[str, ...]) -
     from rafka.serdes.lookup import SchemaLookup
     from rafka.sql.records import SchemaReaders
 
+    if not as_text and behaves_like_0_1():
+        as_text = ("bytes", "times")
     return SchemaReaders(SchemaLookup(url, token, tls, patience_s=2, unknown_s=10), as_text=as_text)
 
 

@@ -34,9 +34,9 @@ from rafka.client.script import Steps
 from rafka.connect.cluster import ConnectCluster, ensure_state_topic, ensure_topic
 from rafka.connect.connector import ConnectorContext, SourceConnector
 from rafka.connect.errors import FatalError, RetriableError
-from rafka.connect.positions import SinkOffset, position_of, topic_tag
+from rafka.connect.older_releases import start_entries, stored_starts
+from rafka.connect.positions import SinkOffset, position_of, rewind_past_drill, topic_tag
 from rafka.connect.records import EncodedRecord, RecordOrigin, SourcePositions
-from rafka.connect.worker.late_starts import start_entries, stored_starts
 from rafka.connect.worker.ports import OffsetLookup, size_of
 from rafka.connect.worker.position_records import PositionRecords
 from rafka.connect.worker.retention import RetentionGuard, time_bounds, with_own_time
@@ -456,11 +456,11 @@ class KafkaInput:
         starts = {partition: Position(start.offset) for partition, start in (self._starts or {}).items()}
         for partition, resumption in self._resumptions(stored, topic_tag).items():
             if partition in sink_positions:
-                context.ledger.accept(partition, sink_positions[partition], resumption, context.report_gap)
-                self._warn_if_unverified(
-                    partition, sink_positions[partition], resumption, group_positions.get(partition)
-                )
-                starts[partition] = resumption.position or Position(firsts[partition])
+                group_position = group_positions.get(partition)
+                rewound = rewind_past_drill(partition, stored[partition], resumption, group_position)
+                context.ledger.accept(partition, sink_positions[partition], rewound, context.report_gap)
+                self._warn_if_unverified(partition, sink_positions[partition], rewound, group_position)
+                starts[partition] = rewound.position or Position(firsts[partition])
                 continue
             if resumption.lost:
                 context.report_gap(loss_message(partition, resumption.lost))

@@ -20,10 +20,11 @@ from rafka.formats.compatibility import behaves_like_0_2
 from rafka.serdes.plain import JSON, TEXT, serde_of
 from rafka.serdes.serde import Serde
 from rafka.streams.errors import TopologyError
+from rafka.streams.older_releases import with_quoted_members
 from rafka.streams.operators import tables
 from rafka.streams.operators.folds import Fold
 from rafka.streams.operators.keyed.checks import checked_spelling
-from rafka.streams.operators.keys import natural_bytes, natural_placing, output_placing, with_quoted_members
+from rafka.streams.operators.keys import natural_bytes, natural_placing, output_placing
 from rafka.streams.operators.operation import (
     Catchable,
     Intake,

@@ -9,7 +9,7 @@ import msgspec
 from rafka.serdes.plain import dump_model
 
 K_co = TypeVar("K_co", covariant=True)
-_as_json = msgspec.json.Encoder(order="deterministic", enc_hook=dump_model).encode
+key_as_json = msgspec.json.Encoder(order="deterministic", enc_hook=dump_model).encode
 """Encodes JSON with sorted sets and dicts. A set's order differs between processes, and a key's partition must not."""
 
 
@@ -48,12 +48,7 @@ def natural_bytes(key: Any) -> bytes:
         return key.encode()
     if isinstance(key, bytes | int):
         key = plain_key(key)
-    return key if type(key) is bytes else _as_json(key)
-
-
-def with_quoted_members(key: Any) -> bytes:
-    """Return `natural_bytes`, but a member of a StrEnum as JSON, which is how release 0.2.0 wrote it."""
-    return _as_json(key) if isinstance(key, Enum) else natural_bytes(key)
+    return key if type(key) is bytes else key_as_json(key)
 
 
 def natural_placing(key: Any) -> bytes:
@@ -63,7 +58,7 @@ def natural_placing(key: Any) -> bytes:
     """
     if type(key) is Windowed:
         key = key.key
-    return _as_json(key) if type(key) is not str and isinstance(key, Enum) else natural_bytes(key)
+    return key_as_json(key) if type(key) is not str and isinstance(key, Enum) else natural_bytes(key)
 
 
 def output_placing(key: Any) -> bytes:

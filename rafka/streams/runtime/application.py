@@ -20,6 +20,7 @@ from rafka.formats.address import join_address
 from rafka.net.compression import Compression
 from rafka.streams.calls.host import FunctionHost
 from rafka.streams.dsl.topology import StreamTopology
+from rafka.streams.older_releases import selected_defaults
 from rafka.streams.operators.state import END_OF_TIME
 from rafka.streams.operators.topics import milliseconds
 from rafka.streams.query import StateRow
@@ -65,7 +66,10 @@ class Application:
         self._state_dir = state_dir
         self._resources_used = topology.resources
         self._settings = settings_from(
-            StreamsSettings, STREAMS_OPTIONS, bootstrap_servers, {"client_id": name} | options
+            StreamsSettings,
+            STREAMS_OPTIONS,
+            bootstrap_servers,
+            {"client_id": name} | selected_defaults() | options,
         )
         self._plan = topology.plan(name, has_watermarks=self._settings[1].watermarks == "on")
         self._admin_factory = partial(

@@ -12,6 +12,7 @@ from typing import Final
 
 from rafka.client.offsets import TopicPartition
 from rafka.core.types import Uuid
+from rafka.streams.older_releases import CHECKPOINTS_QUERY
 from rafka.streams.runtime.engine.errors import StateUnusable
 from rafka.streams.runtime.engine.storage import ChangelogCheckpoint, Changes, StateUpdate
 
@@ -61,12 +62,7 @@ class SqliteStorage:
 
     def _load(self) -> None:
         self._checkpoints, self._numbers = {}, {}
-        # Version 0.2.0 needs `copies` as it is. It does not update `epochs`, so a row counts only if it still matches.
-        query = (
-            "SELECT copies.*, coalesce(leader_epoch, -1) FROM copies"
-            " LEFT JOIN epochs USING (number, topic_id, position)"
-        )
-        for number, topic, partition, topic_id, *rest in self._database.execute(query):
+        for number, topic, partition, topic_id, *rest in self._database.execute(CHECKPOINTS_QUERY):
             self._numbers[TopicPartition(topic, partition)] = number
             self._checkpoints[TopicPartition(topic, partition)] = ChangelogCheckpoint(Uuid(topic_id), *rest)
 

@@ -8,8 +8,6 @@ import attrs
 
 EDGE_BYTES = 1024
 """How many bytes at each end of the content that was read go into a fingerprint."""
-BASIC_FIELDS = ("start", "records", "seen", "digest", "header_lines", "lines", "layout")
-"""The fields of a FileMark that version 0.1.0 can read."""
 _NO_BYTES = hashlib.sha256().hexdigest()[:16]
 
 

@@ -10,11 +10,12 @@ import attrs
 
 from rafka.connect.connector import SourceConnector
 from rafka.connect.connectors.files.folder import FileFolder
-from rafka.connect.connectors.files.marks import BASIC_FIELDS, FileMoved
+from rafka.connect.connectors.files.marks import FileMoved
 from rafka.connect.connectors.files.names import suffix_of
 from rafka.connect.connectors.files.packed import PackingError
 from rafka.connect.connectors.files.reader import FileEntry, FileRound, FileSourceSettings
 from rafka.connect.errors import FatalError
+from rafka.connect.older_releases import BASIC_FILE_FIELDS
 from rafka.connect.records import ConnectRecord, SourceBatch, SourcePositions
 from rafka.connect.settings import suggestion
 
@@ -57,7 +58,7 @@ class FileSource(SourceConnector):
 
     @staticmethod
     def basic_position(position: Any) -> Any:
-        return {name: field for name, field in position.items() if name in BASIC_FIELDS}
+        return {name: field for name, field in position.items() if name in BASIC_FILE_FIELDS}
 
     def open(self, positions: SourcePositions) -> None:
         self.check()

@@ -333,6 +333,11 @@ class MirrorSource(SourceConnector):
                     f" copied: delete {copy_name} here, or exclude it"
                 )
             if resumption.continuity is Continuity.DISCARDED:
+                if not resumption.has_moved:
+                    raise FatalError(
+                        f"the source cluster has undone the drill or failover in which {partition} was copied:"
+                        f" delete {copy_name} here, or exclude it"
+                    )
                 self.context.report_gap(discard_message(partition, position))
             if resumption.has_moved:
                 self._copies.pop(partition, None)

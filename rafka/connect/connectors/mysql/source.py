@@ -32,10 +32,10 @@ from rafka.connect.connectors.mysql.server import LogAnchor, MysqlServer, MysqlT
 from rafka.connect.connectors.mysql.settings import MysqlSourceSettings
 from rafka.connect.connectors.mysql.snapshots import MysqlSnapshots
 from rafka.connect.connectors.mysql.statements import TableName
-from rafka.connect.connectors.sql.defaults import capture_defaults
 from rafka.connect.connectors.sql.gaps import gap_id
 from rafka.connect.connectors.sql.selection import TableSelection
 from rafka.connect.errors import ConnectionBroken, FatalError, UnexplainedError
+from rafka.connect.older_releases import capture_defaults
 from rafka.connect.positions import position_in, split_position
 from rafka.connect.records import SourceBatch, SourcePositions
 from rafka.connect.settings import suggestion

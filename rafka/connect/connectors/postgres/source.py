@@ -36,8 +36,8 @@ from rafka.connect.connectors.postgres.server import (
 from rafka.connect.connectors.postgres.settings import PostgresSourceSettings
 from rafka.connect.connectors.postgres.snapshots import TableSnapshots
 from rafka.connect.connectors.postgres.tables import TableCatalogue
-from rafka.connect.connectors.sql.defaults import capture_defaults
 from rafka.connect.errors import FatalError, RetriableError
+from rafka.connect.older_releases import capture_defaults
 from rafka.connect.records import SourceBatch, SourcePositions
 from rafka.core.backoff import Backoff
 
