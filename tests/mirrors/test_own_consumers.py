@@ -96,6 +96,13 @@ def test_a_failover_cuts_what_a_sink_and_an_application_have_processed(clusters)
     assert "the local copy of app-counts-changelog-0" in status.last_gaps[0]
 
 
+def end_the_sinks_session(broker):
+    """Remove the stopped pipeline from its group. As a static member, it would stay until its session expires."""
+    leave = LeaveGroupRequest(group_id="connect-earliest", members=[MemberIdentity(group_instance_id="0")])
+    with Admin(broker.bootstrap) as admin:
+        admin.perform(lambda _: call(leave, LeaveGroupResponse), "removing the pipeline's member")
+
+
 def fail_over_after_a_drill(clusters, real_numbers):
     """Run the file sink in a drill that begins at offset 2, undo the drill, and fail over with the real records."""
     east, west = clusters.east, clusters.west
@@ -105,10 +112,7 @@ def fail_over_after_a_drill(clusters, real_numbers):
     clusters.mirror(west, "failover", "dr", "--drill")
     clusters.send(west, 98, 99)
     assert clusters.archive(west) == ([0, 1, 98, 99], 0)
-    # The pipeline is a static member of its group, so `rejoin` would have to wait for its session to expire.
-    leave = LeaveGroupRequest(group_id="connect-earliest", members=[MemberIdentity(group_instance_id="0")])
-    with Admin(west.bootstrap) as admin:
-        admin.perform(lambda _: call(leave, LeaveGroupResponse), "removing the pipeline's member")
+    end_the_sinks_session(west)
     clusters.send(east, *real_numbers)
     clusters.mirror(west, "rejoin", "dr")
     until(lambda: west.records("orders") == east.records("orders"), "the real records have followed")
@@ -133,6 +137,7 @@ def test_a_sink_stops_until_its_group_says_where_an_unrecorded_drill_began(clust
         admin.alter_group_offsets("connect-earliest", {ORDERS: 6})  # the progress of the source's pipeline
     with pytest.raises(FatalError, match="rafka group reset-offsets"):
         clusters.archive(west)
+    end_the_sinks_session(west)
     in_process(
         "group", "reset-offsets", "connect-earliest", "--to-offset", "2", "--execute", "-b", west.bootstrap
     )
