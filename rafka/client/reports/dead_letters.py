@@ -4,21 +4,28 @@ Sources: KIP-1191 (share groups), KIP-298 (Connect), KIP-1034 (Streams), Spring'
 """
 
 import re
+from enum import Enum, auto
 from typing import NamedTuple
 
-from rafka.core.record.reader import Headers
+from rafka.core.record.reader import Headers, RecordRow
 
 QUEUE_NAME = re.compile(r"(?:^|[._-])(?:dlq|dlt|dead[._-]?letters?)(?:$|[._-])", re.IGNORECASE)
 """Matches the names that dead-letter topics usually have."""
+QUEUE_SETTING = "errors.deadletterqueue.topic.name"
+"""The setting in which a share group names its dead-letter topic."""
+QUEUE_ENABLED = "errors.deadletterqueue.group.enable"
+"""The topic setting that allows share groups to use the topic as a dead-letter queue."""
 TOPIC_NAME = re.compile(rb"(?!\.\.?$)[\w.-]{1,249}")
 REDRIVE_GROUP_PREFIX = "rafka-redrive."
 """With a dead-letter topic's name, it names the group whose offsets say which records the console has resent."""
 SHARE_PREFIX = "__dlq.errors."
+CONNECT_PREFIX = "__connect.errors."
+STREAMS_PREFIX = "__streams.errors."
 SPRING_PREFIX = "kafka_dlt-"
 CONVENTIONS = {
     SHARE_PREFIX: ("topic", "partition", "offset", "group", "message"),
-    "__connect.errors.": ("topic", "partition", "offset", "connector.name", "exception.message"),
-    "__streams.errors.": ("topic", "partition", "offset", "", "message"),
+    CONNECT_PREFIX: ("topic", "partition", "offset", "connector.name", "exception.message"),
+    STREAMS_PREFIX: ("topic", "partition", "offset", "", "message"),
     SPRING_PREFIX: (
         "original-topic",
         "original-partition",
@@ -43,6 +50,35 @@ class LetterOrigin(NamedTuple):
     consumer: str
     reason: str
     prefix: str
+
+
+class LetterContent(Enum):
+    """How a dead letter's key and value relate to those of the record at its origin."""
+
+    COPY = auto()
+    """They are the same, or the application has written the letter itself and chosen what to send again."""
+    TRUNCATED = auto()
+    """They may be cut short or left out."""
+    INTERMEDIATE = auto()
+    """They are a result of a topology's earlier steps. One record can have several such letters."""
+
+
+def content_of(letter: RecordRow, origin: LetterOrigin) -> LetterContent:
+    """Return what a dead letter holds."""
+    key, value = letter[:2]
+    headers = dict(letter[2])
+    if origin.prefix == SHARE_PREFIX and key is None and value is None:
+        return LetterContent.TRUNCATED
+    if origin.prefix == CONNECT_PREFIX and f"{CONNECT_PREFIX}truncated.from" in headers:
+        return LetterContent.TRUNCATED
+    if origin.prefix == STREAMS_PREFIX:
+        exception = headers.get(f"{STREAMS_PREFIX}exception")
+        if f"{STREAMS_PREFIX}step" in headers or exception == b"DroppedRecord":
+            return LetterContent.INTERMEDIATE
+        # A topology leaves out a value that is too large, and gives an empty key to a letter that needs a key.
+        if value is None or key == b"":
+            return LetterContent.TRUNCATED
+    return LetterContent.COPY
 
 
 def origin_of(headers: Headers) -> LetterOrigin | None:

@@ -75,6 +75,14 @@ def describe_lineage(
     return lineage_graph(survey, now_ms)
 
 
+def declared_queues(topology: Topology, codecs: Codecs, source: str | None = None) -> Steps[list[str]]:
+    """Return the existing dead-letter topics of all programs, or of those that read the topic `source`."""
+    survey = LineageSurvey(BrokerProber(topology), codecs)
+    yield from impatient(survey.run(LineageDetail.STATES))
+    programs = [record for _, record in _programs(survey) if source is None or source in record.inputs]
+    return sorted({name for record in programs for name in record.dead_letters if name in survey.topics})
+
+
 def lineage_graph(survey: LineageSurvey, now_ms: int) -> LineageGraph:
     """Build the graph. It has a node for every visible topic, and no edge to any other topic."""
     graph = LineageGraph()

@@ -19,13 +19,13 @@ from rafka.client.group.requests import read_offsets
 from rafka.client.mirrors.status import MirrorStatus, knows_mirrors, merged
 from rafka.client.network.topology import Topology, metadata_request, tenant_refusal
 from rafka.client.offsets import LATEST, TopicPartition, ask_leaders
+from rafka.client.reports.dead_letters import QUEUE_SETTING
 from rafka.client.reports.groups import SHARE, describe_any_group
 from rafka.client.reports.lineage.graph import NO_PERMISSION
 from rafka.client.reports.lineage.record import ProgramRecord, is_allowed, newest_record
 from rafka.client.reports.pipelines import TRANSFORMS_TOPIC
 from rafka.client.reports.probes.prober import BrokerProber
 from rafka.client.reports.storage.description import StorageReport, ask_for_storage
-from rafka.client.reports.why.consumers import QUEUE_SETTING
 from rafka.client.script import Steps, call
 from rafka.client.share.offsets import start_offsets
 from rafka.client.views import VIEWS_TOPIC, LatestRecords, ViewDefinition, ViewTooLarge, read_definitions

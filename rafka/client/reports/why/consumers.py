@@ -13,9 +13,10 @@ from rafka.client.errors import check, check_exists
 from rafka.client.network.discovery import fetch_metadata
 from rafka.client.network.topology import Topology
 from rafka.client.offsets import EARLIEST, LATEST, TopicPartition
-from rafka.client.reports.dead_letters import QUEUE_NAME, SHARE_PREFIX, origin_of
+from rafka.client.reports.dead_letters import QUEUE_NAME, QUEUE_SETTING, SHARE_PREFIX, origin_of
 from rafka.client.reports.groups import SHARE
 from rafka.client.reports.lag import committed_in
+from rafka.client.reports.lineage.report import declared_queues
 from rafka.client.reports.records import fetch_batches, offsets_at
 from rafka.client.reports.why.model import GroupProgress, LetterFacts, RecordReport
 from rafka.client.script import PROBE_MS, Steps, call
@@ -27,7 +28,6 @@ from rafka.core.metadata.image import GROUP
 from rafka.core.record.compression import Codecs
 from rafka.core.record.reader import Headers
 
-QUEUE_SETTING: Final = "errors.deadletterqueue.topic.name"
 QUEUES_MAX: Final = 50
 LETTERS_MAX: Final = 100_000
 LETTER_BYTES_MAX: Final = 64 << 20
@@ -71,10 +71,11 @@ def letter_facts(headers: Headers) -> LetterFacts | None:
 def add_dead_letters(
     topology: Topology, report: RecordReport, codecs: Codecs, given: Sequence[str]
 ) -> Steps[None]:
-    """Search the given topics, the queues of the share groups, and then topics that are named like queues."""
+    """Search the given topics, the queues of share groups and programs, and then topics named like queues."""
     topics = [topic.name or "" for topic in (yield from fetch_metadata(None, topology)).topics]
     guessed = sorted(filter(QUEUE_NAME.search, topics), key=lambda name: (report.topic not in name, name))
     configured = yield from _share_queues(report)
+    configured += yield from declared_queues(topology, codecs, report.topic)
     search, unfinished = _LetterSearch(topology, report, codecs), []
     for index, name in enumerate(dict.fromkeys([*given, *configured, *guessed])):
         with report.optional(f"Dead letters in {name}"):

@@ -14,6 +14,7 @@ from rafka.client.errors import ClientError, NotAuthorized, check
 from rafka.client.group.requests import find_coordinator
 from rafka.client.network.topology import Topology
 from rafka.client.offsets import EARLIEST, TopicPartition
+from rafka.client.reports.dead_letters import QUEUE_SETTING
 from rafka.client.reports.descriptions import GroupListing, MemberDescription, offline_partitions
 from rafka.client.reports.groups import SHARE
 from rafka.client.reports.lag import GroupLag, PartitionLag, committed_in, group_lag
@@ -38,7 +39,6 @@ GOALS = {
 GROUPS_PER_PAGE = 25
 AGE = "Oldest unread"
 """The heading of the column with the age of the oldest unread record."""
-QUEUE_SETTING = "errors.deadletterqueue.topic.name"
 AGES_MAX = 200
 """The most records that one page reads to compute ages from their timestamps, unless it is sorted by age."""
 MEMBER_ORDERS: SortKeys[MemberDescription] = {

@@ -65,7 +65,7 @@ class RecordPage:
     """The errors of the partitions that could not be read."""
 
 
-def _runs(
+def record_runs(
     batches: Iterable[FetchedBatch], offsets: range, step: int
 ) -> Iterator[tuple[list[RecordRow], Header]]:
     """Yield runs of the batches' records within `offsets`, each with the header of its last batch.
@@ -105,7 +105,7 @@ async def forward(
         if not batches:
             raise ClientError(f"offset {rest.start} has just been deleted: load the page again")
         batches = [batch for batch in batches if batch.header.base_offset < rest.stop]
-        for rows, last in _runs(batches, rest, 1):
+        for rows, last in record_runs(batches, rest, 1):
             rest = range(max(rest.start, last.last_offset) + 1, rest.stop)
             yield rows, rest
         if not batches:  # compaction has removed the rest
@@ -130,7 +130,7 @@ async def backward(
             window = max(1, min(reached - start, rest.stop - reached))
             continue
         batches = [batch for batch in batches if batch.header.base_offset < rest.stop]
-        for rows, last in _runs(reversed(batches), rest, -1):
+        for rows, last in record_runs(reversed(batches), rest, -1):
             rest = range(rest.start, last.base_offset)
             yield rows, rest
         rest = range(rest.start, min(start, rest.stop))
