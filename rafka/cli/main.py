@@ -18,6 +18,7 @@ import click
 from rafka.cli.lazy import LazyGroup
 from rafka.compiled import PureBuildRequired
 from rafka.core.errors import RafkaError
+from rafka.hosting import client_logging
 
 VERSION = "0.4.0"
 
@@ -268,6 +269,7 @@ def end_at_sigterm() -> None:
 
 def main() -> None:
     """Run the command line and leave the process with its exit code."""
+    client_logging.is_enabled = False
     end_at_sigterm()
     open_missing_streams()
     write_output_whole()

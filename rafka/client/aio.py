@@ -15,12 +15,19 @@ from typing import Unpack, cast
 
 from rafka.client import asynchronous
 from rafka.client.consumer.callbacks import Callback, callbacks_of
-from rafka.client.drivers.base import LINGER_S, NEVER, ClientDriver
+from rafka.client.drivers.base import LINGER_S, NEVER
+from rafka.client.drivers.event_loop import EventLoopDriver
 from rafka.client.drivers.factory import make_admin, make_consumer, make_producer, make_share_consumer
 from rafka.client.drivers.system import SYSTEM, ClientClock, ClientEnvironment
-from rafka.client.machine import DrivenMachine
+from rafka.client.machine import ApplicationMachine
 from rafka.client.outputs import Pending
-from rafka.client.settings import ClientOptions, ConsumerOptions, ProducerOptions, ShareConsumerOptions
+from rafka.client.settings import (
+    ClientOptions,
+    ConsumerOptions,
+    ProducerOptions,
+    ShareConsumerOptions,
+    topic_names,
+)
 from rafka.core.types import Buffer
 
 __all__ = ["Admin", "Consumer", "Producer", "ShareConsumer"]
@@ -68,7 +75,7 @@ class Consumer(asynchronous.Consumer):
     ) -> None:
         machine = make_consumer(bootstrap, options, environment)
         callbacks = callbacks_of(on_assign, on_revoke, on_lost, machine.consuming.group_id)
-        super().__init__(machine, AsyncioDriver(machine, environment.now), topics, callbacks)
+        super().__init__(machine, AsyncioDriver(machine, environment.now), topic_names(topics), callbacks)
 
 
 class ShareConsumer(asynchronous.ShareConsumer):
@@ -82,7 +89,7 @@ class ShareConsumer(asynchronous.ShareConsumer):
         **options: Unpack[ShareConsumerOptions],
     ) -> None:
         machine = make_share_consumer(bootstrap, options, environment)
-        machine.subscribe(topics, environment.now())
+        machine.subscribe(topic_names(topics), environment.now())
         super().__init__(machine, AsyncioDriver(machine, environment.now))
 
 
@@ -100,13 +107,13 @@ class Admin(asynchronous.Admin):
         super().__init__(machine, AsyncioDriver(machine, environment.now))
 
 
-class AsyncioDriver(ClientDriver):
+class AsyncioDriver(EventLoopDriver):
     """Does the I/O of a client's state machine, from asyncio's transport callbacks and one timer.
 
     It has tasks only while it connects.
     """
 
-    def __init__(self, machine: DrivenMachine, clock: ClientClock = SYSTEM.now) -> None:
+    def __init__(self, machine: ApplicationMachine, clock: ClientClock = SYSTEM.now) -> None:
         super().__init__(machine, clock)
         self._dials: dict[int, asyncio.Task[None]] = {}
         self._links: dict[int, asyncio.Transport] = {}
@@ -117,6 +124,7 @@ class AsyncioDriver(ClientDriver):
 
     async def start(self) -> None:
         """Start driving the machine."""
+        self._note_start()
         self._loop = asyncio.get_running_loop()
 
     async def stop(self) -> None:
@@ -135,6 +143,7 @@ class AsyncioDriver(ClientDriver):
 
     async def wait(self, pending: Pending[object], timeout_s: float | None = None) -> bool:
         """Wait for a result, up to a timeout; return whether it is done."""
+        self.check_open()
         self.turn()
         if not pending.is_done:
             pending.waiter = pending.waiter or asyncio.Event()
@@ -222,6 +231,12 @@ class AsyncioDriver(ClientDriver):
 
     def _wake(self, waiter: object) -> None:
         cast("asyncio.Event", waiter).set()
+
+    def schedule_turn(self) -> None:
+        """Schedule a turn if the machine needs one. Raises ClientError if the client is not open."""
+        if self.pid is not None or self.machine.deadline() is not None:
+            self.check_open()
+        super().schedule_turn()
 
     def _arm(self) -> None:
         due = self._armed

@@ -41,6 +41,18 @@ class DrivenMachine(Protocol):
     def abandon(self) -> None: ...
 
 
+class ApplicationMachine(DrivenMachine, Protocol):
+    """What a driver also needs to log a machine's failures, and to follow the life of the application's process."""
+
+    @property
+    def out(self) -> ClientOutbox: ...
+    @property
+    def has_unsent_writes(self) -> bool: ...
+    def renew_identity(self) -> None: ...
+    def finish_writes(self) -> Pending[None] | None: ...
+    def wind_down(self, now: Now) -> Pending[None] | None: ...
+
+
 class ClientMachine:
     """The part that all clients share: the connections, the cached metadata and the running scripts (`script.py`)."""
 
@@ -108,6 +120,23 @@ class ClientMachine:
             self.is_closed = True
             self.scripts.stop_all(Closed("the client was closed"))
             self.cluster.hang_up()
+
+    def renew_identity(self) -> None:
+        """Draw the random ids again, in a forked copy of a machine that has not connected yet."""
+
+    @property
+    def has_unsent_writes(self) -> bool:
+        """Whether any record is neither acknowledged nor failed."""
+        return False
+
+    def finish_writes(self) -> Pending[None] | None:
+        """Send the buffered records, because the process ends. Returns None if the client writes no records."""
+        return None
+
+    def wind_down(self, now: Now) -> Pending[None] | None:
+        """Start the last work of a client that the application has dropped. Returns None if there is none."""
+        del now
+        return self.finish_writes()
 
     def run(self, steps: Steps[T], now: Now, about: str, timeout_ms: int | None = None) -> Pending[T]:
         """Run a script, by default with `operation_timeout_ms`. Raises Closed."""

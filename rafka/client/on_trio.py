@@ -19,12 +19,19 @@ import trio
 
 from rafka.client import asynchronous
 from rafka.client.consumer.callbacks import Callback, callbacks_of
-from rafka.client.drivers.base import LINGER_S, NEVER, ClientDriver
+from rafka.client.drivers.base import LINGER_S, NEVER
+from rafka.client.drivers.event_loop import EventLoopDriver
 from rafka.client.drivers.factory import make_admin, make_consumer, make_producer, make_share_consumer
 from rafka.client.drivers.system import SYSTEM, ClientClock, ClientEnvironment
-from rafka.client.machine import DrivenMachine
+from rafka.client.machine import ApplicationMachine
 from rafka.client.outputs import Pending
-from rafka.client.settings import ClientOptions, ConsumerOptions, ProducerOptions, ShareConsumerOptions
+from rafka.client.settings import (
+    ClientOptions,
+    ConsumerOptions,
+    ProducerOptions,
+    ShareConsumerOptions,
+    topic_names,
+)
 from rafka.core.shape import field, mutable
 from rafka.core.types import Buffer
 
@@ -72,7 +79,7 @@ class Consumer(asynchronous.Consumer):
     ) -> None:
         machine = make_consumer(bootstrap, options, environment)
         callbacks = callbacks_of(on_assign, on_revoke, on_lost, machine.consuming.group_id)
-        super().__init__(machine, TrioDriver(machine, environment.now), topics, callbacks)
+        super().__init__(machine, TrioDriver(machine, environment.now), topic_names(topics), callbacks)
 
 
 class ShareConsumer(asynchronous.ShareConsumer):
@@ -86,7 +93,7 @@ class ShareConsumer(asynchronous.ShareConsumer):
         **options: Unpack[ShareConsumerOptions],
     ) -> None:
         machine = make_share_consumer(bootstrap, options, environment)
-        machine.subscribe(topics, environment.now())
+        machine.subscribe(topic_names(topics), environment.now())
         super().__init__(machine, TrioDriver(machine, environment.now))
 
 
@@ -125,10 +132,10 @@ class TrioLink:
         self.news.set()
 
 
-class TrioDriver(ClientDriver):
+class TrioDriver(EventLoopDriver):
     """Drives a machine with the tasks of a nursery. A task's exception is raised when the client closes."""
 
-    def __init__(self, machine: DrivenMachine, clock: ClientClock = SYSTEM.now) -> None:
+    def __init__(self, machine: ApplicationMachine, clock: ClientClock = SYSTEM.now) -> None:
         super().__init__(machine, clock)
         self._links: dict[int, TrioLink] = {}
         self._moved = trio.Event()
@@ -139,6 +146,7 @@ class TrioDriver(ClientDriver):
 
     async def start(self) -> None:
         """Start driving the machine."""
+        self._note_start()
         self._trio_token = trio.lowlevel.current_trio_token()
         started = trio.Event()
         trio.lowlevel.spawn_system_task(self._run_all, started, name="rafka client")
@@ -160,6 +168,7 @@ class TrioDriver(ClientDriver):
 
     async def wait(self, pending: Pending[object], timeout_s: float | None = None) -> bool:
         """Wait for a result, up to a timeout; return whether it is done."""
+        self.check_open()
         self.turn()
         if pending.is_done:
             await trio.lowlevel.checkpoint()
@@ -286,6 +295,12 @@ class TrioDriver(ClientDriver):
 
     def _wake(self, waiter: object) -> None:
         cast("trio.Event", waiter).set()
+
+    def schedule_turn(self) -> None:
+        """Schedule a turn if the machine needs one. Work from before the start waits for the start."""
+        if self.pid is not None:
+            self.check_open()
+        super().schedule_turn()
 
     def _arm(self) -> None:
         self._moved.set()

@@ -8,13 +8,15 @@ needs no HangUp. FetchToken, which only OAUTHBEARER causes, is answered with `to
 from typing import Generic, Self, TypeVar
 from weakref import ref
 
-from rafka.client.errors import ClientError
+from rafka.client.errors import ClientError, Closed
 from rafka.core.shape import field, mutable, value
 from rafka.core.types import Buffer
 
 __all__ = ["Dial", "FetchToken", "HangUp", "Output", "Pending", "Settled", "Transmit", "WriteResult"]
 
 T = TypeVar("T")
+LASTING_FAILURES = 7
+"""The consecutive failures that deserve a warning. With the default backoff they take about 2.5 s."""
 
 
 class Pending(Generic[T]):
@@ -80,6 +82,9 @@ class UnreportedFailures:
     first error and a count are kept, so memory stays bounded.
     """
 
+    is_enabled = True
+    """False for a transactional producer, whose transactions report the failures of their records."""
+
     def __init__(self) -> None:
         self._held: list[tuple[ref[object], WriteFailure]] = []
         self._sweep_at = 0
@@ -98,11 +103,18 @@ class UnreportedFailures:
 
         With `is_final`, the unread errors of results that the application still holds count too.
         """
-        self._sweep(is_final=is_final)
-        error, count, self._first, self._count = self._first, self._count, None, 0
+        error, count = self.take(is_final=is_final)
         if error is not None:
             error.add_note(f"{count} enqueued write(s) failed, and nobody asked for the result.")
             raise error
+
+    def take(self, *, is_final: bool) -> tuple[ClientError | None, int]:
+        """Like `check`, but return the first error and the number of failed writes."""
+        self._sweep(is_final=is_final)
+        failures = self._first, self._count
+        self._first = None
+        self._count = 0
+        return failures
 
     def _sweep(self, *, is_final: bool) -> None:
         held, self._held = self._held, []
@@ -161,6 +173,13 @@ class ClientOutbox:
 
     outputs: list[Output] = field(factory=list)
     unreported: UnreportedFailures = field(factory=UnreportedFailures)
+    warnings: dict[str, str] = field(factory=dict)
+    """The latest reason for each kind of warning, until the driver logs it."""
+
+    def note_retry(self, reason: object, failures: int = LASTING_FAILURES) -> None:
+        """Note why something is retried. That becomes a warning after enough consecutive `failures`."""
+        if failures >= LASTING_FAILURES:
+            self.warnings["still retrying"] = str(reason)
 
     def settle(self, pending: Pending[T], result: T) -> None:
         """Complete an operation with a result, unless it is already done."""
@@ -172,8 +191,10 @@ class ClientOutbox:
         """Complete an operation with an error, unless it is already done."""
         if not pending.is_done:
             pending.error = error
-            if isinstance(pending, WriteResult):
+            if isinstance(pending, WriteResult) and self.unreported.is_enabled:
                 self.unreported.add(pending)
+                if not pending.is_claimed and not isinstance(error, Closed):
+                    self.warnings["an enqueued write has failed"] = str(error)
             self._wake(pending)
 
     def _wake(self, pending: Pending[T]) -> None:

@@ -5,7 +5,7 @@ from typing import TYPE_CHECKING, Any, Final, Protocol, TypedDict, TypeVar
 
 from rafka.client import offsets
 from rafka.core.config.security.secret import HIDDEN
-from rafka.core.config.setting import nearest
+from rafka.core.config.setting import INT32_MAX, nearest
 from rafka.core.errors import ConfigError
 from rafka.core.record.compression import CODEC_NAMES
 from rafka.core.shape import value
@@ -136,6 +136,14 @@ def addresses_of(bootstrap: str | Sequence[str]) -> list[tuple[str, int]]:
     if not addresses:
         raise ConfigError("bootstrap_servers", "", "no address given", "host:port")
     return addresses
+
+
+def topic_names(arguments: Sequence[str | Collection[str]]) -> tuple[str, ...]:
+    """Return the topics in a consumer's arguments. Users of other clients are used to passing them as a list."""
+    names: list[str] = []
+    for argument in arguments:
+        names += [argument] if isinstance(argument, str) else argument
+    return tuple(names)
 
 
 def acks_of(settings: ProducerSettings) -> int:
@@ -341,6 +349,17 @@ NUMBERS: Final = {
     if annotation is int
 }
 """Times, sizes and counts."""
+INT32_SETTINGS: Final = (
+    "request_timeout_ms",
+    "session_timeout_ms",
+    "max_poll_interval_ms",
+    "max_poll_records",
+    "fetch_min_bytes",
+    "fetch_max_wait_ms",
+    "fetch_max_bytes",
+    "max_partition_fetch_bytes",
+)
+"""The settings that requests carry in 32 bits. A larger value, such as `sys.maxsize`, stands for the largest one."""
 S = TypeVar("S")
 
 
@@ -355,13 +374,15 @@ def settings_from(
     Raises ConfigError for a name that is neither's.
     """
     general = ClientOptions.__annotations__
-    options = _with_security(options)
+    options = dict(_with_security(options))
     for name, setting in options.items():
         if name not in general and name not in names:
             shown = str(setting) if isinstance(setting, int) else HIDDEN  # a text may be a password
             raise ConfigError(name, shown, "no such setting", _suggestion(name, sorted({*general, *names})))
         if name in NUMBERS and (type(setting) is not int or setting < 0):
             raise ConfigError(name, str(setting), "invalid value", "a whole number, 0 or more")
+        if name in INT32_SETTINGS and isinstance(setting, int):
+            options[name] = min(setting, INT32_MAX)
     common = {name: setting for name, setting in options.items() if name in general}
     specific = {name: setting for name, setting in options.items() if name not in general}
     return ClientSettings(bootstrap, **common), kind(**specific)  # type: ignore[arg-type]  # as the TypedDicts say

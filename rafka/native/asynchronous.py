@@ -16,6 +16,7 @@ from typing import Generic, Self, TypeVar
 from rafka.client.asynchronous import CLOSE_S, RECORDS_PER_CHECKPOINT, AsyncDriver
 from rafka.client.drivers.system import seconds_left
 from rafka.client.errors import ClientError, Closed
+from rafka.client.interruption import PollProgress
 from rafka.client.offsets import TopicPartition
 from rafka.client.outputs import Pending, WriteResult
 from rafka.core.receipts.documents import ProofDocument
@@ -104,6 +105,7 @@ class AsyncNativeClient:
                         self._calls.do(lambda machine: machine.writer.check_failures(is_final=True))
         finally:
             await self._calls.driver.stop()
+            self._calls.driver.log.report_unsent()
 
     async def ping(self) -> None:
         """Reach a broker, and log in."""
@@ -267,6 +269,7 @@ class Reader(Generic[R]):
         self._calls = calls
         self._reader: R = reader
         self._is_closed = False
+        self._progress = PollProgress()
 
     async def __aenter__(self) -> Self:
         return self
@@ -295,11 +298,18 @@ class Reader(Generic[R]):
         """Return up to `limit` records as soon as there are any; none if the time runs out."""
         if limit < 1:
             raise ValueError(f"limit is {limit}, but must be at least 1")
-        return await self._calls.take(lambda: self._reader.take(limit), self._reader.inbox.signal, timeout_s)
+        records = await self._calls.take(
+            lambda: self._reader.take(limit), self._reader.inbox.signal, timeout_s
+        )
+        return self._progress.watch(records)
 
     async def close(self) -> None:
-        """Stop reading, like leaving the `async with` block. A second call does nothing."""
-        await self._close(is_clean=True)
+        """Stop reading. A second call does nothing.
+
+        The last poll does not count as processed if this is called during an exception or a cancellation, or
+        after a loop over the poll's records has ended early.
+        """
+        await self._close(is_clean=not self._progress.is_interrupted())
 
     async def _close(self, *, is_clean: bool) -> None:
         was_closed, self._is_closed = self._is_closed, True

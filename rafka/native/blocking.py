@@ -9,14 +9,16 @@ may push ahead of the application. A "receipt" is a signed proof that a record i
 whose signed root is the "head".
 """
 
+import os
 from collections.abc import Callable, Iterator, Sequence
 from contextlib import suppress
 from types import TracebackType
 from typing import Generic, Self, TypeVar, Unpack
 
-from rafka.client.drivers.system import SYSTEM, ClientClock, ClientEnvironment, seconds_left
-from rafka.client.drivers.thread import ThreadDriver
+from rafka.client.drivers.lifetime import EXIT_FLUSH_S, ClientRuntime
+from rafka.client.drivers.system import SYSTEM, ClientEnvironment, seconds_left
 from rafka.client.errors import ClientError, Closed
+from rafka.client.interruption import PollProgress
 from rafka.client.offsets import TopicPartition
 from rafka.client.outputs import Pending, WriteResult
 from rafka.core.receipts.documents import ProofDocument
@@ -42,20 +44,13 @@ T = TypeVar("T")
 R = TypeVar("R", TopicSubscriber, GroupConsumer, ShareGroupConsumer)
 
 
-class _Calls:
+class _Calls(ClientRuntime[NativeMachine]):
     """Calls a machine from the application's threads."""
-
-    def __init__(self, machine: NativeMachine, clock: ClientClock) -> None:
-        self.machine = machine
-        self.driver = ThreadDriver(machine, clock)
 
     def do(self, call: Callable[[NativeMachine], T]) -> T:
         """Call the machine at the current time, and let the driver perform what the call has started."""
-        with self.driver.lock:
-            try:
-                return call(self.machine.at(self.driver.now()))
-            finally:
-                self.driver.schedule_turn()
+        driver = self.driver
+        return driver.call(lambda: call(self.machine.at(driver.now())))
 
     def result(self, pending: Pending[T]) -> T:
         self.driver.wait(pending)
@@ -89,7 +84,8 @@ class Client:
         environment: ClientEnvironment = SYSTEM,
         **options: Unpack[NativeClientOptions],
     ) -> None:
-        self._calls = _Calls(make_native(servers, options, environment), environment.now)
+        machine = make_native(servers, options, environment)
+        self._calls = _Calls(machine, environment.now, lambda _: make_native(servers, options, environment))
 
     def __enter__(self) -> Self:
         return self
@@ -97,25 +93,30 @@ class Client:
     def __exit__(
         self, kind: type[BaseException] | None, error: BaseException | None, trace: TracebackType | None
     ) -> None:
-        if error is None or isinstance(error, Exception):
-            self._close(is_clean=error is None)
-        self._calls.driver.stop()
+        self._calls.close(lambda: self._close(error))
 
     def close(self) -> None:
         """Wait for open appends, and end all connections and readers. A second call does nothing.
 
         Raises the error of an append whose result nobody has asked for.
         """
-        self._close(is_clean=True)
+        self._calls.close(lambda: self._close(None))
 
-    def _close(self, *, is_clean: bool) -> None:
+    def _close(self, error: BaseException | None) -> None:
+        """Close after the application's `error`, if any. `sys.exit` waits only briefly, and Ctrl-C does not wait."""
+        driver = self._calls.driver
         try:
             with suppress(Closed):
-                self._calls.wait(lambda machine: machine.writer.flush())
-                if is_clean:
+                flush = self._calls.do(lambda machine: machine.writer.flush())
+                if error is None or isinstance(error, Exception):
+                    driver.wait(flush)
+                elif isinstance(error, SystemExit):
+                    driver.wait(flush, EXIT_FLUSH_S)
+                if error is None:
                     self._calls.do(lambda machine: machine.writer.check_failures(is_final=True))
         finally:
-            self._calls.driver.stop()
+            driver.stop()
+            driver.log.report_unsent()
 
     def ping(self) -> None:
         """Reach a broker, and log in."""
@@ -156,7 +157,7 @@ class Client:
         while (room := self._calls.do(lambda machine: machine.writer.room())) is not None:
             self._calls.result(room)
         return self._calls.do(
-            lambda machine: machine.writer.append(topic, records, partition, at, receipt=receipt)
+            lambda machine: machine.writer.append(topic, records, partition, at, receipt=receipt, is_interruptible=True)
         )
 
     def confirmed(self, enqueued: WriteResult[Appended]) -> Appended:
@@ -274,9 +275,17 @@ class Reader(Generic[R]):
     """Records that brokers push. Iteration waits for each, and ends when the reader or its client is closed."""
 
     def __init__(self, calls: _Calls, reader: R) -> None:
-        self._calls = calls
+        self._client_calls = calls
+        self._pid = os.getpid()
         self._reader: R = reader
         self._is_closed = False
+        self._progress = PollProgress()
+
+    @property
+    def _calls(self) -> _Calls:
+        if self._pid != os.getpid():
+            raise ClientError("a reader cannot be used after a fork: create it in the child process")
+        return self._client_calls
 
     def __enter__(self) -> Self:
         return self
@@ -301,17 +310,25 @@ class Reader(Generic[R]):
         """Return up to `limit` records as soon as there are any; none if the time runs out."""
         if limit < 1:
             raise ValueError(f"limit is {limit}, but must be at least 1")
-        return self._calls.take(lambda: self._reader.take(limit), self._reader.inbox.signal, timeout_s)
+        records = self._calls.take(lambda: self._reader.take(limit), self._reader.inbox.signal, timeout_s)
+        return self._progress.watch(records)
 
     def close(self) -> None:
-        """Stop reading, like leaving the `with` block. A second call does nothing."""
-        self._close(is_clean=True)
+        """Stop reading. A second call does nothing.
+
+        The last poll does not count as processed if this is called during an exception, in a signal handler, or
+        after a loop over the poll's records has ended early.
+        """
+        self._close(is_clean=not self._progress.is_interrupted())
 
     def _close(self, *, is_clean: bool) -> None:
         was_closed, self._is_closed = self._is_closed, True
-        if not was_closed:
-            with suppress(Closed):
-                self._calls.wait(lambda _: self._reader.close(is_clean=is_clean))
+        if not was_closed and self._pid == os.getpid():
+            self._calls.driver.when_unlocked(lambda: self._leave(is_clean=is_clean))
+
+    def _leave(self, *, is_clean: bool) -> None:
+        with suppress(Closed):
+            self._calls.wait(lambda _: self._reader.close(is_clean=is_clean))
 
 
 class Subscription(Reader[TopicSubscriber]):
@@ -320,11 +337,8 @@ class Subscription(Reader[TopicSubscriber]):
     @property
     def positions(self) -> dict[int, Position]:
         """For each partition the position after the records taken: the `start` of a later subscription."""
-        with self._calls.driver.lock:
-            return {
-                topic_partition.partition: position
-                for topic_partition, position in self._reader.positions.items()
-            }
+        positions = self._calls.driver.call(lambda: dict(self._reader.positions))
+        return {topic_partition.partition: position for topic_partition, position in positions.items()}
 
 
 class Member(Reader[GroupConsumer]):

@@ -7,6 +7,7 @@ from collections.abc import Callable
 from types import TracebackType
 from typing import Generic, Protocol, Self, TypeVar
 
+from rafka.client.drivers.log import ClientLog
 from rafka.client.drivers.system import ClientClock
 from rafka.client.machine import ClientMachine
 from rafka.client.outputs import Pending
@@ -23,6 +24,7 @@ class AsyncDriver(Protocol):
     """The interface to an event loop."""
 
     now: ClientClock
+    log: ClientLog
 
     async def start(self) -> None:
         """Start driving the machine."""
@@ -64,6 +66,7 @@ class AsyncClient(Generic[M]):
                 await self._end(is_clean=error is None)
         finally:
             await self._driver.stop()
+            self._driver.log.report_unsent()
 
     async def _end(self, *, is_clean: bool) -> None:
         ending = self._start_close(is_clean=is_clean)

@@ -170,9 +170,7 @@ class Producer(AsyncClient[ProducerMachine]):
             self._check_failures(is_final=True)
 
     def _check_failures(self, *, is_final: bool) -> None:
-        settings = self.machine.producing
-        # A transaction reports the failures of its records itself.
-        if settings.raise_unread_errors and settings.transactional_id is None:
+        if self.machine.producing.raise_unread_errors:
             self._do(partial(self.machine.out.unreported.check, is_final=is_final))
 
     def _start_close(self, *, is_clean: bool) -> Pending[object]:  # noqa: ARG002 – buffered records are sent anyway

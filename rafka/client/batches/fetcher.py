@@ -34,6 +34,7 @@ After that, the epoch is assumed to come from another log, such as a deleted top
 def back_off(reader: BatchReader, cluster: NetworkClient, now: Now) -> None:
     """Delay a reader's next request, for longer with each failure."""
     reader.failures += 1
+    cluster.note_retry(cluster.failure or f"{reader.place} cannot be read from its leader", reader.failures)
     reader.retry_at = MonoNs(now.mono + cluster.backoff_ns(reader.failures))
 
 

@@ -48,7 +48,8 @@ class Admin(BlockingClient[admin.AdminMachine]):
         environment: ClientEnvironment = SYSTEM,
         **options: Unpack[ClientOptions],
     ) -> None:
-        super().__init__(make_admin(bootstrap, options, environment), environment.now)
+        machine = make_admin(bootstrap, options, environment)
+        super().__init__(machine, environment.now, lambda _: make_admin(bootstrap, options, environment))
 
     def create_topic(
         self,

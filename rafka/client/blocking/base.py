@@ -5,10 +5,11 @@ A client's logic is a state machine without I/O (`client/machine.py`). Its drive
 
 from collections.abc import Callable
 from types import TracebackType
-from typing import Generic, Self, TypeVar
+from typing import Generic, NoReturn, Self, TypeVar
 
+from rafka.client.drivers.lifetime import ApplicationDriver, ClientRuntime
 from rafka.client.drivers.system import SYSTEM, ClientClock
-from rafka.client.drivers.thread import ThreadDriver
+from rafka.client.errors import ClientError
 from rafka.client.machine import ClientMachine
 from rafka.client.outputs import Pending
 
@@ -18,14 +19,34 @@ CLOSE_S = 30.0
 """The timeout for closing after an exception. A normal close uses the settings' timeouts."""
 
 
-class BlockingClient(Generic[M]):
-    """The base class of the blocking clients. A thread of its own drives the client's state machine."""
+def refuse_fork(client: str) -> NoReturn:
+    """Raise the error for a client that cannot work in a forked child."""
+    raise ClientError(f"{client} cannot be used after a fork: create it in the child process")
 
-    def __init__(self, machine: M, clock: ClientClock = SYSTEM.now) -> None:
-        self.machine = machine
-        """The state machine, which the driver's lock guards."""
+
+class BlockingClient(Generic[M]):
+    """The base class of the blocking clients. A thread of its own drives the client's state machine.
+
+    In a forked child, `remake` gets the parent's machine and returns a new one.
+    """
+
+    def __init__(
+        self,
+        machine: M,
+        clock: ClientClock = SYSTEM.now,
+        remake: Callable[[M], M] = lambda _: refuse_fork("this client"),
+    ) -> None:
         self._now = clock
-        self._driver = ThreadDriver(machine, clock)
+        self._runtime = ClientRuntime(machine, clock, remake)
+
+    @property
+    def machine(self) -> M:
+        """The state machine, which the driver's lock guards."""
+        return self._runtime.machine
+
+    @property
+    def _driver(self) -> ApplicationDriver:
+        return self._runtime.driver
 
     def __enter__(self) -> Self:
         return self
@@ -33,11 +54,11 @@ class BlockingClient(Generic[M]):
     def __exit__(
         self, kind: type[BaseException] | None, error: BaseException | None, trace: TracebackType | None
     ) -> None:
-        self._close(is_clean=error is None)
+        self._runtime.close(lambda: self._close(is_clean=error is None))
 
     def close(self) -> None:
         """Close the client, like leaving its `with` block. A second call does nothing."""
-        self._close(is_clean=True)
+        self._runtime.close(lambda: self._close(is_clean=True))
 
     def _close(self, *, is_clean: bool) -> None:
         try:
@@ -52,11 +73,7 @@ class BlockingClient(Generic[M]):
 
     def _do(self, operation: Callable[[], T]) -> T:
         """Call the machine under the lock, and schedule a turn."""
-        with self._driver.lock:
-            try:
-                return operation()
-            finally:
-                self._driver.schedule_turn()
+        return self._runtime.driver.call(operation)
 
     def _wait(self, operation: Callable[[], Pending[T]]) -> T:
         """Start an operation and wait for its result."""

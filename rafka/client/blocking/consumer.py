@@ -5,11 +5,12 @@ from inspect import iscoroutinefunction
 from typing import TYPE_CHECKING, Self, TypeVar, Unpack
 
 from rafka.client.batches.reader import ConsumerBatch, ConsumerRecord
-from rafka.client.blocking.base import BlockingClient
+from rafka.client.blocking.base import BlockingClient, refuse_fork
 from rafka.client.consumer.callbacks import Callback, Notice, callbacks_of
 from rafka.client.consumer.machine import CommitArgument, ConsumerMachine
 from rafka.client.drivers.factory import make_consumer, make_share_consumer
 from rafka.client.drivers.system import SYSTEM, ClientEnvironment, seconds_left
+from rafka.client.interruption import PollProgress
 from rafka.client.offsets import OffsetAndTimestamp, Position, TopicPartition
 from rafka.client.outputs import Pending
 from rafka.client.settings import (
@@ -17,13 +18,18 @@ from rafka.client.settings import (
     LATEST,
     ConsumerOptions,
     ShareConsumerOptions,
+    topic_names,
 )
 from rafka.client.share.records import AcknowledgeKind, ShareRecord
 
 if TYPE_CHECKING:
-    from rafka.client.share.machine import ShareConsumerMachine  # noqa: F401 – a base class names it
+    from rafka.client.share.machine import ShareConsumerMachine
 
 T = TypeVar("T")
+PARENT_IS_MEMBER = (
+    "the parent process is a member of the group too, and keeps its partitions until it closes the consumer "
+    "or exceeds max_poll_interval_ms"
+)
 
 
 class Consumer(BlockingClient[ConsumerMachine]):
@@ -50,7 +56,25 @@ class Consumer(BlockingClient[ConsumerMachine]):
         if any(map(iscoroutinefunction, self._callbacks.values())):
             raise TypeError("a blocking consumer cannot await a callback: use rafka.client.aio or on_trio")
         machine.listener.kinds = tuple(self._callbacks)
-        super().__init__(machine, environment.now)
+        topics = topic_names(topics)
+
+        def remake(inherited: ConsumerMachine) -> ConsumerMachine:
+            if inherited.consuming.group_instance_id is not None:  # the processes would fence each other
+                refuse_fork("a consumer with a group_instance_id")
+            subscription = inherited.subscription()
+            if not subscription and (
+                topics or inherited.assignment()
+            ):  # each process would read every record
+                refuse_fork("a consumer that reads outside a group")
+            successor = make_consumer(bootstrap, options, environment)
+            successor.listener.kinds = inherited.listener.kinds
+            if subscription:
+                successor.subscribe(subscription, environment.now())
+                successor.out.warnings["the consumer was created before a fork"] = PARENT_IS_MEMBER
+            return successor
+
+        self._progress = PollProgress()
+        super().__init__(machine, environment.now, remake)
         try:
             if topics and self.machine.consuming.group_id is not None:
                 self.subscribe(topics)
@@ -91,7 +115,22 @@ class Consumer(BlockingClient[ConsumerMachine]):
                 may_wait = False
             else:
                 break
-        return records
+        return self._progress.watch(records)
+
+    def close(self) -> None:
+        """Commit automatically, leave the group and close. A second call does nothing.
+
+        The last poll does not count as processed if this is called during an exception, in a signal handler, or
+        after a loop over the poll's records has ended early.
+        """
+        is_interrupted = self._progress.is_interrupted()
+
+        def close_consumer() -> None:
+            if is_interrupted:
+                self._do(self.machine.undo_poll)
+            self._close(is_clean=True)
+
+        self._runtime.close(close_consumer)
 
     def subscribe(self, topics: Iterable[str]) -> None:
         """Subscribe to these topics as a member of the group. An empty list leaves the group."""
@@ -216,9 +255,18 @@ class ShareConsumer(BlockingClient["ShareConsumerMachine"]):
         environment: ClientEnvironment = SYSTEM,
         **options: Unpack[ShareConsumerOptions],
     ) -> None:
-        machine = make_share_consumer(bootstrap, options, environment)
-        machine.subscribe(topics, environment.now())
-        super().__init__(machine, environment.now)
+        def subscribed(names: Iterable[str]) -> "ShareConsumerMachine":
+            machine = make_share_consumer(bootstrap, options, environment)
+            machine.subscribe(names, environment.now())
+            return machine
+
+        def remake(inherited: "ShareConsumerMachine") -> "ShareConsumerMachine":
+            successor = subscribed(inherited.subscription())
+            successor.out.warnings["the consumer was created before a fork"] = PARENT_IS_MEMBER
+            return successor
+
+        self._progress = PollProgress()
+        super().__init__(subscribed(topic_names(topics)), environment.now, remake)
 
     def __iter__(self) -> Self:
         return self
@@ -231,13 +279,22 @@ class ShareConsumer(BlockingClient["ShareConsumerMachine"]):
     def poll(self, timeout_s: float | None = None, max_records: int | None = None) -> list[ShareRecord]:
         """Return records, waiting up to timeout_s for the first. In implicit mode, accept those of the last poll."""
         if records := self._do(lambda: self.machine.poll(self._now(), max_records)):
-            return records
+            return self._progress.watch(records)
         readable = self._do(self.machine.readable)
         try:
             self._driver.wait(readable, timeout_s)
         finally:
             self._do(lambda: self.machine.stop_waiting(readable))
-        return self._do(lambda: self.machine.poll(self._now(), max_records))
+        return self._progress.watch(self._do(lambda: self.machine.poll(self._now(), max_records)))
+
+    def close(self) -> None:
+        """Send the acknowledgements, leave the group and close. A second call does nothing.
+
+        Implicit mode accepts the records of the last poll. They are released instead if this is called during an
+        exception, in a signal handler, or after a loop over them has ended early.
+        """
+        is_clean = not self._progress.is_interrupted()
+        self._runtime.close(lambda: self._close(is_clean=is_clean))
 
     def subscribe(self, topics: Iterable[str]) -> None:
         """Replace the subscription. An empty list leaves the group."""

@@ -5,7 +5,7 @@ from contextlib import contextmanager
 from functools import partial
 from typing import TYPE_CHECKING, TypeVar, Unpack
 
-from rafka.client.blocking.base import BlockingClient
+from rafka.client.blocking.base import BlockingClient, refuse_fork
 from rafka.client.drivers.factory import make_producer
 from rafka.client.drivers.system import SYSTEM, ClientEnvironment
 from rafka.client.errors import BufferFull
@@ -38,7 +38,12 @@ class Producer(BlockingClient[ProducerMachine]):
         environment: ClientEnvironment = SYSTEM,
         **options: Unpack[ProducerOptions],
     ) -> None:
-        super().__init__(make_producer(bootstrap, options, environment), environment.now)
+        def remake(inherited: ProducerMachine) -> ProducerMachine:
+            if inherited.producing.transactional_id is not None:  # the processes would fence each other
+                refuse_fork("a producer with a transactional_id")
+            return make_producer(bootstrap, options, environment)
+
+        super().__init__(make_producer(bootstrap, options, environment), environment.now, remake)
 
     def send(
         self,
@@ -180,14 +185,15 @@ class Producer(BlockingClient[ProducerMachine]):
 
     def _close(self, *, is_clean: bool) -> None:
         was_open = not self.machine.is_closed
-        super()._close(is_clean=is_clean)
-        if is_clean and was_open:
-            self._check_failures(is_final=True)
+        try:
+            super()._close(is_clean=is_clean)
+            if is_clean and was_open:
+                self._check_failures(is_final=True)
+        finally:
+            self._driver.log.report_unsent()
 
     def _check_failures(self, *, is_final: bool) -> None:
-        settings = self.machine.producing
-        # A transaction reports the failures of its records itself.
-        if settings.raise_unread_errors and settings.transactional_id is None:
+        if self.machine.producing.raise_unread_errors:
             self._do(partial(self.machine.out.unreported.check, is_final=is_final))
 
     def _start_close(self, *, is_clean: bool) -> Pending[None]:  # noqa: ARG002 – buffered records are sent anyway

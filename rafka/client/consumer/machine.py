@@ -331,10 +331,19 @@ class ConsumerMachine(ClientMachine):
         self._needs_tick = True
         if state == "committed":
             self._checkpoint.advance()
+            for assigned in self._assigned.values():
+                assigned.safe = assigned.position
         else:
             self._checkpoint.rewind(is_in_doubt=state == "unknown")
 
     # ---- closing -------------------------------------------------------------------------------------
+
+    def undo_poll(self) -> None:
+        """Go back to the uncommitted records of the last poll, so that not even `on_revoke` commits them."""
+        for state in self._assigned.values():
+            processed = max(state.safe, state.committed)
+            if state.has_position and processed < state.position:
+                state.seek(*state.at(processed))
 
     def prepare_close(self) -> None:
         """Queue the revocation callback for the caller to run before `close`. Waiting polls sleep until the close."""
@@ -361,6 +370,15 @@ class ConsumerMachine(ClientMachine):
             steps = self._leave(self._auto_commit.left | self._offsets_to_commit())
             self._closing = self.scripts.run(steps, now, "closing the consumer", CLOSE_MS)
         return self._closed
+
+    def wind_down(self, now: Now) -> Pending[None]:
+        """Close without counting the last poll as processed."""
+        return self.close(now, is_processed=False)
+
+    def renew_identity(self) -> None:
+        """Draw a new member id. In the classic protocol, the coordinator assigns one."""
+        if self._member is not None and not isinstance(self._member, ConsumerMembership):
+            self._member.renew_id()
 
     def abandon(self) -> None:
         """Close at once, without a commit. The group waits for the session timeout."""

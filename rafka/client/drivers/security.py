@@ -28,6 +28,11 @@ class SecurityProviders:
 _SHARED: "WeakKeyDictionary[ClientSecurity, SecurityProviders]" = WeakKeyDictionary()
 
 
+def forget_providers() -> None:
+    """Make new providers from now on. After a fork, the locks of the old ones may be held forever."""
+    _SHARED.clear()
+
+
 def providers_of(security: "ClientSecurity | None") -> SecurityProviders:
     """Return the providers that all connections with these settings share. Raises ConfigError."""
     if security is None:

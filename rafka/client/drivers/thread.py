@@ -3,6 +3,9 @@
 One lock guards the machine against this thread and the application's. The thread releases it while it selects. A caller
 that moves the deadline forward wakes the thread. Host names are resolved in separate threads, so a slow resolver delays
 neither heartbeats nor closing.
+
+A signal handler can interrupt a caller that holds the lock. The thread cannot work until that handler has returned,
+so the handler must not wait for the thread.
 """
 
 import os
@@ -16,6 +19,7 @@ from typing import Any, TypeVar, cast
 
 from rafka.client.drivers.base import LINGER_S, NEVER, ClientDriver
 from rafka.client.drivers.system import SYSTEM, ClientClock
+from rafka.client.errors import ClientError
 from rafka.client.machine import DrivenMachine
 from rafka.client.outputs import Pending
 from rafka.core.shape import field, mutable
@@ -26,6 +30,8 @@ T = TypeVar("T")
 RECEIVE_BYTES = 256 << 10
 NEXT_AFTER_MS = 2_000
 """The longest wait for one address of a host before the next is tried."""
+SELECT_MAX_S = 86_400.0
+"""The longest single select. The system call refuses a timeout of more than 24 days."""
 
 SocketAddress = tuple[socket.AddressFamily, tuple[Any, ...]]
 
@@ -70,17 +76,65 @@ class ThreadDriver(ClientDriver):
         self._is_woken = False
         self._is_stopping = False
         self._crash: BaseException | None = None
+        self._postponed: dict[int, list[Callable[[], None]]] = {}
+        """What signal handlers have left for the interrupted call to do, by thread id."""
         self._thread = threading.Thread(target=self._run, name="rafka-client", daemon=True)
         self._thread.start()
 
+    def call(self, operation: Callable[[], T]) -> T:
+        """Call the machine under the lock, and schedule a turn."""
+        try:
+            with self.lock:
+                try:
+                    return operation()
+                finally:
+                    self.schedule_turn()
+        finally:
+            if self._postponed:
+                self._run_postponed()
+
+    def when_unlocked(self, action: Callable[[], None]) -> None:
+        """Run an action that waits for the thread: now, or as soon as an interrupted call has released the lock."""
+        if self._holds_lock():
+            self._postponed.setdefault(threading.get_ident(), []).append(action)
+        else:
+            action()
+
+    def _run_postponed(self) -> None:
+        if not self._holds_lock():
+            for action in self._postponed.pop(threading.get_ident(), ()):
+                action()
+
+    def _holds_lock(self) -> bool:
+        # A flag of our own could not change atomically with the lock. `threading.Condition` uses this method too.
+        return bool(self.lock._is_owned())  # type: ignore[attr-defined]  # noqa: SLF001
+
     def wait(self, pending: Pending[T], timeout_s: float | None = None) -> bool:
         """Wait for a result, up to a timeout; return whether it is done. Raises the thread's exception, if any."""
-        with self.lock:
-            if not pending.is_done:
-                pending.waiter = pending.waiter or threading.Event()
-            event = pending.waiter
-        if event is not None:
-            cast("threading.Event", event).wait(timeout_s)
+        if not pending.is_done and self._holds_lock():
+            raise ClientError(
+                "a signal handler cannot wait for the client whose call it has interrupted: "
+                "call only close() there, or set a flag"
+            )
+        # An Event has an inner lock, with which an interrupted caller could block the thread.
+        wakeup = threading.Lock()
+        wakeup.acquire()
+        wakeups: set[threading.Lock] = set()
+        try:
+            with self.lock:
+                if pending.waiter is None:
+                    pending.waiter = wakeups
+                wakeups = cast("set[threading.Lock]", pending.waiter)
+                wakeups.add(wakeup)
+                must_wait = not pending.is_done
+            self._run_postponed()
+            if must_wait:
+                wakeup.acquire(
+                    timeout=-1 if timeout_s is None else min(max(timeout_s, 0), threading.TIMEOUT_MAX)
+                )
+        finally:
+            wakeups.discard(wakeup)
+            self._run_postponed()
         if self._crash is not None:
             raise self._crash
         return pending.is_done
@@ -89,7 +143,7 @@ class ThreadDriver(ClientDriver):
         """Wake the thread if the machine has an earlier deadline."""
         try:
             super().schedule_turn()
-        except (KeyboardInterrupt, SystemExit):
+        except BaseException:  # from a signal handler
             # The wake-up may have been cut short. Repeat it, or later calls would assume that the thread is awake.
             self._is_woken = False
             self._wake_thread()
@@ -121,12 +175,17 @@ class ThreadDriver(ClientDriver):
                 for output in self.machine.drain():
                     self._perform(output)
         finally:
-            for link in self._links.values():
-                if link.sock is not None:
-                    link.sock.close()
+            self.close_descriptors()
+
+    def close_descriptors(self) -> None:
+        """Close this process's descriptors. No socket is unregistered, because a fork shares the selector's state."""
+        for link in self._links.values():
+            if link.sock is not None:
+                link.sock.close()
+        with suppress(OSError):  # a forked child does not inherit a kqueue
             self._selector.close()
-            self._ours.close()
-            self._theirs.close()
+        self._ours.close()
+        self._theirs.close()
 
     def _poll_once(self) -> None:
         with self.lock:
@@ -142,7 +201,7 @@ class ThreadDriver(ClientDriver):
             self._give_up_overdue()
             ends = [min(link.give_up_at, link.next_at) for link in self._links.values()]
             due = MonoNs(0) if self._is_stopping else min(self._armed, *ends, NEVER)
-        timeout_s = None if due == NEVER else max(due - self.now().mono, 0) / 1e9
+        timeout_s = None if due == NEVER else min(max(due - self.now().mono, 0) / 1e9, SELECT_MAX_S)
         for key, mask in self._selector.select(timeout_s):
             if key.data is None:
                 self._drain_wakeups()
@@ -336,7 +395,8 @@ class ThreadDriver(ClientDriver):
             function()
 
     def _wake(self, waiter: object) -> None:
-        cast("threading.Event", waiter).set()
+        for wakeup in cast("set[threading.Lock]", waiter).copy():
+            wakeup.release()
 
     def _arm(self) -> None:
         if self._dials:

@@ -65,7 +65,7 @@ class HeartbeatMembership(CoordinatorClient):
         assert consuming.group_id is not None
         instance_id = consuming.group_instance_id if isinstance(consuming, ConsumerSettings) else None
         super().__init__(cluster, consuming.group_id, instance_id)
-        self.own_id = urlsafe_b64encode(cluster.entropy.bytes(16)).rstrip(b"=").decode()
+        self.own_id = _new_member_id(cluster)
         """The member id for the client's lifetime. `member_id` is empty while it is outside the group."""
         self.is_stable = self.must_rejoin = self.is_lost = False
         self.error: ClientError | None = None
@@ -90,6 +90,10 @@ class HeartbeatMembership(CoordinatorClient):
         """Counts the events after which an earlier commit must not be repeated."""
 
     # ---- membership ----------------------------------------------------------------------------------
+
+    def renew_id(self) -> None:
+        """Draw another member id, before the first join."""
+        self.own_id = _new_member_id(self.cluster)
 
     def subscribe(self, topics: Sequence[str]) -> None:
         """Change the subscription. A member does so without joining again."""
@@ -149,6 +153,7 @@ class HeartbeatMembership(CoordinatorClient):
         elif is_retriable(error):
             self._has_news = True
             self._failures += 1
+            self.cluster.note_retry(error, self._failures)
             self._due = MonoNs(now.mono + self.cluster.backoff_ns(self._failures))
         else:
             self._reset()
@@ -256,3 +261,7 @@ class HeartbeatMembership(CoordinatorClient):
         raise CommitFailed(
             f"group {self.group_id} refused the commit, its members have changed: STALE_MEMBER_EPOCH"
         )
+
+
+def _new_member_id(cluster: NetworkClient) -> str:
+    return urlsafe_b64encode(cluster.entropy.bytes(16)).rstrip(b"=").decode()

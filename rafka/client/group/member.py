@@ -287,6 +287,7 @@ class ConsumerMembership(CoordinatorClient):
             since = self._heartbeat_sent_at if outage is None else outage.since
             self.heartbeat_outage = HeartbeatOutage(since, error)
             self._heartbeat_failures += 1
+            self.cluster.note_retry(error, self._heartbeat_failures)
             self._heartbeat_due = MonoNs(now.mono + self.cluster.backoff_ns(self._heartbeat_failures))
         else:
             self.lose()

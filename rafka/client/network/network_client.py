@@ -169,6 +169,10 @@ class NetworkClient:
         """Mark the metadata as stale, so that it is fetched soon."""
         self._is_stale = True
 
+    def note_retry(self, reason: object, failures: int) -> None:
+        """Note why a request is retried: see `ClientOutbox.note_retry`."""
+        self._out.note_retry(reason, failures)
+
     def backoff_ns(self, failures: int) -> int:
         """Return the backoff after a number of consecutive failures, counting at least one."""
         backoff_ms = Backoff(self.settings.backoff_ms, self.settings.backoff_max_ms)
@@ -355,7 +359,7 @@ class NetworkClient:
             link.due = MonoNs(now.mono + self.settings.connect_timeout_ms * MS)
             self._out.outputs.append(Dial(link.number, *address))
         elif link.state is not LinkState.READY and link.due <= now.mono:
-            self._end(link, "the broker does not answer", now, must_hang_up=True)
+            self._time_out(link, "the broker does not answer", now)
             return
         elif link.address is not None and link.address != self.topology.addresses.get(
             link.node, link.address
@@ -364,7 +368,7 @@ class NetworkClient:
             return
         for call in link.in_flight:
             if call.due <= now.mono:
-                self._end(link, "the answer did not come in time", now, must_hang_up=True)
+                self._time_out(link, "the answer did not come in time", now)
                 return
         if 0 < link.throttled_until <= now.mono:
             link.throttled_until = MonoNs(0)
@@ -375,6 +379,10 @@ class NetworkClient:
                 reason = f"node {link.node} could not be reached in time"
                 self._fail(call, Unanswered(self._with_address(link, reason)))
 
+    def _time_out(self, link: BrokerLink, reason: str, now: Now) -> None:
+        self._out.note_retry(self._with_address(link, reason))
+        self._end(link, reason, now, must_hang_up=True)
+
     def _end(self, link: BrokerLink, reason: str, now: Now, *, must_hang_up: bool) -> None:
         """Remove a link, and fail or reroute its requests."""
         if must_hang_up:
@@ -384,6 +392,7 @@ class NetworkClient:
         if link.state is not LinkState.READY:
             self._failures[link.node] = self._failures.get(link.node, 0) + 1
             self.failure = self._with_address(link, reason)
+            self.note_retry(self.failure, self._failures[link.node])
         elif link.in_flight and self._unanswered_links is not None:
             self._unanswered_links += 1
         pause = self.backoff_ns(self._failures.get(link.node, 0))
@@ -491,6 +500,9 @@ class NetworkClient:
         answer, self.metadata_error = call.answer, call.error or tenant_refusal(call.answer)
         if not isinstance(answer, MetadataResponse) or answer.error_code:
             self._metadata_failures += 1
+            self.note_retry(
+                self.metadata_error or "the broker refuses to send metadata", self._metadata_failures
+            )
             self._is_stale = True
             self._metadata_after = MonoNs(now.mono + self.backoff_ns(self._metadata_failures))
             return
@@ -504,6 +516,9 @@ class NetworkClient:
             self._metadata_old = MonoNs(now.mono + self.settings.metadata_max_age_ms * MS)
         else:
             self._metadata_failures += 1
+            for name in self._tracked:
+                if name in topics and not topics[name].is_settled:
+                    self.note_retry(topics[name].problem, self._metadata_failures)
             self._metadata_old = MonoNs(now.mono + self.backoff_ns(self._metadata_failures))
         self._metadata_after = MonoNs(now.mono + self.backoff_ns(1))
 

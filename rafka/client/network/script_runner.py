@@ -144,6 +144,7 @@ class ScriptRunner:
         if isinstance(step, Sleep):
             if step.error is not None:
                 script.last_error = step.error
+                self._out.note_retry(f"{script.about}: {step.error}", step.failures)
             if step.failures == 1:
                 script.retrying_since = script.asked_at
             if step.limit_ms is None:

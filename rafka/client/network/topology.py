@@ -34,6 +34,13 @@ class TopicLeaders:
             return self.error not in RETRIABLE
         return all(leader >= 0 for leader in self.leaders.values())
 
+    @property
+    def problem(self) -> str:
+        """Why the metadata is not settled."""
+        if self.error == ErrorCode.UNKNOWN_TOPIC_OR_PARTITION:
+            return f"the topic {self.name} does not exist"
+        return f"a partition of the topic {self.name} has no leader"
+
 
 class Topology:
     """The client's cache of the cluster's brokers and topics."""

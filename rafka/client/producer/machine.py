@@ -26,6 +26,7 @@ from rafka.client.errors import (
     RETRIABLE,
     AuthenticationFailed,
     BrokerError,
+    BufferFull,
     ClientError,
     Closed,
     Fenced,
@@ -120,12 +121,17 @@ class ProducerMachine(ClientMachine):
         if producing.transactional_id is not None:
             from rafka.client.producer import transaction_manager
 
+            self.out.unreported.is_enabled = False
             self._transactions = transaction_manager.TransactionManager(self, producing)
 
     @property
     def held_bytes(self) -> int:
         """The size of all unsettled records."""
         return self._buffer.held_bytes
+
+    @property
+    def has_unsent_writes(self) -> bool:
+        return bool(self._open or self._unplaced)
 
     @property
     def transactions(self) -> "TransactionManager":
@@ -229,7 +235,11 @@ class ProducerMachine(ClientMachine):
             self._buffer.take(size, reservation)
             self.taken += len(record.records) if isinstance(record, SizedColumns) else 1
             self._queue(record, delivery, size, partition, now)
-        except (KeyboardInterrupt, SystemExit):  # `close` must still send the earlier records
+        except BufferFull:
+            raise
+        except (
+            BaseException
+        ):  # a signal handler can raise anything, and `close` must still send the earlier records
             for queue in self._busy.values():
                 if queue.batches and not queue.batches[-1].trim():
                     self._open.pop(queue.batches.pop(), None)
@@ -277,6 +287,15 @@ class ProducerMachine(ClientMachine):
         self._next_work = MonoNs(0)
         self._settle_flushes()
         return flush.pending
+
+    def finish_writes(self) -> Pending[None]:
+        """Flush. Without acknowledgements, only closing waits until the records have left the process."""
+        return self.close() if self._acks == 0 else self.flush()
+
+    def wind_down(self, now: Now) -> Pending[None]:
+        """Flush and close."""
+        del now
+        return self.close()
 
     def close(self) -> Pending[None]:
         """Flush and close. An open transaction is aborted."""
@@ -611,6 +630,7 @@ class ProducerMachine(ClientMachine):
         if not queue.is_recovering:
             queue.is_recovering = True
             queue.failures += 1
+            self.out.note_retry(f"{queue.topic}-{queue.partition}: {why}", queue.failures)
             queue.retry_at = MonoNs(now.mono + self.cluster.backoff_ns(queue.failures))
         self.cluster.refresh()
 

@@ -74,6 +74,10 @@ class ShareConsumerMachine(ClientMachine):
         else:
             self._leave(now)
 
+    def subscription(self) -> list[str]:
+        """Return the topics subscribed to."""
+        return list(self._topics)
+
     def assignment(self) -> list[TopicPartition]:
         """Return the partitions that this member fetches from. Other members may have them too."""
         return sorted(self._member.held.values())
@@ -182,6 +186,14 @@ class ShareConsumerMachine(ClientMachine):
             self._needs_tick = True
             self._closing = self.scripts.run(self._close(), now, "closing the consumer", CLOSE_MS)
         return self._closed
+
+    def wind_down(self, now: Now) -> Pending[None]:
+        """Close without counting the last poll as processed."""
+        return self.close(now, is_processed=False)
+
+    def renew_identity(self) -> None:
+        """Draw a new member id."""
+        self._member.renew_id()
 
     def abandon(self) -> None:
         """Close at once. Unsent acknowledgements are lost."""

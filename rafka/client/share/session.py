@@ -239,6 +239,8 @@ class ShareSessionClient:
 
     def _back_off(self, errors: list[ClientError], now: Now) -> None:
         self._failures += 1
+        for error in errors:
+            self.cluster.note_retry(error, self._failures)
         self.retry_at = MonoNs(now.mono + self.cluster.backoff_ns(self._failures))
         self.cluster.refresh()
         self.inbox.error = next((error for error in errors if not is_retriable(error)), self.inbox.error)

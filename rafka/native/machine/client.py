@@ -12,8 +12,8 @@ import attrs
 
 from rafka.client.errors import ClientError, Closed
 from rafka.client.offsets import TopicPartition
-from rafka.client.outputs import Output, Pending
-from rafka.client.settings import ClientSettings
+from rafka.client.outputs import ClientOutbox, Output, Pending
+from rafka.client.settings import ClientSettings, topic_names
 from rafka.core.machine import Entropy
 from rafka.core.receipts.documents import ProofDocument
 from rafka.core.types import MonoNs, Now
@@ -66,6 +66,25 @@ class NativeMachine:
         return self
 
     # ---- the driver ----------------------------------------------------------------------------------
+
+    @property
+    def out(self) -> ClientOutbox:
+        return self._scheduler.out
+
+    @property
+    def has_unsent_writes(self) -> bool:
+        return self.writer.is_busy
+
+    def renew_identity(self) -> None:
+        """Do nothing: a member draws its id when it joins."""
+
+    def finish_writes(self) -> Pending[None]:
+        """Wait for the open appends."""
+        return self.writer.flush()
+
+    def wind_down(self, now: Now) -> Pending[None]:
+        """Wait for the open appends. Readers end with their connections."""
+        return self.at(now).finish_writes()
 
     def connected(self, link: int, now: Now) -> None:
         """Do nothing: the broker speaks first."""
@@ -213,13 +232,13 @@ class NativeMachine:
         self, group: str, topics: Sequence[str], start: Where, credit: int, *, auto_store: bool
     ) -> GroupConsumer:
         """Read topics as a member of a consumer group."""
-        reader = GroupConsumer(self._router, group, topics, start, credit, auto_store=auto_store)
+        reader = GroupConsumer(self._router, group, topic_names(topics), start, credit, auto_store=auto_store)
         self._enrol(reader.inbox.signal)
         return reader
 
     def share(self, group: str, topics: Sequence[str], credit: int) -> ShareGroupConsumer:
         """Read topics as a member of a share group."""
-        reader = ShareGroupConsumer(self._router, group, topics, credit)
+        reader = ShareGroupConsumer(self._router, group, topic_names(topics), credit)
         self._enrol(reader.inbox.signal)
         return reader
 

@@ -316,7 +316,11 @@ class NativeLink:
         why = "no answer" if self._capabilities else "no greeting from a listener for the native protocol"
         error = self._ended(f"{why} within {timeout_ms} ms")
         self._scheduler.cancel(self._watch)
-        self._watch = self._scheduler.at(self._scheduler.after(timeout_ms), lambda: self.close(error))
+        self._watch = self._scheduler.at(self._scheduler.after(timeout_ms), lambda: self._time_out(error))
+
+    def _time_out(self, error: ClientError) -> None:
+        self._scheduler.out.note_retry(error)
+        self.close(error)
 
     def _release(self) -> None:
         """Send the commands that were held back."""

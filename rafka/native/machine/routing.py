@@ -181,6 +181,7 @@ class CommandAttempts:
             router.avoid(self._destination, self.connection.address)
             self._referrals = 0
         self._failures += 1
+        router.scheduler.out.note_retry(error, self._failures)
         return MonoNs(now + router.backoff_ns(self._failures))
 
     def recover(self, error: ClientError | None) -> Procedure[None]:

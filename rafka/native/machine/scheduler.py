@@ -149,8 +149,8 @@ class ProcedureTask(Generic[T]):
     def wake(self) -> None:
         """Let the procedure go on, unless it waits for a command."""
         if not self._is_woken:
-            self._is_woken = True
             self._scheduler.soon(self._resume)
+            self._is_woken = True  # set last, so that an exception from a signal handler cannot lose the wake-up
 
     def stop(self, error: ClientError) -> None:
         """End the procedure, from outside it, with an error. Its `finally` clauses run."""

@@ -74,8 +74,13 @@ class NativeWriter:
         at: Where | None = None,
         *,
         receipt: bool = False,
+        is_interruptible: bool = False,
     ) -> WriteResult[Appended]:
-        """Begin to append records, all or none. Raises TypeError or ValueError."""
+        """Begin to append records, all or none. Raises TypeError or ValueError.
+
+        `is_interruptible` says that a signal handler may raise an exception anywhere in this call. The order is
+        then queued in the next tick, so that a half-queued order cannot block the others.
+        """
         if not 0 < len(records) <= RECORDS_MAX:
             raise ValueError(f"an append takes 1 to {RECORDS_MAX} records, not {len(records)}")
         if partition is not None:
@@ -96,10 +101,26 @@ class NativeWriter:
         order = AppendOrder(
             encoded, sum([len(record.text) for record in encoded]), options, bool(options), deadline
         )
-        self._open[order] = None
-        self._bytes += order.size
-        self._place(topic, order, partition)
+        if is_interruptible:
+            self._scheduler.soon(lambda: self._admit_and_place(topic, order, partition))
+            self._admit(order)
+        else:
+            self._admit_and_place(topic, order, partition)
         return order.pending
+
+    def _admit(self, order: AppendOrder) -> None:
+        if order not in self._open:
+            self._open[order] = None
+            self._bytes += order.size
+
+    def _admit_and_place(self, topic: str, order: AppendOrder, partition: int | None) -> None:
+        self._admit(order)
+        self._place(topic, order, partition)
+
+    @property
+    def is_busy(self) -> bool:
+        """Whether any append has no result yet."""
+        return bool(self._open)
 
     def room(self) -> Pending[None] | None:
         """Return a result to wait for before the next append, or None if `buffer_memory` is not used up."""

@@ -15,6 +15,7 @@ from typing import Any, ClassVar
 from rafka.core.backoff import Backoff
 from rafka.core.errors import RafkaError
 from rafka.formats.address import join_address
+from rafka.hosting import client_logging
 from rafka.hosting.supervisor import TURN_S, SupervisedChild, Supervisor
 from rafka.io.limits import WORKER_GC, tuned_gc
 from rafka.streams.errors import ProcessingFailed
@@ -108,11 +109,12 @@ def run_workers(
 
 
 def log_to_stderr(speaker: str = "") -> None:
-    """Print what applications log, with the time."""
+    """Print what applications log, with the time, and let clients log their warnings."""
     handler = logging.StreamHandler()
     handler.setFormatter(logging.Formatter(f"%(asctime)s {speaker}%(message)s", "%H:%M:%S"))
     LOG.handlers, LOG.propagate = [handler], False
     LOG.setLevel(logging.INFO)
+    client_logging.is_enabled = True
 
 
 def _with_port(options: dict[str, Any], step: int) -> dict[str, Any]:

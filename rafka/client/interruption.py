@@ -1,0 +1,84 @@
+"""Decides whether the application has finished the records of its last poll when it calls `close()`.
+
+A `with` block is told about the exception that ends it. `close()` is not, so it has to look for evidence. A false
+alarm only causes another delivery of the records, whereas a missed interruption loses them.
+"""
+
+import sys
+from collections.abc import Iterator
+from operator import length_hint
+from typing import Any, TypeVar
+
+T = TypeVar("T")
+
+
+class PollProgress:
+    """What a consumer knows about the application's work on the last poll."""
+
+    def __init__(self) -> None:
+        self._records: _PolledRecords[Any] | None = None
+        self._earlier_errors = _current_errors()
+        """The exceptions from before the poll. A consumer may do all its work inside an `except` clause."""
+
+    def watch(self, records: list[T]) -> list[T]:
+        """Note a poll, and return its records for the application."""
+        self._earlier_errors = _current_errors()
+        if self._records is not None:
+            self._records.stop_watching()
+        self._records = _PolledRecords(records) if len(records) > 1 else None
+        return self._records or records
+
+    def is_interrupted(self) -> bool:
+        """Whether an exception, a signal or an early end of the application's loop has cut the work short."""
+        for error, earlier in zip(_current_errors(), self._earlier_errors, strict=True):
+            if error is not None and error is not earlier:
+                return True
+        return (self._records is not None and self._records.is_partly_read) or _is_in_signal_handler()
+
+
+class _PolledRecords(list[T]):
+    """A list that remembers its iterator. That reveals an interruption whose exception the application has caught."""
+
+    _iterator: Iterator[T] | None = None
+    _is_watched = True
+
+    def __iter__(self) -> Iterator[T]:
+        iterator = super().__iter__()
+        if self._is_watched and (self._iterator is None or self.is_partly_read):
+            self._iterator = iterator
+        return iterator
+
+    def __reduce__(self) -> tuple[Any, ...]:
+        return list, (self[:],)
+
+    @property
+    def is_partly_read(self) -> bool:
+        """Whether a loop over the records has begun, and no loop has reached the last record."""
+        return length_hint(self._iterator) > 0
+
+    def stop_watching(self) -> None:
+        """Break the reference cycle with the iterator, so that the records are freed promptly."""
+        self._is_watched = False
+        self._iterator = None
+
+
+def _current_errors() -> tuple[BaseException | None, BaseException | None]:
+    """Return the exception that is being handled, and the uncaught one that an exit handler would find."""
+    return sys.exception(), vars(sys).get("last_value")
+
+
+def _is_in_signal_handler() -> bool:
+    """Whether a signal handler is on the stack. Python passes a handler the very frame from which it is called."""
+    import inspect
+
+    frame = inspect.currentframe()
+    while frame is not None and frame.f_back is not None:
+        names, star_name, _ = inspect.getargs(frame.f_code)
+        if len(names) >= 2 or star_name:
+            arguments = [frame.f_locals.get(name) for name in names]
+            if star_name and isinstance(star_arguments := frame.f_locals.get(star_name), tuple):
+                arguments += star_arguments
+            if any(argument is frame.f_back for argument in arguments):
+                return True
+        frame = frame.f_back
+    return False

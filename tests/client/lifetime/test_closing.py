@@ -1,0 +1,220 @@
+"""`close()` acknowledges finished work, and never work that was cut short."""
+
+import asyncio
+import pickle
+import signal
+from contextlib import contextmanager, suppress
+
+import pytest
+import trio
+
+from rafka import native
+from rafka.client import GROUP, ClientError, Closed, Consumer, Producer, ShareConsumer, TopicPartition
+from rafka.client.interruption import PollProgress
+from rafka.native import aio, on_trio
+from tests.client.interfaces import take, until
+
+
+@pytest.fixture
+def jobs(live, live_admin, own):
+    """A topic with one batch of ten records, and a group of the same name."""
+    live_admin.alter_configs(own, {"share.auto.offset.reset": "earliest"}, kind=GROUP)
+    with Producer(live.bootstrap) as producer:
+        producer.send_batch(own, [b"job"] * 10, partition=0)
+    return own
+
+
+def committed(live, name):
+    partition = TopicPartition(name, 0)
+    with Consumer(live.bootstrap, group_id=name) as consumer:
+        return consumer.committed([partition]).get(partition, 0)
+
+
+def first_poll(consumer):
+    while not (records := consumer.poll(1)):
+        pass
+    return records
+
+
+@contextmanager
+def handling(handler):
+    previous = signal.signal(signal.SIGUSR2, handler)
+    try:
+        yield
+    finally:
+        signal.signal(signal.SIGUSR2, previous)
+
+
+def finishes(consumer):
+    done = 0
+    while done < 10:
+        done += sum(1 for _ in consumer.poll(1))
+    consumer.close()
+
+
+def finishes_in_an_except_clause(consumer):
+    try:
+        raise KeyError
+    except KeyError:
+        finishes(consumer)
+
+
+def fails(consumer):
+    with suppress(ConnectionError):
+        try:
+            first_poll(consumer)
+            raise ConnectionError
+        finally:
+            consumer.close()
+
+
+def catches_ctrl_c(consumer):
+    with suppress(KeyboardInterrupt):
+        for _ in first_poll(consumer):
+            raise KeyboardInterrupt
+    consumer.close()
+
+
+def gets_a_signal(consumer):
+    first_poll(consumer)
+    with handling(lambda *_: consumer.close()):
+        signal.raise_signal(signal.SIGUSR2)
+
+
+PROGRAMS = pytest.mark.parametrize(
+    ("program", "done"),
+    [(finishes, 10), (finishes_in_an_except_clause, 10), (fails, 0), (catches_ctrl_c, 0), (gets_a_signal, 0)],
+)
+
+
+@PROGRAMS
+@pytest.mark.parametrize("is_automatic", [True, False])
+def test_a_consumer_commits_only_finished_work(live, jobs, program, done, is_automatic):
+    revoked = []
+
+    def on_revoke(consumer, partitions):
+        revoked.extend(partitions)
+        if not is_automatic:
+            consumer.commit()
+
+    options = {"auto_offset_reset": "earliest", "enable_auto_commit": is_automatic}
+    program(Consumer(live.bootstrap, jobs, group_id=jobs, on_revoke=on_revoke, **options))
+    assert (committed(live, jobs), len(revoked)) == (done, 2)
+
+
+def test_an_interrupted_consumer_keeps_its_own_commit(live, jobs):
+    consumer = Consumer(live.bootstrap, jobs, group_id=jobs, auto_offset_reset="earliest")
+    consumer.commit(next(iter(first_poll(consumer))))
+    consumer.close()
+    assert committed(live, jobs) == 1
+
+
+@PROGRAMS
+def test_a_share_consumer_accepts_only_finished_work(live, jobs, program, done):
+    program(ShareConsumer(live.bootstrap, jobs, group_id=jobs, fetch_max_wait_ms=20))
+    live.produce(jobs, "last", partition=0)
+    with ShareConsumer(live.bootstrap, jobs, group_id=jobs, fetch_max_wait_ms=20) as successor:
+        assert sorted(record.offset for record in take(successor, 11 - done)) == list(range(done, 11))
+
+
+@PROGRAMS
+def test_a_native_member_stores_only_finished_work(live, jobs, program, done):
+    with native.Client(live.native) as client:
+        program(client.join(jobs, jobs))
+    assert committed(live, jobs) == done
+
+
+@pytest.mark.parametrize("module", [aio, on_trio])
+def test_an_asynchronous_native_member_stores_no_failed_work(live, jobs, module):
+    async def work():
+        async with module.Client(live.native) as client:
+            member = client.join(jobs, jobs)
+            try:
+                await member.poll()
+                raise ConnectionError
+            finally:
+                await member.close()
+
+    with pytest.raises(ConnectionError):
+        asyncio.run(work()) if module is aio else trio.run(work)
+    assert committed(live, jobs) == 0
+
+
+def test_an_exit_handler_commits_nothing_after_an_uncaught_exception(live, jobs, run_app):
+    program = """
+        import atexit
+        consumer = client.Consumer(KAFKA, TOPIC, group_id=TOPIC, auto_offset_reset="earliest")
+        atexit.register(consumer.close)
+        raise ConnectionError(next(consumer))
+    """
+    assert "ConnectionError: " in run_app(program, exit_code=1).stderr
+    assert committed(live, jobs) == 0
+
+
+def test_a_handler_that_interrupts_a_call_closes_after_that_call(live, own):
+    producer = Producer(live.bootstrap, linger_ms=60_000)
+    producer.enqueue(own, "a")
+
+    def handler(number, frame):
+        with pytest.raises(ClientError, match="signal handler cannot wait"):
+            producer.flush()
+        producer.close()
+
+    with handling(handler):
+        producer._do(lambda: signal.raise_signal(signal.SIGUSR2))
+    assert len(live.records(own)) == 1
+    with pytest.raises(Closed):
+        producer.enqueue(own, "b")
+
+
+@pytest.mark.long
+def test_signals_at_random_moments_lose_no_record_and_never_deadlock(live, own, run_app):
+    program = """
+        import contextlib, faulthandler, random
+
+        def until_signal(closable, step):
+            def handler(number, frame):
+                closable.close()
+                if random.random() < 0.5:
+                    sys.exit()
+
+            faulthandler.dump_traceback_later(40, exit=True)
+            step()
+            signal.signal(signal.SIGALRM, handler)
+            with contextlib.suppress(client.Closed, SystemExit):
+                signal.setitimer(signal.ITIMER_REAL, random.uniform(0.0001, 0.003))
+                while True:
+                    step()
+
+        deliveries, offsets = [], set()
+        for _ in range(100):
+            producer = client.Producer(KAFKA)
+            until_signal(producer, lambda: deliveries.append(producer.enqueue(TOPIC, "x", partition=0)))
+        assert all(delivery.offset >= 0 for delivery in deliveries)
+        for _ in range(100):
+            writer = native.Client(NATIVE)
+            until_signal(writer, lambda: deliveries.append(writer.enqueue(TOPIC, "x", partition=0)))
+        assert all(delivery.is_done and delivery.error is None for delivery in deliveries)
+        client.Producer(KAFKA).send_batch(TOPIC, ["x"] * 50_000, partition=0)
+        for _ in range(50):
+            consumer = client.Consumer(KAFKA, TOPIC, group_id=TOPIC, auto_offset_reset="earliest")
+            until_signal(consumer, lambda: offsets.add(next(consumer).offset))
+        assert offsets == set(range(len(offsets)))
+        print(len(offsets))
+    """
+    assert int(run_app(program).stdout) >= committed(live, own) > 0
+
+
+def test_a_search_after_a_whole_loop_is_no_interruption():
+    progress = PollProgress()
+    records = progress.watch([1, 2, 3])
+    assert any(records)
+    assert progress.is_interrupted()
+    assert (sum(records), any(records), progress.is_interrupted()) == (6, True, False)
+    assert type(pickle.loads(pickle.dumps(records))) is list
+
+
+def test_a_dropped_consumer_leaves_its_group_without_committing_its_last_poll(live, live_admin, jobs):
+    first_poll(Consumer(live.bootstrap, jobs, group_id=jobs, auto_offset_reset="earliest"))
+    until(lambda: not live_admin.describe_group(jobs).members)
+    assert committed(live, jobs) == 0

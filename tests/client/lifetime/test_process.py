@@ -1,0 +1,119 @@
+"""Clients across a fork, at exit, and when they are collected."""
+
+import threading
+
+import pytest
+
+from rafka import native
+from rafka.client import Producer
+from tests.client.interfaces import until
+
+WRITERS = pytest.mark.parametrize(
+    "writer",
+    ["writer = client.Producer(KAFKA, linger_ms=100_000)", "writer = native.Client(NATIVE)"],
+    ids=["kafka", "native"],
+)
+
+
+def values(live, topic):
+    return sorted(value.decode() for _, value in live.records(topic))
+
+
+@WRITERS
+def test_parent_and_child_each_send_their_own_records_once(live, own, run_app, writer):
+    program = """
+        writer.enqueue(TOPIC, "connected")
+        writer.flush()
+        writer.enqueue(TOPIC, "buffered")
+        if os.fork():
+            os.wait()
+            writer.enqueue(TOPIC, "parent")
+        else:
+            writer.enqueue(TOPIC, "child")
+    """
+    assert run_app(writer, program).stderr == ""
+    assert values(live, own) == ["buffered", "child", "connected", "parent"]
+
+
+def test_a_forked_client_works_or_refuses_at_once(live, own, run_app):
+    live.produce(own, "a")
+    program = """
+        from rafka.client import aio
+        import asyncio
+        admin = client.Admin(KAFKA)
+        member = client.Consumer(KAFKA, TOPIC, group_id=TOPIC, auto_offset_reset="earliest", group_protocol="consumer")
+        unopened = aio.ShareConsumer(KAFKA, TOPIC, group_id=TOPIC + "-share")
+        parent_member_id = unopened.machine._member.own_id
+        producer = client.Producer(KAFKA, linger_ms=100_000)
+        delivery = producer.enqueue(TOPIC, "b")
+        refusing = [
+            client.Producer(KAFKA, transactional_id=TOPIC).flush,
+            client.Consumer(KAFKA, TOPIC).poll,
+            client.Consumer(KAFKA, group_id="static", group_instance_id="a").poll,
+            native.Client(NATIVE).subscribe(TOPIC).poll,
+            lambda: producer.confirmed(delivery),
+        ]
+
+        async def member_id():
+            async with unopened:
+                return unopened.machine._member.own_id
+
+        if os.fork():
+            member.close()
+            os.wait()
+        else:
+            print(admin.describe_topic(TOPIC).name == TOPIC, next(member).value, asyncio.run(member_id()) != parent_member_id)
+            for call in refusing:
+                try:
+                    call()
+                except client.ClientError as error:
+                    print(error)
+    """
+    result = run_app(program)
+    assert result.stdout.startswith("True b'a' True\n"), result.stderr
+    assert result.stdout.count("cannot be used after a fork") == 4
+    assert result.stdout.endswith("the producer was closed\n")
+    assert "the parent process is a member" in result.stderr
+
+
+@WRITERS
+def test_the_exit_reports_what_could_not_be_sent(run_app, writer, closed_address):
+    program = """
+        from rafka.client.drivers import lifetime
+        lifetime.EXIT_FLUSH_S = 0.05
+        kept = writer.enqueue(TOPIC, "a")
+        writer.enqueue(TOPIC, "b")
+    """
+    result = run_app(f"KAFKA = NATIVE = {closed_address!r}", writer, program)
+    assert result.stderr.count("2 enqueued write(s) were not acknowledged") == 1
+
+
+def test_the_exit_reports_the_records_of_an_open_asyncio_producer(run_app):
+    program = """
+        import asyncio
+        from rafka.client.aio import Producer
+        producer = Producer(KAFKA, linger_ms=100_000)
+
+        async def main():
+            await producer.__aenter__()
+            await producer.enqueue(TOPIC, "a")
+
+        asyncio.run(main())
+    """
+    assert "ends with enqueued records" in run_app(program).stderr
+
+
+def test_sys_exit_in_the_block_of_a_native_client_keeps_its_records(live, own):
+    with pytest.raises(SystemExit), native.Client(live.native) as client:
+        client.enqueue(own, "a")
+        raise SystemExit
+    assert values(live, own) == ["a"]
+
+
+def test_dropped_clients_send_their_records_and_end_their_threads(live, own):
+    before = set(threading.enumerate())
+    Producer(live.bootstrap).send(own, "a")
+    Producer(live.bootstrap, linger_ms=100_000).enqueue(own, "b")
+    native.Client(live.native).enqueue(own, "c")
+    until(lambda: all(thread in before for thread in threading.enumerate() if thread.name == "rafka-client"))
+    assert values(live, own) == ["a", "b", "c"]

@@ -1,0 +1,181 @@
+"""All six kinds of writer in the workers of real servers and pools, which are stopped with SIGTERM.
+
+The Kafka producers linger for longer than a test takes, so only the end of a worker sends their records.
+"""
+
+import http.client
+import os
+import signal
+import socket
+import subprocess
+import sys
+from collections import Counter
+from contextlib import closing, contextmanager, suppress
+
+import pytest
+
+from tests.client.interfaces import until
+
+JOBS = 8
+KINDS = [
+    f"{protocol} {style}" for protocol in ("kafka", "native") for style in ("blocking", "asyncio", "trio")
+]
+WORK = """
+    import asyncio, trio
+    import rafka.client.aio, rafka.client.on_trio, rafka.native.aio, rafka.native.on_trio
+    producer = client.Producer(KAFKA, linger_ms=100_000)
+    appender = native.Client(NATIVE)
+    appender.ping()
+
+    async def write(writer, value):
+        async with writer:
+            await writer.enqueue(TOPIC, value)
+
+    def work_on_trio(job):
+        trio.run(write, client.on_trio.Producer(KAFKA), f"kafka trio {job}")
+        trio.run(write, native.on_trio.Client(NATIVE), f"native trio {job}")
+
+    def work_blocking(job):
+        producer.enqueue(TOPIC, f"kafka blocking {job}")
+        appender.enqueue(TOPIC, f"native blocking {job}")
+
+    def work(job):
+        asyncio.run(write(client.aio.Producer(KAFKA), f"kafka asyncio {job}"))
+        asyncio.run(write(native.aio.Client(NATIVE), f"native asyncio {job}"))
+        work_on_trio(job)
+        work_blocking(job)
+"""
+WSGI = """
+    def app(environ, start_response):
+        work(environ["PATH_INFO"][1:])
+        start_response("200 OK", [])
+        return []
+"""
+ASGI = """
+    from contextlib import asynccontextmanager
+    from starlette.applications import Starlette
+    from starlette.responses import Response
+    from starlette.routing import Route
+    async_producer = client.aio.Producer(KAFKA, linger_ms=100_000)
+    async_appender = native.aio.Client(NATIVE)
+
+    @asynccontextmanager
+    async def lifespan(app):
+        with producer, appender:
+            async with async_producer, async_appender:
+                yield
+
+    async def handle(request):
+        job = request.path_params["job"]
+        await asyncio.to_thread(work_on_trio, job)
+        await async_producer.enqueue(TOPIC, f"kafka asyncio {job}")
+        await async_appender.enqueue(TOPIC, f"native asyncio {job}")
+        work_blocking(job)
+        return Response()
+
+    app = Starlette(routes=[Route("/{job}", handle)], lifespan=lifespan)
+"""
+
+
+def assert_each_record_is_stored_once(live, topic):
+    stored = Counter(value.decode() for _, value in live.records(topic))
+    assert stored == Counter(f"{kind} {job}" for kind in KINDS for job in range(JOBS))
+
+
+@contextmanager
+def serving(command, folder, descriptors=()):
+    environment = {
+        name: text for name, text in os.environ.items() if not name.startswith(("CELERY", "GUNICORN"))
+    }
+    environment |= {"HOME": str(folder), "XDG_RUNTIME_DIR": str(folder)}
+    words = [sys.executable, "-m", *command.split()]
+    with subprocess.Popen(
+        words, cwd=folder, env=environment, pass_fds=descriptors, start_new_session=True
+    ) as server:
+        try:
+            yield
+            server.terminate()
+            server.wait(60)
+        except BaseException:
+            with suppress(ProcessLookupError):
+                os.killpg(server.pid, signal.SIGKILL)
+            raise
+
+
+@pytest.mark.parametrize(
+    ("application", "command"),
+    [
+        pytest.param(WSGI, "gunicorn --preload --bind fd://{}", id="gunicorn-preload"),
+        pytest.param(
+            WSGI, "gunicorn --threads 2 --bind fd://{}", id="gunicorn-threads", marks=pytest.mark.long
+        ),
+        pytest.param(
+            ASGI, "uvicorn --timeout-worker-healthcheck 60 --fd {}", id="uvicorn", marks=pytest.mark.long
+        ),
+    ],
+)
+def test_a_web_server(live, own, write_app, tmp_path, application, command):
+    write_app(WORK, application)
+    with (
+        socket.create_server(("127.0.0.1", 0)) as listener,
+        serving(f"{command.format(listener.fileno())} --workers 2 app:app", tmp_path, [listener.fileno()]),
+    ):
+        for job in range(JOBS):
+            with closing(http.client.HTTPConnection(*listener.getsockname(), timeout=60)) as connection:
+                connection.request("GET", f"/{job}")
+                assert connection.getresponse().status == 200
+    assert_each_record_is_stored_once(live, own)
+
+
+@pytest.mark.long
+def test_the_prefork_pool_of_celery(live, own, run_app, tmp_path):
+    program = f"""
+        from celery import Celery
+        app = Celery(broker="filesystem://")
+        app.conf.broker_transport_options = dict.fromkeys(["data_folder_in", "data_folder_out"], "queue")
+
+        @app.task(name="task")
+        def task(job):
+            work(job)
+            open(f"done-{{job}}", "w").close()
+
+        if __name__ == "__main__":
+            os.mkdir("queue")
+            for job in range({JOBS}):
+                task.delay(job)
+    """
+    run_app(WORK, program)
+    options = "--pool prefork --concurrency 2 --max-tasks-per-child 3 --without-mingle --without-gossip"
+    with serving(f"celery --app app worker {options}", tmp_path):
+        until(lambda: len(list(tmp_path.glob("done-*"))) == JOBS)
+    assert_each_record_is_stored_once(live, own)
+
+
+@pytest.mark.long_cases("spawn", "forkserver")
+@pytest.mark.parametrize("method", ["fork", "spawn", "forkserver"])
+def test_multiprocessing(live, own, run_app, method):
+    program = f"""
+        import multiprocessing, time
+
+        def work_until_sigterm(done):
+            signal.signal(signal.SIGTERM, lambda *_: sys.exit())
+            work(0)
+            done.release()
+            while True:
+                time.sleep(0.05)
+
+        if __name__ == "__main__":
+            context = multiprocessing.get_context({method!r})
+            done = context.Semaphore(0)
+            process = context.Process(target=work_until_sigterm, args=(done,))
+            process.start()
+            done.acquire()
+            process.terminate()
+            process.join()
+            with context.Pool(2) as pool:
+                pool.map(work, range(1, {JOBS}))
+                pool.close()
+                pool.join()
+    """
+    run_app(WORK, program)
+    assert_each_record_is_stored_once(live, own)
