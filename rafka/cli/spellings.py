@@ -195,6 +195,11 @@ def command_hint(name: str, known: Sequence[str], words: Sequence[str]) -> str:
         return f" Use `rafka {ours}`."
     if name in PROGRAMS:
         return f" Leave out '{name}'."
+    following = words[words.index(name) + 1 :] if name in words else ()
+    if name in ("create", "delete", "describe", "list", "alter") and following:
+        subject = following[0].removesuffix("s")
+        if subject in known:
+            return f" The subject comes first, as in `rafka {subject} {name}`."
     near = get_close_matches(_tool(name), known)
     return f" Did you mean {' or '.join(near)}?" if near else ""
 

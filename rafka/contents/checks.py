@@ -3,7 +3,6 @@
 Each check raises SettingError with the path of the offending field.
 """
 
-import math
 import re
 from collections.abc import Mapping, Sequence
 
@@ -19,8 +18,7 @@ from rafka.core.quota.entity import wrong_quota
 from rafka.core.security.acl.names import principal_of
 from rafka.core.tenant.image import principals_text
 from rafka.formats.settings.errors import SettingError
-from rafka.formats.timestamps import duration_ms
-from rafka.formats.units import without_unit
+from rafka.formats.units import setting_in_base_unit
 
 SettingPath = tuple[str | int, ...]
 _NOT_A_NUMBER = re.compile(r"for configuration (\S+): Not a number")
@@ -100,10 +98,7 @@ def setting_text(path: SettingPath, content: object) -> str:
 
 def setting_without_unit(path: SettingPath, key: str, content: object) -> str:
     """Like `setting_text`, but also convert a value such as "7d" or "10MB" into the number that `key` expects."""
-    text = setting_text(path, content)
-    if key.endswith(".ms") and (ms := duration_ms(text)) is not None:
-        return str(round(ms)) if math.isclose(ms, round(ms)) else text  # a broker refuses it
-    return without_unit(text) if "byte" in key else text
+    return setting_in_base_unit(key, setting_text(path, content))
 
 
 def with_unit_advice(refusal: str) -> str:

@@ -1,5 +1,6 @@
 """Counts, sizes and durations as text."""
 
+import math
 import re
 
 _UNITS = {"b": 1} | {
@@ -35,3 +36,12 @@ def time_text(seconds: float) -> str:
         if seconds >= 2 * unit:
             return f"{seconds / unit:.0f} {name}"
     return f"{max(seconds, 1):.0f} s"
+
+
+def setting_in_base_unit(key: str, text: str) -> str:
+    """Convert a value such as "7d" or "10MB" into the number that the setting `key` expects. Other text stays."""
+    from rafka.formats.timestamps import duration_ms
+
+    if key.endswith(".ms") and (ms := duration_ms(text)) is not None:
+        return str(round(ms)) if math.isclose(ms, round(ms)) else text  # a broker refuses it
+    return without_unit(text) if "byte" in key else text

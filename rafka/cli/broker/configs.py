@@ -18,6 +18,7 @@ from rafka.core.api.incremental_alter_configs_request import (
 )
 from rafka.core.api.incremental_alter_configs_response import IncrementalAlterConfigsResponse
 from rafka.core.errors import RafkaError
+from rafka.formats.units import setting_in_base_unit
 
 TOPIC, BROKER, BROKER_LOGGER, GROUP = 2, 4, 8, 32
 """Kafka's config resource types."""
@@ -69,7 +70,7 @@ def with_changes(known: str) -> Callable[[F], F]:
 
 def read_changes(pairs: Sequence[str], keys: Sequence[str]) -> ConfigChanges:
     """Read `--set` and `--delete`. Raises a usage error."""
-    wanted = dict(read_pairs(pairs, "--set"))
+    wanted = {key: setting_in_base_unit(key, text) for key, text in read_pairs(pairs, "--set")}
     if both := sorted(wanted.keys() & set(keys)):
         raise click.UsageError(f"both --set and --delete name {', '.join(both)}")
     return {**wanted, **dict.fromkeys(keys)}

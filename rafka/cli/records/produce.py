@@ -7,7 +7,7 @@ Bad input ends the command after all records before it were sent; in a transacti
 import os
 from collections.abc import Callable, Iterable, Iterator
 from contextlib import contextmanager, nullcontext
-from typing import Any, BinaryIO, NamedTuple
+from typing import Any, BinaryIO, NamedTuple, cast
 
 import click
 
@@ -221,6 +221,12 @@ def produce(  # noqa: PLR0913 – one parameter for each option
     form.check()
     at_most_one({"--key": key, "--key-separator": form.key_separator, "--key-column": form.key_column})
     at_most_one({"--partition": partition, "--repartition": repartition})
+    # As CSV text, a file's name would only be a header without rows.
+    if form.csv and values and all(map(os.path.isfile, values)):
+        ctx = click.get_current_context()
+        refuse_idle(ctx, ("files",), "no VALUE: it is for reading records from a file")
+        files = tuple(cast("BinaryIO", click.File("rb").convert(name, None, ctx)) for name in values)
+        values = ()
     check_idle_options(form, transactional_id, acks, has_values=bool(values))
     if not values and files[0].isatty():
         click.echo("Ctrl-D ends the record" if form.whole else "each line is a record; Ctrl-D ends", err=True)

@@ -73,6 +73,10 @@ def create(
 ) -> None:
     """Create each topic NAME. If the broker refuses one, the others are still created."""
     settings = list(read_pairs(pairs, "--config"))
+    if partitions is None and len(names) > 1 and names[1].isdecimal() and not as_json:
+        click.echo(
+            f"warning: {names[1]} is taken as a topic's name; --partitions sets the partition count", err=True
+        )
 
     def create_one(name: str) -> None:
         result = create_topic(connection, name, partitions, replication_factor, settings)

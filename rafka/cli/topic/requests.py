@@ -8,6 +8,7 @@ from rafka.core.api.create_topics_request import CreatableTopic, CreatableTopicC
 from rafka.core.api.create_topics_response import CreatableTopicResult, CreateTopicsResponse
 from rafka.core.api.delete_topics_request import DeleteTopicsRequest, DeleteTopicState
 from rafka.core.api.delete_topics_response import DeletableTopicResult, DeleteTopicsResponse
+from rafka.formats.units import setting_in_base_unit
 
 
 def create_topic(
@@ -22,7 +23,9 @@ def create_topic(
         name=name,
         num_partitions=partitions or -1,
         replication_factor=replicas or -1,
-        configs=[CreatableTopicConfig(name=key, value=text) for key, text in settings],
+        configs=[
+            CreatableTopicConfig(name=key, value=setting_in_base_unit(key, text)) for key, text in settings
+        ],
     )
     return wire.call(
         CreateTopicsRequest(topics=[wanted], timeout_ms=answer_ms()), CreateTopicsResponse

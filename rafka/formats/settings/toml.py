@@ -2,6 +2,7 @@
 
 import re
 import tomllib
+import unicodedata
 from collections import Counter
 from collections.abc import Iterator
 from functools import lru_cache
@@ -14,7 +15,7 @@ TOKEN = re.compile(
     re.DOTALL,
 )
 """The tokens that decide where a statement ends: strings of all four kinds, comments, brackets and line ends."""
-SYNTAX_ERROR = re.compile(r"(.*) \(at (?:line (\d+), column \d+|end of document)\)", re.DOTALL)
+SYNTAX_ERROR = re.compile(r"(.*) \(at (?:line (\d+), column (\d+)|end of document)\)", re.DOTALL)
 SYNTAX_HINTS = {
     "Invalid value": '; text needs "straight quotes", and true and false are in lower case',
     "Unescaped '\\' in a string": "; a backslash stays as it is in 'single quotes'",
@@ -29,6 +30,11 @@ def read_toml(text: str) -> dict[str, Any]:
         matched = SYNTAX_ERROR.fullmatch(str(error))
         problem, line = (matched[1], matched[2] or len(text.splitlines())) if matched else (str(error), 1)
         hint = SYNTAX_HINTS.get(problem, "")
+        if matched and matched[3]:
+            character = text.split("\n")[int(line) - 1][int(matched[3]) - 1 :][:1]
+            if not character.isascii() and not character.isprintable():
+                name = unicodedata.name(character, "character").lower()
+                hint = f"; column {matched[3]} has an invisible {name} (U+{ord(character):04X})"
         raise MalformedFile(
             int(line), f"this is not TOML: {problem[:1].lower()}{problem[1:]}{hint}"
         ) from None
