@@ -157,7 +157,9 @@ class Client:
         while (room := self._calls.do(lambda machine: machine.writer.room())) is not None:
             self._calls.result(room)
         return self._calls.do(
-            lambda machine: machine.writer.append(topic, records, partition, at, receipt=receipt, is_interruptible=True)
+            lambda machine: machine.writer.append(
+                topic, records, partition, at, receipt=receipt, is_interruptible=True
+            )
         )
 
     def confirmed(self, enqueued: WriteResult[Appended]) -> Appended:

@@ -150,7 +150,8 @@ class ProcedureTask(Generic[T]):
         """Let the procedure go on, unless it waits for a command."""
         if not self._is_woken:
             self._scheduler.soon(self._resume)
-            self._is_woken = True  # set last, so that an exception from a signal handler cannot lose the wake-up
+            # Set last, so that an exception from a signal handler cannot lose the wake-up.
+            self._is_woken = True
 
     def stop(self, error: ClientError) -> None:
         """End the procedure, from outside it, with an error. Its `finally` clauses run."""
