@@ -21,7 +21,7 @@ from rafka.serdes.lookup import SchemaLookup
 from rafka.sql.records import SchemaReaders
 from rafka.sql.views import catalog as catalog_module
 from rafka.sql.views.catalog import CatalogRecord, ViewCatalog
-from rafka.sql.views.evolution import with_current_lineage
+from rafka.sql.views.lineage import with_current_lineage
 from rafka.sql.views.metrics import metrics_text
 from rafka.sql.views.runner import ViewRunner
 from rafka.web.clients import ClusterAccess

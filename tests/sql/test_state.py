@@ -18,8 +18,8 @@ from rafka.core.errors import RafkaError
 from rafka.core.metadata.features import RELEASE_FEATURE
 from rafka.sql.views.catalog import ViewCatalog, view_statement
 from rafka.sql.views.growth import Growth
+from rafka.sql.views.key_expressions import sort_key
 from rafka.sql.views.planner import ViewPlanner, definition_of
-from rafka.sql.views.relations import sort_key
 from rafka.streams import TestDriver
 from rafka.streams.stores import MemoryStore
 from tests.releases import THIRD, source_of

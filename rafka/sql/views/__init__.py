@@ -1,6 +1,22 @@
 """Continuous queries: materialized views and INSERT INTO, kept up to date by stream applications.
 
-`catalog.py` stores the definitions, and `runner.py` runs an application for each. `planner.py` cuts a query into
-the operators of `steps.py`, `group_steps.py` and `threshold_steps.py`, in which
-DuckDB evaluates batches of changed rows.
+`catalog.py` stores the definitions, and `runner.py` runs an application for each. `planner.py` compiles a query into
+that application's topology, in these passes:
+
+1. `duckdb_tree.py` turns DuckDB's syntax tree into the typed nodes of `nodes.py`.
+2. `checks.py` refuses the SQL that cannot run continuously.
+3. `selects.py` plans each clause, with a module for each construct. `sources.py` plans the tables.
+4. `outputs.py` adds the step that writes the result.
+
+The planner's terms are:
+
+    step         an operator of the topology; see `steps.py`, `group_steps.py` and `threshold_steps.py`
+    flow         the output of a step: rows that are added or retracted (removed again)
+    packed row   a row as it travels and is stored: a JSON object of texts
+    evaluation   a function with which a step has DuckDB run one query over batches of packed rows
+    relation     the plan of a part of the query: a flow, and a row-by-row query that is yet to be applied to it
+    KEY          the hidden column by which rows are partitioned
+
+The modules draw a plan as a tree. Each step is named after the function that builds it, has the name of its store or
+topic in brackets, and has its inputs indented below it. The tests compare these drawings with the real plans.
 """

@@ -1,6 +1,11 @@
 """The aggregate functions that can be computed without reading all rows of a group.
 
-Some are merged from partial results. The others are "extremes", which need only the first row in some order.
+Some are merged from partial results. The others are "extremes", which need only the first row in some order. For
+example, `avg(total)` is computed in these stages:
+
+    parts    sum(total) AS p0, count(total) AS p1    over each batch of rows
+    merges   sum(p0), sum(p1)                        over the stored partial result and the new ones
+    finish   p0 / p1
 """
 
 from collections.abc import Callable
@@ -12,7 +17,7 @@ from rafka.sql.carriers import FLOATING, INTEGERS
 
 _OWN_MERGE = frozenset({"min", "max", "bool_and", "bool_or", "bit_and", "bit_or", "bit_xor", "any_value"})
 """The functions that merge their own partial results: the minimum of minima is the minimum."""
-_EXTREMES = {
+_ARG_EXTREMES = {
     "arg_min": "min",
     "argmin": "min",
     "min_by": "min",
@@ -20,7 +25,7 @@ _EXTREMES = {
     "argmax": "max",
     "max_by": "max",
 }
-
+"""The functions that return their first argument from the row with the least or greatest second argument."""
 _DIRECTIONS = {"min": "ASC", "max": "DESC", "bool_and": "ASC", "bool_or": "DESC", "any_value": "ASC"}
 """For each extreme of one argument, the order whose first value is the result."""
 
@@ -30,7 +35,7 @@ class AggregateCall(NamedTuple):
 
     name: str
     arguments: list[str]
-    test: str
+    filter: str
     """The condition of the call's FILTER."""
 
     @property
@@ -39,8 +44,8 @@ class AggregateCall(NamedTuple):
 
         A row counts only if none of the arguments is NULL.
         """
-        if len(self.arguments) == 2 and self.name in _EXTREMES:
-            return _DIRECTIONS[_EXTREMES[self.name]]
+        if len(self.arguments) == 2 and self.name in _ARG_EXTREMES:
+            return _DIRECTIONS[_ARG_EXTREMES[self.name]]
         return _DIRECTIONS.get(self.name) if len(self.arguments) == 1 else None
 
 
@@ -63,10 +68,10 @@ def partial_aggregate(
     If rows can be retracted, only counts and exact sums qualify, because they can be subtracted again without a
     rounding error.
     """
-    name, arguments, test = aggregate
+    name, arguments, condition = aggregate
 
-    def call(function: str, *operands: str, only: str = test) -> str:
-        return f"{function}({', '.join(operands)}) FILTER (WHERE {only})"
+    def call(function: str, *operands: str, where: str = condition) -> str:
+        return f"{function}({', '.join(operands)}) FILTER (WHERE {where})"
 
     if name in ("count", "count_star"):
         return PartialAggregate([call(name, *arguments)], ["sum({0})"], "coalesce(any_value({0}), 0)")
@@ -82,8 +87,10 @@ def partial_aggregate(
         return None
     if name in _OWN_MERGE and len(arguments) == 1:
         return PartialAggregate([call(name, *arguments)], [f"{name}({{0}})"], "any_value({0})")
-    if name in _EXTREMES and len(arguments) == 2:
-        bound = call(_EXTREMES[name], arguments[1], only=f"({test}) AND ({arguments[0]}) IS NOT NULL")
-        merges = [f"{name}({{0}}, {{1}})", f"{_EXTREMES[name]}({{1}})"]
-        return PartialAggregate([call(name, *arguments), bound], merges, "any_value({0})")
+    if name in _ARG_EXTREMES and len(arguments) == 2:
+        returned, compared = arguments
+        extreme = _ARG_EXTREMES[name]
+        best_compared = call(extreme, compared, where=f"({condition}) AND ({returned}) IS NOT NULL")
+        merges = [f"{name}({{0}}, {{1}})", f"{extreme}({{1}})"]
+        return PartialAggregate([call(name, returned, compared), best_compared], merges, "any_value({0})")
     return None

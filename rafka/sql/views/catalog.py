@@ -122,7 +122,8 @@ def view_statement(text: str) -> ViewStatement | None:
     for verb, form in _FORMS.items():
         if match := head(form):
             parts = match.groupdict()
-            name, query = parts.get("name", "").strip('"'), parts.get("query", "").strip()
+            name = parts.get("name", "").strip('"')
+            query = parts.get("query", "").strip()
             key = tuple(
                 column[1:-1].replace('""', '"') if column.startswith('"') else column
                 for column in re.findall(_COLUMN, parts.get("key") or "")
@@ -145,7 +146,9 @@ class ViewCatalog:
     """The continuous queries of a cluster. `options` are client settings. All methods raise RafkaError."""
 
     def __init__(self, admin: Admin, bootstrap: str, **options: Any) -> None:
-        self.admin, self._bootstrap, self._options = admin, bootstrap, options
+        self.admin = admin
+        self._bootstrap = bootstrap
+        self._options = options
 
     def contents(self) -> CatalogContents:
         return self.admin.perform(lambda cluster: read_catalog(cluster.topology, Compression()), VIEWS_TOPIC)
@@ -327,7 +330,8 @@ class ViewCatalog:
         contents = self.contents()
         if view.is_view and (readers := sorted({reader.name for reader in contents.readers(view.name)})):
             raise RafkaError(f"{view.name} is read by {', '.join(readers)}: drop that first")
-        applications, records = [view.application], [CatalogRecord(view.name, None)]
+        applications = [view.application]
+        records = [CatalogRecord(view.name, None)]
         if replacement := contents.replacements.get(view.name):
             applications.append(replacement.version.application)
             records.append(CatalogRecord(view.name + NEXT_SUFFIX, None))

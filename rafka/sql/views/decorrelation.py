@@ -1,198 +1,275 @@
-"""Takes a subquery apart into rows that can be planned on their own, and a rest that is run for each outer row.
+"""Splits a subquery into rows that can be planned on their own, and a "residual" query that runs for each outer row.
 
-In `EXISTS (FROM b WHERE b.n > 0 AND b.k = a.k)`, the rows are `SELECT DISTINCT b.k AS __inner0 FROM b WHERE b.n > 0`.
-The rest is `SELECT 1 FROM __1 WHERE __inner0 = __outer0`, and `a.k` is the outer reference that `__outer0` stands for.
+For example, `EXISTS (FROM orders o WHERE o.total > 10 AND o.customer = c.id)` is split into:
+
+    rows               SELECT DISTINCT o.customer AS __inner0 FROM orders o WHERE o.total > 10
+    residual           SELECT 1 FROM __1 WHERE __inner0 = __outer0
+    outer references   c.id, which the residual reads as __outer0
+
+Where possible, the rows are aggregated in advance. `(SELECT count(*) FROM orders WHERE customer = c.id)` becomes:
+
+    rows               SELECT customer AS __inner0, count(*) AS __inner1 FROM orders GROUP BY 1
+    residual           SELECT coalesce(min(__inner1), 0) FROM __1 WHERE __inner0 = __outer0
 """
 
-from collections.abc import Callable
-from typing import Any, NamedTuple
+from typing import NamedTuple
 
-from duckdb.sqltypes import DuckDBPyType
+import attrs
+import duckdb
 
-from rafka.sql.carriers import INTEGERS
-from rafka.sql.statement import nodes_of, query_text, table_node
-from rafka.sql.views.grouping import is_grouped
-from rafka.sql.views.relations import PlanBuilder
+from rafka.sql.views.binder import SqlBinder, first_type
+from rafka.sql.views.duckdb_tree import named_table
+from rafka.sql.views.keys import compare_without_loss
+from rafka.sql.views.nodes import (
+    ColumnRef,
+    DistinctClause,
+    Expression,
+    FunctionCall,
+    Lambda,
+    LimitClause,
+    OrderClause,
+    Select,
+    Star,
+    Subquery,
+    TableRef,
+    TreeT,
+    WindowCall,
+    contains,
+    find_all,
+    rewritten,
+)
 from rafka.sql.views.syntax import (
-    SyntaxNode,
     all_of,
     calls_of,
     conjuncts,
-    has_class,
+    grouped_by_first_items,
+    integer_constant,
+    is_exact_equality,
+    is_grouped,
     may_be_collated,
     names_in,
-    reference,
     refuse,
-    rewritten,
 )
 
 INNER = "__inner"
 OUTER = "__outer"
 """The prefixes of the numbered columns for the subquery's rows, and for the values from the outer row."""
 SUBQUERY_ROWS = "__1"
-"""The table name by which the rest refers to the subquery's rows."""
+"""The table name by which the residual refers to the subquery's rows."""
 _ZERO_IF_EMPTY = ("count", "count_star")
-
-TypeOfOuter = Callable[[SyntaxNode], DuckDBPyType | None]
-"""Returns the type of an expression of the outer query, or None if it is not known."""
 
 
 class SplitSubquery(NamedTuple):
-    """A subquery in two parts."""
+    """The parts of a subquery."""
 
-    rows: SyntaxNode
-    rest: SyntaxNode
-    outer_references: list[SyntaxNode]
-
-
-def is_row_by_row(plan: PlanBuilder, select: SyntaxNode) -> bool:
-    """Return whether a SELECT treats each row on its own, so that neither copies nor other rows matter."""
-    is_limited = any(modifier["type"] != "DISTINCT_MODIFIER" for modifier in select["modifiers"])
-    return not (is_limited or is_grouped(select, plan) or has_class(select, "WINDOW"))
+    rows: Select
+    residual: Select
+    outer_references: list[Expression]
 
 
-def split_uncorrelated(plan: PlanBuilder, query: SyntaxNode, kind: str) -> SplitSubquery:
-    """Split a subquery that does not refer to the outer query. `kind` is EXISTS, ANY or SCALAR."""
-    text = query_text(plan.database, query)
-    names = ", ".join(f"{INNER}{index}" for index in range(len(plan.bound(text))))
-    if kind == "EXISTS":
-        names, rows = f"{INNER}0", f"SELECT DISTINCT true AS {INNER}0 FROM ({text})"
+class _NumberedColumns:
+    """Distinct expressions, each of which is passed to the residual in a column such as `__inner0`."""
+
+    def __init__(self, sql: SqlBinder, prefix: str) -> None:
+        self.items: list[Expression] = []
+        """The expressions, with the columns' names as their aliases."""
+        self._sql = sql
+        self._prefix = prefix
+        self._name_by_text: dict[str, str] = {}
+
+    def column_for(self, expression: Expression) -> ColumnRef:
+        """Return the column that holds an expression, after adding it if it is new."""
+        text = self._sql.text(expression)
+        if text not in self._name_by_text:
+            name = f"{self._prefix}{len(self.items)}"
+            self._name_by_text[text] = name
+            self.items.append(expression.with_alias(name))
+        return ColumnRef(names=[self._name_by_text[text]], alias=expression.alias)
+
+
+class _ResidualInputs:
+    """The columns that a residual reads from the subquery's rows and from the outer row."""
+
+    def __init__(self, sql: SqlBinder) -> None:
+        self.inner = _NumberedColumns(sql, INNER)
+        self.outer = _NumberedColumns(sql, OUTER)
+
+
+def is_row_by_row(sql: SqlBinder, select: Select) -> bool:
+    """Return whether a SELECT treats each row on its own, so that neither duplicates nor other rows matter."""
+    is_limited = any(isinstance(modifier, LimitClause) for modifier in select.modifiers)
+    return not (is_limited or is_grouped(select, sql.aggregates) or contains(select, WindowCall))
+
+
+def split_uncorrelated(sql: SqlBinder, subquery: Subquery) -> SplitSubquery:
+    """Split a subquery that does not refer to the outer query. Its residual just reads the rows."""
+    text = sql.query_text(subquery.query)
+    if subquery.kind == "EXISTS":
+        names = f"{INNER}0"
+        rows = f"SELECT DISTINCT true AS {names} FROM ({text})"
     else:
-        rows = f"SELECT {'DISTINCT' if kind == 'ANY' else ''} {names} FROM ({text}) AS t({names})"
-    return SplitSubquery(plan.parsed(rows), plan.parsed(f"SELECT {names} FROM {SUBQUERY_ROWS}"), [])
+        column_count = len(sql.columns_of_text(text))
+        names = ", ".join(f"{INNER}{index}" for index in range(column_count))
+        distinct = "DISTINCT" if subquery.kind == "ANY" else ""
+        rows = f"SELECT {distinct} {names} FROM ({text}) AS t({names})"
+    residual = f"SELECT {names} FROM {SUBQUERY_ROWS}"
+    return SplitSubquery(sql.parse_select(rows), sql.parse_select(residual), [])
 
 
 class CorrelatedSubquery:
-    """A subquery that refers to the outer query. `kind` is EXISTS, ANY or SCALAR."""
+    """A subquery that refers to the outer query, whose FROM clause is `outer_table`."""
 
-    def __init__(self, plan: PlanBuilder, query: SyntaxNode, kind: str) -> None:
-        self._plan, self._kind = plan, kind
-        if query["type"] != "SELECT_NODE":
+    def __init__(self, sql: SqlBinder, subquery: Subquery, outer_table: TableRef) -> None:
+        self._sql = sql
+        self._kind = subquery.kind
+        self._outer_table = outer_table
+        query = subquery.query
+        if not isinstance(query, Select):
             refuse("a UNION that refers to the outer query", "put the UNION into the subquery's FROM")
-        self._scope = plan.parsed("SELECT 1") | {"from_table": query["from_table"]}
-        if not plan.is_valid(self._scope):
+        own_tables = Select(items=[integer_constant(1)], table=query.table)
+        if not sql.is_valid(own_tables):
             refuse("a subquery whose FROM refers to the outer query", "compare with the outer row in WHERE")
-        local: list[SyntaxNode] = []
-        correlated: list[SyntaxNode] = []
-        for condition in conjuncts(query["where_clause"]):
-            (local if plan.is_valid(self._scope | {"where_clause": condition}) else correlated).append(
-                condition
-            )
-        self._scope |= {"where_clause": all_of(local)}
-        query = query | {"from_table": table_node(SUBQUERY_ROWS), "where_clause": all_of(correlated)}
-        if kind == "EXISTS" and is_row_by_row(plan, query):
-            query |= {"select_list": [plan.expression("1")]}
-        if has_class(query, "SUBQUERY"):
-            refuse("a nested subquery that is tied to the outermost query", "join its table in FROM")
-        if has_class(query["select_list"], "STAR"):
-            refuse("* in a subquery that refers to the outer query", "name the columns")
-        if kind == "SCALAR" and may_be_collated(query["select_list"]):
-            refuse("COLLATE in the select list of a subquery")
+        local_conditions = []
+        correlated_conditions = []
+        for condition in conjuncts(query.where):
+            if sql.is_valid(attrs.evolve(own_tables, where=condition)):
+                local_conditions.append(condition)
+            else:
+                correlated_conditions.append(condition)
+        self._local_part = attrs.evolve(own_tables, where=all_of(local_conditions))
+        """The subquery's tables, with the conditions that need only those. It becomes the rows."""
+        query = attrs.evolve(query, table=named_table(SUBQUERY_ROWS), where=all_of(correlated_conditions))
+        if self._kind == "EXISTS" and is_row_by_row(sql, query):
+            query = attrs.evolve(query, items=[integer_constant(1)])
         self.correlated_part = query
-        """The subquery without its tables and without the conditions that need only those."""
-        self._inner: dict[str, SyntaxNode] = {}
-        self._outer: dict[str, SyntaxNode] = {}
-
-    def _is_inner(self, expression: SyntaxNode) -> bool:
-        """Return whether an expression needs only the subquery's own tables."""
-        return self._plan.is_valid(self._scope | {"select_list": [expression]})
-
-    def _column_for(self, expression: SyntaxNode, *, is_inner: bool) -> SyntaxNode:
-        columns, prefix = (self._inner, INNER) if is_inner else (self._outer, OUTER)
-        text = self._plan.text(expression)
-        columns.setdefault(text, expression | {"alias": ""})
-        return reference(f"{prefix}{list(columns).index(text)}", alias=expression["alias"])
-
-    def _with_columns(self, tree: Any) -> Any:
-        """Replace each column reference with a numbered column, except for the names that the subquery defines."""
-        query = self.correlated_part
-        aliases = {item["alias"].lower() for item in query["select_list"]}
-        sorted_by = [
-            order["expression"] for modifier in query["modifiers"] for order in modifier.get("orders", ())
-        ]
-        # The JSON operator `->` is parsed as a lambda too, but has a column on its left.
-        lambdas = [node for node in nodes_of(query) if node.get("class") == "LAMBDA"]
-        parameters = names_in([node["lhs"] for node in lambdas if not self._is_inner(node["lhs"])])
-
-        def replace(node: SyntaxNode) -> SyntaxNode | None:
-            names = [name.lower() for name in node.get("column_names", ())]
-            if not names or names[0] in parameters:
-                return None
-            is_alias, is_inner = len(names) == 1 and names[0] in aliases, self._is_inner(node)
-            # A column hides an alias of the same name, except as a whole ORDER BY expression.
-            if is_alias and (not is_inner or any(node is expression for expression in sorted_by)):
-                return None
-            return self._column_for(node, is_inner=is_inner)
-
-        return rewritten(tree, replace)
-
-    def _rows(self, **clauses: Any) -> SyntaxNode:
-        items = [item | {"alias": f"{INNER}{index}"} for index, item in enumerate(self._inner.values())]
-        return self._scope | {"select_list": items or self._scope["select_list"]} | clauses
+        """Everything else of the subquery. It becomes the residual."""
 
     def split(self) -> SplitSubquery:
-        """Return the general form, in which the rest reads all rows that match an outer row."""
-        self._inner, self._outer = {}, {}
-        rest = self._with_columns(self.correlated_part)
-        needs_copies = self._kind == "SCALAR" or not is_row_by_row(self._plan, rest)
-        modifiers = [] if needs_copies else self._plan.parsed("SELECT DISTINCT 1")["modifiers"]
-        return SplitSubquery(self._rows(modifiers=modifiers), rest, list(self._outer.values()))
+        query = self.correlated_part
+        if contains(query, Subquery):
+            refuse("a nested subquery that is tied to the outermost query", "join its table in FROM")
+        if contains(query.items, Star):
+            refuse("* in a subquery that refers to the outer query", "name the columns")
+        if self._kind == "SCALAR" and may_be_collated(query):
+            refuse("COLLATE in the select list of a subquery")
+        return self._split_aggregated() or self._split_in_general()
 
-    def split_aggregated(self, outer_type: TypeOfOuter) -> SplitSubquery | None:
-        """Return a form in which the rows are already aggregated, or None if that would change the result.
+    def _split_in_general(self) -> SplitSubquery:
+        """Return the form in which the residual reads all rows that match an outer row."""
+        inputs = _ResidualInputs(self._sql)
+        residual = self._reading_inputs(self.correlated_part, inputs)
+        rows = self._select_locally(inputs.inner.items or [integer_constant(1)])
+        duplicates_matter = self._kind == "SCALAR" or not is_row_by_row(self._sql, residual)
+        if not duplicates_matter:
+            rows = attrs.evolve(rows, modifiers=[DistinctClause()])
+        return SplitSubquery(rows, residual, inputs.outer.items)
 
-        That is possible if the subquery aggregates without GROUP BY, and equalities alone tie it to the outer row.
+    def _split_aggregated(self) -> SplitSubquery | None:
+        """Return the form in which the rows are already aggregated, or None if that would change the result.
+
+        The subquery must aggregate without GROUP BY, and equalities alone must tie it to the outer row.
         """
-        plan, query = self._plan, self.correlated_part
-        calls = calls_of([query["select_list"], query["having"]], plan.aggregates)
-        has_groups = query["group_sets"] or query["aggregate_handling"] != "STANDARD_HANDLING"
-        if not calls or has_groups or query["modifiers"] or not all(map(self._can_be_precomputed, calls)):
+        sql = self._sql
+        query = self.correlated_part
+        calls = calls_of([query.items, query.having], sql.aggregates)
+        if not calls or not query.where or query.has_group_by or query.modifiers:
             return None
-        self._inner, self._outer = {}, {}
-        conditions = [self._grouping_equality(part, outer_type) for part in conjuncts(query["where_clause"])]
-        if not conditions or not all(conditions):
+        if not all(map(self._can_be_precomputed, calls)):
             return None
-        positions = range(len(self._inner))
+        inputs = _ResidualInputs(sql)
+        equalities = []
+        for condition in conjuncts(query.where):
+            equality = self._grouping_equality(condition, inputs)
+            if equality is None:
+                return None
+            equalities.append(equality)
+        group_count = len(inputs.inner.items)
 
-        def from_group(node: SyntaxNode) -> SyntaxNode | None:
-            if not any(node is call for call in calls):
-                return self._with_columns(node) if node.get("column_names") else None
-            value = f"min({plan.text(self._column_for(node, is_inner=True))})"
-            is_count = node["function_name"].lower() in _ZERO_IF_EMPTY
-            return plan.expression(f"coalesce({value}, 0)" if is_count else value) | {"alias": node["alias"]}
+        def read_from_group(expression: Expression) -> Expression | None:
+            if isinstance(expression, ColumnRef):
+                return self._reading_inputs(expression, inputs)
+            if not isinstance(expression, FunctionCall) or expression not in calls:
+                return None
+            # At most one group matches. `min` returns its value, and still yields a row if none matches.
+            value = f"min({sql.text(inputs.inner.column_for(expression))})"
+            if expression.name in _ZERO_IF_EMPTY:
+                value = f"coalesce({value}, 0)"
+            return sql.parse_expression(value).with_alias(expression.alias)
 
-        rest = query | rewritten({name: query[name] for name in ("select_list", "having")}, from_group)
-        rows = self._rows(
-            group_expressions=[plan.expression(str(position + 1)) for position in positions],
-            group_sets=[list(positions)],
-        )
-        rest |= {"where_clause": all_of(list(filter(None, conditions)))}
-        return SplitSubquery(rows, rest, list(self._outer.values()))
+        items = rewritten(query.items, Expression, read_from_group)
+        having = rewritten(query.having, Expression, read_from_group)
+        residual = attrs.evolve(query, items=items, where=all_of(equalities), having=having)
+        rows = grouped_by_first_items(self._select_locally(inputs.inner.items), group_count)
+        return SplitSubquery(rows, residual, inputs.outer.items)
 
-    def _can_be_precomputed(self, call: SyntaxNode) -> bool:
+    def _select_locally(self, items: list[Expression]) -> Select:
+        return attrs.evolve(self._local_part, items=items)
+
+    def _is_inner(self, expression: Expression) -> bool:
+        """Return whether an expression needs only the subquery's own tables."""
+        return self._sql.is_valid(self._select_locally([expression]))
+
+    def _reading_inputs(self, tree: TreeT, inputs: _ResidualInputs) -> TreeT:
+        """Replace each column with a numbered one of `inputs`. The subquery's aliases and lambda parameters stay."""
+        query = self.correlated_part
+        aliases = {item.alias.lower() for item in query.items}
+        sorted_by = []
+        for modifier in query.modifiers:
+            if isinstance(modifier, OrderClause):
+                sorted_by += [order.expression for order in modifier.orders]
+        lambda_parameters = set()
+        for function in find_all(query, Lambda):
+            is_json_operator = self._is_inner(function.parameters)
+            if not is_json_operator:
+                lambda_parameters |= names_in(function.parameters)
+
+        def replace(column: ColumnRef) -> ColumnRef | None:
+            if column.lower_names[0] in lambda_parameters:
+                return None
+            is_inner = self._is_inner(column)
+            has_name_of_alias = len(column.names) == 1 and column.dotted_name in aliases
+            # An inner column hides an alias of the same name, except as a whole ORDER BY expression.
+            if has_name_of_alias and (not is_inner or column in sorted_by):
+                return None
+            if is_inner:
+                return inputs.inner.column_for(column)
+            return inputs.outer.column_for(column)
+
+        return rewritten(tree, ColumnRef, replace)
+
+    def _can_be_precomputed(self, call: FunctionCall) -> bool:
         """Return whether an aggregate needs no outer column, and its result without rows is known."""
         if not self._is_inner(call):
             return False
-        plan = self._plan
-        is_null = plan.expression(f"{plan.text(call)} IS NULL")
-        of_no_rows = self._scope | {"select_list": [is_null], "where_clause": plan.expression("false")}
-        ((is_null_if_empty,),) = plan.database.execute(query_text(plan.database, of_no_rows)).fetchall()
-        return bool(is_null_if_empty) or call["function_name"].lower() in _ZERO_IF_EMPTY
+        sql = self._sql
+        is_null = sql.parse_expression(f"{sql.text(call)} IS NULL")
+        over_no_rows = attrs.evolve(self._local_part, items=[is_null], where=sql.parse_expression("false"))
+        ((is_null_if_empty,),) = sql.database.execute(sql.query_text(over_no_rows)).fetchall()
+        return bool(is_null_if_empty) or call.name in _ZERO_IF_EMPTY
 
-    def _grouping_equality(self, condition: SyntaxNode, outer_type: TypeOfOuter) -> SyntaxNode | None:
-        """Return an equality with its inner side as a column, if at most one value of that side can satisfy it."""
-        if condition["type"] not in ("COMPARE_EQUAL", "COMPARE_NOT_DISTINCT_FROM") or has_class(
-            condition, "COLLATE"
-        ):
+    def _grouping_equality(self, condition: Expression, inputs: _ResidualInputs) -> Expression | None:
+        """Return a condition for the residual, if it is an equality by whose inner side the rows can be grouped."""
+        if not is_exact_equality(condition):
             return None
-        for inner_side, outer_side in (("left", "right"), ("right", "left")):
-            inner, outer = condition[inner_side], condition[outer_side]
-            references = [node for node in nodes_of(outer) if node.get("column_names")]
-            if not self._is_inner(inner) or any(map(self._is_inner, references)):
-                continue
-            (inner_type,) = self._plan.columns_of(self._scope | {"select_list": [inner]}).values()
-            kind = outer_type(outer)
-            if kind is not None and (str(kind) == str(inner_type) or {kind.id, inner_type.id} <= INTEGERS):
-                inner_column = self._column_for(inner, is_inner=True)
-                return condition | {inner_side: inner_column, outer_side: self._with_columns(outer)}
-        return None
+        left: Expression
+        right: Expression
+        if self._selects_one_group(inner=condition.left, outer=condition.right):
+            left = inputs.inner.column_for(condition.left)
+            right = self._reading_inputs(condition.right, inputs)
+        elif self._selects_one_group(inner=condition.right, outer=condition.left):
+            left = self._reading_inputs(condition.left, inputs)
+            right = inputs.inner.column_for(condition.right)
+        else:
+            return None
+        return attrs.evolve(condition, left=left, right=right)
+
+    def _selects_one_group(self, inner: Expression, outer: Expression) -> bool:
+        """Return whether each side reads only its own query, and at most one value of `inner` can equal `outer`."""
+        if not self._is_inner(inner) or any(map(self._is_inner, find_all(outer, ColumnRef))):
+            return False
+        inner_type = first_type(self._sql.columns_of(self._select_locally([inner])))
+        try:
+            outer_type = first_type(self._sql.columns_of(Select(items=[outer], table=self._outer_table)))
+        except duckdb.BinderException:
+            return False
+        return compare_without_loss(inner_type, outer_type)

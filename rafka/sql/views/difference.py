@@ -91,7 +91,8 @@ class TopicDifference:
 
 def _committed_records(admin: Admin, partition: TopicPartition) -> Iterator[RecordRow]:
     """Yield a partition's committed records, up to its end. An open transaction is waited for."""
-    offset, end = (admin.list_offsets({partition: bound})[partition].offset for bound in (EARLIEST, LATEST))
+    offset = admin.list_offsets({partition: EARLIEST})[partition].offset
+    end = admin.list_offsets({partition: LATEST})[partition].offset
     codecs = Compression()
     while offset < end:
         if not (batches := admin.perform(partial(_fetch, partition, offset), str(partition))):

@@ -2,46 +2,69 @@
 
 A query's state holds values as texts of the old types, so the new version normally starts from the sources' first
 records, and replaces the old one as CREATE OR REPLACE does. Only a query without state just gets the new types.
+
+For example, if `orders.total` grows from DECIMAL(38,2) to DECIMAL(38,4):
+
+    SELECT id, total FROM orders                      has no state, and continues from its offsets with the new type
+    SELECT total, count(*) FROM orders GROUP BY ALL   is computed again by a new application
+
+The second view has `total` as its key. Its new version still writes the key ["9.50"] and not ["9.5000"], so that each
+new record replaces the old record of its row.
 """
 
 import re
 import time
 from collections.abc import Mapping
 from functools import lru_cache
+from typing import NamedTuple
 
 import attrs
 import duckdb
 
-from rafka.client.views import JSON_FORMAT, CatalogContents, ReplacementPhase, ViewDefinition, ViewLineage
+from rafka.client.views import JSON_FORMAT, CatalogContents, ReplacementPhase, ViewDefinition, ViewSource
 from rafka.core.errors import RafkaError
 from rafka.sql.carriers import INTEGERS
 from rafka.sql.declared import SchemaChanged, scale_of
 from rafka.sql.statement import SqlStatement
 from rafka.sql.views.catalog import CatalogRecord, ViewCatalog
+from rafka.sql.views.duckdb_tree import query_from_json
+from rafka.sql.views.nodes import Star, contains
 from rafka.sql.views.planner import ViewPlanner, definition_of
-from rafka.sql.views.syntax import has_class, names_in
+from rafka.sql.views.syntax import names_in
 
 _QUERIES_CACHED = 256
+
+
+class _ColumnUse(NamedTuple):
+    """The columns that a query may read."""
+
+    names: set[str]
+    """The names that the query mentions, in lower case."""
+    has_star: bool
 
 
 def follow_columns(catalog: ViewCatalog, view: ViewDefinition, change: SchemaChanged) -> None:
     """Store a version of a query with the new column types. Raises RafkaError, naming the column, if there is none."""
     contents = catalog.contents()
     replacement = contents.replacements.get(view.name)
-    latest = replacement.version if replacement else contents.definitions.get(view.name)
-    if latest is None or (latest.application, latest.sources) != (view.application, view.sources):
-        if replacement and replacement.phase is ReplacementPhase.BUILDING:
+    is_replacement_building = replacement is not None and replacement.phase is ReplacementPhase.BUILDING
+    newest = replacement.version if replacement else contents.definitions.get(view.name)
+    is_newest = (
+        newest is not None and newest.application == view.application and newest.sources == view.sources
+    )
+    if not is_newest:
+        if is_replacement_building:
             raise change  # the current version stays failed until its replacement is ready
         return  # another runner was first
-    version = _following(catalog, view, change, contents.definitions)
+    version = _version_after_change(catalog, view, change, contents.definitions)
     if version.application == view.application:
         catalog.write(CatalogRecord.of(version))
     else:
-        is_current_running = replacement is not None and replacement.phase is ReplacementPhase.BUILDING
-        catalog.replace(version, stops_current=not is_current_running)
+        # If the change has stopped only a version that is being built, the current version keeps running.
+        catalog.replace(version, stops_current=not is_replacement_building)
 
 
-def _following(
+def _version_after_change(
     catalog: ViewCatalog,
     view: ViewDefinition,
     change: SchemaChanged,
@@ -53,17 +76,31 @@ def _following(
     except RafkaError as error:
         raise RafkaError(f"{change.change}, and the query is not valid with that type: {error}") from None
     assert version.details is not None
-    if not (view.is_staged or version.details.can_retract or _has_state(version)):
+    needs_rebuild = view.is_staged or version.details.can_retract or _has_state(version)
+    if not needs_rebuild:
         return attrs.evolve(version, application=view.application, topic_ids=view.topic_ids)
-    if not (view.is_view or version.details.can_retract):
-        obstacle = "the query would write its results twice"
-    elif not view.is_staged and (topics := catalog.incomplete_sources(view)):
-        obstacle = f"{topics[0]} may have lost records that the query has counted"
-    elif not has_same_keys(view, version):
-        obstacle = "the rows would get other keys"
-    else:
-        return version
-    raise RafkaError(f"{change}. It is not rebuilt automatically, because {obstacle}")
+    if obstacle := _rebuild_obstacle(catalog, view, version):
+        raise RafkaError(f"{change}. It is not rebuilt automatically, because {obstacle}")
+    return version
+
+
+def _rebuild_obstacle(catalog: ViewCatalog, view: ViewDefinition, version: ViewDefinition) -> str | None:
+    """Return why computing a query again as `version` would harm its result, or None if that is safe."""
+    assert version.details is not None
+    only_appends = not view.is_view and not version.details.can_retract
+    if only_appends:
+        return "the query would write its results twice"
+    if not view.is_staged and (topics := catalog.incomplete_sources(view)):
+        return f"{topics[0]} may have lost records that the query has counted"
+    if not has_same_keys(view, version):
+        return "the rows would get other keys"
+    return None
+
+
+def _has_state(view: ViewDefinition) -> bool:
+    planner = ViewPlanner(view.query, view.sources, view.partitions, None, details=view.details)
+    stores = planner.topology(view).plan(view.application).stores
+    return len(stores) > 1  # every query has the store of its last step
 
 
 def retyped(
@@ -71,147 +108,130 @@ def retyped(
 ) -> ViewDefinition:
     """Return a new version of a query, planned with the new column types of one source. Raises RafkaError."""
     now_ms = time.time_ns() // 1_000_000
-    sources = {}
-    for table, source in view.sources.items():
-        new_types = change.new_types if source.topic == change.topic else {}
-        sources[table] = attrs.evolve(
-            source,
-            columns={name: new_types.get(name, kind) for name, kind in source.columns.items()},
-            start_ms=max(source.start_ms, now_ms - source.keep_ms) if source.keep_ms else 0,
-        )
+    sources = {table: _retyped_source(source, change, now_ms) for table, source in view.sources.items()}
+    views = {name: other for name, other in definitions.items() if other.is_view}
     version = definition_of(
         view.name,
         view.written_query,
         sources,
         view.partitions,
-        {name: other for name, other in definitions.items() if other.is_view},
+        views,
         is_view=view.is_view,
         primary_key=view.primary_key,
         schemas=view.details.schemas if view.details else None,
         derives_key=view.details is None,  # otherwise `primary_key` has the key, if there is one
     )
+    version = attrs.evolve(version, format=view.format)
     if view.details and version.details:  # the schemas that the old version has checked must be checked again
-        version = attrs.evolve(
-            version, details=attrs.evolve(version.details, created_ms=view.details.created_ms)
-        )
-    return succeeding(view, attrs.evolve(version, format=view.format))
+        details = attrs.evolve(version.details, created_ms=view.details.created_ms)
+        version = attrs.evolve(version, details=details)
+    return with_stable_keys(view, version)
 
 
-def _has_state(view: ViewDefinition) -> bool:
-    topology = ViewPlanner(view.query, view.sources, view.partitions, None, details=view.details).topology(
-        view
-    )
-    return len(topology.plan(view.application).stores) > 1  # every query has the store of its last step
+def _retyped_source(source: ViewSource, change: SchemaChanged, now_ms: int) -> ViewSource:
+    columns = source.columns
+    if source.topic == change.topic:
+        columns = {name: change.new_types.get(name, kind) for name, kind in columns.items()}
+    start_ms = 0
+    if source.keep_ms:  # the new version skips the records that have expired by now
+        start_ms = max(source.start_ms, now_ms - source.keep_ms)
+    return attrs.evolve(source, columns=columns, start_ms=start_ms)
 
 
-def succeeding(current: ViewDefinition, version: ViewDefinition) -> ViewDefinition:
-    """Return a new version that spells the numbers in its keys as the current one does, whatever their types."""
+# ---- the keys of a new version -------------------------------------------------------------------------
+
+
+def with_stable_keys(current: ViewDefinition, version: ViewDefinition) -> ViewDefinition:
+    """Return a new version that writes the numbers in its keys with as many decimal places as the current one."""
     if current.primary_key != version.primary_key:
         return version
-    scales = {}
+    key_scales = {}
     for name in version.primary_key:
-        old_type, new_type = current.columns[name], version.columns[name]
-        if _can_spell_alike(old_type, new_type, version.format):
-            scale = current.key_scales.get(name, _key_scale(old_type))
-            if scale != _key_scale(new_type):
-                scales[name] = scale
-    return attrs.evolve(version, key_scales=scales)
+        if _can_keep_scale(current, version, name):
+            current_scale = current.key_scales.get(name, _key_scale(current.columns[name]))
+            if current_scale != _key_scale(version.columns[name]):
+                key_scales[name] = current_scale
+    return attrs.evolve(version, key_scales=key_scales)
+
+
+succeeding = with_stable_keys
+"""The name under which the command line imports the function."""
 
 
 def has_same_keys(current: ViewDefinition, version: ViewDefinition) -> bool:
-    """Return whether a row has the same key in two versions of a query. `version` comes from `succeeding`."""
-
-    def is_alike(name: str) -> bool:
-        old_type, new_type = current.columns[name], version.columns[name]
-        return old_type == new_type or _can_spell_alike(old_type, new_type, version.format)
-
-    return current.primary_key == version.primary_key and all(map(is_alike, current.primary_key))
+    """Return whether a row has the same key in two versions of a query. `version` comes from `with_stable_keys`."""
+    if current.primary_key != version.primary_key:
+        return False
+    retyped_columns = [name for name in current.primary_key if current.columns[name] != version.columns[name]]
+    return all(_can_keep_scale(current, version, name) for name in retyped_columns)
 
 
-def _can_spell_alike(old_type: str, new_type: str, view_format: str) -> bool:
-    """Return whether a key can spell numbers of both types alike. In Avro, only a decimal is text."""
-    return all(
-        re.fullmatch(r"DECIMAL\([\d, ]+\)", kind) or (view_format == JSON_FORMAT and kind.lower() in INTEGERS)
-        for kind in (old_type, new_type)
-    )
+def _can_keep_scale(current: ViewDefinition, version: ViewDefinition, column: str) -> bool:
+    """Return whether both versions write a key column as a number in text. In Avro, only a decimal is text."""
+    for kind in (current.columns[column], version.columns[column]):
+        is_decimal = re.fullmatch(r"DECIMAL\([\d, ]+\)", kind)
+        is_json_integer = version.format == JSON_FORMAT and kind.lower() in INTEGERS
+        if not (is_decimal or is_json_integer):
+            return False
+    return True
 
 
 def _key_scale(kind: str) -> int | None:
     return None if kind.lower() in INTEGERS else scale_of(kind)
 
 
-@lru_cache(_QUERIES_CACHED)
-def _mentions(query: str) -> tuple[set[str], bool]:
-    """Return the names in a query, in lower case, and whether it has a star."""
-    with duckdb.connect(config={"threads": 1}) as database:
-        root = SqlStatement(database, query).root
-    return names_in(root), has_class(root, "STAR")
+# ---- queries that read a changed view ------------------------------------------------------------------
 
 
 def changed_view_columns(
-    view: ViewDefinition, definitions: Mapping[str, ViewDefinition]
+    reader: ViewDefinition, definitions: Mapping[str, ViewDefinition]
 ) -> SchemaChanged | None:
-    """Return how a view that a query reads has changed the types of the columns that the query uses, if any has."""
-    for source in view.sources.values():
+    """Return the change, if a query uses a column of a view whose type is no longer the one it was planned with."""
+    for source in reader.sources.values():
         upstream = definitions.get(source.topic)
         if upstream is None or not upstream.is_view:
             continue
-        new_types = {
-            name: new_type
-            for name, field in source.fields.items()
-            if (new_type := upstream.columns.get(field, source.columns[name])) != source.columns[name]
-        }
-        if new_types:
-            names, has_star = _mentions(view.written_query)
-            if used := [name for name in new_types if has_star or name.lower() in names]:
-                change = f"now has the type {new_types[used[0]]} instead of {source.columns[used[0]]}"
-                return SchemaChanged(source.topic, used[0], change, new_types)
+        new_types = {}
+        for name, field in source.fields.items():
+            if field in upstream.columns and upstream.columns[field] != source.columns[name]:
+                new_types[name] = upstream.columns[field]
+        for name, new_type in new_types.items():
+            used = _column_use(reader.written_query)
+            if used.has_star or name.lower() in used.names:
+                change = f"now has the type {new_type} instead of {source.columns[name]}"
+                return SchemaChanged(source.topic, name, change, new_types)
     return None
 
 
 def check_readers(catalog: ViewCatalog, contents: CatalogContents, version: ViewDefinition) -> None:
     """Raise RafkaError if a query that reads a view could not go on with the view's new version."""
-    current, definitions = contents.definitions[version.name], contents.definitions | {version.name: version}
-    keeps_key = bool(version.primary_key) and set(version.primary_key) <= set(current.primary_key)
+    current = contents.definitions[version.name]
+    new_definitions = contents.definitions | {version.name: version}
+    dropped_columns = [name for name in current.columns if name not in version.columns]
+    old_key_stays_unique = bool(version.primary_key) and set(version.primary_key) <= set(current.primary_key)
     for reader in contents.readers(version.name):
         refusal = f"{reader.name} reads {version.name}, and must be replaced or dropped first"
-        names, _ = _mentions(reader.written_query)
-        if lost := [
-            name for name in current.columns if name not in version.columns and name.lower() in names
-        ]:
-            raise RafkaError(f"{refusal}: the new version has no column {lost[0]}")
-        # Such a reader's stored query groups by a key that it may have taken from the view.
-        relies_on_key = (
-            reader.query != reader.written_query and reader.details and reader.details.is_key_proven
-        )
-        if relies_on_key and current.primary_key and not keeps_key:
+        used_names = _column_use(reader.written_query).names
+        for name in dropped_columns:
+            if name.lower() in used_names:
+                raise RafkaError(f"{refusal}: the new version has no column {name}")
+        if current.primary_key and not old_key_stays_unique and _may_rely_on_source_key(reader):
             raise RafkaError(f"{refusal}: the new version lacks the key ({', '.join(current.primary_key)})")
-        if change := changed_view_columns(reader, definitions):
+        if change := changed_view_columns(reader, new_definitions):
             try:
-                _following(catalog, reader, change, definitions)
+                _version_after_change(catalog, reader, change, new_definitions)
             except RafkaError as error:
                 raise RafkaError(f"{refusal}: {error}") from None
 
 
-def with_current_lineage(view: ViewDefinition, definitions: Mapping[str, ViewDefinition]) -> ViewDefinition:
-    """Return a query whose lineage includes that of the present versions of the views above it.
+def _may_rely_on_source_key(reader: ViewDefinition) -> bool:
+    """Return whether a query was rewritten to group by a key that the planner has derived."""
+    is_rewritten = reader.query != reader.written_query
+    return is_rewritten and reader.details is not None and reader.details.is_key_proven
 
-    The console's masks follow the lineage, and a replaced view may have new sources.
-    """
-    topics = set(view.lineage.topics)
-    upstream: dict[str, ViewLineage] = {}
-    while more := [
-        name for name in topics - upstream.keys() if name in definitions and definitions[name].is_view
-    ]:
-        upstream |= {name: definitions[name].lineage for name in more}
-        topics.update(*(upstream[name].topics for name in more))
-    columns = {}
-    for name in map(str.casefold, view.columns):
-        origins, size = {name, *view.lineage.columns.get(name, ())}, 0
-        while size < (size := len(origins)):
-            origins.update(
-                *[lineage.columns.get(origin, ()) for lineage in upstream.values() for origin in origins]
-            )
-        if origins != {name}:
-            columns[name] = sorted(origins - {name})
-    return attrs.evolve(view, lineage=ViewLineage(sorted(topics), columns)) if upstream else view
+
+@lru_cache(_QUERIES_CACHED)
+def _column_use(query: str) -> _ColumnUse:
+    with duckdb.connect(config={"threads": 1}) as database:
+        root = query_from_json(SqlStatement(database, query).root)
+    return _ColumnUse(names_in(root), contains(root, Star))

@@ -9,7 +9,7 @@ from itertools import islice
 from typing import Any, NamedTuple, Protocol
 
 from rafka.sql.views.sorted_rows import RankLimit, SortedRows
-from rafka.sql.views.steps import BatchStep, Evaluation, RowChanges, StoredBags, by_key, coming_and_going
+from rafka.sql.views.steps import BatchStep, Evaluation, RowChanges, StoredBags, added_and_retracted, by_key
 from rafka.streams.stores import ByteStore
 
 _FIRST_ROW = RankLimit("row_number", 1)
@@ -33,8 +33,7 @@ class AllRows:
 
     def change(self, _step: BatchStep, /, *sides: RowChanges) -> None:
         for bag, changes in zip(self._bags, sides, strict=True):
-            for key, rows in changes.items():
-                bag.change(key, rows)
+            bag.change_all(changes)
 
     def tables(self, keys: Sequence[str]) -> list[list[str]]:
         return [[row for key in keys for row in bag.rows(key).elements()] for bag in self._bags]
@@ -48,24 +47,25 @@ class MergedPartials:
     """Keeps one row of partial aggregates for each group. The input is such rows too, which `merge` combines."""
 
     def __init__(self, merge: Evaluation, store: ByteStore) -> None:
-        self._merge, self._bag = merge, StoredBags(store, b"0")
+        self._merge = merge
+        self._bag = StoredBags(store, b"0")
 
     def change(self, step: BatchStep, *sides: RowChanges) -> None:
         (changes,) = sides
 
         def merge(keys: Sequence[str]) -> list[Any]:
             stored = {key: self._bag.rows(key) for key in keys}
-            merged = by_key(
-                self._merge(
-                    row for key in keys for rows in (stored[key], changes[key]) for row in rows.elements()
-                )
-            )
+            partials: list[str] = []
+            for key in keys:
+                partials += stored[key].elements()
+                partials += changes[key].elements()
+            merged = by_key(self._merge(partials))
             for key in keys:
                 merged[key].subtract(stored[key])
                 self._bag.change(key, merged[key])
             return []
 
-        step.sparing(merge, list(changes))
+        step.skipping_failures(merge, list(changes))
 
     def tables(self, keys: Sequence[str]) -> list[list[str]]:
         return [[row for key in keys for row in self._bag.rows(key).elements()]]
@@ -87,12 +87,13 @@ class SummarizedRows:
     """Keeps the partial aggregates of each group, and computes them from the input's rows."""
 
     def __init__(self, queries: SummaryQueries, store: ByteStore) -> None:
-        self._queries, self._partials = queries, MergedPartials(queries.merge, store)
+        self._queries = queries
+        self._partials = MergedPartials(queries.merge, store)
 
     def change(self, step: BatchStep, *sides: RowChanges) -> None:
-        added, retracted = coming_and_going(*sides)
-        partials = step.sparing(self._queries.of_added_rows, added)
-        partials += step.sparing(self._queries.of_retracted_rows, retracted)
+        added, retracted = added_and_retracted(*sides)
+        partials = step.skipping_failures(self._queries.of_added_rows, added)
+        partials += step.skipping_failures(self._queries.of_retracted_rows, retracted)
         self._partials.change(step, by_key(partials))
 
     def tables(self, keys: Sequence[str]) -> list[list[str]]:
@@ -110,7 +111,8 @@ class SummariesAndExtremes:
     """
 
     def __init__(self, queries: SummaryQueries, operands: Evaluation, orders: int, store: ByteStore) -> None:
-        self._summaries, self._operands = SummarizedRows(queries, store), operands
+        self._summaries = SummarizedRows(queries, store)
+        self._operands = operands
         self._orders = [SortedRows(store, b"x%d:" % index) for index in range(orders)]
 
     def change(self, step: BatchStep, *sides: RowChanges) -> None:
@@ -139,14 +141,18 @@ class FirstRows:
     """
 
     def __init__(self, sort_keys: Evaluation, limit: RankLimit, can_retract: bool, store: ByteStore) -> None:
-        self._sort_keys, self._limit, self._can_retract = sort_keys, limit, can_retract
+        self._sort_keys = sort_keys
+        self._limit = limit
+        self._can_retract = can_retract
         self._rows = SortedRows(store, b"f")
 
     def change(self, step: BatchStep, *sides: RowChanges) -> None:
         (changes,) = sides
         for key, row, weight, (sort_key,) in _with_results(step, self._sort_keys, changes):
             self._rows.change(key, sort_key, row, weight)
-        for key in () if self._can_retract else changes:
+        if self._can_retract:
+            return
+        for key in changes:
             needed = len(self._rows.first(key, self._limit))
             for stored in islice(self._rows.between(key), needed, None):
                 self._rows.remove(key, stored)
@@ -160,6 +166,13 @@ def _with_results(
     step: BatchStep, evaluate: Evaluation, changes: RowChanges
 ) -> list[tuple[str, str, int, Sequence[Any]]]:
     """Apply a query that has one result for each row, and return the key, row, weight and result of each change."""
-    weights = {row: (key, weight) for key, rows in changes.items() for row, weight in rows.items() if weight}
-    results = step.sparing(lambda rows: list(zip(rows, evaluate(rows), strict=True)), list(weights))
-    return [(weights[row][0], row, weights[row][1], cells) for row, cells in results]
+    changed_rows: dict[str, tuple[str, str, int]] = {}
+    for key, weights in changes.items():
+        for row, weight in weights.items():
+            if weight:
+                changed_rows[row] = key, row, weight
+
+    def results_of(rows: Sequence[str]) -> list[Any]:
+        return [(*changed_rows[row], cells) for row, cells in zip(rows, evaluate(rows), strict=True)]
+
+    return step.skipping_failures(results_of, list(changed_rows))

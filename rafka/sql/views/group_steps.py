@@ -13,8 +13,8 @@ from rafka.sql.views.steps import (
     RowChanges,
     RowEvaluation,
     StoredBags,
+    added_and_retracted,
     by_key,
-    coming_and_going,
     digest,
 )
 from rafka.streams.operators.operation import Push, Wiring
@@ -25,15 +25,17 @@ _CLOSING = b"c"
 """The prefix of the entries that list the open windows by the time at which they close."""
 
 
-def summarize(coming: Evaluation, going: Evaluation, wiring: Wiring) -> list[Push]:
+def summarize(of_added_rows: Evaluation, of_retracted_rows: Evaluation, wiring: Wiring) -> list[Push]:
     """Build the operator that reduces a batch to partial aggregates, and sends one record for each key.
 
-    `coming` computes them for added rows, and `going` computes them negated for retracted rows.
+    `of_added_rows` computes them for added rows, and `of_retracted_rows` computes them negated for retracted rows.
     """
 
     def take(changes: RowChanges) -> None:
-        added, removed = coming_and_going(changes)
-        pairs = step.sparing(coming, added) + step.sparing(going, removed)
+        added, retracted = added_and_retracted(changes)
+        pairs = step.skipping_failures(of_added_rows, added) + step.skipping_failures(
+            of_retracted_rows, retracted
+        )
         for key, partials in by_key(pairs).items():
             wiring.forward(key, (",".join(partials.elements()), 1), step.time)
 
@@ -47,7 +49,7 @@ def _results(evaluate: Evaluation, state: StoredGroups, keys: Sequence[str]) -> 
 
 def recompute(
     evaluate: Evaluation,
-    state_in: Callable[[ByteStore], StoredGroups],
+    open_state: Callable[[ByteStore], StoredGroups],
     wiring: Wiring,
     *,
     inputs: int = 1,
@@ -58,12 +60,13 @@ def recompute(
     `is_seeded` says that the query has a result even without any input, as `count(*)` does.
     """
     store = wiring.store
-    state, results = state_in(store.raw), StoredBags(store.raw, b"o")
+    state = open_state(store.raw)
+    results = StoredBags(store.raw, b"o")
 
     def take(*sides: RowChanges) -> None:
         keys = list(dict.fromkeys(key for changes in sides for key in changes))
         state.change(step, *sides)
-        rows_by_key = by_key(step.sparing(partial(_results, evaluate, state), keys))
+        rows_by_key = by_key(step.skipping_failures(partial(_results, evaluate, state), keys))
         for key in keys:
             step.emit(results.replace(key, rows_by_key[key]), key)
 
@@ -87,7 +90,8 @@ def assign_times(evaluate: RowEvaluation, wiring: Wiring) -> list[Push]:
 
     def take(_: RowChanges) -> None:
         # DuckDB may reorder a batch, which must not make a row late.
-        for time, close_ms, key, row in sorted(tuple(cells) for _, cells in step.row_by_row(evaluate)):
+        in_time_order = sorted(tuple(cells) for _, cells in step.row_by_row(evaluate))
+        for time, close_ms, key, row in in_time_order:
             wiring.forward(key, (row, close_ms), time)
 
     step = BatchStep(wiring, take)
@@ -95,14 +99,15 @@ def assign_times(evaluate: RowEvaluation, wiring: Wiring) -> list[Push]:
 
 
 def close_windows(
-    evaluate: Evaluation, state_in: Callable[[ByteStore], AllRows | SummarizedRows], wiring: Wiring
+    evaluate: Evaluation, open_state: Callable[[ByteStore], AllRows | SummarizedRows], wiring: Wiring
 ) -> list[Push]:
     """Build the operator that runs a query once for each group, when the watermark reaches the group's closing time.
 
     It then forgets the group, and sets aside the rows that come for it later.
     """
-    store, clock = wiring.store.raw, wiring.clock
-    state = state_in(store)
+    store = wiring.store.raw
+    clock = wiring.clock
+    state = open_state(store)
     closing_times: dict[str, int] = {}
 
     def push(key: str, change: tuple[str, int], time: int) -> None:
@@ -124,10 +129,11 @@ def close_windows(
         due = store.range(_CLOSING, _CLOSING + stamp(clock.time + 1), TICK_ROWS_MAX)
         keys = [key.decode() for _, key in due]
         step.time = max(clock.time, 0)
-        rows_by_key = by_key(step.sparing(partial(_results, evaluate, state), keys))
+        rows_by_key = by_key(step.skipping_failures(partial(_results, evaluate, state), keys))
         for (entry_key, _), key in zip(due, keys, strict=True):
+            close_ms = int.from_bytes(entry_key[1:9])
             for row in rows_by_key[key].elements():
-                wiring.forward(None, (row, 1), int.from_bytes(entry_key[1:9]))
+                wiring.forward(None, (row, 1), close_ms)
             state.forget(key)
             store.delete(entry_key)
 

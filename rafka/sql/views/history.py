@@ -3,6 +3,14 @@
 The switch to a new version only appends to the view's topic, so the old rows would stay in its files until they are
 compacted. A record is *outdated* if the new version has not written both its key and its value. The keys of outdated
 records are erased, and the switch then writes the row of each such key again, or a tombstone.
+
+For example, Ann was erased from the source of `SELECT city, list(name ORDER BY name) … GROUP BY city`:
+
+    key    records in the view's topic   the new version   outcome
+    Oslo   [Ann, Bob]                    [Bob]             erased, and written again
+    Rome   [Ann]                         no row            erased, and gets a tombstone
+    Bern   [Ann, Eve], later [Eve]       [Eve]             erased because of its earlier record, and written again
+    Riga   [Joe]                         [Joe]             left alone
 """
 
 import secrets
@@ -35,12 +43,14 @@ class HistoryEraser:
     """The erasure that goes with one attempt at a switch. It does nothing for a version that no erasure asked for."""
 
     def __init__(self, admin: Admin, version: ViewDefinition) -> None:
-        self._admin, self._topic = admin, version.name
+        self._admin = admin
+        self._topic = version.name
         self.version = version
         """The definition to store, which says if old rows have stayed."""
         self.outdated: dict[tuple[int, bytes], Headers] = {}
         """The partition and the key of each row to erase, with the headers that its tombstone needs."""
         self._boundary: Erasure | None = None
+        """The erasure that began the new leader epoch. None until `prepare` has succeeded."""
 
     def prepare(self) -> None:
         """Find the outdated records, and begin a new leader epoch. Call it before the rows are compared.
@@ -50,15 +60,17 @@ class HistoryEraser:
         """
         if self.version.erasure is None:
             return
+        # Every erasure begins a new epoch, so erasing a key that no record has does just that.
+        unused_key = secrets.token_bytes(16)
         try:
-            marker = secrets.token_bytes(16)
-            accepted = self._perform(partial(erase_keys, topic=self._topic, keys=[marker]))
+            accepted = self._perform(partial(erase_keys, topic=self._topic, keys=[unused_key]))
         except (BrokerError, Unsupported) as error:
             self._note_problem(f"`rafka sql --run` could not erase them: {error}")
             return
         while not self._perform(partial(is_known_to_leaders, topic=self._topic, count=accepted.count)):
             time.sleep(_POLL_S)
-        self._boundary = self._perform(partial(last_erasures, topic=self._topic, keys=[marker]))[marker]
+        erasures = self._perform(partial(last_erasures, topic=self._topic, keys=[unused_key]))
+        self._boundary = erasures[unused_key]
         self._find_outdated()
 
     def erase(self) -> None:
@@ -68,29 +80,37 @@ class HistoryEraser:
             self._perform(partial(erase_before, topic=self._topic, boundary=self._boundary, keys=keys))
 
     def _find_outdated(self) -> None:
-        new_keys, new_values = set[bytes](), set[bytes]()
+        new_keys = set[bytes]()
+        new_values = set[bytes]()
         for _, (key, value, *_) in self._records(self.version.staged_topic):
             new_keys.add(_digest(key))
             new_values.add(_digest(value))
-        outdated_rows = set[tuple[int, bytes]]()
+        rows_with_outdated_last_value = set[tuple[int, bytes]]()
         for partition, (key, value, headers, *_) in self._records(self._topic):
             # The topic of an INSERT may also have the records of other writers, which must stay.
             if key is None or LINEAGE_HEADER not in dict(headers):
                 continue
             row = partition.partition, key
-            outdated_rows.discard(row)
-            if _digest(key) not in new_keys or (value is not None and _digest(value) not in new_values):
+            is_tombstone = value is None
+            is_key_outdated = _digest(key) not in new_keys
+            is_value_outdated = not is_tombstone and _digest(value) not in new_values
+            is_outdated = is_key_outdated or is_value_outdated
+            if is_outdated:
                 self.outdated.setdefault(row, headers)
-                if value is not None:
-                    outdated_rows.add(row)
+            if is_outdated and not is_tombstone:
+                rows_with_outdated_last_value.add(row)
+            else:
+                rows_with_outdated_last_value.discard(row)
         if len(self.outdated) > ERASED_KEYS_MAX:
             self._note_problem(f"more than {ERASED_KEYS_MAX:,} keys have outdated records")
-            # The rows that the erasure has changed matter most. The others differ only in earlier versions.
-            self.outdated = {row: self.outdated[row] for row in sorted(outdated_rows)[:ERASED_KEYS_MAX]}
+            # The rows that the erasure has changed matter most. The others differ only in earlier records.
+            chosen_rows = sorted(rows_with_outdated_last_value)[:ERASED_KEYS_MAX]
+            self.outdated = {row: self.outdated[row] for row in chosen_rows}
 
     def _note_problem(self, problem: str) -> None:
         assert self.version.erasure is not None
-        self.version = attrs.evolve(self.version, erasure=attrs.evolve(self.version.erasure, problem=problem))
+        erasure = attrs.evolve(self.version.erasure, problem=problem)
+        self.version = attrs.evolve(self.version, erasure=erasure)
 
     def _records(self, topic: str) -> Iterator[tuple[TopicPartition, RecordRow]]:
         return scan_topic(self._perform, topic, Compression())

@@ -1,285 +1,194 @@
-"""Plans a FROM clause with several tables as one relation.
+"""Plans a FROM clause with several tables as a series of two-way joins, each of which `equi_joins.py` plans.
 
-A "relation" is a table in the middle of a plan: a flow of rows through the stream topology, with an SQL query that
-is yet to be applied to them. The nodes are those of DuckDB's syntax tree.
+Explicit joins are planned in the order in which they are written. Tables that are listed with commas are joined on the
+conditions of WHERE, in an order that gives every join an equality. For example, nothing links the first two tables
+here, so `orders` is joined before `products`:
 
-A column name that occurs in more than one table also gets a hidden name, "table.column", by which qualified
-references find it after the join.
+    SELECT name, title FROM customers c, products p, orders o WHERE o.customer = c.id AND o.product = p.id
+
+    write [copies-7]
+      join [join-6]                   ON o.product = p.id
+        repartition [rows-4]
+          transform
+            join [join-3]             ON o.customer = c.id
+              repartition [rows-1]
+                transform
+                  read customers
+              repartition [rows-2]
+                transform
+                  read orders
+        repartition [rows-5]
+          transform
+            read products
 """
 
 from collections import Counter
-from collections.abc import Callable, Iterator
-from contextlib import suppress
-from functools import partial
-from typing import Any, NamedTuple
+from collections.abc import Callable
+from typing import TypeGuard
 
 import attrs
-import duckdb
-from duckdb.sqltypes import DuckDBPyType
 
-from rafka.sql.carriers import Columns
 from rafka.sql.columns import quoted
-from rafka.sql.statement import nodes_of, query_text, table_node
-from rafka.sql.views import group_steps, steps
-from rafka.sql.views.group_states import AllRows
-from rafka.sql.views.keys import joined_keys, renamed_keys
-from rafka.sql.views.relations import FROM, KEY, PlanBuilder, ViewRelation, stored_relation
-from rafka.sql.views.syntax import SyntaxNode, all_of, conjuncts, has_class, reference, refuse, rewritten
-from rafka.streams.dsl.flow import Flow
+from rafka.sql.views.builder import PlanBuilder
+from rafka.sql.views.duckdb_tree import named_table
+from rafka.sql.views.equi_joins import LEFT_DRIVEN_KINDS, JoinSides, can_join, join_text, plan_join
+from rafka.sql.views.join_scope import JoinScope
+from rafka.sql.views.keys import renamed_keys
+from rafka.sql.views.nodes import ColumnRef, Expression, JoinRef, TableFunction, TableRef, find_all
+from rafka.sql.views.relations import FROM, ViewRelation, alias_of, lower_names
+from rafka.sql.views.syntax import all_of, refuse
 
-_EXPANDING = ("unnest", "range", "generate_series", "json_each")
+_JOINABLE_FUNCTIONS = ("unnest", "range", "generate_series", "json_each")
 """The table functions that may be joined. Each turns one row into several."""
-_RIGHT_KEY = f"{KEY}_right"
 
 
-class JoinEquality(NamedTuple):
-    """Two SQL expressions that must be equal, and the type in which they are compared."""
+class JoinPlanner:
+    """The planner of one FROM clause. `plan_table` plans a source table or a subquery in that clause."""
 
-    left: str
-    right: str
-    kind: DuckDBPyType
-
-
-def _leaves(table: SyntaxNode) -> Iterator[SyntaxNode]:
-    if table["type"] == "JOIN":
-        yield from _leaves(table["left"])
-        yield from _leaves(table["right"])
-    else:
-        yield table
-
-
-def _is_cross_join(table: SyntaxNode) -> bool:
-    return table.get("ref_type") == "CROSS" and table["right"]["type"] != "TABLE_FUNCTION"
-
-
-def _operands(table: SyntaxNode) -> list[SyntaxNode]:
-    """Return the tables and joins that are listed with commas."""
-    return _operands(table["left"]) + _operands(table["right"]) if _is_cross_join(table) else [table]
-
-
-def alias_of(table: SyntaxNode) -> str:
-    """Return the name by which a query knows a table."""
-    return str(table["alias"] or table.get("table_name") or FROM)
-
-
-class JoinedTables:
-    """The join in a FROM clause, planned as `relation`. `relation_of` plans each of its tables and subqueries.
-
-    `conditions` are parts of the WHERE clause, on which tables that are listed with commas can be joined.
-    """
-
-    def __init__(
-        self,
-        plan: PlanBuilder,
-        table: SyntaxNode,
-        relation_of: Callable[[SyntaxNode], ViewRelation],
-        conditions: list[SyntaxNode],
-    ) -> None:
+    def __init__(self, plan: PlanBuilder, plan_table: Callable[[TableRef], ViewRelation]) -> None:
+        self.scope = JoinScope()
+        """The names of the tables' columns in the result of `plan_from`."""
         self._plan = plan
-        leaves = [leaf for leaf in _leaves(table) if leaf["type"] != "TABLE_FUNCTION"]
-        relations = [relation_of(leaf) for leaf in leaves]
-        counts = Counter(name.lower() for relation in relations for name in relation.columns)
-        self._names: dict[str, dict[str, tuple[str, str]]] = {}
-        """By table and column in lower case: the column's original name, and its name in the join."""
-        self._relations: dict[int, ViewRelation] = {}
-        for leaf, relation in zip(leaves, relations, strict=True):
-            alias = alias_of(leaf).lower()
-            hidden = {name: f"{alias}.{name}" for name in relation.columns if counts[name.lower()] > 1}
-            self._names[alias] = {name.lower(): (name, hidden.get(name, name)) for name in relation.columns}
-            more = "".join(f", {quoted(name)} AS {quoted(other)}" for name, other in hidden.items())
-            query = f"SELECT *{more} FROM ({relation.query})"
-            qualified_keys = renamed_keys(relation.keys, dict(self._names[alias].values()))
-            keys = tuple(dict.fromkeys(relation.keys + qualified_keys))
-            self._relations[id(leaf)] = plan.on(relation, query, hidden=frozenset(hidden.values()), keys=keys)
-        self.relation = self._joined(table, conditions)
+        self._plan_table = plan_table
+        self._relations: dict[TableRef, ViewRelation] = {}
+        """The plan of each source table and subquery."""
 
-    def unqualified(self, tree: Any) -> Any:
-        """Replace each `table.column` in expressions with the column's name in the join."""
+    def plan_from(self, join: JoinRef, where: list[Expression]) -> ViewRelation:
+        """Plan the clause. `where` has the conjuncts of WHERE that may serve as join conditions."""
+        tables = [table for table in _leaves(join) if not isinstance(table, TableFunction)]
+        relations = [self._plan_table(table) for table in tables]
+        name_counts = Counter(name.lower() for relation in relations for name in relation.columns)
+        ambiguous_names = {name for name, count in name_counts.items() if count > 1}
+        for table, relation in zip(tables, relations, strict=True):
+            self._add_table(table, relation, ambiguous_names)
+        return self._plan_tree(join, where)
 
-        def replace(node: SyntaxNode) -> SyntaxNode | None:
-            table, *rest = node.get("column_names") or [""]
-            if rest and (names := self._names.get(table.lower(), {}).get(rest[0].lower())):
-                return reference(names[1], *rest[1:], alias=node["alias"])
-            return None
+    def _add_table(self, table: TableRef, relation: ViewRelation, ambiguous_names: set[str]) -> None:
+        """Add a table to the scope, with a hidden copy of each column whose name another table has too."""
+        alias = alias_of(table).lower()
+        copies = {name: f"{alias}.{name}" for name in relation.columns if name.lower() in ambiguous_names}
+        names_in_join = {name: copies.get(name, name) for name in relation.columns}
+        self.scope.add_table(alias, names_in_join)
 
-        return rewritten(tree, replace)
+        keys = relation.keys + renamed_keys(relation.keys, names_in_join)
+        distinct_keys = tuple(dict.fromkeys(keys))
+        cells = ["*"] + [f"{quoted(name)} AS {quoted(copy)}" for name, copy in copies.items()]
+        query = f"SELECT {', '.join(cells)} FROM ({relation.query})"
+        with_copies = self._plan.with_query(relation, query, distinct_keys)
+        self._relations[table] = attrs.evolve(with_copies, hidden=frozenset(copies.values()))
 
-    def select_list(self, items: list[SyntaxNode]) -> list[SyntaxNode]:
-        """Return a select list over the join, with the columns of each `table.*` spelled out."""
-        select = []
-        for item in items:
-            names = self._names.get(item.get("relation_name", "").lower())
-            if names is None:
-                alias = item["alias"] or item.get("column_names", [""])[-1]
-                select.append(self.unqualified(item | {"alias": alias}))
-            elif item["replace_list"] or item["rename_list"] or item["qualified_exclude_list"]:
-                refuse("table.* with REPLACE or RENAME in a join", "list the columns")
-            else:
-                excluded = set(map(str.lower, item["exclude_list"]))
-                select += [
-                    reference(joined_name, alias=original)
-                    for name, (original, joined_name) in names.items()
-                    if name not in excluded
-                ]
-        return select
+    def _plan_tree(self, table: TableRef, where: list[Expression]) -> ViewRelation:
+        if isinstance(table, TableFunction):
+            refuse(f"{table.call.written_name}() as a first table", "begin with a topic")
+        if _is_comma_join(table):
+            return self._plan_comma_list(table, where)
+        if isinstance(table, JoinRef):
+            return self._plan_explicit_join(table, where)
+        return self._relations[table]
 
-    def _joined(self, table: SyntaxNode, conditions: list[SyntaxNode]) -> ViewRelation:
-        if table["type"] == "TABLE_FUNCTION":
-            refuse(f"{table['function']['function_name']}() as a first table", "begin with a topic")
-        if table["type"] != "JOIN":
-            return self._relations[id(table)]
-        if _is_cross_join(table):
-            return self._crossed(table, conditions)
+    def _plan_explicit_join(self, join: JoinRef, where: list[Expression]) -> ViewRelation:
         # WHERE may be applied early only to a side whose rows the join neither pads with NULLs nor uses as a test.
-        kind = table["join_type"] if table["ref_type"] != "ASOF" else ""
-        left = self._joined(table["left"], conditions if kind in ("INNER", "LEFT", "SEMI", "ANTI") else [])
-        table = table | {"condition": self.unqualified(table["condition"])}
-        if table["right"]["type"] == "TABLE_FUNCTION":
-            return self._expanded(left, table)
-        if table["ref_type"] not in ("REGULAR", "ASOF"):
-            refuse(f"a {table['ref_type']} JOIN", "write JOIN … ON with an equality")
-        return self._by_keys(left, self._joined(table["right"], conditions if kind == "INNER" else []), table)
+        may_filter_left = join.matching != "ASOF" and join.kind in LEFT_DRIVEN_KINDS
+        may_filter_right = join.matching != "ASOF" and join.kind == "INNER"
+        left = self._plan_tree(join.left, where if may_filter_left else [])
+        join = attrs.evolve(join, condition=self.scope.unqualified(join.condition))
+        if isinstance(join.right, TableFunction):
+            return self._plan_function_join(left, join, join.right)
+        if join.matching not in ("REGULAR", "ASOF"):
+            refuse(f"a {join.matching} JOIN", "write JOIN … ON with an equality")
+        right = self._plan_tree(join.right, where if may_filter_right else [])
+        return plan_join(self._plan, JoinSides(left, right), join)
 
-    def _text(self, table: SyntaxNode, left: SyntaxNode, right: SyntaxNode) -> str:
-        """Return the SQL of a join node, with other tables in place of its two sides."""
-        select = self._plan.parsed("SELECT *") | {"from_table": table | {"left": left, "right": right}}
-        return query_text(self._plan.database, select)
+    def _plan_function_join(self, left: ViewRelation, join: JoinRef, function: TableFunction) -> ViewRelation:
+        """Join each row with the rows that a function such as `unnest` makes from it. This needs no step."""
+        name = function.call.name
+        if name not in _JOINABLE_FUNCTIONS or join.kind not in ("INNER", "LEFT"):
+            advice = f"a comma or LEFT JOIN may come before {', '.join(_JOINABLE_FUNCTIONS)}"
+            refuse(f"this join with {name}()", advice)
+        query = join_text(self._plan.sql, join, named_table(FROM), self.scope.unqualified(function))
+        joined = self._plan.with_query(left, f"WITH {FROM} AS ({left.query}) {query}")
+        new_columns = list(joined.columns)[len(left.columns) :]
+        written_names = function.column_aliases + new_columns[len(function.column_aliases) :]
+        self.scope.add_table(function.alias or name, dict(zip(written_names, new_columns, strict=False)))
+        return joined
 
-    def _expanded(self, left: ViewRelation, table: SyntaxNode) -> ViewRelation:
-        """Join each row with the rows that a table function such as `unnest` makes from it."""
-        name = table["right"]["function"]["function_name"].lower()
-        if name not in _EXPANDING or table["join_type"] not in ("INNER", "LEFT"):
-            refuse(
-                f"this join with {name}()", f"a comma or LEFT JOIN may come before {', '.join(_EXPANDING)}"
-            )
-        join_query = self._text(table, table_node(FROM), self.unqualified(table["right"]))
-        expanded = self._plan.on(left, f"WITH {FROM} AS ({left.query}) {join_query}")
-        new_columns = list(expanded.columns)[len(left.columns) :]
-        aliases = table["right"]["column_name_alias"]
-        names = zip([*aliases, *new_columns[len(aliases) :]], new_columns, strict=False)
-        self._names[(table["right"]["alias"] or name).lower()] = {
-            alias.lower(): (alias, column) for alias, column in names
-        }
-        return expanded
-
-    def _crossed(self, table: SyntaxNode, conditions: list[SyntaxNode]) -> ViewRelation:
-        """Plan tables that are listed with commas as inner joins, on the `conditions` that link them."""
-        written = [self._joined(operand, conditions) for operand in _operands(table)]
-        joined, order = written[0], [0]
-        while remaining := [index for index in range(len(written)) if index not in order]:
-            links = {index: self._link(joined, written[index], conditions) for index in remaining}
-            # A table may be linked only to one that is listed after it.
-            usable = (index for index in remaining if self._can_join(joined, written[index], links[index]))
-            if (chosen := next(usable, None)) is None:
+    def _plan_comma_list(self, table: JoinRef, where: list[Expression]) -> ViewRelation:
+        """Start with the first table, and keep joining the first remaining table that WHERE links to the result."""
+        operands = [self._plan_tree(operand, where) for operand in _comma_operands(table)]
+        conditions = self.scope.unqualified(where)
+        remaining = dict(enumerate(operands))
+        joined = remaining.pop(0)
+        join_order = [0]
+        while remaining:
+            choice = self._choose_next(joined, remaining, conditions)
+            if choice is None:
                 refuse("a CROSS JOIN", "let WHERE compare an expression of each table with =, in like types")
-            joined = self._by_keys(joined, written[chosen], links[chosen])
-            order.append(chosen)
-        return joined if order == sorted(order) else self._in_written_order(joined, written, order)
+            index, join = choice
+            joined = plan_join(self._plan, JoinSides(joined, remaining.pop(index)), join)
+            join_order.append(index)
+        if join_order == sorted(join_order):
+            return joined
+        return self._restore_column_order(joined, operands, join_order)
 
-    def _link(self, left: ViewRelation, right: ViewRelation, conditions: list[SyntaxNode]) -> SyntaxNode:
-        """Return an inner join on those conditions that need the columns of both sides, and no others."""
-        available = [set(map(str.lower, side.columns)) for side in (left, right)]
+    def _choose_next(
+        self, joined: ViewRelation, remaining: dict[int, ViewRelation], conditions: list[Expression]
+    ) -> tuple[int, JoinRef] | None:
+        """Return the index of the first remaining table that can be joined, and the inner join that does so."""
+        sql = self._plan.sql
+        template = sql.parse_select("FROM l JOIN r ON true").table
+        assert isinstance(template, JoinRef)
+        for index, candidate in remaining.items():
+            sides = JoinSides(joined, candidate)
+            links = [condition for condition in conditions if _links(condition, sides)]
+            join = attrs.evolve(template, condition=all_of(links) or template.condition)
+            if can_join(sql, sides, join):
+                return index, join
+        return None
 
-        def is_link(condition: SyntaxNode) -> bool:
-            references = (node["column_names"] for node in nodes_of(condition) if node.get("column_names"))
-            needed = {names[0].lower() for names in references}
-            return needed <= available[0] | available[1] and not any(needed <= names for names in available)
-
-        join: SyntaxNode = self._plan.parsed("FROM l JOIN r ON true")["from_table"]
-        links = list(filter(is_link, self.unqualified(conditions)))
-        return join | {"condition": all_of(links) or join["condition"]}
-
-    def _in_written_order(
-        self, joined: ViewRelation, written: list[ViewRelation], order: list[int]
+    def _restore_column_order(
+        self, joined: ViewRelation, operands: list[ViewRelation], join_order: list[int]
     ) -> ViewRelation:
-        """Return tables that were joined in `order`, with their columns arranged and named as the query lists them."""
-        origins = [(index, name) for index in order for name in written[index].columns]
-        current = dict(zip(origins, joined.columns, strict=True))
-        wanted = sorted(origins, key=lambda origin: origin[0])
-        cells = ", ".join(f"{quoted(current[origin])} AS {quoted(origin[1])}" for origin in wanted)
-        arranged = self._plan.on(joined, f"SELECT * FROM (SELECT {cells} FROM ({joined.query}))")
-        new_names = {current[origin]: name for origin, name in zip(wanted, arranged.columns, strict=True)}
+        """Arrange and name the columns as if the tables had been joined in the order in which they are written.
+
+        DuckDB renames a second `id` to `id_1`, so a column is identified by its table's index and its name there.
+        """
+        as_joined = [(index, name) for index in join_order for name in operands[index].columns]
+        as_written = [(index, name) for index in sorted(join_order) for name in operands[index].columns]
+        joined_names = dict(zip(as_joined, joined.columns, strict=True))
+        cells = ", ".join(
+            f"{quoted(joined_names[index, name])} AS {quoted(name)}" for index, name in as_written
+        )
+        arranged = self._plan.with_query(joined, f"SELECT * FROM (SELECT {cells} FROM ({joined.query}))")
+        old_names = [joined_names[column] for column in as_written]
+        new_names = dict(zip(old_names, arranged.columns, strict=True))
         return attrs.evolve(arranged, keys=renamed_keys(joined.keys, new_names))
 
-    def _can_join(self, left: ViewRelation, right: ViewRelation, table: SyntaxNode) -> bool:
-        return left.has_one_row or right.has_one_row or bool(self._equalities(left, right, table))
 
-    def _by_keys(self, left: ViewRelation, right: ViewRelation, table: SyntaxNode) -> ViewRelation:
-        """Plan an equi-join: repartition both sides by the expressions that must be equal, and join them key by key."""
-        plan, kind = self._plan, table["join_type"]
-        equalities = self._equalities(left, right, table)
-        if not (equalities or left.has_one_row or right.has_one_row):
-            refuse(
-                "a join without an equality",
-                "let ON compare an expression of each side with =, in like types",
-            )
-        (left_flow, left_columns), (right_flow, right_columns) = keyed_sides(plan, left, right, equalities)
-        key = KEY if kind in ("SEMI", "ANTI") else f"coalesce({KEY}, {_RIGHT_KEY})"
-        query = self._text(table, table_node("__0"), table_node("__1"))
-        evaluate, columns = plan.keyed_rows(query, left_columns, right_columns, key=key)
-        # In these joins each left row's results are independent of the other left rows, so only changed rows need
-        # joining. Any other join is computed again for all rows of a changed key.
-        if table["ref_type"] == "REGULAR" and kind in ("INNER", "LEFT", "SEMI", "ANTI"):
-            build = partial(steps.join, evaluate, kind == "INNER")
-        else:
-            build = partial(group_steps.recompute, evaluate, partial(AllRows, 2), inputs=2)
-        for side, flow in (("left", left_flow), ("right", right_flow)):
-            plan.ledger.record(f"{kind} JOIN", f"the rows of the {side} side", like=flow)
-        only_grows = table["ref_type"] == "REGULAR" and kind in ("INNER", "SEMI")
-        return stored_relation(
-            plan.step(build, left_flow, right_flow, store="join"),
-            columns,
-            can_retract=left.can_retract or right.can_retract or not only_grows,
-            hidden=(left.hidden | right.hidden) & columns.keys(),
-            keys=joined_keys(left, right, table),
-        )
-
-    def _equalities(self, left: ViewRelation, right: ViewRelation, table: SyntaxNode) -> list[JoinEquality]:
-        # The last column in the USING of an ASOF join is its inequality.
-        using = table["using_columns"][: -1 if table["ref_type"] == "ASOF" else None]
-        pairs = [(quoted(name), quoted(name)) for name in using]
-        return equalities_of(self._plan, left, right, pairs + equal_pairs(self._plan, table["condition"]))
+def _leaves(table: TableRef) -> list[TableRef]:
+    if isinstance(table, JoinRef):
+        return _leaves(table.left) + _leaves(table.right)
+    return [table]
 
 
-def equal_pairs(plan: PlanBuilder, condition: SyntaxNode | None) -> list[tuple[str, str]]:
-    """Return the pairs of expressions that a condition requires to be equal, each in both orders."""
-    pairs = []
-    for part in conjuncts(condition):
-        if part["type"] not in ("COMPARE_EQUAL", "COMPARE_NOT_DISTINCT_FROM") or has_class(part, "COLLATE"):
-            continue
-        if has_class(part["left"], "COLUMN_REF") and has_class(part["right"], "COLUMN_REF"):
-            first, second = plan.text(part["left"]), plan.text(part["right"])
-            pairs += [(first, second), (second, first)]
-    return pairs
+def _is_comma_join(table: TableRef) -> TypeGuard[JoinRef]:
+    return (
+        isinstance(table, JoinRef)
+        and table.matching == "CROSS"
+        and not isinstance(table.right, TableFunction)
+    )
 
 
-def equalities_of(
-    plan: PlanBuilder,
-    left: ViewRelation,
-    right: ViewRelation,
-    pairs: list[tuple[str, str]],
-    alias: str = FROM,
-) -> list[JoinEquality]:
-    """Return those pairs that have an expression of the left side and then one of the right side, in like types."""
-    equalities = []
-    for first, second in pairs:
-        with suppress(duckdb.BinderException):
-            kind = plan.common_type(plan.type_of(left, alias, first), plan.type_of(right, FROM, second))
-            equalities.append(JoinEquality(first, second, kind))
-    return equalities
+def _comma_operands(table: TableRef) -> list[TableRef]:
+    """Return the tables and explicit joins that are listed with commas."""
+    if _is_comma_join(table):
+        return _comma_operands(table.left) + _comma_operands(table.right)
+    return [table]
 
 
-def keyed_sides(
-    plan: PlanBuilder,
-    left: ViewRelation,
-    right: ViewRelation,
-    equalities: list[JoinEquality],
-    alias: str = FROM,
-) -> list[tuple[Flow, Columns]]:
-    """Repartition two relations so that rows meet if they may satisfy the equalities. `alias` names the left one."""
-    sides = []
-    for index, (side, name, side_alias) in enumerate(((left, KEY, alias), (right, _RIGHT_KEY, FROM))):
-        key = plan.key_of([(f"TRY_CAST({pair[index]} AS {pair.kind})", pair.kind) for pair in equalities])
-        query = f"SELECT *, {key} AS {name} FROM ({side.query}) AS {quoted(side_alias)}"
-        sides.append(plan.by_key(plan.on(side, query), name, is_whole=not equalities))
-    return sides
+def _links(condition: Expression, sides: JoinSides) -> bool:
+    """Return whether a condition needs columns of both sides, and no others."""
+    needed = {column.lower_names[0] for column in find_all(condition, ColumnRef)}
+    left_names = lower_names(sides.left.columns)
+    right_names = lower_names(sides.right.columns)
+    needs_one_side_only = needed <= left_names or needed <= right_names
+    return needed <= left_names | right_names and not needs_one_side_only

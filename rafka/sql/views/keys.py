@@ -1,17 +1,25 @@
 """Derives the primary key of a continuous query, and rewrites the query so that its records have that key.
 
 A "unique key" of a relation is a tuple of column names whose values no two rows share. A relation may have several.
+They begin at a `latest()` table or a GROUP BY, and this module follows them through joins and select lists. In
+
+    SELECT o.id AS order_id, c.name FROM latest(orders) o JOIN latest(customers) c ON o.customer = c.id
+
+both tables have the key `id`. The join compares the whole key of `customers`, so an order has at most one partner, and
+`o.id` stays unique. The select list renames that key to `order_id`.
 """
 
-from collections.abc import Collection, Iterator, Mapping, Sequence
+from collections.abc import Mapping, Sequence
 
 from duckdb.sqltypes import DuckDBPyType
 
 from rafka.sql.carriers import FLOATING, INTEGERS, Columns
 from rafka.sql.columns import quoted
-from rafka.sql.views.relations import UniqueKeys, ViewRelation, listed
-from rafka.sql.views.syntax import SyntaxNode, calls_of, conjuncts
+from rafka.sql.views.nodes import BinaryComparison, ColumnRef, Expression, JoinRef, Star
+from rafka.sql.views.relations import UniqueKeys, ViewRelation, listed, lower_names
+from rafka.sql.views.syntax import calls_of, column_of, conjuncts
 
+_ROW_MULTIPLYING_FUNCTIONS = ("unnest", "unlist", "regexp_split_to_table", "generate_subscripts")
 OTHERS = "__others"
 """The column in which `grouped_by_key` packs the columns that are not part of the key."""
 _HEADER_TYPES = {
@@ -38,81 +46,83 @@ def can_be_key(kind: DuckDBPyType) -> bool:
     return kind.id in INTEGERS or header_type(kind) not in ("", "json")
 
 
+def compare_without_loss(first: DuckDBPyType, second: DuckDBPyType) -> bool:
+    """Return whether two types are compared without a cast that could make different values equal."""
+    return str(first) == str(second) or (first.id in INTEGERS and second.id in INTEGERS)
+
+
 def renamed_keys(keys: UniqueKeys, new_names: Mapping[str, str]) -> UniqueKeys:
     """Return the keys whose columns all have a new name, under those names."""
-    return tuple(tuple(new_names[name] for name in key) for key in keys if set(key) <= new_names.keys())
+    kept_keys = [key for key in keys if set(key) <= new_names.keys()]
+    return tuple(tuple(new_names[name] for name in key) for key in kept_keys)
 
 
-def column_of(expression: SyntaxNode, columns: Collection[str], alias: str = "") -> str | None:
-    """Return the column that an expression names, or None if the expression is anything else."""
-    match [name.lower() for name in expression.get("column_names", ())]:
-        case [name]:
-            pass
-        case [table, name] if table == alias.lower():
-            pass
-        case _:
-            return None
-    return next((column for column in columns if column.lower() == name), None)
-
-
-def selected_keys(select: list[SyntaxNode], source: ViewRelation, alias: str, names: Columns) -> UniqueKeys:
-    """Return the keys of `source` that a select list keeps. `names` are the columns of the list's result."""
-    if calls_of(select, ["unnest", "unlist", "regexp_split_to_table", "generate_subscripts"]):
+def selected_keys(items: list[Expression], source: ViewRelation, alias: str, result: Columns) -> UniqueKeys:
+    """Return the keys of `source` that a select list keeps, under their names in the list's `result`."""
+    if calls_of(items, _ROW_MULTIPLYING_FUNCTIONS):
         return ()
-    origins: list[str | None] = []
-    for item in select:
-        if item["class"] != "STAR":
-            origins.append(column_of(item, source.columns, alias))
-        elif (
-            item["columns"]
-            or item["replace_list"]
-            or item["relation_name"].lower() not in ("", alias.lower())
-            or item.get("expr")
-        ):
-            return ()
+    copied_columns: list[str | None] = []  # None stands for a computed column
+    for item in items:
+        if not isinstance(item, Star):
+            copied_columns.append(column_of(item, source.columns, alias))
+        elif _copies_columns(item, alias):
+            excluded = {name.lower() for name in (*item.excluded, *source.hidden)}
+            copied_columns += [name for name in source.columns if name.lower() not in excluded]
         else:
-            excluded = {name.lower() for name in (*item["exclude_list"], *source.hidden)}
-            origins += [name for name in source.columns if name.lower() not in excluded]
-    if len(origins) != len(names):
+            return ()
+    if len(copied_columns) != len(result):
         return ()
-    pairs = reversed(list(zip(origins, names, strict=True)))
-    return renamed_keys(source.keys, {origin: name for origin, name in pairs if origin})
+    new_names: dict[str, str] = {}
+    for source_name, result_name in zip(copied_columns, result, strict=True):
+        if source_name:
+            new_names.setdefault(source_name, result_name)
+    return renamed_keys(source.keys, new_names)
 
 
-def _equal_columns(left: Columns, right: Columns, join: SyntaxNode) -> Iterator[tuple[str, str]]:
-    """Yield the pairs of a left and a right column that a join requires to be equal without a lossy cast."""
-    references: list[tuple[SyntaxNode, SyntaxNode]] = [
-        ({"column_names": [name]}, {"column_names": [name]}) for name in join["using_columns"]
-    ]
-    for condition in conjuncts(join["condition"]):
-        if condition["type"] == "COMPARE_EQUAL":
-            references += [(condition["left"], condition["right"]), (condition["right"], condition["left"])]
-    for first, second in references:
-        left_name, right_name = column_of(first, left), column_of(second, right)
-        if left_name and right_name:
-            left_type, right_type = left[left_name], right[right_name]
-            if str(left_type) == str(right_type) or {left_type.id, right_type.id} <= INTEGERS:
-                yield left_name, right_name
+def _copies_columns(star: Star, alias: str) -> bool:
+    """Return whether a star yields the unchanged columns of the table `alias`, apart from those after EXCLUDE."""
+    if star.is_columns or star.replacements or star.pattern:
+        return False
+    return star.table_name.lower() in ("", alias.lower())
 
 
-def joined_keys(left: ViewRelation, right: ViewRelation, join: SyntaxNode) -> UniqueKeys:
+def joined_keys(left: ViewRelation, right: ViewRelation, join: JoinRef) -> UniqueKeys:
     """Return the keys of a join. A side keeps its keys if each of its rows has at most one partner."""
-    kind = join["join_type"]
-    if kind in ("SEMI", "ANTI"):
+    if join.kind in ("SEMI", "ANTI"):
         return left.keys
-    if kind not in ("INNER", "LEFT") or join["ref_type"] != "REGULAR":
+    if join.kind not in ("INNER", "LEFT") or join.matching != "REGULAR":
         return ()
-    pairs = list(_equal_columns(left.columns, right.columns, join))
-    if any(set(key) <= {name for _, name in pairs} for key in right.keys):
+    compared_left, compared_right = _equated_columns(left.columns, right.columns, join)
+    if any(set(key) <= compared_right for key in right.keys):
         return left.keys
-    if kind == "LEFT":  # the right side's key would be NULL in rows without a partner
+    if join.kind == "LEFT":  # the right side's key would be NULL in rows without a partner
         return ()
     # After the join, a name that both sides have means the left column.
-    left_names = {name.lower() for name in left.columns}
+    left_names = lower_names(left.columns)
     right_keys = tuple(key for key in right.keys if left_names.isdisjoint(map(str.lower, key)))
-    if any(set(key) <= {name for name, _ in pairs} for key in left.keys):
+    if any(set(key) <= compared_left for key in left.keys):
         return right_keys
     return tuple(left_key + right_key for left_key in left.keys for right_key in right_keys)
+
+
+def _equated_columns(left: Columns, right: Columns, join: JoinRef) -> tuple[set[str], set[str]]:
+    """Return the left and the right columns that a join requires to be equal to a column of the other side."""
+    pairs: list[tuple[Expression, Expression]] = []
+    for name in join.using:
+        column = ColumnRef(names=[name])
+        pairs.append((column, column))
+    for condition in conjuncts(join.condition):
+        if isinstance(condition, BinaryComparison) and condition.operator == "=":
+            pairs += [(condition.left, condition.right), (condition.right, condition.left)]
+    left_names = set()
+    right_names = set()
+    for first, second in pairs:
+        left_name = column_of(first, left)
+        right_name = column_of(second, right)
+        if left_name and right_name and compare_without_loss(left[left_name], right[right_name]):
+            left_names.add(left_name)
+            right_names.add(right_name)
+    return left_names, right_names
 
 
 def grouped_by_key(query: str, columns: Columns, key: Sequence[str]) -> str:
@@ -124,9 +134,11 @@ def grouped_by_key(query: str, columns: Columns, key: Sequence[str]) -> str:
     others = [name for name in columns if name not in key]
     fields = ", ".join(f"c{index} := {quoted(name)}" for index, name in enumerate(others))
     packed_others = f", struct_pack({fields}) AS {OTHERS}" if others else ""
-    cells = ", ".join(
-        quoted(name) if name in key else f"(min({OTHERS})).c{others.index(name)} AS {quoted(name)}"
-        for name in columns
-    )
+    cells = []
+    for name in columns:
+        if name in key:
+            cells.append(quoted(name))
+        else:
+            cells.append(f"(min({OTHERS})).c{others.index(name)} AS {quoted(name)}")
     rows = f"SELECT {listed(key)}{packed_others} FROM (\n{query}\n) AS __query({listed(columns)})"
-    return f"SELECT {cells} FROM ({rows}) AS __rows GROUP BY {listed(key)}"
+    return f"SELECT {', '.join(cells)} FROM ({rows}) AS __rows GROUP BY {listed(key)}"

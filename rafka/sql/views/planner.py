@@ -1,27 +1,34 @@
 """Compiles a continuous query into a stream topology.
 
 The query is cut wherever rows must be brought together by key: at a join, a GROUP BY, a window, a DISTINCT or a
-UNION ALL. Each piece becomes a step (see `steps.py`), in which DuckDB runs that part of the SQL.
+UNION ALL. Each piece becomes a step, in which DuckDB runs that part of the SQL. For example:
 
-The planner walks DuckDB's syntax tree, and returns a "relation" for each part: a flow of rows, with a row-by-row
-query that is yet to be applied to them. A relation "can retract" if a row that it has added may later be removed.
-KEY is the hidden column by which rows are partitioned.
+    SELECT city, sum(total) FROM orders JOIN latest(customers) c ON customer = c.id GROUP BY city
 
-This module plans the two ends of a query: its source tables and its output. `selects.py` plans what lies between.
+    write [copies-7]
+      recompute [groups-6]                  GROUP BY city
+        repartition [rows-5]
+          summarize
+            join [join-4]                   ON customer = c.id
+              repartition [rows-2]
+                transform
+                  read orders
+              repartition [rows-3]
+                transform
+                  read customers [latest-1]
+
+The package's docstring lists the passes, and explains the terms and the drawing.
 """
 
 import secrets
 import time
 from collections.abc import Mapping, Sequence
 from functools import partial
-from typing import Any
 
 import attrs
 import duckdb
-from duckdb.sqltypes import DuckDBPyType
 
 from rafka.client.views import (
-    ANY_FIELD,
     APPLICATION_PREFIX,
     SourceSchemas,
     ViewDefinition,
@@ -30,44 +37,28 @@ from rafka.client.views import (
     ViewSource,
 )
 from rafka.core.errors import RafkaError
-from rafka.sql.carriers import Columns
-from rafka.sql.columns import quoted
-from rafka.sql.declared import SchemaWatch
 from rafka.sql.records import SchemaReaders
-from rafka.sql.results import as_json, distinct_names
-from rafka.sql.statement import WATERMARK_MACRO, SqlStatement, nodes_of, query_text
-from rafka.sql.views import reading, steps, writing
-from rafka.sql.views.encoding import row_encoder
-from rafka.sql.views.growth import Growth, KeptState
-from rafka.sql.views.joins import alias_of
+from rafka.sql.results import distinct_names
+from rafka.sql.statement import WATERMARK_MACRO, SqlStatement
+from rafka.sql.views.binder import SqlBinder
+from rafka.sql.views.builder import PlanBuilder
+from rafka.sql.views.checks import check_supported
+from rafka.sql.views.duckdb_tree import query_from_json
+from rafka.sql.views.growth import KeptState
 from rafka.sql.views.keys import can_be_key, grouped_by_key
-from rafka.sql.views.relations import (
-    KEY,
-    ROWS,
-    PlanBuilder,
-    ViewRelation,
-    bound_columns,
-    stored_relation,
-)
+from rafka.sql.views.lineage import lineage_of
+from rafka.sql.views.outputs import plan_outputs, value_columns
+from rafka.sql.views.relations import ViewRelation
 from rafka.sql.views.selects import QueryPlanner
-from rafka.sql.views.syntax import (
-    check,
-    has_class,
-    inlined,
-    lineage_of,
-    may_be_collated,
-    names_in,
-    refuse,
-)
-from rafka.sql.views.thresholds import ClockPlanner, supported_clocks
-from rafka.streams.dsl.flow import checked_name, read
-from rafka.streams.dsl.streams import Stream
+from rafka.sql.views.sources import SourceTables, declare_table
+from rafka.sql.views.steps import RECORD_BYTES, BatchEvaluator
+from rafka.sql.views.syntax import may_be_collated, refuse, with_ctes_inlined
+from rafka.sql.views.thresholds import ClockPlanner
+from rafka.streams.dsl.flow import checked_name
 from rafka.streams.dsl.topology import StreamTopology
 from rafka.streams.errors import TopologyError
 
 NAME_CHARS_MAX = 150
-_METADATA_COLUMNS = ("_partition", "_offset", "_time", "_key", "_headers")
-"""The columns that INSERT leaves out of values."""
 
 
 class ViewPlanner:
@@ -85,45 +76,50 @@ class ViewPlanner:
         schemas: SchemaReaders | None,
         *,
         details: ViewDetails | None = None,
-        record_bytes: int = steps.RECORD_BYTES,
+        record_bytes: int = RECORD_BYTES,
     ) -> None:
-        self._evaluator = steps.BatchEvaluator(record_bytes)
-        self._query_text, self._details = query, details
-        self._sources, self._schemas, self._partitions = sources, schemas, partitions
+        self._evaluator = BatchEvaluator(record_bytes)
+        self._partitions = partitions
+        self._created_ms = details.created_ms if details else 0
+        self._source_columns = {name.lower() for source in sources.values() for name in source.columns}
         database = self._evaluator.database
         database.execute(WATERMARK_MACRO)
+
         statement = SqlStatement(database, query)
-        volatile = database.sql("SELECT function_name FROM duckdb_functions() WHERE stability = 'VOLATILE'")
         self._text = statement.text
-        self._column_names = {name.lower() for source in sources.values() for name in source.columns}
-        clocks = list(supported_clocks(statement.root, self._column_names))
-        check(
-            statement.root, {name for (name,) in volatile.fetchall()} - {"error"}, self._column_names, clocks
-        )
-        self._root, self._aggregates = inlined(statement.root, {}), statement.aggregates
+        root = query_from_json(statement.root)
+        check_supported(root, _volatile_functions(database), self._source_columns)
+        self._root = with_ctes_inlined(root, {})
+
+        self._sql = SqlBinder(database, statement.aggregates)
         try:
-            self._tables = {name: self._table(name, source) for name, source in sources.items()}
-            self._names = distinct_names(database.sql(query_text(database, self._root)).columns)
+            columns = {
+                name: declare_table(self._sql, self._root, name, source) for name, source in sources.items()
+            }
+            bound_query = database.sql(self._sql.query_text(self._root))
+            self._result_names = distinct_names(bound_query.columns)
         except duckdb.Error as error:
-            raise RafkaError(
-                f"{error}\nA field that no record has yet needs --column TOPIC.FIELD=TYPE"
-            ) from None
-        self._plan, self._result = self._planned(may_sort_state=True)
+            advice = "A field that no record has yet needs --column TOPIC.FIELD=TYPE"
+            raise RafkaError(f"{error}\n{advice}") from None
+        self._tables = SourceTables(query, details, sources, columns, schemas, self._evaluator.check_size)
+
+        self._plan, self._result = self._build_plan(may_sort_state=True)
         self.columns = {name: str(kind) for name, kind in self._result.columns.items()}
         """The result's columns, with their SQL types."""
 
-    def _planned(self, *, may_sort_state: bool) -> tuple[PlanBuilder, ViewRelation]:
-        plan = PlanBuilder(self._evaluator, self._partitions, self._aggregates, may_sort_state=may_sort_state)
-        clocks = ClockPlanner(plan, self._column_names, self._details.created_ms if self._details else 0)
+    def _build_plan(self, *, may_sort_state: bool) -> tuple[PlanBuilder, ViewRelation]:
+        plan = PlanBuilder(self._sql, self._evaluator, self._partitions, may_sort_state=may_sort_state)
+        clocks = ClockPlanner(plan, self._source_columns, self._created_ms)
+        planner = QueryPlanner(plan, clocks, partial(self._tables.plan_read, plan))
         try:
-            return plan, QueryPlanner(plan, clocks, partial(self._read, plan)).query(self._root, self._names)
+            return plan, planner.plan_query(self._root, self._result_names)
         except duckdb.Error as error:
             refuse("this form of query", str(error).partition("\n")[0])
 
     def _plan_of(self, view: ViewDefinition) -> tuple[PlanBuilder, ViewRelation]:
         """Return the plan whose stores have the form that a view was created with."""
         if self.has_sorted_state and not view.has_sorted_state:
-            return self._planned(may_sort_state=False)
+            return self._build_plan(may_sort_state=False)
         return self._plan, self._result
 
     @property
@@ -134,12 +130,10 @@ class ViewPlanner:
     def kept_state(self, view: ViewDefinition) -> list[KeptState]:
         """Return what a view stores, and how each part grows."""
         plan, result = self._plan_of(view)
-        if not (view.is_view or result.can_retract):
-            return plan.ledger.states
-        return [
-            *plan.ledger.states,
-            KeptState("result", "the rows in its topic", plan.ledger.growth_of(result.flow)),
-        ]
+        states = list(plan.ledger.states)
+        if view.is_view or result.can_retract:
+            states.append(KeptState("result", "the rows in its topic", plan.ledger.growth_of(result.flow)))
+        return states
 
     @property
     def can_retract(self) -> bool:
@@ -148,24 +142,28 @@ class ViewPlanner:
 
     def derived_keys(self, *, is_view: bool) -> list[tuple[str, ...]]:
         """Return the unique keys of the result that can serve as its primary key."""
-        if may_be_collated(self._root.get("select_list", [])) and not self._result.is_unique:
+        if may_be_collated(self._root) and not self._result.is_unique:
             return []  # `keyed_query` would make it a subquery, which may not have a collation
-        shown = self._shown(is_view=is_view)
-        usable = [
-            key for key in self._result.keys if all(name in shown and can_be_key(shown[name]) for name in key)
-        ]
-        return sorted(usable, key=lambda key: not key)  # the empty key of a single row comes last
+        columns = value_columns(self._result, is_view=is_view)
+        usable_columns = {name for name, kind in columns.items() if can_be_key(kind)}
+        usable_keys = [key for key in self._result.keys if usable_columns.issuperset(key)]
+        return sorted(usable_keys, key=lambda key: not key)  # the empty key of a single row comes last
 
     def declared_key(self, names: Sequence[str], *, is_view: bool) -> tuple[str, ...]:
         """Return the result's columns that a PRIMARY KEY clause names. Raises RafkaError."""
-        shown = self._shown(is_view=is_view)
-        columns = {column.lower(): column for column in shown}
+        columns = value_columns(self._result, is_view=is_view)
+        by_lower_name = {column.lower(): column for column in columns}
+        key = []
         for name in names:
-            if name.lower() not in columns:
-                raise RafkaError(f"the PRIMARY KEY names {name}, but the columns are {', '.join(shown)}")
-            if not can_be_key(kind := shown[columns[name.lower()]]):
+            column = by_lower_name.get(name.lower())
+            if column is None:
+                raise RafkaError(f"the PRIMARY KEY names {name}, but the columns are {', '.join(columns)}")
+            kind = columns[column]
+            if not can_be_key(kind):
                 refuse(f"a PRIMARY KEY with {name}, which has the type {kind}", "cast the column to VARCHAR")
-        return tuple(dict.fromkeys(columns[name.lower()] for name in names))
+            if column not in key:
+                key.append(column)
+        return tuple(key)
 
     def keyed_query(self, key: tuple[str, ...]) -> str | None:
         """Return the query rewritten so that its records have `key`, or None if they have that key already."""
@@ -173,94 +171,21 @@ class ViewPlanner:
             return None
         return grouped_by_key(self._text, self._result.columns, key)
 
-    def _shown(self, *, is_view: bool) -> dict[str, DuckDBPyType]:
-        """Return the columns that the records' values have."""
-        result = self._result
-        shown = {
-            name: kind for name, kind in result.columns.items() if is_view or name not in _METADATA_COLUMNS
-        }
-        if result.can_retract and "_key" in result.columns:
-            shown["_key"] = result.columns["_key"]
-        return shown
-
     def lineage(self, views: Mapping[str, ViewLineage]) -> ViewLineage:
-        return lineage_of(self._root, self.columns, list(self._sources.values()), views)
+        return lineage_of(self._root, self.columns, self._tables.sources.values(), views)
 
     def topology(self, view: ViewDefinition) -> StreamTopology:
         """Return the topology that keeps the view's topic up to date."""
         plan, result = self._plan_of(view)
-        shown = self._shown(is_view=view.is_view)
-        # Choose how the output records get their keys. `writing.write` explains the four modes.
-        key, rows = "NULL", result.query
-        if not view.is_view and "_key" in result.columns and not result.can_retract:
-            keys, key = "given", "_key::VARCHAR"
-        elif result.is_unique:
-            keys, key, rows = "unique", KEY, f"FROM {ROWS}"
-        elif result.can_retract:
-            keys = "content"
-        else:
-            keys = "serial" if view.is_view else "given"
-        if not shown:
-            refuse("a query without a column for the value")
-        cells = ", ".join(as_json(quoted(name), kind.id) for name, kind in shown.items())
-        evaluate = plan.row_evaluation(f"SELECT {key}, {cells} FROM ({rows})", result.stored)
-        encoder = row_encoder(view, shown, self._schemas, can_retract=result.can_retract)
-        build = partial(writing.write, evaluate, encoder, keys, self._evaluator.row_bytes_max)
-        ends = [plan.step(build, result.flow, store="copies").written(view.output_topic, "bytes", "bytes")]
-        failure_lineage = ViewLineage(
-            view.lineage.topics, {"error": [ANY_FIELD], "input": [ANY_FIELD]}
-        ).header()
-        failures = (Stream[Any, Any](port).set_headers(dict([failure_lineage])) for port in plan.failures)
-        ends += [failure.flow.written(view.failed_topic, "text", "bytes") for failure in failures]
-        return StreamTopology(tuple(ends))
+        return plan_outputs(plan, result, view, self._tables.schemas, self._evaluator.row_bytes_max)
 
-    def _table(self, name: str, source: ViewSource) -> Columns:
-        """Declare a table with the columns that the query may read, and return them."""
-        tables = [node for node in nodes_of(self._root) if node.get("type") == "BASE_TABLE"]
-        wanted, database = names_in(self._root), self._evaluator.database
-        aliases = {alias_of(node).lower() for node in tables}
-        needs_all = (
-            has_class(self._root, "STAR")
-            or any(node["column_name_alias"] for node in tables)
-            or any(".".join(node.get("column_names", ())).lower() in aliases for node in nodes_of(self._root))
-        )
-        kept = [column for column in source.columns if needs_all or column.lower() in wanted]
-        if not kept:
-            kept = list(source.columns)[:1]  # a table needs a column, even for count(*)
-        declared = ", ".join(
-            f"NULL::{database.sqltype(source.columns[column])} AS {quoted(column)}" for column in kept
-        )
-        database.execute(f"CREATE VIEW {quoted(name)} AS SELECT {declared}")
-        return bound_columns(database, f"FROM {quoted(name)}")
 
-    def _watch(self, table: str) -> SchemaWatch | None:
-        if self._details is None or table not in self._details.schemas:
-            return None
-        # The query that runs may be a rewritten one, which names every column of the result.
-        mentioned = names_in(SqlStatement(self._evaluator.database, self._details.query).root)
-        source, known = self._sources[table], self._details.schemas[table]
-        named = [field for name, field in source.fields.items() if name.lower() in mentioned]
-        if not (source.is_latest and self._details.is_key_proven and self._details.query != self._query_text):
-            known = attrs.evolve(known, key=[])  # the result's key does not rely on this table's
-        return SchemaWatch(source, self._tables[table], known, self._details.created_ms, named)
-
-    def _read(self, plan: PlanBuilder, name: str) -> ViewRelation:
-        """Plan the reading of a source table."""
-        source, columns = self._sources[name], self._tables[name]
-        # A store is needed to retract rows: the previous one of a key, or those that have become too old.
-        store = "latest" if source.is_latest else "recent" if source.keep_ms else ""
-        build = partial(
-            reading.read, source, columns, self._schemas, self._watch(name), self._evaluator.check_size
-        )
-        flow = plan.step(build, read("stream", source.topic, "bytes", "bytes", None, None), store=store)
-        if store:
-            plan.ledger.set_growth(flow, Growth.KEYS if source.is_latest else Growth.RECENT)
-            content = "one row for each key" if source.is_latest else "the records within --keep"
-            plan.ledger.record(name, content, like=flow)
-        known = self._details.schemas.get(name) if self._details else None
-        key = tuple(known.key) if known else ()
-        has_key = source.is_latest and bool(key) and set(key) <= columns.keys()
-        return stored_relation(flow, columns, can_retract=bool(store), keys=(key,) if has_key else ())
+def _volatile_functions(database: duckdb.DuckDBPyConnection) -> set[str]:
+    """Return the functions whose result varies from call to call. DuckDB also counts `error`, which has no result."""
+    rows = database.sql(
+        "SELECT function_name FROM duckdb_functions() WHERE stability = 'VOLATILE'"
+    ).fetchall()
+    return {name for (name,) in rows} - {"error"}
 
 
 def definition_of(  # noqa: PLR0913 – the last four are options
@@ -290,12 +215,15 @@ def definition_of(  # noqa: PLR0913 – the last four are options
         raise RafkaError(f"the name of a continuous query may have {NAME_CHARS_MAX} characters")
     application = f"{APPLICATION_PREFIX}{name}-{secrets.token_hex(4)}"
     derived_keys = planner.derived_keys(is_view=is_view)
-    key = planner.declared_key(primary_key, is_view=is_view) or next(iter(derived_keys), ())
-    if key and not (primary_key or derives_key) and planner.keyed_query(key):
-        key = ()
+    key = planner.declared_key(primary_key, is_view=is_view)
+    if not key and derived_keys:
+        needs_rewrite = planner.keyed_query(derived_keys[0]) is not None
+        if derives_key or not needs_rewrite:
+            key = derived_keys[0]
     is_key_proven = not key or any(set(derived) <= set(key) for derived in derived_keys)
     if key and (keyed_query := planner.keyed_query(key)):
-        query, planner = keyed_query, ViewPlanner(keyed_query, sources, partitions, None)
+        query = keyed_query
+        planner = ViewPlanner(keyed_query, sources, partitions, None)
     details = attrs.evolve(
         details, key=list(key), is_key_proven=is_key_proven, can_retract=planner.can_retract
     )

@@ -40,7 +40,8 @@ def read(
 
     In a `latest()` table, each record also retracts the previous row of its key.
     """
-    context, schemas = wiring.context, schemas and schemas.of_topic(source.topic)
+    context = wiring.context
+    schemas = schemas and schemas.of_topic(source.topic)
     forward = _expiring(source.keep_ms, wiring) if source.keep_ms else wiring.forward
     column_keys = {name: str(index) for index, name in enumerate(columns)}
     fields = [
@@ -76,7 +77,8 @@ def read(
                 for column_key, field, carry in fields
                 if value.get(field) is not None
             }
-        check_size(text := encode(row).decode())
+        text = encode(row).decode()
+        check_size(text)
         return text
 
     def push(key: bytes | None, data: bytes | None, time: int) -> None:
@@ -99,12 +101,13 @@ def read(
             write_dead_letter(wiring, str(error), location, time)
             row = None
         if source.is_latest and key is not None:
-            store, slot = wiring.store.raw, b"k" + key
-            if (old := store.get(slot)) is not None:
+            store = wiring.store.raw
+            entry_key = b"k" + key
+            if (old := store.get(entry_key)) is not None:
                 forward(None, (old.decode(), -1), time)
-                store.delete(slot)
+                store.delete(entry_key)
             if row is not None:
-                store.put(slot, row.encode())
+                store.put(entry_key, row.encode())
         if row is not None:
             forward(None, (row, 1), time)
 
@@ -113,7 +116,8 @@ def read(
 
 def _expiring(keep_ms: int, wiring: Wiring) -> Push:
     """Return a function that forwards a record's row, and retracts it once the record is older than `keep_ms`."""
-    store, context = wiring.store.raw, wiring.context
+    store = wiring.store.raw
+    context = wiring.context
 
     def push(key: None, change: tuple[str, int], time: int) -> None:
         assert context.row is not None
@@ -121,8 +125,8 @@ def _expiring(keep_ms: int, wiring: Wiring) -> Push:
         wiring.forward(key, change, time)
 
     def expire(wall_ms: int) -> None:
-        for slot, row in store.range(b"t", b"t" + max(wall_ms - keep_ms, 0).to_bytes(8), EXPIRING_MAX):
-            store.delete(slot)
+        for entry_key, row in store.range(b"t", b"t" + max(wall_ms - keep_ms, 0).to_bytes(8), EXPIRING_MAX):
+            store.delete(entry_key)
             wiring.forward(None, (row.decode(), -1), wall_ms)
 
     context.on_tick.append(expire)

@@ -28,7 +28,8 @@ from rafka.core.errors import RafkaError
 from rafka.sql.declared import SchemaChanged
 from rafka.sql.records import SchemaReaders
 from rafka.sql.views.catalog import LOOK_S, ViewCatalog
-from rafka.sql.views.evolution import changed_view_columns, follow_columns, with_current_lineage
+from rafka.sql.views.evolution import changed_view_columns, follow_columns
+from rafka.sql.views.lineage import with_current_lineage
 from rafka.sql.views.planner import ViewPlanner
 from rafka.sql.views.steps import RECORD_BYTES
 from rafka.sql.views.switching import ViewSwitch
@@ -59,8 +60,11 @@ class ViewRunner:
         state_dir: Path,
         **options: Any,
     ) -> None:
-        self._catalog, self._bootstrap, self._schemas = catalog, bootstrap, schemas
-        self._state_dir, self._options = state_dir, options
+        self._catalog = catalog
+        self._bootstrap = bootstrap
+        self._schemas = schemas
+        self._state_dir = state_dir
+        self._options = options
         self._running: dict[str, _RunningQuery] = {}
         self._switches: dict[str, ViewSwitch] = {}
         """The thread that advances each replacement, by the name of its query."""

@@ -1,4 +1,21 @@
-"""Plans a query clause by clause, and hands each construct that needs state to the module that plans it."""
+"""Plans a query clause by clause, and hands each construct that needs state to the module that plans it.
+
+The clauses are planned in the order in which SQL evaluates them: FROM, WHERE, GROUP BY, window functions, the select
+list, DISTINCT and LIMIT. This module itself plans UNION ALL, and DISTINCT as a GROUP BY of all columns. For example:
+
+    SELECT DISTINCT id FROM (SELECT id FROM customers UNION ALL SELECT customer FROM orders WHERE total > 10)
+
+    write [copies-4]
+      recompute [groups-3]        GROUP BY id
+        repartition [rows-2]
+          summarize
+            repartition [rows-1]
+              scatter             UNION ALL
+                transform         SELECT id
+                  read customers
+                transform         SELECT customer … WHERE total > 10
+                  read orders
+"""
 
 from collections.abc import Callable, Sequence
 from functools import partial
@@ -8,155 +25,207 @@ import attrs
 from rafka.sql.carriers import Columns
 from rafka.sql.columns import quoted
 from rafka.sql.views import steps
-from rafka.sql.views.grouping import GroupedSelect, is_grouped
-from rafka.sql.views.joins import JoinedTables, alias_of
+from rafka.sql.views.builder import PlanBuilder
+from rafka.sql.views.duckdb_tree import NO_TABLE, duckdb_type_of
+from rafka.sql.views.grouped_select import GroupedSelect
+from rafka.sql.views.grouping import plan_grouping
+from rafka.sql.views.joins import JoinPlanner
 from rafka.sql.views.keys import renamed_keys, selected_keys
-from rafka.sql.views.ranking import LimitedQuery, WindowedSelect, with_rank_limits
-from rafka.sql.views.relations import FROM, PlanBuilder, SelectBlock, ViewRelation, listed, stored_relation
+from rafka.sql.views.limits import LimitedQuery
+from rafka.sql.views.nodes import (
+    BaseTable,
+    DerivedTable,
+    DistinctClause,
+    JoinRef,
+    LimitClause,
+    QueryNode,
+    Select,
+    SetOperation,
+    SyntaxTree,
+    TableFunction,
+    TableRef,
+    WindowCall,
+    contains,
+)
+from rafka.sql.views.placeholders import SubqueryPlaceholders
+from rafka.sql.views.ranking import WindowedSelect, push_down_rank_limits
+from rafka.sql.views.relations import FROM, SelectBlock, ViewRelation, alias_of, listed, stored_relation
 from rafka.sql.views.subqueries import SubqueryPlanner
-from rafka.sql.views.syntax import SyntaxNode, all_of, conjuncts, has_class, hiding, may_be_collated, refuse
+from rafka.sql.views.syntax import (
+    all_of,
+    conjuncts,
+    is_grouped,
+    may_be_collated,
+    refuse,
+    with_stars_excluding,
+)
 from rafka.sql.views.thresholds import ClockPlanner
-
-_CLAUSES = ("where_clause", "group_expressions", "having", "qualify")
 
 
 class QueryPlanner:
-    """Plans queries and their subqueries. `read_table` plans the reading of a source table, given its name."""
+    """The planner of a query and its subqueries. `read_table` plans the reading of a source table, given its name."""
 
     def __init__(
         self, plan: PlanBuilder, clocks: ClockPlanner, read_table: Callable[[str], ViewRelation]
     ) -> None:
-        self._plan, self._clocks, self._read_table = plan, clocks, read_table
-        self._subqueries = SubqueryPlanner(plan, clocks, self.query)
+        self._plan = plan
+        self._sql = plan.sql
+        self._clocks = clocks
+        self._read_table = read_table
+        self._placeholders = SubqueryPlaceholders(plan.sql, clocks, self.plan_query)
+        self._subqueries = SubqueryPlanner(plan, self._placeholders)
 
-    def query(self, node: SyntaxNode, names: Sequence[str] = ()) -> ViewRelation:
-        """Plan a query, and check its columns against those that DuckDB gives it as a whole."""
-        plan = self._plan
-        if not names and may_be_collated(node.get("select_list", [])):
+    def plan_query(self, query: QueryNode, names: Sequence[str] = ()) -> ViewRelation:
+        """Plan a query. Only the outermost query has `names`, which its result's columns get."""
+        if not names and may_be_collated(query):
             refuse("COLLATE in the select list of a subquery")
-        expected = plan.columns_of(node)
-        columns = dict(zip(names or expected, expected.values(), strict=True))
-        if any(modifier["type"] == "LIMIT_MODIFIER" for modifier in node["modifiers"]):
-            limited = LimitedQuery(plan, node)
-            return limited.planned(self.query(limited.unlimited), columns)
-        is_union = node["type"] == "SET_OPERATION_NODE"
-        planned = self._union(node, columns) if is_union else self._select(node, columns)
-        if list(map(str, planned.columns.values())) != list(map(str, columns.values())):
-            refuse("this select list", "name its columns one by one")
-        return self._distinct(planned) if node["modifiers"] else planned
+        columns = self._sql.columns_of(query)
+        if names:
+            columns = dict(zip(names, columns.values(), strict=True))
+        if any(isinstance(modifier, LimitClause) for modifier in query.modifiers):
+            limited = LimitedQuery(self._plan, query)
+            all_rows = self.plan_query(limited.unlimited)
+            return limited.plan_first_rows(all_rows, columns)
 
-    def _from(self, table: SyntaxNode) -> ViewRelation:
-        if table["type"] == "SUBQUERY":
-            if not self._plan.is_valid(table["subquery"]["node"]):
-                refuse("a LATERAL subquery", "use a JOIN, or a subquery in the select list")
-            planned = self.query(table["subquery"]["node"])
-        elif table["type"] == "BASE_TABLE":
-            planned = self._read_table(table["table_name"].lower())
+        is_distinct = any(isinstance(modifier, DistinctClause) for modifier in query.modifiers)
+        if is_distinct and may_be_collated(query):
+            refuse("COLLATE with DISTINCT", "use lower() or strip_accents()")
+        if isinstance(query, SetOperation):
+            result = self._plan_union(query, columns)
         else:
-            refuse(
-                f"{table.get('function', {}).get('function_name', table['type'])}() as a table",
-                "read a topic",
-            )
-        if not table["column_name_alias"]:
-            return planned
-        renamed = self._plan.renamed(planned, planned.query, table["column_name_alias"])
-        new_names = dict(zip(planned.columns, renamed.columns, strict=True))
-        return attrs.evolve(renamed, keys=renamed_keys(planned.keys, new_names))
+            assert isinstance(query, Select), "`check_supported` has refused any other query"
+            result = self._plan_select(query, columns)
+        # The plan must yield the types that DuckDB gives the query as a whole.
+        if _type_names(result.columns) != _type_names(columns):
+            refuse("this select list", "name its columns one by one")
+        if is_distinct:
+            return self._plan_distinct(result)
+        return result
 
-    def _union(self, node: SyntaxNode, columns: Columns) -> ViewRelation:
-        plan, flows = self._plan, []
-        parts = [self.query(child) for child in node["children"]]
-        cells = ", ".join(
+    def _plan_union(self, union: SetOperation, columns: Columns) -> ViewRelation:
+        plan = self._plan
+        branches = [self.plan_query(query) for query in union.queries]
+        casts = ", ".join(
             f"#{position}::{kind} AS {quoted(name)}"
             for position, (name, kind) in enumerate(columns.items(), 1)
         )
-        for part in parts:
-            evaluate, _ = plan.keyed_row_evaluation(
-                f"SELECT {cells} FROM ({part.query})", part.stored, "NULL"
-            )
-            flows.append(plan.step(partial(steps.transform, evaluate), part.flow))
-        merged = plan.moved(plan.step(partial(steps.scatter, len(flows)), *flows))
-        return stored_relation(merged, columns, can_retract=any(part.can_retract for part in parts))
+        flows = []
+        for branch in branches:
+            converted = plan.with_query(branch, f"SELECT {casts} FROM ({branch.query})")
+            flows.append(plan.transform(converted, key="NULL").flow)
+        merged = plan.step(partial(steps.scatter, len(flows)), *flows)
+        can_retract = any(branch.can_retract for branch in branches)
+        return stored_relation(plan.repartition(merged), columns, can_retract=can_retract)
 
-    def _distinct(self, relation: ViewRelation) -> ViewRelation:
-        node = self._plan.parsed(
-            f"SELECT {listed(relation.columns)} FROM t GROUP BY {listed(relation.columns)}"
-        )
-        planned = GroupedSelect(
-            self._plan, SelectBlock(node, relation, FROM, relation.columns), "DISTINCT"
-        ).planned()
+    def _plan_distinct(self, relation: ViewRelation) -> ViewRelation:
+        names = listed(relation.columns)
+        select = self._sql.parse_select(f"SELECT {names} FROM t GROUP BY {names}")
+        grouped = GroupedSelect(self._sql, SelectBlock(select, relation, FROM, relation.columns), "DISTINCT")
+        result = plan_grouping(self._plan, grouped)
         # All columns together would make a poor primary key, since any of them may be NULL.
-        return attrs.evolve(planned, can_retract=relation.can_retract, keys=())
+        return attrs.evolve(result, can_retract=relation.can_retract, keys=())
 
-    def _select(self, node: SyntaxNode, columns: Columns) -> ViewRelation:
-        if node["modifiers"] and may_be_collated(node["select_list"]):
-            refuse("COLLATE with DISTINCT", "use lower() or strip_accents()")
-        table = with_rank_limits(self._plan, node)
-        node = self._subqueries.with_placeholders(node) | {"modifiers": [], "from_table": None}
-        if table["type"] != "JOIN":
-            return self._block(SelectBlock(node, self._from(table), alias_of(table), columns))
-        conditions = [part for part in conjuncts(node["where_clause"]) if not self._needs_step(part)]
-        joined = JoinedTables(self._plan, table, self._from, conditions)
-        node |= {name: joined.unqualified(node[name]) for name in _CLAUSES}
-        node |= {"select_list": joined.select_list(node["select_list"])}
-        return self._block(SelectBlock(node, joined.relation, FROM, columns))
+    def _plan_select(self, select: Select, columns: Columns) -> ViewRelation:
+        table = push_down_rank_limits(self._sql, select)
+        select = self._placeholders.replace_subqueries(select)
+        select = attrs.evolve(select, modifiers=[], table=NO_TABLE)
+        if not isinstance(table, JoinRef):
+            source = self._plan_table(table)
+            return self._plan_block(SelectBlock(select, source, alias_of(table), columns))
+        plain_conditions = [part for part in conjuncts(select.where) if not self._needs_step(part)]
+        joins = JoinPlanner(self._plan, self._plan_table)
+        source = joins.plan_from(table, plain_conditions)
+        select = joins.scope.unqualified_select(select)
+        return self._plan_block(SelectBlock(select, source, FROM, columns))
 
-    def _needs_step(self, expression: SyntaxNode | None) -> bool:
+    def _plan_table(self, table: TableRef) -> ViewRelation:
+        match table:
+            case BaseTable():
+                relation = self._read_table(table.name.lower())
+            case DerivedTable():
+                if not self._sql.is_valid(table.query):
+                    refuse("a LATERAL subquery", "use a JOIN, or a subquery in the select list")
+                relation = self.plan_query(table.query)
+            case TableFunction():
+                refuse(f"{table.call.written_name}() as a table", "read a topic")
+            case _:
+                refuse(f"{duckdb_type_of(table)}() as a table", "read a topic")
+        if not table.column_aliases:
+            return relation
+        renamed = self._plan.renamed(relation, relation.query, table.column_aliases)
+        new_names = dict(zip(relation.columns, renamed.columns, strict=True))
+        return attrs.evolve(renamed, keys=renamed_keys(relation.keys, new_names))
+
+    def _needs_step(self, tree: SyntaxTree) -> bool:
         """Return whether an expression can change without its row, because it has a subquery or reads the clock."""
-        return bool(self._subqueries.placeholders_in(expression)) or self._clocks.is_read_by(expression)
+        return bool(self._placeholders.calls_in(tree)) or self._clocks.is_read_by(tree)
 
-    def _block(self, block: SelectBlock) -> ViewRelation:
-        plan, block = self._plan, self._after_where(block)
-        if is_grouped(block.node, plan):
-            return self._grouped(block)
+    def _plan_block(self, block: SelectBlock) -> ViewRelation:
+        """Plan the clauses of a SELECT that come after FROM."""
+        block = self._plan_where(block)
+        if is_grouped(block.select, self._sql.aggregates):
+            return self._plan_grouped(block)
         block = self._with_subquery_columns(block)
-        if has_class(block.node, "WINDOW"):
-            return WindowedSelect(plan, block).planned()
-        query = plan.select_text(hiding(block.node, block.source.hidden), block.alias, block.source.query)
-        planned = plan.renamed(block.source, query, block.columns)
-        keys = selected_keys(block.node["select_list"], block.source, block.alias, planned.columns)
-        return attrs.evolve(planned, keys=keys)
+        if contains(block.select, WindowCall):
+            return WindowedSelect(self._plan, block).plan_windows()
+        select = with_stars_excluding(block.select, block.source.hidden)
+        query = self._sql.select_text(select, block.alias, block.source.query)
+        result = self._plan.renamed(block.source, query, block.columns)
+        keys = selected_keys(block.select.items, block.source, block.alias, result.columns)
+        return attrs.evolve(result, keys=keys)
 
-    def _after_where(self, block: SelectBlock) -> SelectBlock:
-        """Apply a WHERE clause that needs steps of its own. Any other stays a part of its SELECT."""
-        condition = block.resolved(block.node["where_clause"])
-        if not self._needs_step(condition):
+    def _plan_where(self, block: SelectBlock) -> SelectBlock:
+        """Move a WHERE clause that needs steps of its own into the block's source. Any other stays in the SELECT."""
+        where = block.expand_aliases(block.select.where)
+        if not self._needs_step(where):
             return block
-        source, alias, conditions = block.source, block.alias, list(conjuncts(condition))
+        plain_conditions = []
+        clock_conditions = []
+        subquery_conditions = []
+        for condition in conjuncts(where):
+            if self._clocks.is_read_by(condition):
+                clock_conditions.append(condition)
+            elif self._placeholders.calls_in(condition):
+                subquery_conditions.append(condition)
+            else:
+                plain_conditions.append(condition)
         # The cheaper conditions come first, so that the steps of the others store fewer rows.
-        if plain := all_of([part for part in conditions if not self._needs_step(part)]):
-            source = self._plan.filtered(source, alias, self._plan.text(plain))
-        for part in filter(self._clocks.is_read_by, conditions):
-            source, comparison = self._subqueries.as_columns(source, alias, part)
-            source = self._clocks.filtered(source, alias, comparison)
-        for part in conditions:
-            if self._needs_step(part) and not self._clocks.is_read_by(part):
-                source = self._subqueries.filtered(source, alias, part)
-        return attrs.evolve(block.with_clauses(where_clause=None), source=source)
+        source = block.source
+        if plain := all_of(plain_conditions):
+            source = self._plan.filtered(source, block.alias, self._sql.text(plain))
+        for condition in clock_conditions:
+            source, comparison = self._subqueries.as_columns(source, block.alias, condition)
+            source = self._clocks.filtered(source, block.alias, comparison)
+        for condition in subquery_conditions:
+            source = self._subqueries.filtered(source, block.alias, condition)
+        return attrs.evolve(block, select=attrs.evolve(block.select, where=None), source=source)
 
     def _with_subquery_columns(self, block: SelectBlock) -> SelectBlock:
-        """Return a SELECT that reads the values of its subqueries from hidden columns."""
-        if not self._subqueries.placeholders_in(block.node):
+        """Return a SELECT that reads the values of its subqueries from hidden columns of its source."""
+        if not self._placeholders.calls_in(block.select):
             return block
-        source, node = block.source, block.with_spelled_out_items().node
-        node |= block.resolved({name: node[name] for name in ("where_clause", "qualify")})
-        if node["where_clause"]:
-            source = self._plan.filtered(source, block.alias, self._plan.text(node["where_clause"]))
-        source, node = self._subqueries.as_columns(source, block.alias, node | {"where_clause": None})
-        return attrs.evolve(block, node=node, source=source)
+        source = block.source
+        if where := block.expand_aliases(block.select.where):
+            source = self._plan.filtered(source, block.alias, self._sql.text(where))
+        select = block.with_independent_items().select
+        select = attrs.evolve(select, where=None, qualify=block.expand_aliases(select.qualify))
+        source, select = self._subqueries.as_columns(source, block.alias, select)
+        return attrs.evolve(block, select=select, source=source)
 
-    def _grouped(self, block: SelectBlock) -> ViewRelation:
-        plan = self._plan
-        if has_class(block.node, "WINDOW"):
+    def _plan_grouped(self, block: SelectBlock) -> ViewRelation:
+        if contains(block.select, WindowCall):
             refuse("OVER beside GROUP BY or an aggregate", "group in a subquery")
-        grouped = GroupedSelect(plan, block)
-        if not self._needs_step(block.node):
-            return grouped.planned()
+        grouped = GroupedSelect(self._sql, block)
+        if not self._needs_step(block.select):
+            return plan_grouping(self._plan, grouped)
         # A subquery may belong before the grouping, as in sum((SELECT …)), or after it, as in HAVING.
-        first_node, second_node = grouped.in_two_stages()
-        first = self._with_subquery_columns(attrs.evolve(block, node=first_node))
-        columns = plan.columns(
-            plan.select_text(first.node, first.alias, first.source.query), first.source.stored
-        )
-        groups = GroupedSelect(plan, attrs.evolve(first, columns=columns)).planned()
-        return self._block(SelectBlock(second_node, groups, FROM, block.columns))
+        inner_select, outer_select = grouped.in_two_stages()
+        inner = self._with_subquery_columns(block.with_select(inner_select))
+        inner_query = self._sql.select_text(inner.select, inner.alias, inner.source.query)
+        inner = attrs.evolve(inner, columns=self._sql.columns_over(inner_query, inner.source.stored))
+        groups = plan_grouping(self._plan, GroupedSelect(self._sql, inner))
+        return self._plan_block(SelectBlock(outer_select, groups, FROM, block.columns))
+
+
+def _type_names(columns: Columns) -> list[str]:
+    return [str(kind) for kind in columns.values()]

@@ -46,7 +46,8 @@ class SortedRows:
     """
 
     def __init__(self, store: ByteStore, prefix: bytes) -> None:
-        self._store, self._prefix = store, prefix
+        self._store = store
+        self._prefix = prefix
 
     def change(self, key: str, sort_key: bytes, row: str, weight: int) -> int:
         """Add a weight to a row, and return how its number of copies has changed. That number stays at 0 or above."""
@@ -83,5 +84,8 @@ class SortedRows:
                 break
             copies = min(stored.copies, limit.highest) if limit.function == "row_number" else stored.copies
             taken.append(stored._replace(copies=copies))
-            ranked += not is_tie if limit.function == "dense_rank" else copies
+            if limit.function != "dense_rank":
+                ranked += copies
+            elif not is_tie:
+                ranked += 1
         return taken

@@ -20,9 +20,7 @@ from typing import Any, NamedTuple, TypeVar
 import duckdb
 
 from rafka.core.errors import RafkaError
-from rafka.sql.records import (
-    encode,
-)
+from rafka.sql.records import encode
 from rafka.streams.operators.operation import Push, Wiring, discard
 from rafka.streams.operators.state import entries
 from rafka.streams.stores import ByteStore
@@ -101,7 +99,10 @@ class BatchEvaluator:
 
     def check_size(self, row: str) -> None:
         """Raise RowTooLarge if a row cannot be stored or sent."""
-        if 4 * len(row) > self.row_bytes_max and (size := len(row.encode())) > self.row_bytes_max:
+        if 4 * len(row) <= self.row_bytes_max:  # a character has at most four bytes
+            return
+        size = len(row.encode())
+        if size > self.row_bytes_max:
             raise RowTooLarge(size)
 
 
@@ -132,11 +133,12 @@ class StoredBags:
     """
 
     def __init__(self, store: ByteStore, prefix: bytes) -> None:
-        self._store, self._prefix = store, prefix
+        self._store = store
+        self._prefix = prefix
 
     def rows(self, key: str) -> Counter[str]:
         start = self._prefix + digest(key)
-        stored = entries(self._store, start, start + b"\xff" * 17)
+        stored = entries(self._store, start, start + b"\xff" * (DIGEST_BYTES + 1))
         return Counter({data[8:].decode(): int.from_bytes(data[:8]) for _, data in stored})
 
     def change(self, key: str, weights: Counter[str]) -> None:
@@ -144,6 +146,10 @@ class StoredBags:
         start = self._prefix + digest(key)
         for row, weight in weights.items():
             add_count(self._store, start + digest(row), row, weight)
+
+    def change_all(self, changes: RowChanges) -> None:
+        for key, weights in changes.items():
+            self.change(key, weights)
 
     def replace(self, key: str, rows: Counter[str]) -> Counter[str]:
         """Store a key's rows, and return the difference from those before."""
@@ -159,7 +165,8 @@ class BatchStep:
     """
 
     def __init__(self, wiring: Wiring, take: Callable[..., None], inputs: int = 1) -> None:
-        self._wiring, self._take = wiring, take
+        self._wiring = wiring
+        self._take = take
         self._gathered: list[RowChanges] = [defaultdict(Counter) for _ in range(inputs)]
         self._arrivals: list[TimedChange] = []
         self.time = 0
@@ -170,8 +177,9 @@ class BatchStep:
         wiring.context.after_batch.insert(0, self._end)  # operators are built from the last to the first
 
     def _gather(self, changes: RowChanges, key: str | None, change: tuple[str, int], time: int) -> None:
-        changes[key or ""][change[0]] += change[1]
-        self._arrivals.append(TimedChange(key, *change, time))
+        row, weight = change
+        changes[key or ""][row] += weight
+        self._arrivals.append(TimedChange(key, row, weight, time))
         self.time = max(self.time, time)
         self.key_times[key or ""] = max(self.key_times.get(key or "", 0), time)
 
@@ -181,7 +189,9 @@ class BatchStep:
                 self._take(*self._gathered)
             except duckdb.Error as error:
                 raise RafkaError(str(error)) from None
-            self.time, self.key_times, self._arrivals = 0, {}, []
+            self.time = 0
+            self.key_times = {}
+            self._arrivals = []
             for changes in self._gathered:
                 changes.clear()
 
@@ -193,31 +203,15 @@ class BatchStep:
 
     def row_by_row(self, evaluate: RowEvaluation) -> list[tuple[TimedChange, Sequence[Any]]]:
         """Apply a query to each row of the batch, and return each result with the change that it comes from."""
-
-        def results(changes: Sequence[TimedChange]) -> list[Any]:
-            rows = [change.row for change in changes]
-            if len({change.time for change in changes}) == 1:
-                return [(changes[0], cells) for cells in evaluate.plain(rows)]
-            traced = evaluate.traced(rows)
-            if len({index for index, *_ in traced}) == len(traced):
-                return [(changes[index], cells) for index, *cells in traced]
-            # Tracing loses the order among the results of one row, as of `unnest`. The plain query has that order.
-            origins: dict[tuple[Any, ...], list[TimedChange]] = defaultdict(list)
-            for index, *cells in reversed(traced):
-                origins[tuple(cells)].append(changes[index])
-            return [
-                (origins[cells].pop() if origins[cells] else changes[-1], cells)
-                for cells in evaluate.plain(rows)
-            ]
-
         changes = _netted(self._arrivals)
-        return [
-            result
-            for sign in (1, -1)
-            for result in self.sparing(results, [change for change in changes if change.weight == sign])
-        ]
+        added = [change for change in changes if change.weight > 0]
+        retracted = [change for change in changes if change.weight < 0]
+        with_origins = partial(_results_with_origins, evaluate)
+        return self.skipping_failures(with_origins, added) + self.skipping_failures(with_origins, retracted)
 
-    def sparing(self, evaluate: Callable[[Sequence[T]], list[Any]], items: Sequence[T]) -> list[Any]:
+    def skipping_failures(
+        self, evaluate: Callable[[Sequence[T]], list[Any]], items: Sequence[T]
+    ) -> list[Any]:
         """Evaluate items together. If that fails, bisect to find the items that fail, and send those to the FAILED
         port.
         """
@@ -229,6 +223,27 @@ class BatchStep:
         shown = json.loads(text) if len(text) <= _LETTER_CHARS_MAX else text[:_LETTER_CHARS_MAX]
         write_dead_letter(self._wiring, str(error).partition("\n")[0], {"input": shown}, self.time)
         return []
+
+
+def _results_with_origins(evaluate: RowEvaluation, changes: Sequence[TimedChange]) -> list[Any]:
+    """Apply a query to changes of equal weight, and return each result with the change that gives it its time."""
+    rows = [change.row for change in changes]
+    have_same_time = len({change.time for change in changes}) == 1
+    if have_same_time:
+        return [(changes[0], cells) for cells in evaluate.plain(rows)]
+    traced = evaluate.traced(rows)
+    has_row_with_several_results = len({index for index, *_ in traced}) < len(traced)
+    if not has_row_with_several_results:
+        return [(changes[index], cells) for index, *cells in traced]
+    # Tracing loses the order among the results of one row, as of `unnest`. The plain query has that order.
+    origins: dict[tuple[Any, ...], list[TimedChange]] = defaultdict(list)
+    for index, *cells in reversed(traced):
+        origins[tuple(cells)].append(changes[index])
+    results = []
+    for result in evaluate.plain(rows):
+        origin = origins[result].pop() if origins[result] else changes[-1]
+        results.append((origin, result))
+    return results
 
 
 def _bisected(
@@ -254,9 +269,11 @@ def _netted(changes: Sequence[TimedChange]) -> list[TimedChange]:
     kept: list[TimedChange] = []
     for change in reversed(changes):
         sign = 1 if change.weight > 0 else -1
-        count = min(abs(change.weight), max(sign * remaining[change.key, change.row], 0))
+        uncancelled = max(sign * remaining[change.key, change.row], 0)
+        count = min(abs(change.weight), uncancelled)
         remaining[change.key, change.row] -= sign * count
-        kept += [change if change.weight == sign else change._replace(weight=sign)] * count
+        unit_change = change if change.weight == sign else change._replace(weight=sign)
+        kept += [unit_change] * count
     return kept[::-1]
 
 
@@ -275,10 +292,11 @@ def by_key(pairs: Iterable[tuple[str, str]]) -> RowChanges:
     return changes
 
 
-def coming_and_going(changes: RowChanges) -> tuple[list[str], list[str]]:
+def added_and_retracted(changes: RowChanges) -> tuple[list[str], list[str]]:
     """Return the added rows and the retracted rows, each repeated by its weight."""
-    coming = [row for rows in changes.values() for row in (+rows).elements()]
-    return coming, [row for rows in changes.values() for row in (-rows).elements()]
+    added = [row for rows in changes.values() for row in (+rows).elements()]
+    retracted = [row for rows in changes.values() for row in (-rows).elements()]
+    return added, retracted
 
 
 def _signed(changes: RowChanges) -> list[tuple[int, RowChanges]]:
@@ -309,7 +327,8 @@ def join(evaluate: Evaluation, is_inner: bool, wiring: Wiring) -> list[Push]:
 
     So only the rows that have changed need to be joined.
     """
-    left, right = (StoredBags(wiring.store.raw, side) for side in (b"0", b"1"))
+    left = StoredBags(wiring.store.raw, b"0")
+    right = StoredBags(wiring.store.raw, b"1")
 
     def rows_of(bag: StoredBags, changes: RowChanges) -> RowChanges:
         return {key: bag.rows(key) for key in changes}
@@ -326,17 +345,20 @@ def join(evaluate: Evaluation, is_inner: bool, wiring: Wiring) -> list[Push]:
         # First join the right changes with the old left rows. An inner join needs only the changes. Any other join
         # retracts the results with the old right rows, and adds those with the new ones.
         affected_lefts = rows_of(left, on_right)
-        right_changes = _signed(on_right) if is_inner else [(-1, rows_of(right, on_right))]
-        for key, rows in on_right.items():
-            right.change(key, rows)
-        for sign, rights in right_changes if is_inner else [*right_changes, (1, rows_of(right, on_right))]:
-            add(sign, affected_lefts, rights)
+        if is_inner:
+            right.change_all(on_right)
+            for sign, rights in _signed(on_right):
+                add(sign, affected_lefts, rights)
+        else:
+            old_rights = rows_of(right, on_right)
+            right.change_all(on_right)
+            add(-1, affected_lefts, old_rights)
+            add(1, affected_lefts, rows_of(right, on_right))
         # Then join the left changes with the new right rows.
         partners = rows_of(right, on_left)
         for sign, lefts in _signed(on_left):
             add(sign, lefts, partners)
-        for key, rows in on_left.items():
-            left.change(key, rows)
+        left.change_all(on_left)
         for key, rows in results.items():
             step.emit(rows, key)
 
@@ -359,7 +381,9 @@ def _joined(
     """
 
     def of_keys(keys: Sequence[str]) -> list[Any]:
-        return evaluate(*([row for key in keys for row in side[key].elements()] for side in (lefts, rights)))
+        left_rows = [row for key in keys for row in lefts[key].elements()]
+        right_rows = [row for key in keys for row in rights[key].elements()]
+        return evaluate(left_rows, right_rows)
 
     def of_failed_key(key: str, _error: Exception) -> list[Any]:
         partners = list(rights[key].elements())
@@ -381,4 +405,9 @@ def scatter(inputs: int, wiring: Wiring) -> list[Push]:
     """Build the operator that merges inputs, and keys each row by its digest so that equal rows meet in one
     partition.
     """
-    return [lambda _, change, time: wiring.forward(digest(change[0]).hex(), change, time)] * inputs
+
+    def push(_key: str | None, change: tuple[str, int], time: int) -> None:
+        row, _ = change
+        wiring.forward(digest(row).hex(), change, time)
+
+    return [push] * inputs

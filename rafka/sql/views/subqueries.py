@@ -1,280 +1,218 @@
-"""Plans the subqueries in the expressions of a SELECT: IN, ANY, EXISTS and scalar subqueries.
+"""Plans the steps that compute the subqueries in a SELECT's expressions: IN, ANY, EXISTS and scalar subqueries.
 
-Each is planned like a LEFT JOIN. The outer rows and the subquery's rows are repartitioned by the expressions that must
-be equal, and DuckDB runs the subquery over the rows that meet, with SQL's rules for NULL.
+By now each subquery is a placeholder call (`placeholders.py`). It stands for the subquery's planned rows, and for a
+residual query that runs over those for each outer row (`decorrelation.py`).
 
-First each subquery is replaced by a "placeholder": a call of an imaginary function whose arguments are what the
-subquery needs from the outer query. The planner can rewrite those arguments like any other expression.
+A subquery is planned like a LEFT JOIN. The outer rows and the subquery's rows are repartitioned by the expressions that
+must be equal, and DuckDB runs the residual over the rows that meet, with SQL's rules for NULL. For example:
+
+    SELECT name FROM customers c WHERE EXISTS (FROM orders WHERE customer = c.id)
+
+    write [copies-6]
+      join [subquery-5]             WHERE EXISTS (SELECT 1 FROM __1 WHERE __inner0 = __outer0)
+        repartition [rows-3]
+          transform                 adds c.id AS __outer0, and computes the key from it
+            read customers
+        repartition [rows-4]
+          transform                 computes the key from __inner0
+            recompute [groups-2]    SELECT DISTINCT customer AS __inner0
+              repartition [rows-1]
+                summarize
+                  read orders
 """
 
-from collections.abc import Callable
 from functools import partial
-from typing import Any
 
 import attrs
-import duckdb
-from duckdb.sqltypes import DuckDBPyType
 
 from rafka.sql.columns import quoted
-from rafka.sql.statement import query_text, table_node
 from rafka.sql.views import steps
-from rafka.sql.views.decorrelation import (
-    INNER,
-    OUTER,
-    SUBQUERY_ROWS,
-    CorrelatedSubquery,
-    SplitSubquery,
-    is_row_by_row,
-    split_uncorrelated,
-)
-from rafka.sql.views.joins import equal_pairs, equalities_of, keyed_sides
-from rafka.sql.views.relations import KEY, ROWS, PlanBuilder, ViewRelation, listed, stored_relation
-from rafka.sql.views.syntax import (
-    SyntaxNode,
-    arguments_of,
-    both_ways,
-    calls_of,
-    conjuncts,
-    has_class,
-    inequalities,
-    reference,
-    refuse,
+from rafka.sql.views.builder import PlanBuilder
+from rafka.sql.views.decorrelation import INNER, OUTER, SUBQUERY_ROWS
+from rafka.sql.views.duckdb_tree import named_table
+from rafka.sql.views.equi_joins import JoinSides, equal_pairs
+from rafka.sql.views.nodes import (
+    BinaryComparison,
+    Collate,
+    ColumnRef,
+    Expression,
+    FunctionCall,
+    SyntaxTree,
+    TreeT,
+    contains,
     rewritten,
 )
-from rafka.sql.views.thresholds import ClockPlanner, RowComparison, ThresholdFilter
-
-
-@attrs.frozen
-class _PlannedSubquery:
-    """What a placeholder stands for. Its arguments are the outer references, and then the left side of an IN."""
-
-    expression: SyntaxNode
-    """The subquery's node, with the query that `SplitSubquery` calls the rest."""
-    rows: ViewRelation
-    outer_references: int
-    is_lookup: bool
-    """Whether this is an IN whose NULL counts as false, so that only equal rows need to meet."""
-
-    @property
-    def rest(self) -> SyntaxNode:
-        node: SyntaxNode = self.expression["subquery"]["node"]
-        return node
-
-    @property
-    def is_constant(self) -> bool:
-        """Whether it is a scalar subquery with one value for all outer rows."""
-        return self.expression["subquery_type"] == "SCALAR" and not self.outer_references
+from rafka.sql.views.placeholders import SubqueryPlaceholders
+from rafka.sql.views.relations import KEY, ROWS, ViewRelation, listed, stored_relation
+from rafka.sql.views.syntax import Inequality, inequalities, refuse
+from rafka.sql.views.thresholds import ThresholdFilter
 
 
 class SubqueryPlanner:
-    """Plans the subqueries of one continuous query. `plan_query` plans a query that can run on its own."""
+    """The planner of the steps for one continuous query's subqueries.
 
-    def __init__(
-        self, plan: PlanBuilder, clocks: ClockPlanner, plan_query: Callable[[SyntaxNode], ViewRelation]
-    ) -> None:
-        self._plan, self._clocks, self._plan_query = plan, clocks, plan_query
-        self._planned: dict[str, _PlannedSubquery] = {}
-        """By the name of the placeholder."""
-        self._columns = 0
+    In each method, `source` has the outer rows, and `alias` is the name by which expressions refer to them.
+    """
 
-    def placeholders_in(self, tree: Any) -> list[SyntaxNode]:
-        return calls_of(tree, self._planned)
+    def __init__(self, plan: PlanBuilder, placeholders: SubqueryPlaceholders) -> None:
+        self._plan = plan
+        self._sql = plan.sql
+        self._placeholders = placeholders
+        self._column_count = 0
 
-    def with_placeholders(self, select: SyntaxNode) -> SyntaxNode:
-        """Return a SELECT with a placeholder for each subquery outside its FROM clause."""
-        filters = [*conjuncts(select["where_clause"]), *conjuncts(select["having"])]
-        replacements: dict[tuple[str, bool], SyntaxNode] = {}
-
-        def replace(node: SyntaxNode) -> SyntaxNode | None:
-            if node.get("class") != "SUBQUERY":
-                return None
-            # Equal subqueries share a placeholder, so that a select list still matches its GROUP BY.
-            text, is_filter = self._plan.text(node), any(node is condition for condition in filters)
-            if (text, is_filter) not in replacements:
-                expression = node | {"child": rewritten(node["child"], replace), "alias": ""}
-                replacements[text, is_filter] = self._replacement(expression, select, is_filter=is_filter)
-            return replacements[text, is_filter] | {"alias": node["alias"]}
-
-        clauses: SyntaxNode = rewritten(select | {"from_table": None}, replace)
-        return clauses | {"from_table": select["from_table"]}
-
-    def _replacement(self, expression: SyntaxNode, select: SyntaxNode, *, is_filter: bool) -> SyntaxNode:
-        plan, query, kind = self._plan, expression["subquery"]["node"], expression["subquery_type"]
-        if has_class(expression["child"], "WINDOW"):
-            refuse("OVER on the left of IN, ANY or ALL", "compute it in a subquery in FROM")
-        is_in = kind == "ANY" and expression["comparison_type"] == "COMPARE_EQUAL"
-        if not plan.is_valid(query):
-            subquery = CorrelatedSubquery(plan, query, kind)
-            split = subquery.split_aggregated(partial(self._outer_type, select)) or subquery.split()
-            if self._clocks.is_read_by(subquery.correlated_part):
-                refuse(
-                    "now() beside a column of the outer query", "compare with the clock in the outer WHERE"
-                )
-            is_lookup = is_in and is_filter and is_row_by_row(plan, split.rest)
-            return self._placeholder(expression, split, is_lookup=is_lookup)
-        split = split_uncorrelated(plan, query, kind)
-        if is_in and not is_filter and len(split.rest["select_list"]) == 1:
-            return self._three_valued_in(expression, split)
-        return self._placeholder(expression, split, is_lookup=is_in and is_filter)
-
-    def _outer_type(self, select: SyntaxNode, expression: SyntaxNode) -> DuckDBPyType | None:
-        query = self._plan.parsed("SELECT 1") | {
-            "select_list": [expression],
-            "from_table": select["from_table"],
-        }
-        try:
-            return next(iter(self._plan.columns_of(query).values()))
-        except duckdb.BinderException:
-            return None
-
-    def _three_valued_in(self, expression: SyntaxNode, split: SplitSubquery) -> SyntaxNode:
-        """Return `x IN (…)` as a lookup, and a summary that says whether the subquery has any row and any NULL.
-
-        The summary seldom changes, so a change of the subquery's rows usually touches only the equal outer rows.
-        """
-        plan = self._plan
-        values = query_text(plan.database, expression["subquery"]["node"])
-        summary = plan.expression(f"(SELECT count(*) > count(v) FROM ({values}) AS t(v) HAVING count(*) > 0)")
-        summary_split = split_uncorrelated(plan, summary["subquery"]["node"], "SCALAR")
-        has_null = plan.text(self._placeholder(summary, summary_split, is_lookup=False))
-        is_listed = plan.text(self._placeholder(expression, split, is_lookup=True))
-        return plan.expression(
-            f"CASE WHEN {is_listed} THEN true WHEN {has_null} IS NULL THEN false"
-            f" WHEN {has_null} OR {plan.text(expression['child'])} IS NULL THEN NULL ELSE false END"
-        )
-
-    def _placeholder(self, expression: SyntaxNode, split: SplitSubquery, *, is_lookup: bool) -> SyntaxNode:
-        plan, rows, rest = self._plan, self._plan_query(split.rows), split.rest
-        if expression["subquery_type"] == "SCALAR" and rows.has_one_row and not split.outer_references:
-            # While the row is being replaced there may be two, which must not count as an error.
-            rest = plan.parsed(f"SELECT min({INNER}0) FROM {SUBQUERY_ROWS}")
-        name = f"__subquery{len(self._planned)}"
-        self._planned[name] = _PlannedSubquery(
-            expression | {"subquery": {"node": rest}}, rows, len(split.outer_references), is_lookup
-        )
-        arguments = filter(None, [*split.outer_references, expression["child"]])
-        return plan.expression(f"{name}({', '.join(map(plan.text, arguments))})")
-
-    def as_columns(
-        self, source: ViewRelation, alias: str, tree: Any, *, spare: int = 0
-    ) -> tuple[ViewRelation, Any]:
-        """Add a hidden column for each subquery in a tree, and return the relation and the tree that reads them.
-
-        The first `spare` placeholders are left in the tree.
-        """
-        while len(calls := self._distinct_placeholders(tree)) > spare:
-            call, name = calls[-1], f"__value{self._columns}"  # the last one contains no other
-            self._columns += 1
-            source = self._joined(source, alias, call, f", {self._sql_of(call)} AS {name}", "true")
-            source = attrs.evolve(source, hidden=source.hidden | {name})
-            tree = self._replaced(tree, call, reference(name))
+    def as_columns(self, source: ViewRelation, alias: str, tree: TreeT) -> tuple[ViewRelation, TreeT]:
+        """Add a hidden column for each placeholder in a tree, and return the relation and the tree that reads them."""
+        while self._placeholders.calls_in(tree):
+            source, tree = self._innermost_as_column(source, alias, tree)
         return source, tree
 
-    def filtered(self, source: ViewRelation, alias: str, condition: SyntaxNode) -> ViewRelation:
-        """Return the rows that pass a condition with subqueries."""
-        plan = self._plan
-        source, condition = self.as_columns(source, alias, condition, spare=1)
-        (call,) = self._distinct_placeholders(condition)
-        if self._subquery_of(call).is_constant and (
-            compared := self._compared_with_constant(source, alias, condition, call)
-        ):
+    def filtered(self, source: ViewRelation, alias: str, condition: Expression) -> ViewRelation:
+        """Return the rows that pass a condition with placeholders. The step of the last one applies the condition."""
+        while len(self._outermost_first(condition)) > 1:
+            source, condition = self._innermost_as_column(source, alias, condition)
+        (call,) = self._outermost_first(condition)
+        if compared := self._plan_scalar_comparison(source, alias, condition, call):
             return compared
-        test = plan.text(self._replaced(condition, call, plan.expression(self._sql_of(call))))
-        return self._joined(source, alias, call, "", test)
+        residual = self._sql.parse_expression(self._residual_text(call))
+        where = self._sql.text(self._replaced(condition, call, residual))
+        return self._join_subquery(source, alias, call, self._equal_pairs(call), where=where)
 
-    def _compared_with_constant(
-        self, source: ViewRelation, alias: str, condition: SyntaxNode, call: SyntaxNode
+    def _innermost_as_column(
+        self, source: ViewRelation, alias: str, tree: TreeT
+    ) -> tuple[ViewRelation, TreeT]:
+        call = self._outermost_first(tree)[-1]
+        name = f"__value{self._column_count}"
+        self._column_count += 1
+        new_column = f"{self._residual_text(call)} AS {name}"
+        source = self._join_subquery(source, alias, call, self._equal_pairs(call), new_column=new_column)
+        source = attrs.evolve(source, hidden=source.hidden | {name})
+        return source, self._replaced(tree, call, ColumnRef(names=[name]))
+
+    def _plan_scalar_comparison(
+        self, source: ViewRelation, alias: str, condition: Expression, call: FunctionCall
     ) -> ViewRelation | None:
-        """Plan a comparison with a subquery's one value so that a new value touches only the rows whose result changes.
-
-        Return None if the condition has no such plan.
+        """Plan a condition such as `total > (SELECT avg(total) …)` so that a new value of the subquery touches only
+        the rows whose result changes. Return None if the condition has no such plan.
         """
-        plan, subquery, parts = self._plan, self._subquery_of(call), inequalities(condition)
-        if not parts or condition["type"] == "COMPARE_BETWEEN" or has_class(condition, "COLLATE"):
+        subquery = self._placeholders.subquery_of(call)
+        if not subquery.is_uncorrelated_scalar or not isinstance(condition, BinaryComparison):
             return None
-        for comparison in map(RowComparison._make, both_ways(*parts[0])):
-            if self.placeholders_in(comparison.value) or has_class(comparison.threshold, "COLUMN_REF"):
-                continue
-            if condition["type"] != "COMPARE_EQUAL":
-                value = subquery.expression | {
-                    "subquery": {"node": subquery.rest | {"from_table": table_node(ROWS)}}
-                }
-                threshold = plan.text(self._replaced(comparison.threshold, call, value))
-                planned = ThresholdFilter(plan, source, alias, comparison, threshold, subquery.rows.columns)
-                return planned.by_subquery(subquery.rows) if planned.kind is not None else None
-            if comparison.threshold is call and subquery.rows.has_one_row:
-                value_text = plan.text(comparison.value)
-                test = f"{value_text} IN (FROM {SUBQUERY_ROWS} SELECT {INNER}0)"
-                return self._joined(source, alias, call, "", test, [(value_text, f"{INNER}0")])
+        comparison = self._with_subquery_as_threshold(condition)
+        if comparison is None:
+            return None
+        if condition.operator != "=":
+            return self._plan_threshold(source, alias, comparison, call)
+        if comparison.threshold is not call or not subquery.rows.has_one_row:
+            return None
+        value = self._sql.text(comparison.value)
+        where = f"{value} IN (FROM {SUBQUERY_ROWS} SELECT {INNER}0)"
+        return self._join_subquery(source, alias, call, [(value, f"{INNER}0")], where=where)
+
+    def _with_subquery_as_threshold(self, condition: BinaryComparison) -> Inequality | None:
+        """Turn a comparison so that only its value reads the row, and only its threshold reads the subquery."""
+        parts = inequalities(condition)
+        if not parts or contains(condition, Collate):
+            return None
+        for form in parts[0].both_ways():
+            if not self._placeholders.calls_in(form.value) and not contains(form.threshold, ColumnRef):
+                return form
         return None
 
-    def _subquery_of(self, call: SyntaxNode) -> _PlannedSubquery:
-        return self._planned[call["function_name"]]
+    def _plan_threshold(
+        self, source: ViewRelation, alias: str, comparison: Inequality, call: FunctionCall
+    ) -> ViewRelation | None:
+        subquery = self._placeholders.subquery_of(call)
+        residual = attrs.evolve(subquery.residual, table=named_table(ROWS))
+        scalar = attrs.evolve(subquery.original, query=residual)
+        comparison = comparison._replace(threshold=self._replaced(comparison.threshold, call, scalar))
+        threshold_filter = ThresholdFilter(self._plan, source, alias, comparison, subquery.rows.columns)
+        if not threshold_filter.can_sort_rows:
+            return None
+        return threshold_filter.by_subquery(subquery.rows)
 
-    def _distinct_placeholders(self, tree: Any) -> list[SyntaxNode]:
-        """Return one of each placeholder in a tree, so that none comes after one in its arguments."""
-        calls = {self._plan.text(call): call for call in self.placeholders_in(tree)}
-        return sorted(calls.values(), key=lambda call: -len(self.placeholders_in(call)))
+    def _outermost_first(self, tree: SyntaxTree) -> list[FunctionCall]:
+        """Return the distinct placeholders in a tree, each before those in its arguments."""
+        calls = {self._sql.text(call): call for call in self._placeholders.calls_in(tree)}
+        return sorted(calls.values(), key=lambda call: len(self._placeholders.calls_in(call)), reverse=True)
 
-    def _replaced(self, tree: Any, call: SyntaxNode, replacement: SyntaxNode) -> Any:
-        text = self._plan.text(call)
+    def _replaced(self, tree: TreeT, call: FunctionCall, replacement: Expression) -> TreeT:
+        """Replace every occurrence of a placeholder."""
+        text = self._sql.text(call)
 
-        def replace(node: SyntaxNode) -> SyntaxNode | None:
-            is_same = node.get("function_name") == call["function_name"] and self._plan.text(node) == text
-            return replacement | {"alias": node["alias"]} if is_same else None
+        def replace(candidate: FunctionCall) -> Expression | None:
+            if candidate.name == call.name and self._sql.text(candidate) == text:
+                return replacement.with_alias(candidate.alias)
+            return None
 
-        return rewritten(tree, replace)
+        return rewritten(tree, FunctionCall, replace)
 
-    def _sql_of(self, call: SyntaxNode) -> str:
-        """Return the expression that a placeholder stands for, as the step of `_joined` evaluates it."""
-        subquery = self._subquery_of(call)
-        child = subquery.expression["child"] and arguments_of(call)[-1]
-        text = self._plan.text(subquery.expression | {"child": child})
-        return f"coalesce({text}, false)" if subquery.is_lookup else text
+    def _residual_text(self, call: FunctionCall) -> str:
+        """Return the SQL that computes a placeholder in the step of `_join_subquery`."""
+        subquery = self._placeholders.subquery_of(call)
+        expression = attrs.evolve(subquery.original, query=subquery.residual)
+        if expression.operand:
+            expression = attrs.evolve(expression, operand=call.arguments[-1])
+        text = self._sql.text(expression)
+        if subquery.is_lookup:
+            return f"coalesce({text}, false)"
+        return text
 
-    def _equal_pairs(self, call: SyntaxNode) -> list[tuple[str, str]]:
-        """Return the pairs of an outer and an inner expression that are equal in all rows which matter."""
-        plan, subquery = self._plan, self._subquery_of(call)
-        pairs = equal_pairs(plan, subquery.rest["where_clause"])
-        items = subquery.rest["select_list"]
-        if subquery.is_lookup and not has_class([call, items], "COLLATE"):
-            child = arguments_of(call)[-1]
-            values = (
-                arguments_of(child) if len(items) > 1 and child.get("function_name") == "row" else [child]
-            )
-            if len(values) == len(items):
-                pairs += zip(map(plan.text, values), map(plan.text, items), strict=True)
+    def _equal_pairs(self, call: FunctionCall) -> list[tuple[str, str]]:
+        """Return the pairs of expressions that are equal whenever a row of the subquery matters to an outer row."""
+        subquery = self._placeholders.subquery_of(call)
+        pairs = equal_pairs(self._sql, subquery.residual.where)
+        items = subquery.residual.items
+        if not subquery.is_lookup or contains([call, items], Collate):
+            return pairs
+        operand = call.arguments[-1]
+        values = [operand]
+        if len(items) > 1 and isinstance(operand, FunctionCall) and operand.written_name == "row":
+            values = operand.arguments  # as in `(a, b) IN (SELECT x, y …)`
+        if len(values) == len(items):
+            for value, item in zip(values, items, strict=True):
+                pairs.append((self._sql.text(value), self._sql.text(item)))
         return pairs
 
-    def _joined(
+    def _join_subquery(
         self,
         source: ViewRelation,
         alias: str,
-        call: SyntaxNode,
-        more_cells: str,
-        test: str,
-        pairs: list[tuple[str, str]] | None = None,
+        call: FunctionCall,
+        pairs: list[tuple[str, str]],
+        *,
+        new_column: str = "",
+        where: str = "true",
     ) -> ViewRelation:
-        """Add the step in which rows meet a subquery's rows. It keeps those that pass `test`, and adds `more_cells`."""
-        plan, subquery = self._plan, self._subquery_of(call)
-        references = arguments_of(call)[: subquery.outer_references]
-        cells = "".join(f", {plan.text(value)} AS {OUTER}{index}" for index, value in enumerate(references))
-        outer = plan.on(source, f"SELECT *{cells} FROM ({source.query}) AS {quoted(alias)}")
-        equalities = equalities_of(plan, outer, subquery.rows, pairs or self._equal_pairs(call), alias)
+        """Add the step in which outer rows meet those rows of a subquery for which the `pairs` are equal.
+
+        The step adds `new_column` to the outer rows, and keeps those that pass `where`.
+        """
+        plan = self._plan
+        subquery = self._placeholders.subquery_of(call)
+        references = call.arguments[: subquery.outer_reference_count]
+        outer_cells = ["*"]
+        for index, reference in enumerate(references):
+            outer_cells.append(f"{self._sql.text(reference)} AS {OUTER}{index}")
+        outer_rows = plan.with_query(source, f"SELECT {', '.join(outer_cells)} FROM {source.aliased(alias)}")
+
+        sides = JoinSides(outer_rows, subquery.rows, alias)
+        equalities = sides.equalities(self._sql, pairs)
         if references and not equalities:
             refuse(
                 "a subquery that refers to the outer query without an equality",
                 "let its WHERE compare an expression of each query with =, in like types",
             )
-        (outer_flow, outer_columns), (inner_flow, inner_columns) = keyed_sides(
-            plan, outer, subquery.rows, equalities, alias
-        )
-        query = (
-            f"SELECT {listed(source.columns)}{more_cells}, {KEY} FROM {ROWS} AS {quoted(alias)} WHERE {test}"
-        )
-        evaluate, columns = plan.keyed_rows(query, outer_columns, inner_columns)
-        flow = plan.step(partial(steps.join, evaluate, False), outer_flow, inner_flow, store="subquery")
-        plan.ledger.record("subquery", "the rows of the outer query", like=outer_flow)
-        plan.ledger.record("subquery", "the rows of the subquery", like=inner_flow)
-        plan.ledger.set_growth(flow, plan.ledger.growth_of(outer_flow))
-        return stored_relation(flow, columns, can_retract=True, hidden=source.hidden, keys=source.keys)
+        outer, inner = sides.copartition(plan, equalities)
+
+        cells = listed(source.columns)
+        if new_column:
+            cells += f", {new_column}"
+        query = f"SELECT {cells}, {KEY} FROM {ROWS} AS {quoted(alias)} WHERE {where}"
+        joined = plan.keyed_query(query, outer.columns, inner.columns)
+        is_inner_join = False
+        build = partial(steps.join, joined.evaluate, is_inner_join)
+        flow = plan.step(build, outer.flow, inner.flow, store="subquery")
+        plan.ledger.record("subquery", "the rows of the outer query", like=outer.flow)
+        plan.ledger.record("subquery", "the rows of the subquery", like=inner.flow)
+        plan.ledger.set_growth(flow, plan.ledger.growth_of(outer.flow))
+        return stored_relation(flow, joined.columns, can_retract=True, hidden=source.hidden, keys=source.keys)

@@ -50,7 +50,9 @@ class ViewSwitch:
         self.replacement = replacement
         self.error = ""
         """Why the last attempt has failed, if it has."""
-        self._catalog, self._admin, self._version = catalog, catalog.admin, replacement.version
+        self._catalog = catalog
+        self._admin = catalog.admin
+        self._version = replacement.version
         self._cancelled = Event()
         Thread(target=self._run, name=f"rafka-switch-{self._version.name}", daemon=True).start()
 
@@ -152,7 +154,8 @@ class ViewSwitch:
             CatalogRecord.of_replacement(attrs.evolve(self.replacement, phase=phase)).enqueue(producer)
 
     def _switch(self) -> None:
-        version, replaced = self._version, self.replacement.replaces
+        version = self._version
+        replaced = self.replacement.replaces
         applications = replaced, version.application
         self._wait_until_stopped(*applications)
         with self._transaction():
@@ -165,9 +168,8 @@ class ViewSwitch:
                 self._catalog.partitions([version.name]), self._catalog.partitions([version.staged_topic])
             )
             difference.mark_erased(history.outdated)
-            with self._transaction(
-                min(max(difference.count(), TRANSACTION_MS_MIN), TRANSACTION_MS_MAX)
-            ) as producer:
+            timeout_ms = min(max(difference.count(), TRANSACTION_MS_MIN), TRANSACTION_MS_MAX)
+            with self._transaction(timeout_ms) as producer:
                 history.erase()
                 for partition, key, value, headers, timestamp in difference.records():
                     producer.enqueue(

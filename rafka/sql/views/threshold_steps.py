@@ -43,25 +43,30 @@ def filter_by_clock(
     waiting = SortedRows(wiring.store.raw, b"w")
 
     def boundary_at(wall_ms: int) -> bytes:
-        return test.boundary(threshold_at([f'{{"0":"{max(wall_ms, start_ms)}"}}'])[0][0])
+        clock_row = f'{{"0":"{max(wall_ms, start_ms)}"}}'
+        ((threshold,),) = threshold_at([clock_row])
+        return test.boundary(threshold)
 
     boundary = boundary_at(start_ms)
 
     def push(key: str, change: tuple[str, int], time: int) -> None:
-        (row, weight), sort_key = change, bytes.fromhex(key)
+        row, weight = change
+        sort_key = bytes.fromhex(key)
         # A retraction goes by what is stored, since the threshold may be ahead of the rows that a tick has handled.
-        stored = waiting.change(WHOLE, sort_key, row, weight) if weight < 0 or sort_key >= boundary else 0
-        if visible := (weight - stored if test.passes_below else stored):
-            wiring.forward(None, (row, visible), time)
+        stored_weight = 0
+        if weight < 0 or sort_key >= boundary:
+            stored_weight = waiting.change(WHOLE, sort_key, row, weight)
+        visible_weight = weight - stored_weight if test.passes_below else stored_weight
+        if visible_weight:
+            wiring.forward(None, (row, visible_weight), time)
 
     def tick(wall_ms: int) -> None:
         nonlocal boundary
         boundary = boundary_at(wall_ms)
         for reached in islice(waiting.between(WHOLE, end=boundary), TICK_ROWS_MAX):
             waiting.remove(WHOLE, reached)
-            wiring.forward(
-                None, (reached.row, reached.copies if test.passes_below else -reached.copies), wall_ms
-            )
+            weight = reached.copies if test.passes_below else -reached.copies
+            wiring.forward(None, (reached.row, weight), wall_ms)
 
     wiring.context.on_tick.append(tick)
     return [push]
@@ -70,11 +75,14 @@ def filter_by_clock(
 def filter_by_subquery(test: ThresholdTest, threshold_of: Evaluation, wiring: Wiring) -> list[Push]:
     """Build the filter whose threshold `threshold_of` computes from the rows of the second input."""
     store = wiring.store.raw
-    rows, subquery_rows = SortedRows(store, b"0"), StoredBags(store, b"1")
+    rows = SortedRows(store, b"0")
+    subquery_rows = StoredBags(store, b"1")
 
     def move_boundary(old: bytes | None) -> bytes:
         """Compute the threshold again, and forward the rows that it has passed."""
-        results = step.sparing(lambda _: threshold_of(subquery_rows.rows(WHOLE).elements()), [WHOLE])
+        results = step.skipping_failures(
+            lambda _: threshold_of(subquery_rows.rows(WHOLE).elements()), [WHOLE]
+        )
         new = test.boundary(results[0][0] if results else None)
         if new != old:
             store.put(_BOUNDARY, new)

@@ -1,0 +1,180 @@
+"""Builds a plan piece by piece: relations, the evaluations of their queries, and the steps that run those.
+
+The package's docstring defines these terms. Stores and repartition topics are numbered in the order in which they are
+added, as in `rows-1` and `groups-2`. A view is planned again at every start and finds its state by these names, so the
+planner must always add the steps of a query in the same order.
+"""
+
+from collections.abc import Callable, Sequence
+from functools import partial
+
+import attrs
+
+from rafka.serdes.plain import TEXT
+from rafka.sql.carriers import Columns, packed, parsed_rows
+from rafka.sql.columns import quoted
+from rafka.sql.views import steps
+from rafka.sql.views.binder import SqlBinder, with_packed_tables
+from rafka.sql.views.growth import StateLedger
+from rafka.sql.views.key_expressions import partition_key
+from rafka.sql.views.nodes import Collate, Expression, Star, contains
+from rafka.sql.views.relations import (
+    KEY,
+    ROWS,
+    KeyedFlow,
+    KeyedQuery,
+    SelectBlock,
+    UniqueKeys,
+    ViewRelation,
+    listed,
+)
+from rafka.sql.views.steps import BatchEvaluator, Evaluation, RowEvaluation
+from rafka.sql.views.syntax import names_in, refuse
+from rafka.streams.dsl.flow import Flow
+from rafka.streams.operators.operation import BATCH, Push, Wiring
+
+
+class PlanBuilder:
+    """A plan under construction. `partitions` is the number of partitions of its repartition topics."""
+
+    def __init__(
+        self, sql: SqlBinder, evaluator: BatchEvaluator, partitions: int, *, may_sort_state: bool
+    ) -> None:
+        self.sql = sql
+        self.may_sort_state = may_sort_state
+        """Whether `min`, `max` and a top N may keep their rows in order, which release 0.2.0 cannot read."""
+        self.has_sorted_state = False
+        """Whether a step has made use of `may_sort_state`."""
+        self.ledger = StateLedger()
+        self.failures: list[Flow] = []
+        """The FAILED port of every step so far."""
+        self._evaluator = evaluator
+        self._partitions = partitions
+        self._name_count = 0
+
+    # ---- relations that need no step -----------------------------------------------------------------
+
+    def with_query(self, relation: ViewRelation, query: str, keys: UniqueKeys = ()) -> ViewRelation:
+        """Return a relation with another query over the same flow. `keys` are the unique keys of its result."""
+        columns = self.sql.columns_over(query, relation.stored)
+        return attrs.evolve(relation, query=query, columns=columns, is_unique=False, keys=keys)
+
+    def filtered(self, relation: ViewRelation, alias: str, condition: str) -> ViewRelation:
+        query = f"SELECT * FROM {relation.aliased(alias)} WHERE {condition}"
+        return self.with_query(relation, query, relation.keys)
+
+    def renamed(self, relation: ViewRelation, query: str, columns: Sequence[str] | Columns) -> ViewRelation:
+        """Return a relation with another query over the same flow, whose columns are renamed to `columns`."""
+        renamed = self.with_query(relation, f"SELECT * FROM ({query}) AS t({listed(columns)})")
+        return attrs.evolve(renamed, hidden=frozenset())
+
+    def keyed_source(self, block: SelectBlock, key_parts: list[Expression], clause: str) -> ViewRelation:
+        """Return the rows that pass a SELECT's WHERE, with a KEY and the columns that the other clauses read.
+
+        `clause` says where the `key_parts` come from, for an error message.
+        """
+        source = block.source
+        key_parts = block.expand_aliases(key_parts)
+        if contains(key_parts, Collate):
+            refuse(f"COLLATE in {clause}", "use lower() or strip_accents()")
+        key_texts = map(self.sql.text, key_parts)
+        key = partition_key([(text, self.sql.type_of(source, block.alias, text)) for text in key_texts])
+
+        other_clauses = attrs.evolve(block.select, where=None)
+        kept = list(source.columns)
+        if not contains(other_clauses, Star):
+            mentioned = names_in(other_clauses)
+            kept = [name for name in kept if name.lower() in mentioned]
+
+        where = "true"
+        if block.select.where:
+            where = self.sql.text(block.expand_aliases(block.select.where))
+        cells = ", ".join([*map(quoted, kept), f"{key} AS {KEY}"])
+        rows = self.with_query(source, f"SELECT {cells} FROM {source.aliased(block.alias)} WHERE {where}")
+        return attrs.evolve(rows, hidden=source.hidden.intersection(kept) | {KEY})
+
+    # ---- evaluations ---------------------------------------------------------------------------------
+
+    def evaluation(self, query: str, *tables: Columns) -> Evaluation:
+        """Return the function that runs a query over tables which it calls __0, __1 and so on."""
+        self.sql.columns_over(query, *tables)  # a mistake shows now, and not at the first record
+        with_parameters = with_packed_tables(query, tables, lambda index: f"${index + 1}::VARCHAR")
+        return partial(self._evaluator.run, with_parameters)
+
+    def row_evaluation(self, query: str, table: Columns) -> RowEvaluation:
+        """Return the evaluation of a row-by-row query that can tell which input row each result comes from."""
+        cells = ", ".join(
+            f'CAST(__input.__row."{index}" AS {kind}) AS {quoted(name)}'
+            for index, (name, kind) in enumerate(table.items())
+        )
+        input_rows = parsed_rows(table, "$1::VARCHAR")
+        traced_query = (
+            f"SELECT __input.__index - 1, __result.* FROM unnest({input_rows})"
+            " WITH ORDINALITY AS __input(__row, __index),"
+            f" LATERAL (WITH {ROWS} AS (SELECT {cells}) SELECT * FROM ({query})) AS __result ORDER BY 1"
+        )
+        return RowEvaluation(self.evaluation(query, table), partial(self._evaluator.run, traced_query))
+
+    def keyed_query(self, query: str, *tables: Columns, key: str = KEY) -> KeyedQuery:
+        """Return the evaluation that gives the expression `key` and the packed row for each result of a query."""
+        columns = self.sql.columns_over(query, *tables)
+        evaluate = self.evaluation(f"SELECT {key}, {packed(columns)} FROM ({query})", *tables)
+        return KeyedQuery(evaluate, columns)
+
+    def keyed_select(
+        self, block: SelectBlock, key: str, *tables: Columns, rows: str = f"FROM {ROWS}"
+    ) -> KeyedQuery:
+        """Like `keyed_query`, for a SELECT whose WHERE has been applied by `keyed_source`.
+
+        The SELECT reads the query `rows`, which in turn reads `tables`.
+        """
+        key_item = self.sql.parse_expression(f"{key} AS {KEY}_out")
+        select = attrs.evolve(block.select, items=[*block.select.items, key_item], where=None)
+        query = self.sql.select_text(select, block.alias, rows)
+        return self.keyed_query(f"SELECT * FROM ({query}) AS t({listed(block.columns)}, {KEY})", *tables)
+
+    # ---- steps ---------------------------------------------------------------------------------------
+
+    def step(
+        self,
+        build: Callable[[Wiring], Sequence[Push]],
+        flow: Flow,
+        *others: Flow,
+        store: str = "",
+        timing: str = "any",
+    ) -> Flow:
+        """Add a step and return its output. A step with state passes `store`, the prefix of its store's name.
+
+        `timing` is that of an `Operation`.
+        """
+        if store:
+            name = self._next_name(store)
+            flow = flow.stateful(BATCH, build, *others, layout="private", name=name, timing=timing)
+        else:
+            flow = flow.then(BATCH, build, *others)
+        self.failures.append(flow.port(steps.FAILED))
+        return flow.with_new_values().with_new_keys(TEXT)
+
+    def transform(self, relation: ViewRelation, key: str = KEY) -> KeyedFlow:
+        """Add the step that evaluates a relation's query, and keys each result by the expression `key`."""
+        columns = self.sql.columns_over(relation.query, relation.stored)
+        query = f"SELECT {key}, {packed(columns)} FROM ({relation.query})"
+        evaluate = self.row_evaluation(query, relation.stored)
+        flow = self.step(partial(steps.transform, evaluate), relation.flow)
+        return KeyedFlow(flow, columns)
+
+    def repartition(self, flow: Flow, *, to_one_partition: bool = False) -> Flow:
+        """Add the repartition topic that brings rows with equal keys to one task."""
+        partitions = 1 if to_one_partition else self._partitions
+        return flow.repartitioned("rows", self._next_name("rows"), partitions)
+
+    def partition_by(
+        self, relation: ViewRelation, key: str = KEY, *, to_one_partition: bool = False
+    ) -> KeyedFlow:
+        """Evaluate a relation's query, and repartition the results by the expression `key`."""
+        rows = self.transform(relation, key)
+        return KeyedFlow(self.repartition(rows.flow, to_one_partition=to_one_partition), rows.columns)
+
+    def _next_name(self, prefix: str) -> str:
+        self._name_count += 1
+        return f"{prefix}-{self._name_count}"

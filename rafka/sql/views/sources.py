@@ -1,0 +1,109 @@
+"""Declares a query's source tables to DuckDB, and plans the steps that read them.
+
+For example:
+
+    SELECT name FROM latest(customers)
+
+    write [copies-2]
+      read customers [latest-1]   decodes only `name`, and stores each key's row so that the next one can retract it
+"""
+
+from collections.abc import Callable, Mapping
+from functools import partial
+
+import attrs
+
+from rafka.client.views import ViewDetails, ViewSource
+from rafka.sql.carriers import Columns
+from rafka.sql.columns import quoted
+from rafka.sql.declared import SchemaWatch
+from rafka.sql.records import SchemaReaders
+from rafka.sql.statement import SqlStatement
+from rafka.sql.views import reading
+from rafka.sql.views.binder import SqlBinder
+from rafka.sql.views.builder import PlanBuilder
+from rafka.sql.views.duckdb_tree import query_from_json
+from rafka.sql.views.growth import Growth
+from rafka.sql.views.nodes import BaseTable, ColumnRef, QueryNode, Star, contains, find_all
+from rafka.sql.views.relations import UniqueKeys, ViewRelation, alias_of, stored_relation
+from rafka.sql.views.syntax import names_in
+from rafka.streams.dsl.flow import read
+
+
+def declare_table(sql: SqlBinder, root: QueryNode, name: str, source: ViewSource) -> Columns:
+    """Create a stand-in for a source table, with only the columns that a query may read, and return those."""
+    kept = list(source.columns)
+    if not _may_read_unnamed_columns(root):
+        mentioned = names_in(root)
+        kept = [column for column in kept if column.lower() in mentioned]
+    if not kept:
+        kept = list(source.columns)[:1]  # a table needs a column, even for count(*)
+    cells = [f"NULL::{sql.database.sqltype(source.columns[column])} AS {quoted(column)}" for column in kept]
+    sql.database.execute(f"CREATE VIEW {quoted(name)} AS SELECT {', '.join(cells)}")
+    return sql.columns_of_text(f"FROM {quoted(name)}")
+
+
+def _may_read_unnamed_columns(root: QueryNode) -> bool:
+    """Return whether a query has a star, renames a table's columns by position, or uses a whole row as a value."""
+    tables = find_all(root, BaseTable)
+    if contains(root, Star) or any(table.column_aliases for table in tables):
+        return True
+    aliases = {alias_of(table).lower() for table in tables}
+    return any(column.dotted_name in aliases for column in find_all(root, ColumnRef))
+
+
+@attrs.frozen
+class SourceTables:
+    """The source tables of one query, by their names in lower case."""
+
+    query: str
+    """The query that runs. It differs from the one in `details` if it was rewritten to give it a primary key."""
+    details: ViewDetails | None
+    sources: Mapping[str, ViewSource]
+    columns: Mapping[str, Columns]
+    """The result of `declare_table` for each table."""
+    schemas: SchemaReaders | None
+    check_row_size: Callable[[str], None]
+
+    def plan_read(self, plan: PlanBuilder, name: str) -> ViewRelation:
+        """Add the step that reads a table."""
+        source = self.sources[name]
+        columns = self.columns[name]
+        watch = self._schema_watch(plan.sql, name)
+        build = partial(reading.read, source, columns, self.schemas, watch, self.check_row_size)
+        records = read("stream", source.topic, "bytes", "bytes", None, None)
+        if source.is_latest:
+            flow = plan.step(build, records, store="latest")
+            plan.ledger.set_growth(flow, Growth.KEYS)
+            plan.ledger.record(name, "one row for each key", like=flow)
+            return stored_relation(flow, columns, can_retract=True, keys=self._record_keys(name))
+        if source.keep_ms:
+            flow = plan.step(build, records, store="recent")
+            plan.ledger.set_growth(flow, Growth.RECENT)
+            plan.ledger.record(name, "the records within --keep", like=flow)
+            return stored_relation(flow, columns, can_retract=True)
+        return stored_relation(plan.step(build, records), columns, can_retract=False)
+
+    def _record_keys(self, name: str) -> UniqueKeys:
+        """Return the columns of a table's record keys as a unique key, if they are known and the query reads all."""
+        if self.details is None or name not in self.details.schemas:
+            return ()
+        key = tuple(self.details.schemas[name].key)
+        if key and all(column in self.columns[name] for column in key):
+            return (key,)
+        return ()
+
+    def _schema_watch(self, sql: SqlBinder, name: str) -> SchemaWatch | None:
+        details = self.details
+        if details is None or name not in details.schemas:
+            return None
+        source = self.sources[name]
+        # A rewritten query names every column of the result, so only the user's query tells which fields matter.
+        written_query = query_from_json(SqlStatement(sql.database, details.query).root)
+        mentioned = names_in(written_query)
+        named_fields = [field for column, field in source.fields.items() if column.lower() in mentioned]
+        known = details.schemas[name]
+        relies_on_table_key = source.is_latest and details.is_key_proven and details.query != self.query
+        if not relies_on_table_key:
+            known = attrs.evolve(known, key=[])
+        return SchemaWatch(source, self.columns[name], known, details.created_ms, named_fields)
