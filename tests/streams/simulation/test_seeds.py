@@ -14,7 +14,7 @@ from rafka.client.offsets import TopicPartition
 from rafka.sim.profile import profile_of
 from rafka.sim.run import run as run_profile
 from rafka.streams import stream
-from rafka.streams.runtime.engine.machine import StreamsEngine
+from rafka.streams.runtime.engine.commits import TaskCommitter
 from rafka.streams.runtime.engine.restoration import StoreRestoration
 from rafka.streams.runtime.engine.storage import StateUpdate
 from rafka.streams.runtime.engine.transactions import TransactionWriter
@@ -121,12 +121,13 @@ def test_a_cluster_of_three_is_exactly_once(case, seed):
 
 
 def writes_state_before_the_commit(monkeypatch):
-    def commit(engine, now, real=StreamsEngine._commit):
-        real(engine, now)
-        changes = [pair for part in engine._sealed for pair in part.changes.items()]
-        engine.storage.write([StateUpdate(at, some, engine.storage.checkpoints[at]) for at, some in changes])
+    def commit(committer, now, real=TaskCommitter.commit):
+        real(committer, now)
+        changes = [pair for part in committer._sealed for pair in part.changes.items()]
+        storage = committer._storage
+        storage.write([StateUpdate(at, some, storage.checkpoints[at]) for at, some in changes])
 
-    monkeypatch.setattr(StreamsEngine, "_commit", commit)
+    monkeypatch.setattr(TaskCommitter, "commit", commit)
 
 
 def starts_before_it_has_restored(monkeypatch):
@@ -154,10 +155,10 @@ def test_zombies_commit_nothing_twice(monkeypatch):
 
 
 def commits_as_nobody(monkeypatch):
-    def consumed(*words, real=StreamsEngine._consumed):
+    def consumed(*words, real=TaskCommitter._consumed):
         return real(*words)._replace(generation=-1, member_id="")
 
-    monkeypatch.setattr(StreamsEngine, "_consumed", consumed)
+    monkeypatch.setattr(TaskCommitter, "_consumed", consumed)
     make_zombies_common(monkeypatch)
 
 

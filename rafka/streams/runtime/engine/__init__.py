@@ -15,7 +15,7 @@ record through a task, with the module that handles each stage:
                      |
       output, changelog records, marks, offsets          merging.py: drives the lanes; watermarks.py makes the marks
                      |
-              one transaction                            transactions.py: commits them together
+              one transaction                            commits.py, transactions.py: commit them together
                      |
                 local state                              storage.py: written only after the commit
 
