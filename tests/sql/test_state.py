@@ -122,7 +122,6 @@ IN_THE_OLD_RELEASE = """
 import json, pickle, sys
 from rafka.client.views import ViewSource
 from rafka.sql.views.planner import ViewPlanner, definition_of
-from rafka.sql.views.relations import sort_key
 from rafka.streams import TestDriver
 
 queries, sources, records = pickle.load(sys.stdin.buffer)
