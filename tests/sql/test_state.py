@@ -18,8 +18,8 @@ from rafka.core.errors import RafkaError
 from rafka.core.metadata.features import RELEASE_FEATURE
 from rafka.sql.views.catalog import ViewCatalog, view_statement
 from rafka.sql.views.growth import Growth
+from rafka.sql.views.key_expressions import sort_key
 from rafka.sql.views.planner import ViewPlanner, definition_of
-from rafka.sql.views.relations import sort_key
 from rafka.streams import TestDriver
 from rafka.streams.stores import MemoryStore
 from tests.releases import THIRD, source_of
@@ -122,7 +122,6 @@ IN_THE_OLD_RELEASE = """
 import json, pickle, sys
 from rafka.client.views import ViewSource
 from rafka.sql.views.planner import ViewPlanner, definition_of
-from rafka.sql.views.relations import sort_key
 from rafka.streams import TestDriver
 
 queries, sources, records = pickle.load(sys.stdin.buffer)
