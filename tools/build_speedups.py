@@ -1,7 +1,7 @@
 """Builds the optional C module from the code that is marked `@hot`: `python -m tools.build_speedups [FOLDER]`.
 
 The library goes into the package, or to FOLDER for a wheel. The script needs only Cython, so it runs before Rafka's
-dependencies are installed. CC and CFLAGS have their usual meaning.
+dependencies are installed. CC, CFLAGS and, on macOS, ARCHFLAGS have their usual meaning.
 
 Rafka works without the module. Where it cannot be built, the script therefore says why in one line, and succeeds.
 RAFKA_COMPILE=1 makes that a failure, unless the platform is not supported at all. RAFKA_COMPILE=0 builds nothing.
@@ -12,6 +12,7 @@ translation is not compiled twice.
 
 import argparse
 import os
+import platform
 import re
 import shlex
 import shutil
@@ -123,10 +124,14 @@ def _run(name: str, command: Sequence[str], folder: Path) -> None:
         raise BuildError(f"{name} failed: {first_error}")
 
 
+def _architecture_flags() -> list[str]:
+    return shlex.split(os.environ.get("ARCHFLAGS", "")) if sys.platform == "darwin" else []
+
+
 def _compiler_command(extra_flags: Sequence[str]) -> list[str]:
     command = [*find_compiler(), *shlex.split(os.environ.get("CFLAGS", "")), *C_FLAGS, *extra_flags]
     if sys.platform == "darwin":
-        command += ["-undefined", "dynamic_lookup"]
+        command += ["-undefined", "dynamic_lookup", *_architecture_flags()]
     return [*command, f"-I{find_headers()}"]
 
 
@@ -161,8 +166,18 @@ def _redirected(c_code: str) -> str:
     )
 
 
+def _may_load(library: Path) -> bool:
+    """Return whether a sound library would load here. A wheel may be built on a noexec mount, or for another CPU."""
+    flags = _architecture_flags()
+    if flags and platform.machine() not in flags:
+        return False
+    return not os.statvfs(library).f_flag & getattr(os, "ST_NOEXEC", 0)
+
+
 def _check_loads(library: Path) -> None:
     """Import a library in a child process, which a faulty library may crash. Raises BuildError."""
+    if not _may_load(library):
+        return
     code = (
         "import importlib.util as util, sys\n"
         "spec = util.spec_from_file_location('rafka._speedups', sys.argv[1])\n"

@@ -1,8 +1,10 @@
 """When the C module is built and used, in a checkout with one small hot function."""
 
+import os
 import shutil
 import sys
 import sysconfig
+from types import SimpleNamespace
 
 import pytest
 
@@ -150,3 +152,20 @@ def test_a_class_that_would_lose_a_value_or_a_base_is_refused(checkout):
     build(checkout)
     for number, message in enumerate(classes):
         assert message in run(checkout, sys.executable, "-c", f"import rafka.core.class{number}").stderr
+
+
+@pytest.mark.parametrize("obstacle", ["noexec", "another processor"])
+def test_a_library_is_not_refused_where_none_could_be_loaded(obstacle, tmp_path, monkeypatch):
+    library = tmp_path / LIBRARY_NAME
+    library.write_bytes(b"no library for this machine")
+    with pytest.raises(build_speedups.BuildError):
+        build_speedups._check_loads(library)
+    if obstacle == "noexec":
+        monkeypatch.setattr(os, "ST_NOEXEC", 8, raising=False)
+        monkeypatch.setattr(os, "statvfs", lambda _: SimpleNamespace(f_flag=8))
+    else:
+        build_speedups.find_headers()  # sysconfig must load its data for the real platform
+        monkeypatch.setattr(sys, "platform", "darwin")
+        monkeypatch.setenv("ARCHFLAGS", "-arch other")
+        assert "-arch other" in " ".join(build_speedups._compiler_command(()))
+    build_speedups._check_loads(library)
