@@ -157,7 +157,7 @@ def _explain(view: ViewDefinition, *, as_json: bool) -> None:
 
 def _replace(catalog: ViewCatalog, contents: CatalogContents, version: ViewDefinition) -> None:
     """Store a new version of a view, if the queries that read the view can follow it."""
-    from rafka.sql.views.evolution import check_readers, has_same_keys, succeeding
+    from rafka.sql.views.evolution import check_readers, has_same_keys, with_stable_keys
 
     current = contents.definitions[version.name]
     if version.format != current.format:
@@ -165,7 +165,7 @@ def _replace(catalog: ViewCatalog, contents: CatalogContents, version: ViewDefin
             f"{current.name} has the format {current.format.upper()}, on which its readers rely:"
             f" write FORMAT {current.format.upper()}, or drop the view first"
         )
-    version = succeeding(current, version)
+    version = with_stable_keys(current, version)
     check_readers(catalog, contents, version)
     catalog.replace(version)
     for topic in catalog.incomplete_sources(version):

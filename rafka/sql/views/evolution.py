@@ -154,10 +154,6 @@ def with_stable_keys(current: ViewDefinition, version: ViewDefinition) -> ViewDe
     return attrs.evolve(version, key_scales=key_scales)
 
 
-succeeding = with_stable_keys
-"""The name under which the command line imports the function."""
-
-
 def has_same_keys(current: ViewDefinition, version: ViewDefinition) -> bool:
     """Return whether a row has the same key in two versions of a query. `version` comes from `with_stable_keys`."""
     if current.primary_key != version.primary_key:
