@@ -17,6 +17,7 @@ remembers the lowest sequence, but only for transactions.
 """
 
 from collections.abc import Iterable
+from typing import cast
 
 from rafka.core.errors import ErrorCode
 from rafka.core.log.producer_table import (
@@ -350,9 +351,8 @@ def _state_after(state: bytes | None, header: Header, base_offset: int, wall_ms:
 
 @hot
 def _epoch_in(state: bytes) -> int:
-    epoch: int
     epoch, _wall_ms = HEAD.unpack_from(state)
-    return epoch
+    return cast("int", epoch)
 
 
 def _follows(sequence: int, other: int) -> bool:
