@@ -57,6 +57,7 @@ class _Refusal:
     wall_ms: int
 
 
+_NO_BATCH = BATCH.pack(-1, -1, -1)
 _NOT_WRITTEN = BatchRejection(ErrorCode.KAFKA_STORAGE_ERROR, "an earlier batch could not be written")
 _NONE_AWAITED: dict[int, tuple[int, int, int]] = {}
 """The empty dict that all partitions share until they await a batch. It is never changed."""
@@ -230,13 +231,22 @@ class Producers:
 
     def load(self, states: dict[int, ProducerStateEntry]) -> None:
         """Replace the state by that of a snapshot."""
-        self._states = {producer: packed(entry) for producer, entry in states.items()}
+        self._states = {}
+        self.restore(states)
+        self.is_changed = False
+
+    def restore(self, states: dict[int, ProducerStateEntry]) -> None:
+        """Replace the entries of some producers by what the files show. No earlier batch can be rolled back then."""
+        for producer, entry in states.items():
+            self._states[producer] = packed(entry)
         self._undo.clear()
         if self._awaited:
             self._awaited = {
-                producer: awaited for producer, awaited in self._awaited.items() if producer not in states
+                producer: awaited
+                for producer, awaited in self._awaited.items()
+                if producer not in self._states
             }
-        self.is_changed = False
+        self.is_changed = True
 
     def truncate(self, offset: int) -> dict[int, int]:
         """Forget the batches from `offset` on, which were truncated.
@@ -245,29 +255,36 @@ class Producers:
         with the time of its last append.
         """
         states, unknown = {}, {}
-        for producer, (epoch, batches, wall_ms) in self.states().items():
+        for producer, state in list(self._states.items()):
+            if _ends_below(state, offset):
+                continue
+            epoch, batches, wall_ms = unpacked(state)
             kept = tuple(batch for batch in batches if batch[2] < offset)
             if kept:
                 states[producer] = (epoch, kept, wall_ms)
                 continue
+            del self._states[producer]
             if not batches or epoch > 0 or batches[0][0] > 0:  # else that was its very first one
                 unknown[producer] = wall_ms
             if batches:
                 self._await(producer, epoch, batches[0][0], wall_ms)
-        self.load(states)
-        self.is_changed = True
+        self.restore(states)
         return unknown
 
     def durable(self, offset: int) -> dict[int, ProducerStateEntry]:
         """Return the state that the batches below `offset` account for."""
         # Batches that are not written yet have displaced older ones, which the undo entries still have.
-        earlier_states = self.states()
-        for base_offset, producer, previous in reversed(self._undo):
-            if base_offset >= offset and previous is not None:
-                earlier_states[producer] = unpacked(previous)
+        earlier_states = self._states | {
+            producer: previous
+            for base_offset, producer, previous in reversed(self._undo)
+            if base_offset >= offset and previous is not None
+        }
         states = {}
-        for producer, (epoch, batches, wall_ms) in earlier_states.items():
-            kept = tuple(batch for batch in batches if batch[2] < offset)
+        for producer, state in earlier_states.items():
+            epoch, batches, wall_ms = unpacked(state)
+            kept = batches
+            while kept and kept[-1][2] >= offset:
+                kept = kept[:-1]
             if kept or not batches:
                 states[producer] = (epoch, kept, wall_ms)
         return states
@@ -280,12 +297,19 @@ class Producers:
         """Like `states`, for a caller that reads the copy over several turns. Taking it is quick."""
         return ProducerTable(dict(self._states))
 
+    def without_batches(self) -> dict[int, ProducerStateEntry]:
+        """Return the producers whose epoch has only markers so far."""
+        return {
+            producer: unpacked(state) for producer, state in self._states.items() if len(state) == HEAD.size
+        }
+
     def active(self) -> list[tuple[int, int, int, int]]:
         """List every producer: id, epoch, last sequence (-1: none), wall-clock ms of its last append."""
-        return [
-            (producer, epoch, batches[-1][1] if batches else -1, wall_ms)
-            for producer, (epoch, batches, wall_ms) in self.states().items()
-        ]
+        rows = []
+        for producer, state in self._states.items():
+            epoch, wall_ms, _, last_sequence, _ = HEAD_AND_BATCH.unpack_from(state + _NO_BATCH)
+            rows.append((producer, epoch, last_sequence, wall_ms))
+        return rows
 
     @hot
     def epoch_of(self, producer: int) -> int:
@@ -353,6 +377,11 @@ def _state_after(state: bytes | None, header: Header, base_offset: int, wall_ms:
 def _epoch_in(state: bytes) -> int:
     epoch, _wall_ms = HEAD.unpack_from(state)
     return cast("int", epoch)
+
+
+def _ends_below(state: bytes, offset: int) -> bool:
+    """Return whether a packed entry has batches, and all of them begin below an offset."""
+    return len(state) > HEAD.size and BATCH.unpack_from(state, HEAD.size)[2] < offset
 
 
 def _follows(sequence: int, other: int) -> bool:

@@ -234,8 +234,7 @@ def _read_producers(log: LogState, end: int, idle: dict[int, ProducerStateEntry]
             if log.producers.epoch_of(producer) < 0:
                 unknown.setdefault(producer, log.active.modified_ms)
     rebuilt = yield from search_producers(log, unknown)
-    log.producers.load(log.producers.states() | idle | rebuilt)
-    log.producers.is_changed = True
+    log.producers.restore(idle | rebuilt)
 
 
 def _idle_producers(log: LogState, end: int) -> dict[int, ProducerStateEntry]:
@@ -244,11 +243,10 @@ def _idle_producers(log: LogState, end: int) -> dict[int, ProducerStateEntry]:
     if transactions is None or end < transactions.settled_offset:
         return {}
     marked = {producer for offset, producer, _ in transactions.ended if offset >= end}
-    # `state[1]` is the producer's last batches.
     return {
         producer_id: state
-        for producer_id, state in log.producers.states().items()
-        if not state[1] and producer_id not in marked
+        for producer_id, state in log.producers.without_batches().items()
+        if producer_id not in marked
     }
 
 

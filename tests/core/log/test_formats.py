@@ -1,5 +1,6 @@
 """The byte formats of Kafka's indexes and producer snapshots, and of the chain's links."""
 
+import struct
 from array import array
 
 from hypothesis import given
@@ -108,3 +109,8 @@ def test_the_chain_sees_order_place_epoch_and_content() -> None:
         changed[at] ^= 1
         others.append([batches[0], bytes(changed), batches[2]])
     assert whole not in [over(row) for row in others]
+
+
+def test_a_snapshot_with_an_impossible_offset_is_corrupt():
+    content = struct.pack(">iqhiqiqiq", 1, 7, 0, 0, (1 << 63) - 1, -1, 0, -1, -1)
+    assert producer_snapshot.states_in(struct.pack(">hI", 1, crc32c(content)) + content) is None

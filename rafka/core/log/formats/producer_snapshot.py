@@ -162,6 +162,8 @@ def _producers(content: memoryview) -> tuple[dict[int, ProducerStateEntry], int]
     position = _count.size
     for _ in range(_count.unpack_from(content)[0]):
         producer, epoch, last, last_offset, delta, wall_ms, _, _ = _entry.unpack_from(content, position)
+        if last_offset - delta >= 1 << 63:
+            raise error("the base offset of a batch has more than 64 bits")
         last_batch: BatchMetadata = ((last - delta) % SEQUENCES, last, last_offset - delta)
         states[producer] = (epoch, (last_batch,) if last_offset >= 0 else (), wall_ms)
         position += _entry.size
