@@ -4,9 +4,13 @@ A `with` block is told about the exception that ends it. `close()` is not, so it
 alarm only causes another delivery of the records, whereas a missed interruption loses them.
 """
 
+import dis
+import inspect
 import sys
 from collections.abc import Iterator
+from itertools import pairwise
 from operator import length_hint
+from types import FrameType
 from typing import Any, TypeVar
 
 T = TypeVar("T")
@@ -25,15 +29,29 @@ class PollProgress:
         self._earlier_errors = _current_errors()
         if self._records is not None:
             self._records.stop_watching()
-        self._records = _PolledRecords(records) if len(records) > 1 else None
+        self._records = _PolledRecords(records) if records else None
         return self._records or records
 
     def is_interrupted(self) -> bool:
         """Whether an exception, a signal or an early end of the application's loop has cut the work short."""
         for error, earlier in zip(_current_errors(), self._earlier_errors, strict=True):
-            if error is not None and error is not earlier:
+            if error is not None and error is not earlier and not self._is_orderly(error):
                 return True
         return (self._records is not None and self._records.is_partly_read) or _is_in_signal_handler()
+
+    def _is_orderly(self, error: BaseException) -> bool:
+        """Whether the exception is the application's own way to end, or was caught after a complete loop."""
+        frames, trace = [], error.__traceback__
+        while trace is not None:
+            frames.append(trace.tb_frame)
+            trace = trace.tb_next
+        if any(_is_signal_handler(frame, caller) for caller, frame in pairwise(frames)):
+            return False
+        if isinstance(error, SystemExit):
+            return error.code in (None, 0)
+        if isinstance(error, Exception) and error is sys.exception() and frames:
+            return self._records is not None and self._records.is_exhausted and _is_in_except(frames[0])
+        return isinstance(error, GeneratorExit)  # a `break` in a loop over the application's generator
 
 
 class _PolledRecords(list[T]):
@@ -56,6 +74,11 @@ class _PolledRecords(list[T]):
         """Whether a loop over the records has begun, and no loop has reached the last record."""
         return length_hint(self._iterator) > 0
 
+    @property
+    def is_exhausted(self) -> bool:
+        """Whether a loop has gone past the last record. Such an iterator is pickled without a position."""
+        return self._iterator is not None and not self._iterator.__reduce__()[2:]
+
     def stop_watching(self) -> None:
         """Break the reference cycle with the iterator, so that the records are freed promptly."""
         self._is_watched = False
@@ -67,18 +90,33 @@ def _current_errors() -> tuple[BaseException | None, BaseException | None]:
     return sys.exception(), vars(sys).get("last_value")
 
 
-def _is_in_signal_handler() -> bool:
-    """Whether a signal handler is on the stack. Python passes a handler the very frame from which it is called."""
-    import inspect
+def _is_in_except(frame: FrameType) -> bool:
+    """Whether a frame that handles an exception is in `except`, as opposed to `finally`. Only its bytecode tells."""
+    opnames = [step.opname for step in dis.get_instructions(frame.f_code) if step.offset <= frame.f_lasti]
+    for opname, following in reversed(list(pairwise(opnames))):
+        if opname == "CHECK_EXC_MATCH":
+            return True
+        if opname == "PUSH_EXC_INFO":
+            return following == "POP_TOP"  # a bare `except`
+    return False
 
+
+def _is_in_signal_handler() -> bool:
+    """Whether a signal handler is on the stack."""
     frame = inspect.currentframe()
     while frame is not None and frame.f_back is not None:
-        names, star_name, _ = inspect.getargs(frame.f_code)
-        if len(names) >= 2 or star_name:
-            arguments = [frame.f_locals.get(name) for name in names]
-            if star_name and isinstance(star_arguments := frame.f_locals.get(star_name), tuple):
-                arguments += star_arguments
-            if any(argument is frame.f_back for argument in arguments):
-                return True
+        if _is_signal_handler(frame, frame.f_back):
+            return True
         frame = frame.f_back
     return False
+
+
+def _is_signal_handler(frame: FrameType, caller: FrameType) -> bool:
+    """Whether the frame is a signal handler's. Python passes a handler the very frame from which it is called."""
+    names, star_name, _ = inspect.getargs(frame.f_code)
+    if len(names) < 2 and not star_name:
+        return False
+    arguments = [frame.f_locals.get(name) for name in names]
+    if star_name and isinstance(star_arguments := frame.f_locals.get(star_name), tuple):
+        arguments += star_arguments
+    return any(argument is caller for argument in arguments)

@@ -3,7 +3,8 @@
 import asyncio
 import pickle
 import signal
-from contextlib import contextmanager, suppress
+import sys
+from contextlib import closing, contextmanager, suppress
 
 import pytest
 import trio
@@ -45,11 +46,66 @@ def handling(handler):
         signal.signal(signal.SIGUSR2, previous)
 
 
-def finishes(consumer):
+def process_all(consumer):
     done = 0
     while done < 10:
         done += sum(1 for _ in consumer.poll(1))
+
+
+def finishes(consumer):
+    process_all(consumer)
     consumer.close()
+
+
+def finishes_and_exits(consumer):
+    with suppress(SystemExit), closing(consumer):
+        process_all(consumer)
+        sys.exit(0)
+
+
+def finishes_before_an_unrelated_error(consumer):
+    process_all(consumer)
+    try:
+        raise KeyError
+    except KeyError:
+        consumer.close()
+
+
+def finishes_in_a_generator(consumer):
+    def records():
+        with closing(consumer):
+            while True:
+                yield from consumer.poll(1)
+
+    for record in records():
+        if record.offset == 9:
+            break
+
+
+def fails_after_collecting(consumer):
+    with suppress(ConnectionError):
+        try:
+            process_all(consumer)
+            raise ConnectionError
+        except KeyError:
+            pass
+        finally:
+            consumer.close()
+
+
+def fails_in_the_last_record(consumer):
+    try:
+        for record in (records := first_poll(consumer)):
+            if record is records[-1]:
+                raise ConnectionError
+    except ConnectionError:
+        consumer.close()
+
+
+def exits_at_a_signal(consumer):
+    with suppress(SystemExit), closing(consumer), handling(lambda *_: sys.exit(0)):
+        first_poll(consumer)
+        signal.raise_signal(signal.SIGUSR2)
 
 
 def finishes_in_an_except_clause(consumer):
@@ -83,7 +139,19 @@ def gets_a_signal(consumer):
 
 PROGRAMS = pytest.mark.parametrize(
     ("program", "done"),
-    [(finishes, 10), (finishes_in_an_except_clause, 10), (fails, 0), (catches_ctrl_c, 0), (gets_a_signal, 0)],
+    [
+        (finishes, 10),
+        (finishes_in_an_except_clause, 10),
+        (finishes_and_exits, 10),
+        (finishes_before_an_unrelated_error, 10),
+        (finishes_in_a_generator, 10),
+        (fails_after_collecting, 0),
+        (fails_in_the_last_record, 0),
+        (exits_at_a_signal, 0),
+        (fails, 0),
+        (catches_ctrl_c, 0),
+        (gets_a_signal, 0),
+    ],
 )
 
 
