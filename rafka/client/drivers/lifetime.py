@@ -105,6 +105,11 @@ class ApplicationDriver(ThreadDriver):
         with self.lock:
             return None if self.machine.is_closed else self.call(self._application_machine.finish_writes)
 
+    def is_transmitting(self) -> bool:
+        """Whether any bytes wait for a socket. With acks=0, a flush does not wait for them."""
+        with self.lock:
+            return not self.machine.is_closed and self.machine.unsent_bytes() > 0
+
     def _warn(self, message: str) -> None:
         # A log handler may block, or send the message through this very client.
         with suppress(RuntimeError):  # the interpreter is exiting, or has too many threads
@@ -152,6 +157,8 @@ def _flush_at_exit() -> None:
     try:
         for driver, flush in flushes.items():
             driver.wait(flush, seconds_left(EXIT_FLUSH_S, began, now))
+            while driver.is_transmitting() and seconds_left(EXIT_FLUSH_S, began, now):
+                driver.wait(Pending[None](), 0.01)
     finally:
         for driver, flush in flushes.items():
             if not flush.is_done or driver.machine.is_closed:

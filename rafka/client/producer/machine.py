@@ -289,8 +289,8 @@ class ProducerMachine(ClientMachine):
         return flush.pending
 
     def finish_writes(self) -> Pending[None]:
-        """Flush. Without acknowledgements, only closing waits until the records have left the process."""
-        return self.close() if self._acks == 0 else self.flush()
+        """Flush, and stay open for later exit handlers."""
+        return self.flush()
 
     def wind_down(self, now: Now) -> Pending[None]:
         """Flush and close."""

@@ -117,3 +117,24 @@ def test_dropped_clients_send_their_records_and_end_their_threads(live, own):
     native.Client(live.native).enqueue(own, "c")
     until(lambda: all(thread in before for thread in threading.enumerate() if thread.name == "rafka-client"))
     assert values(live, own) == ["a", "b", "c"]
+
+
+def test_a_later_exit_handler_can_use_a_producer_without_acknowledgements(live, own, run_app):
+    program = """
+        import atexit
+        atexit.register(lambda: (writer.send(TOPIC, "last"), writer.close()))
+        writer = client.Producer(KAFKA, acks=0, enable_idempotence=False)
+        import multiprocessing.util  # its exit handler runs first, and flushes all clients
+        admin = client.Admin(KAFKA)
+    """
+    assert run_app(program).stderr == ""
+    until(lambda: values(live, own) == ["last"])
+
+
+def test_the_exit_transmits_records_that_need_no_acknowledgement(live, own, run_app):
+    program = """
+        writer = client.Producer(KAFKA, acks=0, enable_idempotence=False, linger_ms=100_000)
+        writer.enqueue_batch(TOPIC, ["x" * 100_000] * 100)
+    """
+    assert run_app(program).stderr == ""
+    until(lambda: len(values(live, own)) == 100)
