@@ -21,6 +21,7 @@ from rafka.client.settings import (
     topic_names,
 )
 from rafka.client.share.records import AcknowledgeKind, ShareRecord
+from rafka.core.types import Now
 
 if TYPE_CHECKING:
     from rafka.client.share.machine import ShareConsumerMachine
@@ -99,15 +100,16 @@ class Consumer(BlockingClient[ConsumerMachine]):
 
         The records of earlier polls now count as processed. Rebalance callbacks run in this call.
         """
-        return self._poll(lambda: self.machine.poll(self._now(), max_records), timeout_s)
+        return self._poll(lambda machine, now: machine.poll(now, max_records), timeout_s)
 
     def poll_batches(self, timeout_s: float | None = None) -> list[ConsumerBatch]:
         """Like `poll`, but return all records that were fetched, in batches and without an object for each."""
-        return self._poll(lambda: self.machine.poll_batches(self._now()), timeout_s)
+        return self._poll(lambda machine, now: machine.poll_batches(now), timeout_s)
 
-    def _poll(self, take: Callable[[], list[T]], timeout_s: float | None) -> list[T]:
-        began, may_wait = self._now(), True
-        while not (records := self._do(take)):
+    def _poll(self, take: Callable[[ConsumerMachine, Now], list[T]], timeout_s: float | None) -> list[T]:
+        began, may_wait = None, True
+        while not (records := self._runtime.call(take)):
+            began = began or self._now()
             if self._run_callback():
                 may_wait = True
             elif may_wait:

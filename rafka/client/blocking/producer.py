@@ -76,14 +76,15 @@ class Producer(BlockingClient[ProducerMachine]):
     ) -> Delivery:
         """Buffer a record for sending, waiting only while the buffer is full. `confirmed` gives the result."""
         return self._buffered(
-            partial(
-                self.machine.send,
+            lambda machine, now, reservation=None: machine.send(
                 topic,
                 value,
+                now,
                 key=key,
                 headers=headers,
                 partition=partition,
                 timestamp=timestamp,
+                reservation=reservation,
             )
         )
 
@@ -122,18 +123,22 @@ class Producer(BlockingClient[ProducerMachine]):
         records = columns_of(
             topic, keys, values, headers, self._now().wall if timestamps is None else timestamps
         )
-        return self._buffered(partial(self.machine.send_batch, topic, records, partition))
+        return self._buffered(
+            lambda machine, now, reservation=None: machine.send_batch(
+                topic, records, partition, now, reservation=reservation
+            )
+        )
 
     def _buffered(self, send: Callable[..., D]) -> D:
         """Hand records to the machine, after waiting in line if the buffer is full."""
         try:
-            return self._do(lambda: send(self._now()))
+            return self._runtime.call(send)
         except BufferFull as full:
             size_bytes = full.size_bytes
         reservation = Reservation()
         try:
             self._wait(partial(self.machine.room, size_bytes, reservation))
-            return self._do(lambda: send(self._now(), reservation=reservation))
+            return self._runtime.call(partial(send, reservation=reservation))
         finally:
             self._do(partial(self.machine.cancel, reservation))
 
