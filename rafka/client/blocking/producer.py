@@ -16,6 +16,7 @@ from rafka.client.producer.machine import ProducerMachine
 from rafka.client.settings import (
     ProducerOptions,
 )
+from rafka.core.types import Now
 
 if TYPE_CHECKING:
     from rafka.client.blocking.consumer import Consumer
@@ -76,7 +77,7 @@ class Producer(BlockingClient[ProducerMachine]):
     ) -> Delivery:
         """Buffer a record for sending, waiting only while the buffer is full. `confirmed` gives the result."""
         return self._buffered(
-            lambda machine, now, reservation=None: machine.send(
+            lambda machine, now, reservation: machine.send(
                 topic,
                 value,
                 now,
@@ -124,21 +125,21 @@ class Producer(BlockingClient[ProducerMachine]):
             topic, keys, values, headers, self._now().wall if timestamps is None else timestamps
         )
         return self._buffered(
-            lambda machine, now, reservation=None: machine.send_batch(
+            lambda machine, now, reservation: machine.send_batch(
                 topic, records, partition, now, reservation=reservation
             )
         )
 
-    def _buffered(self, send: Callable[..., D]) -> D:
+    def _buffered(self, send: Callable[[ProducerMachine, Now, Reservation | None], D]) -> D:
         """Hand records to the machine, after waiting in line if the buffer is full."""
         try:
-            return self._runtime.call(send)
+            return self._runtime.call(lambda machine, now: send(machine, now, None))
         except BufferFull as full:
             size_bytes = full.size_bytes
         reservation = Reservation()
         try:
             self._wait(partial(self.machine.room, size_bytes, reservation))
-            return self._runtime.call(partial(send, reservation=reservation))
+            return self._runtime.call(lambda machine, now: send(machine, now, reservation))
         finally:
             self._do(partial(self.machine.cancel, reservation))
 
