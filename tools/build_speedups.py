@@ -171,7 +171,7 @@ def _may_load(library: Path) -> bool:
     flags = _architecture_flags()
     if flags and platform.machine() not in flags:
         return False
-    return not os.statvfs(library).f_flag & getattr(os, "ST_NOEXEC", 0)
+    return not os.statvfs(library.parent).f_flag & getattr(os, "ST_NOEXEC", 0)
 
 
 def _check_loads(library: Path) -> None:
