@@ -1,8 +1,9 @@
 """The certificates and users of a secure test broker or cluster."""
 
+import datetime as dt
 import ssl
-from collections.abc import Callable, Mapping, Sequence
-from contextlib import suppress
+from collections.abc import Callable, Iterator, Mapping, Sequence
+from contextlib import contextmanager, suppress
 from typing import Any
 
 from rafka.client.errors import AuthenticationFailed
@@ -54,7 +55,8 @@ class DeploymentSecurity:
 
     def complete(self, given: Mapping[str, str]) -> dict[str, str]:
         """Return a node's settings with TLS, SCRAM and ACLs on."""
-        self._setup = SecureSetup(self._directory, {FAILURE_DELAY: "0", **given})
+        with _real_datetime_classes():
+            self._setup = SecureSetup(self._directory, {FAILURE_DELAY: "0", **given})
         self.logins.setdefault(ADMIN, self._setup.login(ADMIN, self._setup.password))
         return self._setup.settings
 
@@ -83,3 +85,19 @@ class DeploymentSecurity:
         if user not in self.logins:
             raise ConfigError("user", user, "no such user", "call create_user first")
         return self.logins[user]
+
+
+@contextmanager
+def _real_datetime_classes() -> Iterator[None]:
+    """Put back the classes that freezegun may have replaced.
+
+    cryptography keeps the classes that it finds at its first use, and would refuse real times after the freeze.
+    """
+    found = {"date": dt.date, "datetime": dt.datetime}
+    for name, cls in found.items():
+        if getattr(cls, "__module__", "").startswith("freezegun"):
+            setattr(dt, name, cls.__base__)
+    try:
+        yield
+    finally:
+        vars(dt).update(found)

@@ -1,5 +1,7 @@
 """A test's broker keeps the real time under freezegun and time-machine, as librdkafka and OpenSSL do."""
 
+import subprocess
+import sys
 import time
 from datetime import UTC, datetime
 
@@ -30,3 +32,14 @@ def test_a_broker_that_starts_in_frozen_time_takes_records_and_its_waits_end(lib
         assert began_ms <= b.records("stamped", details=True)[0].timestamp <= b.now_ms()
         with pytest.raises(rafka.testing.WaitTimeout):
             b.wait_for("missing", timeout_s=0.05)
+
+
+@pytest.mark.slow
+def test_certificates_can_be_made_after_the_first_one_was_made_in_frozen_time():
+    program = (
+        "import freezegun, rafka.testing\n"
+        "with freezegun.freeze_time('2024-01-01'), rafka.testing.broker(secure=True): pass\n"
+        "with rafka.testing.broker(secure=True): pass\n"
+    )
+    process = subprocess.run([sys.executable, "-c", program], capture_output=True, text=True, check=False)
+    assert process.returncode == 0, process.stderr
