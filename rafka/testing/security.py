@@ -89,7 +89,7 @@ class DeploymentSecurity:
 
 @contextmanager
 def _real_datetime_classes() -> Iterator[None]:
-    """Put back the classes that freezegun may have replaced.
+    """Use the real `date` and `datetime` within the block, even if freezegun has replaced them.
 
     cryptography keeps the classes that it finds at its first use, and would refuse real times after the freeze.
     """

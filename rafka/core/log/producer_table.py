@@ -1,6 +1,6 @@
 """The form in which a partition keeps its idempotent producers in memory: one string of bytes for each.
 
-As tuples, a producer's state would be about twenty objects, which take seven times the memory, and most of which
+As tuples, a producer's state would be about twenty objects, which take much more memory, and most of which
 are in no processor cache when the producer's next batch arrives.
 
     entry   the epoch, the time of the last append, and up to BATCHES_KEPT batches, newest first

@@ -58,6 +58,7 @@ class _Refusal:
 
 
 _NO_BATCH = BATCH.pack(-1, -1, -1)
+"""Appended to a packed entry, so that an entry without batches reads as having the last sequence -1."""
 _NOT_WRITTEN = BatchRejection(ErrorCode.KAFKA_STORAGE_ERROR, "an earlier batch could not be written")
 _NONE_AWAITED: dict[int, tuple[int, int, int]] = {}
 """The empty dict that all partitions share until they await a batch. It is never changed."""

@@ -1,11 +1,10 @@
 """The Linux I/O driver: the event loop waits only on one io_uring. `engine.py` does the work between the waits.
 
 Operations that wait go through the ring: a multishot poll per connection and listener, a one-shot poll for a full
-socket, fdatasync, fsync of directories, the journal's direct writes, and uncached reads.
-Receives, sends and appends are direct system calls:
-they never wait, and from Python a submission with its completion costs more than the call (see
-docs/decisions/0003-own-io-uring-ring.md). An idle connection costs one poll request in the kernel, and nothing per
-turn of the loop.
+socket, fdatasync, fsync of directories, the journal's direct writes, and uncached reads. Receives, sends and appends
+are ordinary system calls: they never wait, and from Python a submission with its completion costs more than the call
+(see docs/decisions/0003-own-io-uring-ring.md). An idle connection costs one poll request in the kernel, and nothing
+per turn of the loop.
 
 A multishot poll reports edges: after it fires, the connection counts as readable until a receive comes back short.
 A hang-up in the same edge as the last bytes is remembered (`HUNG`), because no second edge will report it.
@@ -301,7 +300,7 @@ class UringDriver:
     def _completed(self, number: int, result: int) -> None:
         operation = self._operations.pop(number)
         if isinstance(operation, PendingDirectWrite):
-            operation.finish(result)  # it has its own way to try again
+            operation.finish(result)  # `Disk` repeats a refused write through the page cache
             return
         is_dir = number in self._dirs
         if is_dir:

@@ -1,6 +1,6 @@
 """Writes a frame of the journal and makes it durable in one operation, past the page cache.
 
-A write to the cache and a sync cost the kernel several times as much. The descriptor has O_DIRECT, which takes only
+A write to the cache and a sync cost the kernel more CPU time. The descriptor has O_DIRECT, which takes only
 whole blocks from aligned memory, and O_DSYNC. A write therefore begins with the bytes that its first block already
 has, as the write-back of a cached page does, and ends with zeros, which a replay ignores.
 
@@ -48,7 +48,7 @@ class DirectWriter:
         start = write.position - kept_bytes
         if opened is self._last_file and write.position == opened.direct_end:
             buffer[:kept_bytes] = buffer[start - self._start : write.position - self._start]
-        elif not self._turn_to(opened, start, kept_bytes):
+        elif not self._load_first_block(opened, start, kept_bytes):
             return None
         filled_bytes = kept_bytes
         for piece in write.buffers:
@@ -61,7 +61,7 @@ class DirectWriter:
         self.is_writing = True
         return buffer[:padded_bytes]
 
-    def _turn_to(self, opened: OpenFile, start: int, kept_bytes: int) -> bool:
+    def _load_first_block(self, opened: OpenFile, start: int, kept_bytes: int) -> bool:
         """Open a journal file for direct writes, and load the beginning of a block. Return whether that worked."""
         self._last_file = None
         if not opened.name.startswith(f"{JOURNAL}/"):  # no other file may get zeros after its end

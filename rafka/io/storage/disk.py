@@ -69,7 +69,7 @@ _NOT_ATTEMPTED = (
     errno.EFBIG,
     *DISK_FULL,
 )
-"""The errors of a direct write that say nothing against the device."""
+"""The errors of a direct write that do not mean a failing device, so that an ordinary write may succeed."""
 
 
 class DiskOperation(Protocol):
