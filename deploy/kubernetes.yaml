@@ -1,4 +1,4 @@
-# Three nodes, each a broker and a controller. docs/deployment.md makes the ConfigMap "rafka" that they need.
+# Three nodes, each a broker and a controller. docs/operate/deployment.md makes the ConfigMap "rafka" that they need.
 apiVersion: v1
 kind: Service
 metadata:

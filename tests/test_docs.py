@@ -41,20 +41,20 @@ from tests.cli.process import rafka, until
 ROOT = Path(__file__).parents[1]
 PAGES = [*sorted(ROOT.glob("*.md")), *sorted((ROOT / "docs").rglob("*.md"))]
 INDEX = ROOT / "docs/README.md"
-RUNBOOKS = ROOT / "docs/runbooks.md"
+RUNBOOKS = ROOT / "docs/recovery/runbooks.md"
 """tests/docs/test_runbooks.py follows each of its sections on a new cluster."""
-PROVIDER = ROOT / "docs/provider.md"
+PROVIDER = ROOT / "docs/operate/provider.md"
 """tests/kubernetes/test_provider.py follows it on an API server."""
 DATABASE_TO_DATABASE = ROOT / "docs/connect/database-to-database.md"
 """tests/docs/test_database_to_database.py follows it with a PostgreSQL server."""
 LONG_PAGES = [
-    ROOT / "docs/backup.md",
-    ROOT / "docs/balancing.md",
-    ROOT / "docs/disaster-recovery.md",
+    ROOT / "docs/recovery/backup.md",
+    ROOT / "docs/operate/balancing.md",
+    ROOT / "docs/recovery/disaster-recovery.md",
     ROOT / "docs/internals/replication-bugs.md",
     ROOT / "docs/internals/simulation.md",
-    ROOT / "docs/simulate.md",
-    ROOT / "docs/testing-recipes.md",
+    ROOT / "docs/testing/simulate.md",
+    ROOT / "docs/testing/testing-recipes.md",
 ]
 """Their examples start clusters or run many simulations, which takes up to a minute for each page."""
 FENCE = re.compile(r"^```([\w ]*)\n(.*?)^```$", re.MULTILINE | re.DOTALL)
@@ -246,7 +246,7 @@ def test_the_examples_of_a_page_print_what_it_shows(page, reader):
 def test_the_first_three_pages_are_followed_in_a_row_against_one_broker(reader):
     start, *rest = [
         block
-        for page in ("README.md", "docs/quickstart.md", "docs/client.md")
+        for page in ("README.md", "docs/quickstart.md", "docs/develop/client.md")
         for block in blocks(ROOT / page)
         if block.kind != "text"
     ]

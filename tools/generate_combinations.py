@@ -1,4 +1,4 @@
-"""Writes the tables of docs/combinations.md from the rows that the controller enforces.
+"""Writes the tables of docs/storage/combinations.md from the rows that the controller enforces.
 
     python -m tools.generate_combinations
 
@@ -23,7 +23,7 @@ from rafka.core.config.combinations import (
 )
 from rafka.core.config.transfers import TRANSFERS, SettingTransfer
 
-PAGE = Path(__file__).parents[1] / "docs" / "combinations.md"
+PAGE = Path(__file__).parents[1] / "docs/storage/combinations.md"
 BEGIN = "<!-- The rest is written by tools/generate_combinations.py from rafka/core/config. Change it there. -->\n"
 
 

@@ -1,4 +1,4 @@
-"""Writes docs/configuration.md from the tables of settings, so that the page always matches the code.
+"""Writes docs/reference/configuration.md from the tables of settings, so that the page always matches the code.
 
     python tools/generate_configuration.py
 
@@ -14,14 +14,15 @@ from rafka.core.config.group import GROUP_SETTINGS
 from rafka.core.config.setting import Setting
 from rafka.core.config.topic import TOPIC_SETTINGS
 
-PAGE = Path(__file__).parents[1] / "docs" / "configuration.md"
+PAGE = Path(__file__).parents[1] / "docs/reference/configuration.md"
 
 HEAD = """# Settings
 
 <!-- Written by tools/generate_configuration.py from rafka/core/config. Change it there. -->
 
 Settings have the same names, types, ranges and meanings as in Apache Kafka. Some
-[defaults differ](coming-from-kafka.md#defaults-that-differ). "Rafka only" marks a setting that Kafka does not have.
+[defaults differ](../start/coming-from-kafka.md#defaults-that-differ). "Rafka only" marks a setting that Kafka does not
+have.
 
 `rafka run` and `rafka format` read settings from the sources below. You can repeat `--config`: a later
 source overrides an earlier one, and `--set` overrides them all.
@@ -35,8 +36,8 @@ source overrides an earlier one, and `--set` overrides them all.
 
 A file can be up to 1 MiB, in UTF-8 or UTF-16, with or without a byte-order mark and with any line endings. A
 `.properties` file may also be Latin-1. Rafka does not expand `~` or shell variables, and warns if it finds them in a
-directory or a rack name. A value can [refer to a secret](secrets.md) in a file or an environment variable, using
-Kafka's `config.providers`. In TOML, you can write dotted names directly or as tables:
+directory or a rack name. A value can [refer to a secret](../security/secrets.md) in a file or an environment variable,
+using Kafka's `config.providers`. In TOML, you can write dotted names directly or as tables:
 
 ```toml
 num.partitions = 3
@@ -91,15 +92,15 @@ Some settings below belong to features that have their own pages:
 
 | term | page |
 |---|---|
-| object store | [Tiered topics](tiering.md), [diskless topics](diskless.md) and [backups](backup.md) |
-| erasure, legal hold | [Erasing personal data](erasure.md) |
-| pure build, compiled build | [The compiled build](quickstart.md#the-compiled-build) |
+| object store | [Tiered topics](../storage/tiering.md) and [backups](../recovery/backup.md) |
+| erasure, legal hold | [Erasing personal data](../security/erasure.md) |
+| pure build, compiled build | [The compiled build](../quickstart.md#the-compiled-build) |
 | native protocol | [Rafka's own protocol](native-protocol.md), which is separate from Kafka's |
-| flight recording | [Recording and replaying a broker's inputs](replay.md) |
-| `rafka why` | [The history of a record](diagnosis.md#the-history-of-a-record) |
-| tenant | [Tenants](tenants.md) |
-| topic policy | [Bounds on topic settings](topic-bounds.md) |
-| UCX | [Replication over the UCX communication library](ucx.md) |
+| flight recording | [Recording and replaying a broker's inputs](../operate/replay.md) |
+| `rafka why` | [The history of a record](../operate/diagnosis.md#the-history-of-a-record) |
+| tenant | [Tenants](../security/tenants.md) |
+| topic policy | [Bounds on topic settings](../security/topic-bounds.md) |
+| UCX | [Replication over the UCX communication library](../operate/ucx.md) |
 """
 
 TOPICS = """

@@ -1,4 +1,4 @@
-"""Sizes a cluster for a load, by the formula of docs/sizing.md.
+"""Sizes a cluster for a load, by the formula of docs/operate/sizing.md.
 
     python bench/sizing estimate --records 20000 --record-bytes 1000 --partitions 48
     python bench/sizing costs                  # the CPU time of each kind of work, derived from the measurements

@@ -1,4 +1,4 @@
-"""The formula of docs/sizing.md: from a load to the work of the brokers, and from that work to machines.
+"""The formula of docs/operate/sizing.md: from a load to the work of the brokers, and from that work to machines.
 
 Sizes are in bytes, rates are per second, and a MB is 1,000,000 bytes.
 """
@@ -36,7 +36,7 @@ CLUSTER_NODE_BYTES = 64 * MIB
 """The memory of a broker with few partitions under the calibration loads, alone and as a node of a cluster."""
 REPLICA_BYTES = 4200
 OBJECT_BYTES = 400
-"""The measured memory of a replica, and at its peak of a tiered object (docs/performance.md)."""
+"""The measured memory of a replica, and at its peak of a tiered object (docs/reference/performance.md)."""
 PRODUCER_STATE_BYTES = 1000
 """An allowance for what a replica remembers of one producer."""
 BUFFER_BYTES = (256 + 16) * MIB

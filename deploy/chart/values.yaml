@@ -4,7 +4,7 @@ image:
   digest: ""                          # sha256:…; it wins over the tag
   pullSecrets: []
 
-# The operator for the release's namespace, which is recommended in place of a plain cluster: see docs/operator.md.
+# The operator for the release's namespace, which is recommended in place of a plain cluster: see docs/operate/operator.md.
 operator:
   enabled: false
   resources:

@@ -1,4 +1,4 @@
-"""The name, type, labels and meaning of every metric. `tools/generate_metrics.py` copies them into docs/metrics.md.
+"""The name, type, labels and meaning of every metric. `tools/generate_metrics.py` copies them into the manual.
 
 Names follow Prometheus's rules: base units (seconds, bytes), the unit last, `_total` for counters. Label cardinality
 is low: APIs, error codes, codecs and states are fixed lists; topics and groups are bounded (`topic_labels.py`).

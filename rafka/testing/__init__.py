@@ -4,8 +4,8 @@
         place_order(bootstrap_servers=b.bootstrap)
         assert b.wait_for("orders", 1) == [(b"alice", b"two apples")]
 
-The manual is docs/testing.md. pytest imports this package in every run to reach `plugin.py`, so the public names
-are loaded on first use.
+The manual is docs/testing/testing.md. pytest imports this package in every run to reach `plugin.py`, so the public
+names are loaded on first use.
 """
 
 from importlib import import_module

@@ -80,13 +80,15 @@ def test_every_help_has_a_summary_explained_options_and_valid_examples(commands_
 
 
 def test_the_commands_on_the_page_for_kafka_users_are_valid(commands_in):
-    lines = re.findall(r"`(rafka [^`]+)`", (DOCS / "coming-from-kafka.md").read_text("utf-8"))
+    lines = re.findall(r"`(rafka [^`]+)`", (DOCS / "start/coming-from-kafka.md").read_text("utf-8"))
     assert len(lines) > 40
     assert all(map(commands_in, lines))
 
 
 def test_the_overview_names_every_command():
-    rows = [re.findall("`([^`]+)`", line) for line in (DOCS / "cli.md").read_text("utf-8").splitlines()]
+    rows = [
+        re.findall("`([^`]+)`", line) for line in (DOCS / "reference/cli.md").read_text("utf-8").splitlines()
+    ]
     assert [names for names, _ in ALL if not any(set(names) <= set(row) for row in rows)] == []
 
 

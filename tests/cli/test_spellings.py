@@ -15,7 +15,7 @@ from tests.cli.test_command import ALL, DOCS, commands_in  # noqa: F401 – a fi
 NAMES = {names for names, _ in ALL}
 FOREIGN = re.compile(r"`((?:kafka-|kcat |rpk )[^`]*)`")
 OURS = re.compile(r"`rafka ([^`]+)`")
-PAGE = (DOCS / "coming-from-kafka.md").read_text("utf-8")
+PAGE = (DOCS / "start/coming-from-kafka.md").read_text("utf-8")
 ROWS = [
     (typed, OURS.findall(right))
     for left, right in re.findall(r"^\|(.*?) \| (.*)\|$", PAGE, re.MULTILINE)

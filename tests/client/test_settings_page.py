@@ -9,7 +9,7 @@ import pytest
 
 from rafka.client import settings
 
-PAGE = Path(__file__).parents[2] / "docs" / "client-settings.md"
+PAGE = Path(__file__).parents[2] / "docs/reference/client-settings.md"
 SECTIONS = {
     "All clients": settings.ClientSettings,
     "Producer": settings.ProducerSettings,

@@ -1,4 +1,4 @@
-"""The versions in docs/ecosystem.md are those that the tests pin."""
+"""The versions in docs/clients/ecosystem.md are those that the tests pin."""
 
 import re
 
@@ -30,7 +30,7 @@ def pinned(file, word):
 
 
 def test_the_page_has_the_pinned_versions():
-    page = (ROOT / "docs/ecosystem.md").read_text("utf-8").partition("## Servers and tools")[0]
+    page = (ROOT / "docs/clients/ecosystem.md").read_text("utf-8").partition("## Servers and tools")[0]
     assert dict(re.findall(r"^\| (.+?) \| ([\d.]+) \|", page, re.MULTILINE)) == {
         name: pinned(*place) for name, place in PINS.items()
     }

@@ -1,4 +1,4 @@
-"""Every promise and limit in docs/guarantees.md names a test that exists."""
+"""Every promise and limit in docs/reference/guarantees.md names a test that exists."""
 
 import re
 from pathlib import Path
@@ -7,7 +7,9 @@ import pytest
 
 DOCS = Path(__file__).parents[2] / "docs"
 TITLES_AND_TEXTS = re.findall(
-    r"^##+ (.*?)\n(.*?)(?=^##+ |\Z)", (DOCS / "guarantees.md").read_text("utf-8"), re.MULTILINE | re.DOTALL
+    r"^##+ (.*?)\n(.*?)(?=^##+ |\Z)",
+    (DOCS / "reference/guarantees.md").read_text("utf-8"),
+    re.MULTILINE | re.DOTALL,
 )
 SECTIONS = [text for title, text in TITLES_AND_TEXTS if title != "Conditions"]
 ITEMS = [" ".join(item.split()) for section in SECTIONS for item in section.split("\n- ") if item.strip()]

@@ -16,23 +16,28 @@ from tools.source_tree import ROOT
 pytestmark = pytest.mark.browser
 
 SEARCHES = {
-    "disaster recovery": ["disaster-recovery"],
-    "GDPR": ["erasure"],
-    "permissions": ["authorization"],
-    "consumer lag": ["groups", "metrics"],
-    "exactly once": ["transactions"],
-    "CI": ["testing"],
-    "retry with delay": ["streams/functions", "share-groups", "dead-letters", "client"],
-    "graceful shutdown": ["operating", "client"],
-    "--key-column": ["records"],
-    "how do I delete a topic": ["cli"],
-    "encryp": ["encryption"],
-    "glosary": ["glossary"],
+    "disaster recovery": ["recovery/disaster-recovery"],
+    "GDPR": ["security/erasure"],
+    "permissions": ["security/authorization"],
+    "consumer lag": ["develop/groups", "operate/metrics"],
+    "exactly once": ["develop/transactions"],
+    "CI": ["testing/testing"],
+    "retry with delay": [
+        "streams/functions",
+        "develop/share-groups",
+        "develop/dead-letters",
+        "develop/client",
+    ],
+    "graceful shutdown": ["operate/operating", "develop/client"],
+    "--key-column": ["start/records"],
+    "how do I delete a topic": ["reference/cli"],
+    "encryp": ["security/encryption"],
+    "glosary": ["reference/glossary"],
 }
 ENTRIES = {
-    "retention.ms": "docs/configuration.html#retentionms",
-    "linger_ms": "docs/client-settings.html#linger_ms",
-    "rafka_group_lag_seconds": "docs/metrics.html#rafka_group_lag_seconds",
+    "retention.ms": "docs/reference/configuration.html#retentionms",
+    "linger_ms": "docs/reference/client-settings.html#linger_ms",
+    "rafka_group_lag_seconds": "docs/operate/metrics.html#rafka_group_lag_seconds",
     "rafka mirror pause": "commands/mirror.html#rafka-mirror-pause",
 }
 PHONE = {"width": 390, "height": 760}
@@ -123,6 +128,6 @@ def test_the_search_leaves_out_the_pages_for_contributors(site):
 @pytest.mark.long
 def test_pages_with_pictures_tables_and_signatures_fit_a_phone(site, tab):
     tab.set_viewport_size(PHONE)
-    for name in ("index", "docs/comparison", "api/rafka.testing"):
+    for name in ("index", "docs/start/comparison", "api/rafka.testing"):
         tab.goto((site / f"{name}.html").as_uri())
         assert tab.evaluate("document.documentElement.scrollWidth") <= PHONE["width"], name

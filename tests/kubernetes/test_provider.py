@@ -1,4 +1,4 @@
-"""docs/provider.md, followed from top to bottom."""
+"""docs/operate/provider.md, followed from top to bottom."""
 
 import csv
 import shutil

@@ -34,5 +34,5 @@ def test_the_alerts_on_lag_ignore_the_groups_of_redrives():
 
 
 def test_the_manual_lists_every_alert():
-    page = (Path(__file__).parents[2] / "docs" / "metrics.md").read_text("utf-8")
+    page = (Path(__file__).parents[2] / "docs/operate/metrics.md").read_text("utf-8")
     assert re.findall(r"\| `(Rafka\w+)` \|.*\| (\w+) \|", page) == [(one.name, one.wait) for one in ALERTS]

@@ -132,7 +132,7 @@ def test_a_broker_a_registry_and_a_simulation_with_coverage_work(python, tmp_pat
     ids=["FastAPI", "Django"],
 )
 def test_the_recipes_for_an_address_that_is_read_at_import(python, tmp_path, names):
-    for block in blocks(ROOT / "docs/testing-recipes.md"):
+    for block in blocks(ROOT / "docs/testing/testing-recipes.md"):
         name = block.code.partition("\n")[0].removeprefix("# ")
         if block.kind.endswith(" file") and name in names:
             (tmp_path / name).write_text(block.code)
@@ -142,7 +142,7 @@ def test_the_recipes_for_an_address_that_is_read_at_import(python, tmp_path, nam
 
 @pytest.mark.long
 def test_the_steps_of_the_ci_job_in_the_manual(checkout, tmp_path):  # noqa: F811
-    (workflow,) = (block.code for block in blocks(ROOT / "docs/testing.md") if block.kind == "yaml")
+    (workflow,) = (block.code for block in blocks(ROOT / "docs/testing/testing.md") if block.kind == "yaml")
     project, venv = tmp_path / "project", tmp_path / "venv"
     project.mkdir()
     (project / "pyproject.toml").write_text('[project]\nname = "shop"\nversion = "1"\n')

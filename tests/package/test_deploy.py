@@ -161,7 +161,7 @@ def test_the_pods_form_a_cluster_that_survives_a_lost_volume(image, ports, tmp_p
     run(sys.executable, "-m", "kubernetes_validate", "--strict", "kubernetes.yaml", cwd=DEPLOY)
     *_, stateful_set = yaml.safe_load_all((DEPLOY / "kubernetes.yaml").read_text())
     (specification,) = stateful_set["spec"]["template"]["spec"]["containers"]
-    (script,) = [block.code for block in blocks(ROOT / "docs/deployment.md") if block.kind == "bash"]
+    (script,) = [block.code for block in blocks(ROOT / "docs/operate/deployment.md") if block.kind == "bash"]
     run("bash", "-ec", script, cwd=tmp_path, PATH=f"{image}/opt/rafka/bin:{os.environ['PATH']}")
     ids = dict(line.split("=") for line in (tmp_path / "rafka.env").read_text().split())
     first, _, last = pods = [

@@ -149,5 +149,5 @@ def test_alerts_over_hours(tmp_path):
 
 
 def test_the_manual_lists_every_alert():
-    page = (Path(__file__).parents[2] / "docs/service-levels.md").read_text("utf-8")
+    page = (Path(__file__).parents[2] / "docs/operate/service-levels.md").read_text("utf-8")
     assert re.findall(r"\| `(Rafka\w+)` \|", page) == [one.name for one in SLO_ALERTS]

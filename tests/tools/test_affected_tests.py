@@ -31,6 +31,6 @@ def test_a_module_gets_the_tests_that_reach_it_through_shared_test_code():
 
 def test_a_test_gets_itself_and_a_page_its_examples():
     assert chosen("tests/net/test_frame.py") == ["tests/net/test_frame.py"]
-    examples = f"tests/test_docs.py::{EXAMPLES_TEST}[docs/cli.md]"
-    assert chosen("docs/cli.md") == [examples, "tests/docs/test_rendering.py"]
+    examples = f"tests/test_docs.py::{EXAMPLES_TEST}[docs/reference/cli.md]"
+    assert chosen("docs/reference/cli.md") == [examples, "tests/docs/test_rendering.py"]
     assert hasattr(test_docs, EXAMPLES_TEST)

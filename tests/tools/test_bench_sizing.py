@@ -1,4 +1,4 @@
-"""The formula of docs/sizing.md, and the results that the page shows."""
+"""The formula of docs/operate/sizing.md, and the results that the page shows."""
 
 import re
 import shlex
@@ -18,7 +18,7 @@ from bench.sizing.calibration import (
 )
 from bench.sizing.formula import CPU_TARGET, WAKE_UP, Load, cluster_for, cores_of, traffic_of, work_of
 
-PAGE = Path(__file__).parents[2] / "docs/sizing.md"
+PAGE = Path(__file__).parents[2] / "docs/operate/sizing.md"
 EXAMPLES = re.findall(
     r"^\$ python bench/sizing (.*?)\n(.*?)^```$", PAGE.read_text("utf-8"), re.MULTILINE | re.DOTALL
 )

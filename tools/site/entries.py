@@ -8,7 +8,10 @@ import re
 from tools.site.pages import CELL_BORDER, Page
 from tools.source_tree import ROOT
 
-REFERENCE_PAGES = [ROOT / f"docs/{name}.md" for name in ("configuration", "client-settings", "metrics")]
+REFERENCE_PAGES = [
+    ROOT / f"docs/{name}.md"
+    for name in ("reference/configuration", "reference/client-settings", "operate/metrics")
+]
 TABLE_OF_ENTRIES = re.compile(r"^\| (?:setting|metric) \|.* meaning \|.*\n(?:\|.*\n)+", re.MULTILINE)
 
 

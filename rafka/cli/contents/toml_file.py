@@ -1,4 +1,4 @@
-"""Reads a TOML file of `rafka plan` and `rafka apply`, in the format that docs/apply.md describes.
+"""Reads a TOML file of `rafka plan` and `rafka apply`, in the format that docs/operate/apply.md describes.
 
 The private attrs classes give the keys and types that each kind of table may have.
 """

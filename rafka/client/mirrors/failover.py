@@ -2,7 +2,8 @@
 
 A mirror copies topics from a source cluster into the target cluster, which is called "here". Each partition stops
 following the source at an offset, its *cut*. A promotion first *freezes* the source's topics, which makes them
-read-only, and waits until everything is copied. The functions are procedures (`procedure.py`). See docs/mirrors.md.
+read-only, and waits until everything is copied. The functions are procedures (`procedure.py`). See
+docs/recovery/mirrors.md.
 """
 
 from collections.abc import Sequence

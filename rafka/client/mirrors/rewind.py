@@ -3,7 +3,7 @@
 `reverse` turns a mirror around after a failover, so that the former source follows the cluster that took over.
 `truncate` resumes a mirror whose source has lost records. In both, "here" is the target cluster, whose logs are
 truncated. The offset at which a partition is truncated is its *cut*. The dropped records are first saved in a
-separate topic, and the groups that have read them are moved back to the cut. See docs/mirrors.md.
+separate topic, and the groups that have read them are moved back to the cut. See docs/recovery/mirrors.md.
 """
 
 from collections import Counter

@@ -1,6 +1,6 @@
 """Verifies receipts and the other proofs that brokers give about a partition's hash tree. No broker is needed.
 
-See docs/receipts.md.
+See docs/develop/receipts.md.
 """
 
 from rafka.client.receipts.verification import (

@@ -1,4 +1,4 @@
-"""Asks the brokers for incidents of their hash trees, from which they give receipts (docs/receipts.md).
+"""Asks the brokers for incidents of their hash trees, from which they give receipts (docs/develop/receipts.md).
 
 An incident is a replica whose tree is in trouble, or whose receipts an unclean election has broken.
 """

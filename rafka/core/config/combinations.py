@@ -1,8 +1,8 @@
 """The table of what can be combined: the kinds and states of a topic, the operations on it, and its readers.
 
 Every combination works unless a row of `CONFLICTS` forbids it. The controller's refusals, the tests in
-tests/combinations and the tables in docs/combinations.md all come from these rows. The value of each member below is
-its name in the manual.
+tests/combinations and the tables in docs/storage/combinations.md all come from these rows. The value of each member
+below is its name in the manual.
 """
 
 from collections.abc import Collection

@@ -1,7 +1,7 @@
 """Requests proofs about a partition's hash tree, and verifies each before the application sees it.
 
 A *head* is the signed root of the tree. A *receipt* proves that a record is in the tree. A *consistency proof*
-shows that a later head extends an earlier one. See docs/receipts.md.
+shows that a later head extends an earlier one. See docs/develop/receipts.md.
 """
 
 from rafka.client.offsets import TopicPartition

@@ -1,7 +1,7 @@
 """A fast scanner for the APPEND commands that programs send, which bypasses the general parser.
 
-APPEND is the produce command of Rafka's native, line-based protocol (docs/native-protocol.md). A *literal* is data
-that follows its announced size, and `{5+}` means that the client sends it without waiting for a prompt. The
+APPEND is the produce command of Rafka's native, line-based protocol (docs/reference/native-protocol.md). A *literal* is
+data that follows its announced size, and `{5+}` means that the client sends it without waiting for a prompt. The
 *target* is the part of the command that a client repeats, and which is therefore compared instead of parsed:
 
     tag APPEND [topic/0] [SEQUENCE id epoch n] {5+}␍␊value (TIME 17 KEY {1+}␍␊k VALUE NIL HEADERS (…)) …␍␊

@@ -3,7 +3,7 @@
 At most f of 2f+1 hosts are down, paused, stopping, permanently dead, or without a vote after a disk replacement.
 The faulty set can change at any rate. A power loss of all hosts is outside the budget and happens all the same; the
 budget then limits the hosts that stay down. Runs beyond the budget have no limit, and require only that served data is
-correct. docs/guarantees.md states the limit for users.
+correct. docs/reference/guarantees.md states the limit for users.
 
 A respite between faults can be required too: a cluster under constant faults does nothing but elect leaders, which
 hides other bugs.

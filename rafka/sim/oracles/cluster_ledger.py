@@ -71,7 +71,7 @@ class ClusterLedger(Ledger):
         return state.isr == (state.leader,) and state.leader in self.corrupt_nodes(state.key)
 
     def may_be_unreadable(self, key: str) -> bool:
-        """Return whether only corrupt replicas are sure to have every committed record (docs/guarantees.md)."""
+        """Return whether only corrupt replicas are sure to have every committed record."""
         return self.allows(UNREADABLE_PARTITION, when=self._has_only_corrupt_copies(key))
 
     def _has_only_corrupt_copies(self, key: str) -> bool:

@@ -4,8 +4,8 @@ A holder is a replica that has been in the ISR, and that no leader has spared si
 it has, or proposes, an ISR without that replica that is large enough to commit. So nothing can have been committed
 without a holder, whatever the controller has decided meanwhile.
 
-The core is the set of nodes that are healthy and connected once the faults end (`liveness.py`). docs/guarantees.md
-states each loss and each outage that is permitted here.
+The core is the set of nodes that are healthy and connected once the faults end (`liveness.py`).
+docs/reference/guarantees.md states each loss and each outage that is permitted here.
 """
 
 from collections.abc import Collection, Iterable

@@ -17,7 +17,7 @@
 
 The oracle sees the logs of all nodes at once, so it knows the committed offset before any node does. Its inputs are
 views, plain copies of the nodes' state (`views.py`). A partition is excused from the checks once it has lost
-records in one of the ways that docs/guarantees.md names:
+records in one of the ways that docs/reference/guarantees.md names:
 
     every holder's disk lacks committed records
     a replica with a hidden loss is elected while no complete holder can be asked

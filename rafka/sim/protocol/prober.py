@@ -100,7 +100,7 @@ class Prober:
             api, version = self._chance.one_of(*self._cases)
             request = self._request(api, version, self._chance.one_of(*INVALID_SHARES))
             # A registration would be obeyed, and would count as a node of an older release. With such a node,
-            # elections do not compare the replicas' logs (docs/guarantees.md).
+            # elections do not compare the replicas' logs (docs/reference/guarantees.md).
             if api.name != "ControllerRegistration":
                 yield from self._send(api, version, request)
             yield Wait(PAUSE_MS)

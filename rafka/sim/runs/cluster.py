@@ -466,7 +466,7 @@ class ReplicatedRun(MultiHostRun):
         return self.world.hosts
 
     def _can_be_served(self, state: PartitionView, core: frozenset[int]) -> bool:
-        """Return whether the core can still serve a partition despite its corrupt replicas (docs/guarantees.md)."""
+        """Return whether the core can still serve a partition despite its corrupt replicas."""
         corrupt = self._ledger.corrupt_nodes(state.key)
         for number in state.replicas:
             self.monitor.replication.partition(state.key).replica(number).is_corrupt = number in corrupt

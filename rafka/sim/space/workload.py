@@ -10,8 +10,8 @@ all hosts may fail. Another program may take the space that the brokers keep fro
 Space comes back only when files are deleted.
 
 If another program has filled the disks, the operator deletes the topic in place of a milder remedy in two cases.
-Retention and trims leave uncommitted records (docs/guarantees.md), and too few replicas may have room to commit them.
-And they cannot work on a log that a start had no space to recover.
+Retention and trims leave uncommitted records (docs/reference/guarantees.md), and too few replicas may have room to
+commit them. And they cannot work on a log that a start had no space to recover.
 
 Each client is a script: a generator that yields requests and receives the responses. Its `route` moves its one
 connection between brokers, and `route.ask` returns None if that is lost. `chance` is its random stream, and

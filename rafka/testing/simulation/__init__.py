@@ -1,4 +1,4 @@
-"""A user's asyncio test in the simulator. The manual is docs/simulate.md.
+"""A user's asyncio test in the simulator. The manual is docs/testing/simulate.md.
 
     pytest or `simulate` ──spawns──▶ worker ──forks for each run──▶ the test, its applications and a cluster
 

@@ -183,7 +183,7 @@ def test_a_resource_takes_units():
 
 
 def test_every_acl_of_the_manuals_example_has_an_effect(tmp_path, capsys):
-    rules = re.findall(r"^\[\[acls]]\n(?:.+\n)+", (ROOT / "docs/apply.md").read_text("utf-8"), re.M)
+    rules = re.findall(r"^\[\[acls]]\n(?:.+\n)+", (ROOT / "docs/operate/apply.md").read_text("utf-8"), re.M)
     assert wanted_in(tmp_path, "a.toml", "".join(rules)).acls
     assert capsys.readouterr().err == ""
 

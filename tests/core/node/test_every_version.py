@@ -116,7 +116,7 @@ def test_what_is_not_served_ends_its_connection_and_is_named(world, key):
 
 
 def test_the_documentation_lists_what_is_served_and_nothing_else():
-    page = Path(__file__).parents[3] / "docs" / "protocol" / "kafka-apis.md"
+    page = Path(__file__).parents[3] / "docs/reference/kafka-apis.md"
     first_section = page.read_text("utf-8").partition("\n## ")[0]
     rows = [line.split("|")[1:4] for line in first_section.splitlines() if line.startswith("| ")]
     listed = {}

@@ -123,7 +123,7 @@ def test_controllers_that_have_lost_everything_cost_no_records() -> None:
 
 
 def test_brokers_that_know_of_later_epochs_than_new_controllers_say_what_to_do() -> None:
-    """As `docs/cluster.md` has it: without the old metadata log they join, and keep their records."""
+    """As `docs/operate/cluster.md` has it: without the old metadata log they join, and keep their records."""
     fleet, topic, host, _ = begun()
     put(host, "t-0", IDENTITY, identity_text(topic.topic_id))
     controller = fleet.hosts[1]

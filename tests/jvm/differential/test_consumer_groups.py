@@ -1,7 +1,7 @@
 """Random requests of members of both protocols, and of an administrator, get the same answers from both brokers.
 
 The `range` assignor has no choice: it sorts members by id, and ours sort after the one that a broker makes. The
-program avoids the differences that docs/differences.md lists.
+program avoids the differences that docs/reference/differences.md lists.
 """
 
 import pytest

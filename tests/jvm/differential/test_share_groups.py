@@ -1,6 +1,6 @@
 """Random programs of share consumers get the same answers from Apache Kafka and Rafka.
 
-They avoid the differences that docs/differences.md lists.
+They avoid the differences that docs/reference/differences.md lists.
 """
 
 import time

@@ -1,6 +1,6 @@
 """Random transactional requests, of current producers and of zombies, get the same answers as from Apache Kafka.
 
-The program leaves out the differences that docs/differences.md lists.
+The program leaves out the differences that docs/reference/differences.md lists.
 """
 
 from copy import copy

@@ -1,4 +1,4 @@
-"""The examples of docs/testing-http.md, each under its own test runner. They start `rafka run --testing` themselves."""
+"""The examples of docs/testing/testing-http.md, each under its own test runner. They start `rafka run --testing` themselves."""
 
 import os
 import shutil
@@ -29,7 +29,9 @@ def rafka_on_the_path(tmp_path_factory, monkeypatch):
 
 
 def saved(language, path):
-    (code,) = [block.code for block in blocks(ROOT / "docs/testing-http.md") if block.kind == language]
+    (code,) = [
+        block.code for block in blocks(ROOT / "docs/testing/testing-http.md") if block.kind == language
+    ]
     path.write_text(code, "utf-8")
     return path
 

@@ -1,6 +1,6 @@
 """The console as a person uses it, in Chromium.
 
-With --rewrite the tests renew the pictures of docs/console.md. CONSOLE_PICTURES=DIR saves one of every page.
+With --rewrite the tests renew the pictures of docs/start/console.md. CONSOLE_PICTURES=DIR saves one of every page.
 """
 
 import os

@@ -30,5 +30,5 @@ keeps one `MirrorLink` for each mirror. The link owns everything in the middle c
     share groups ────────▶ ShareGroupRounds ─────────────────────────────────────▶ group coordinators
 
 A fact is a finding about a partition that the controller records in the metadata, such as a divergence from the
-source. A round is one pass of periodic work. docs/mirrors.md is the manual.
+source. A round is one pass of periodic work. docs/recovery/mirrors.md is the manual.
 """
