@@ -1,18 +1,21 @@
-"""The defaults that pipelines keep from earlier releases, and the positions that those releases must be able to read.
+"""The defaults that pipelines keep from earlier releases, and the older forms of their positions.
 
-`worker/position_records.py` writes these positions to a pipeline's positions topic.
+Version 0.2.0 added to many positions what is needed to notice a replaced source, and version 0.1.0 cannot read
+those positions. A *basic* position is one without these additions.
 """
 
-from collections.abc import Mapping, Sequence
+import json
+from collections.abc import Callable, Mapping, Sequence
 from typing import Any, Final, Literal, NamedTuple
 
 from rafka.client.offsets import Position
 from rafka.client.positions import StoredPosition, TopicAncestry
 from rafka.connect.positions import position_in, split_position
-from rafka.connect.records import SourcePositions
+from rafka.connect.records import RecordOrigin, SourcePositions
 from rafka.formats.compatibility import behaves_like_0_1, behaves_like_0_2, selected_release
 
-BASIC_FILE_FIELDS: Final = ("start", "records", "seen", "digest", "header_lines", "lines", "layout")
+FULL_POSITION_HEADER: Final = "rafka.position"
+_BASIC_FILE_FIELDS: Final = ("start", "records", "seen", "digest", "header_lines", "lines", "layout")
 """The fields of a file source's position that version 0.1.0 can read."""
 DEFAULT_TRUNCATE: Final = "default_truncate"
 """The entry among a database source's positions that stores its default for the setting `truncate`, since 0.3.0.
@@ -94,3 +97,77 @@ def stored_starts(stored: SourcePositions, topic: str) -> list[StoredPosition] |
         StoredPosition(offset, topic_id, details["history"], leader_epoch)
         for offset, leader_epoch in zip(offsets, details["epochs"], strict=True)
     ]
+
+
+class PositionForm:
+    """The form in which one pipeline's positions are stored, so that every release can read them.
+
+    A record's value is the basic position, and a header holds the full one. Versions 0.1.0 and 0.2.0 ignore the
+    header. It cannot become stale, because a newer record replaces value and header together.
+
+    A pipeline that 0.2.0 has run has full positions as its values. It keeps that form, so that it loses nothing when
+    it returns to 0.2.0. `to_basic` is the source's `basic_position`. Without it, the values are the full positions.
+    """
+
+    def __init__(self, to_basic: Callable[[Any], Any] | None) -> None:
+        self._to_basic = to_basic
+
+    def read(self, record: RecordOrigin) -> Any:
+        """Return the position in a record, and adopt the record's form."""
+        full = dict(record.headers).get(FULL_POSITION_HEADER)
+        position = json.loads(full or record.value or b"")
+        if not full and self._to_basic and self._to_basic(position) != position:
+            self._to_basic = None
+        return position
+
+    def write(self, position: Any) -> tuple[bytes, tuple[tuple[str, bytes], ...]]:
+        """Return the value and the headers of the record that stores a position."""
+        full = json.dumps(position).encode()
+        value = json.dumps(self._to_basic(position)).encode() if self._to_basic else full
+        return value, () if value == full else ((FULL_POSITION_HEADER, full),)
+
+
+def position_without_identity(position: Any) -> Any:
+    """Return the basic position of a SQLite source, or of a source that receives deliveries."""
+    return split_position(position)[1]
+
+
+def basic_file_position(position: Any) -> Any:
+    return {name: field for name, field in position.items() if name in _BASIC_FILE_FIELDS}
+
+
+def basic_jetstream_position(position: Any) -> Any:
+    stored_by, progress = split_position(position)
+    return progress if stored_by is None else {"sequence": progress["sequence"], "time": stored_by}
+
+
+def basic_redis_position(position: Any) -> Any:
+    identity, progress = split_position(position)
+    return progress if identity is None else progress[0]
+
+
+def checkpoint_epoch(checkpoint: Mapping[str, Any]) -> int:
+    """Return the leader epoch in a checkpoint of the mirror connector, or -1 if it is missing or out of date.
+
+    Version 0.2.0 advances `next` without `epoch`, which is why `epoch` repeats the offset that it belongs to.
+    """
+    offset, leader_epoch = checkpoint.get("epoch", (-1, -1))
+    return int(leader_epoch) if offset == checkpoint["next"] else -1
+
+
+def unfiltered_transactions(position: Mapping[str, Any]) -> list[str]:
+    """Return the GTIDs of the unfinished MySQL transactions that version 0.2.0 has begun to read.
+
+    That version counted rolled-back changes too, and stored no such list.
+    """
+    return list(position.get("unfiltered", position.get("partial", ())))
+
+
+def has_other_key_columns(description: Mapping[str, Any], key: tuple[str, ...]) -> bool:
+    """Compare a PostgreSQL table's key with a description from before 0.3.0, which has at most the columns' names."""
+    return tuple(description.get("keys", [key])[0]) != key
+
+
+def snapshot_entries(finished_tables: object) -> dict[str, object]:
+    """Return the part of a PostgreSQL position without which version 0.1.0 would take each table's snapshot again."""
+    return {"tables": finished_tables}

@@ -11,12 +11,13 @@ import ssl
 import threading
 import time
 from collections import OrderedDict
-from typing import Any, TypeVar
+from typing import TypeVar
 
 import attrs
 
 from rafka.connect.connector import ConnectorContext, SourceConnector
 from rafka.connect.errors import FatalError, RetriableError, SettingError, UnexplainedError
+from rafka.connect.older_releases import position_without_identity
 from rafka.connect.positions import position_in, split_position
 from rafka.connect.records import ConnectRecord, SourceBatch, SourcePositions
 from rafka.formats.address import split_address
@@ -93,9 +94,7 @@ class ListeningSource(SourceConnector):
         except OSError as error:
             raise FatalError(f"cannot listen on {host}: {error.strerror}") from error
 
-    @staticmethod
-    def basic_position(position: Any) -> Any:
-        return split_position(position)[1]
+    basic_position = staticmethod(position_without_identity)
 
     def listen(self, kind: type[ListenerT], positions: SourcePositions) -> ListenerT:
         """Restore the remembered deliveries, and return a listener that is closed together with the source."""

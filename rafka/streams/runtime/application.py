@@ -20,7 +20,7 @@ from rafka.formats.address import join_address
 from rafka.net.compression import Compression
 from rafka.streams.calls.host import FunctionHost
 from rafka.streams.dsl.topology import StreamTopology
-from rafka.streams.older_releases import selected_defaults
+from rafka.streams.older_releases import selected_defaults, writes_watermarks
 from rafka.streams.operators.state import END_OF_TIME
 from rafka.streams.operators.topics import milliseconds
 from rafka.streams.query import StateRow
@@ -71,7 +71,7 @@ class Application:
             bootstrap_servers,
             {"client_id": name} | selected_defaults() | options,
         )
-        self._plan = topology.plan(name, has_watermarks=self._settings[1].watermarks == "on")
+        self._plan = topology.plan(name, has_watermarks=writes_watermarks(self._settings[1].watermarks))
         self._admin_factory = partial(
             Admin, bootstrap_servers, **client_options({"client_id": name} | options)
         )

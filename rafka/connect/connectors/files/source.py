@@ -4,7 +4,6 @@ import os
 from collections import deque
 from collections.abc import Generator
 from itertools import islice
-from typing import Any
 
 import attrs
 
@@ -15,7 +14,7 @@ from rafka.connect.connectors.files.names import suffix_of
 from rafka.connect.connectors.files.packed import PackingError
 from rafka.connect.connectors.files.reader import FileEntry, FileRound, FileSourceSettings
 from rafka.connect.errors import FatalError
-from rafka.connect.older_releases import BASIC_FILE_FIELDS
+from rafka.connect.older_releases import basic_file_position
 from rafka.connect.records import ConnectRecord, SourceBatch, SourcePositions
 from rafka.connect.settings import suggestion
 
@@ -56,9 +55,7 @@ class FileSource(SourceConnector):
             raise FatalError(f"there is no file {path}{hint}")
         self.context.log(f"waiting for a file at {path}{hint}")
 
-    @staticmethod
-    def basic_position(position: Any) -> Any:
-        return {name: field for name, field in position.items() if name in BASIC_FILE_FIELDS}
+    basic_position = staticmethod(basic_file_position)
 
     def open(self, positions: SourcePositions) -> None:
         self.check()

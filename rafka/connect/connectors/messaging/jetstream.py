@@ -63,6 +63,7 @@ from rafka.connect.connectors.messaging.messages import (
     outgoing_messages,
     text_or_bytes,
 )
+from rafka.connect.older_releases import basic_jetstream_position
 from rafka.connect.positions import split_position
 from rafka.formats.address import join_address
 
@@ -281,10 +282,7 @@ class NatsSource(SourceConnector):
     def _name(self) -> str:
         return "rafka-" + self.context.pipeline.replace(".", "~")
 
-    @staticmethod
-    def basic_position(position: Any) -> Any:
-        stored_by, progress = split_position(position)
-        return progress if stored_by is None else {"sequence": progress["sequence"], "time": stored_by}
+    basic_position = staticmethod(basic_jetstream_position)
 
     def open(self, positions: SourcePositions) -> None:
         self._link = link = _Link(self.settings)

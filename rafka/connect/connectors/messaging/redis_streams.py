@@ -52,6 +52,7 @@ from rafka.connect.connectors.messaging.messages import (
     MessagingServer,
     fitting,
 )
+from rafka.connect.older_releases import basic_redis_position
 from rafka.connect.positions import split_position
 from rafka.connect.settings import check_range
 
@@ -290,10 +291,7 @@ class RedisSource(SourceConnector):
             ]
         _check_permissions(self.settings, self.settings.streams, commands)
 
-    @staticmethod
-    def basic_position(position: Any) -> Any:
-        identity, progress = split_position(position)
-        return progress if identity is None else progress[0]
+    basic_position = staticmethod(basic_redis_position)
 
     def open(self, positions: SourcePositions) -> None:
         self._client, self._group = self.settings.client(), f"rafka-{self.context.pipeline}"

@@ -7,8 +7,6 @@ The checkpoint of a partition is a JSON object:
     next, end      the original's first offset that is not copied yet, and the copy's end offset
     history        the original's history id
     epoch          `next` once more, and the leader epoch of the original's record before that offset
-
-Version 0.2.0 advances `next` without `epoch`. The repeated offset shows that such an epoch is out of date.
 """
 
 from collections.abc import Mapping
@@ -25,16 +23,13 @@ from rafka.client.positions import (
     look_up_resumptions,
 )
 from rafka.client.script import Steps
+from rafka.connect.older_releases import checkpoint_epoch
 
 
 def checkpoint_position(checkpoint: Mapping[str, Any]) -> StoredPosition:
     """Return how far a checkpoint says that the original was read."""
-    offset, leader_epoch = checkpoint.get("epoch", (-1, -1))
     return StoredPosition(
-        checkpoint["next"],
-        checkpoint["source"],
-        checkpoint.get("history"),
-        leader_epoch if offset == checkpoint["next"] else -1,
+        checkpoint["next"], checkpoint["source"], checkpoint.get("history"), checkpoint_epoch(checkpoint)
     )
 
 

@@ -38,6 +38,7 @@ from rafka.connect.connectors.sql.chunks import BATCH_BYTES, CELL_BYTES
 from rafka.connect.connectors.sql.gaps import gap_id
 from rafka.connect.connectors.sql.keys import key_form
 from rafka.connect.errors import FatalError, RejectedRecord
+from rafka.connect.older_releases import unfiltered_transactions
 from rafka.connect.records import ConnectRecord, SourceBatch
 
 OPERATIONS = {"insert": "c", "update": "u", "delete": "d"}
@@ -84,8 +85,8 @@ class BinlogDecoder:
     - "gtids" is the set `done` of finished transactions.
     - "partial" counts, by GTID and table, the changes of an unfinished transaction that are already in batches.
       They are skipped when the transaction is read again.
-    - "unfiltered" lists the transactions in "partial" that version 0.2.0 has begun. Their counts include changes that
-      were rolled back, so the RollbackFilter must leave those in.
+    - "unfiltered" lists the transactions in "partial" whose counts include changes that were rolled back. The
+      RollbackFilter must leave those in.
     - "prepared" has, by XID, the events of the XA transactions that await their outcome, or None if they were too
       large to store.
     """
@@ -95,7 +96,7 @@ class BinlogDecoder:
     ) -> None:
         self._capture, self.done, self.anchor = capture, done, anchor
         self._partial = {gtid: dict(counts) for gtid, counts in saved.get("partial", {}).items()}
-        self.unfiltered: list[str] = list(saved.get("unfiltered", self._partial))
+        self.unfiltered = unfiltered_transactions(saved)
         self._prepared: dict[str, list[Any] | None] = dict(saved.get("prepared", {}))
         self._ops = {OPERATIONS[operation] for operation in capture.settings.wanted}
         self._group: _Group | None = None

@@ -23,6 +23,7 @@ from rafka.connect.connectors.sql.keys import KeyForm, is_same_key, key_form
 from rafka.connect.connectors.sql.selection import TableSelection, check_topics
 from rafka.connect.connectors.sql.snapshots import GoneRows
 from rafka.connect.errors import FatalError
+from rafka.connect.older_releases import has_other_key_columns
 
 KEYS_MAX = 4
 """How many keys are remembered for a table: its current one, and the latest earlier ones."""
@@ -211,9 +212,9 @@ class TableCapture:
         return key_form(types, table.key)
 
     def _has_other_key(self, table: CapturedTable, earlier: Mapping[str, Any]) -> bool:
-        """Return whether the bytes of a table's keys have changed. Version 0.2.0 stored only the columns' names."""
+        """Return whether the bytes of a table's keys have changed."""
         if "key_form" not in earlier:
-            return tuple(earlier.get("keys", [table.key])[0]) != table.key
+            return has_other_key_columns(earlier, table.key)
         return not is_same_key(
             earlier["key_form"], self._key_form(table), has_schema=self._context.keys_have_schema
         )

@@ -37,7 +37,7 @@ from rafka.connect.connectors.postgres.settings import PostgresSourceSettings
 from rafka.connect.connectors.postgres.snapshots import TableSnapshots
 from rafka.connect.connectors.postgres.tables import TableCatalogue
 from rafka.connect.errors import FatalError, RetriableError
-from rafka.connect.older_releases import capture_defaults
+from rafka.connect.older_releases import capture_defaults, snapshot_entries
 from rafka.connect.records import SourceBatch, SourcePositions
 from rafka.core.backoff import Backoff
 
@@ -247,8 +247,7 @@ class PostgresSource(SourceConnector):
             "snapshot": dict(self._snapshots.due),
             "gone_rows": dict(self._snapshots.gone_rows),
             "unseen": list(self._snapshots.unseen_xids),
-            # Version 0.1.0 takes a new snapshot of each table that is not listed here.
-            "tables": self._snapshots.finished_tables(),
+            **snapshot_entries(self._snapshots.finished_tables()),
         }
         positions = {
             WAL: wal,

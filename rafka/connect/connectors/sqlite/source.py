@@ -18,6 +18,7 @@ from rafka.connect.connectors.sql.changes import topic_of_table
 from rafka.connect.connectors.sqlite.database import SqliteDatabase, is_passing
 from rafka.connect.connectors.sqlite.witnesses import OrderedTable, TableIdentity, place_of
 from rafka.connect.errors import FatalError, RetriableError, UnexplainedError
+from rafka.connect.older_releases import position_without_identity
 from rafka.connect.positions import position_in, split_position
 from rafka.connect.records import ConnectRecord, SourceBatch, SourcePositions
 from rafka.connect.settings import check_range, suggestion
@@ -95,9 +96,7 @@ class SqliteSource(SourceConnector):
         with self._connection():
             self._table.rows("1", "", [], 0)
 
-    @staticmethod
-    def basic_position(position: Any) -> Any:
-        return split_position(position)[1]
+    basic_position = staticmethod(position_without_identity)
 
     def open(self, positions: SourcePositions) -> None:
         self._stream = f"{self.settings.table} by {self.settings.cursor or 'rowid'}"

@@ -21,7 +21,7 @@ from rafka.client.positions import TopicAncestry, loss_message
 from rafka.client.script import Steps
 from rafka.core.record.compression import Codecs
 from rafka.core.types import Now
-from rafka.streams.operators.keyed.rekeying import rekey
+from rafka.streams.older_releases import rekey
 from rafka.streams.operators.operation import OutputRow
 from rafka.streams.plan import StorePlan, SubtopologyPlan
 from rafka.streams.runtime.engine.errors import StateUnusable, TopologyChanged

@@ -41,7 +41,7 @@ class StreamsSettings:
     ahead_records: int = 50_000
     """How many records a task may repartition ahead of the event time of the slowest task in its subtopology."""
     watermarks: str = "on"
-    """With "off", repartition topics have the format of version 0.1.0, which cannot read watermarks."""
+    """With "off", repartition topics carry no watermarks. `older_releases.py` says when that is needed."""
 
     @property
     def beat_ms(self) -> int:
