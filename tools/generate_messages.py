@@ -135,6 +135,7 @@ OURS: dict[str, list[Json]] = {
         {"name": "EarlierIds", "type": "[]uuid", "tag": 10_000, "versions": "10+", "ignorable": True},
         {"name": "IsMirrored", "type": "bool", "tag": 10_001, "versions": "10+", "ignorable": True},
         {"name": "FailoverEpoch", "type": "int32", "tag": 10_002, "versions": "10+", "ignorable": True},
+        {"name": "FirstUndoneEpoch", "type": "int32", "tag": 10_003, "versions": "10+", "ignorable": True},
     ],
     "OffsetCommitRequestPartition": [
         {

@@ -43,6 +43,8 @@ class TopicAncestry(NamedTuple):
     """Whether a mirror is still writing the topic, so that missing records may yet arrive."""
     failover_epoch: int = 0
     """The first leader epoch after the topic's last failover in this cluster, or 0. A promotion does not count."""
+    first_undone_epoch: int = 0
+    """The leader epoch from which the cluster remembers the topic's undone failovers, or 0 if it remembers none."""
 
     @property
     def history_id(self) -> bytes:
@@ -52,6 +54,12 @@ class TopicAncestry(NamedTuple):
     def has_failed_over_since(self, leader_epoch: int) -> bool:
         """Return whether the topic has failed over to this cluster after a leader epoch; False for an unknown epoch."""
         return 0 <= leader_epoch < self.failover_epoch
+
+    def may_have_forgotten_drill(self, leader_epoch: int) -> bool:
+        """Whether a leader epoch may belong to an undone drill or failover whose first offset is not recorded."""
+        is_recorded = 0 < self.first_undone_epoch <= leader_epoch
+        is_after_last_failover = 0 < self.failover_epoch <= leader_epoch
+        return bool(self.earlier_ids) and not (is_recorded or is_after_last_failover)
 
     def identities(self, shorten: Callable[[bytes], Identity]) -> set[Identity]:
         """Return all ids under which the topic's records are known, in a consumer's stored form."""
@@ -104,6 +112,8 @@ class Resumption(NamedTuple):
     """The offsets that the consumer had processed and that no longer exist. Other records may have them now."""
     has_moved: bool = False
     """Whether the position was taken from another cluster's copy of the topic."""
+    may_diverge_earlier: bool = False
+    """Whether records before `position` may differ from the processed ones too, because a drill was undone."""
 
 
 class ResumptionFacts(NamedTuple):
@@ -138,7 +148,14 @@ def resume_from(
         if facts.mirrored_end is not None and facts.mirrored_end <= end.offset:
             # No later epoch has begun in the copy, so the rest of this one may still come.
             return Resumption(Continuity.BEHIND, None, has_moved=has_moved)
-        return Resumption(Continuity.CUT, end, range(end.offset, stored.offset), has_moved)
+        may_diverge_earlier = (
+            end.offset > 0
+            and lacks_failover(stored, end)
+            and facts.history.may_have_forgotten_drill(stored.leader_epoch)
+        )
+        return Resumption(
+            Continuity.CUT, end, range(end.offset, stored.offset), has_moved, may_diverge_earlier
+        )
     if end is not None and lacks_failover(stored, end):
         return Resumption(
             Continuity.DISCARDED, Position(stored.offset, end.leader_epoch), has_moved=has_moved
@@ -189,6 +206,7 @@ def histories_in(response: MetadataResponse) -> dict[str, TopicAncestry]:
             tuple(map(bytes, topic.earlier_ids)),
             topic.is_mirrored,
             topic.failover_epoch,
+            topic.first_undone_epoch,
         )
         for topic in response.topics
         if topic.name and not topic.error_code

@@ -133,15 +133,18 @@ def position_without_identity(position: Any) -> Any:
 
 
 def basic_file_position(position: Any) -> Any:
+    """Return a file source's position without the fields that later versions have added."""
     return {name: field for name, field in position.items() if name in _BASIC_FILE_FIELDS}
 
 
 def basic_jetstream_position(position: Any) -> Any:
+    """Return a JetStream position as its sequence number and the time of that message."""
     stored_by, progress = split_position(position)
     return progress if stored_by is None else {"sequence": progress["sequence"], "time": stored_by}
 
 
 def basic_redis_position(position: Any) -> Any:
+    """Return a Redis position as the bare id of an entry."""
     identity, progress = split_position(position)
     return progress if identity is None else progress[0]
 

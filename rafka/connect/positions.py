@@ -144,10 +144,10 @@ def rewind_past_drill(
     if group is not None and group.leader_epoch < 0 and group.offset <= position.offset:
         lost = range(group.offset, stored.offset)
         return Resumption(Continuity.CUT, Position(group.offset), lost) if lost else resumption
-    if is_discarded:
+    if is_discarded or resumption.may_diverge_earlier:
         raise FatalError(
             f"the sink has reached offset {stored.offset} of {partition} in a drill or a failover that was undone,"
-            " and would skip the records that have these offsets now: use `rafka group reset-offsets` to move the"
+            " and could skip the records that have these offsets now: use `rafka group reset-offsets` to move the"
             " pipeline's group to the offset at which the drill began, or give the pipeline a new name"
         )
     return resumption
@@ -205,13 +205,7 @@ class OffsetLedger:
         if resumption.continuity is Continuity.REPLACED:
             report_gap(f"{place} was made anew, and is read from its beginning")
         elif resumption.continuity is Continuity.CUT:
-            message = loss_message(place, resumption.lost)
-            cut = resumption.position
-            if cut is not None and cut.leader_epoch >= 0 and lacks_failover(stored, cut):
-                message += (
-                    "; if the sink ran in a drill that began before that offset, records are being skipped"
-                )
-            report_gap(message)
+            report_gap(loss_message(place, resumption.lost))
         elif resumption.continuity is Continuity.DISCARDED:
             report_gap(discard_message(place, stored))
         elif not resumption.has_moved:

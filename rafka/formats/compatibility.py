@@ -32,3 +32,10 @@ def behaves_like_0_1() -> bool:
 def behaves_like_0_2() -> bool:
     """Whether the user has selected the behavior of release 0.2.0 or an earlier one. Raises RafkaError."""
     return (selected_release() or RELEASE) <= RELEASE_0_2
+
+
+def selected_broker_defaults() -> dict[str, str]:
+    """Return the broker settings whose defaults the variable changes. Raises RafkaError."""
+    from rafka.core.config.log import UNPACK_BYTES_HIGH, UNPACK_LIMIT
+
+    return {UNPACK_LIMIT: str(UNPACK_BYTES_HIGH)} if behaves_like_0_1() else {}

@@ -2,9 +2,10 @@
 
 from datetime import date, datetime, time
 from decimal import Decimal
-from functools import partial
+from functools import cached_property, partial
 from typing import Any
 
+from rafka.formats.compatibility import behaves_like_0_1
 from rafka.formats.datatypes import INTEGER_BITS, DataType
 
 FIELDS_MAX = 500
@@ -169,7 +170,11 @@ class ValueShape:
         else:
             self._column.is_mixed |= self.kind is not None
             is_scalar = self.kind not in (None, *_CONTAINERS) and kind not in _CONTAINERS
-            self.kind = "VARCHAR" if is_scalar else "JSON"
+            self.kind = "VARCHAR" if is_scalar and not self._mixes_as_json else "JSON"
+
+    @cached_property
+    def _mixes_as_json(self) -> bool:
+        return behaves_like_0_1()
 
     def _add_fields(self, value: dict[Any, Any]) -> None:
         fields = self.fields

@@ -40,6 +40,7 @@ PROGRAMS = {
     "queries": Program(SECOND),
     "views": Program(THIRD),
     "file_pipelines": Program(SECOND),
+    "refused_records": Program(SECOND),
     "postgres_capture": Program(SECOND, "postgres"),
     "mysql_capture": Program(THIRD, "mysql"),
     "erasures": Program(THIRD),

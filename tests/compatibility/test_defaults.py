@@ -4,9 +4,11 @@ from pathlib import Path
 
 import pytest
 
+from rafka.cli.settings.sources import read_settings
 from rafka.cli.sql.command import _schemas
 from rafka.connect.pipeline.file import parse_pipeline
-from rafka.streams import Application, stream
+from rafka.sql.columns import ValueShape
+from rafka.streams import Application, TestDriver, stream
 
 TOPIC = 'type = "topic", topic = "t"'
 S3 = 'type = "s3", bucket = "lake", endpoint = "http://127.0.0.1:1", access_key = "a", secret_key.env = "KEY"'
@@ -66,3 +68,45 @@ def test_windows_stay_open_while_the_input_pauses(by_release):
 
 def test_queries_read_bytes_and_times_as_text(by_release):
     assert by_release(lambda: _schemas("http://127.0.0.1:1", None, ())._as_text) == [("bytes", "times"), ()]
+
+
+def test_a_broker_unpacks_large_records_unless_its_limit_is_set(by_release):
+    limit = "batch.unpack.max.bytes"
+    assert by_release(lambda: read_settings([], [], print)) == [{limit: "268435456"}, {}]
+    assert by_release(lambda: read_settings([], [(limit, "1")], print)) == [{limit: "1"}] * 2
+
+
+def test_a_field_with_scalars_of_several_types_is_json(by_release):
+    def column_type():
+        shape = ValueShape()
+        shape.add({"code": 1})
+        shape.add({"code": "a"})
+        return shape.fields["code"].sql()
+
+    assert by_release(column_type) == ["JSON", "VARCHAR"]
+
+
+def last_value(records):
+    driver = TestDriver(records.to("out"))
+    for _ in range(2):
+        driver.send("in", {"n": 1}, key="k")
+    return driver.read("out")[-1][1]
+
+
+def test_a_value_that_a_filter_has_changed_in_place_is_written_as_changed(by_release):
+    def marked():
+        return stream("in").filter(lambda value: value.setdefault("seen", True))
+
+    expected = [{"n": 1, "seen": True}, {"n": 1}]
+    assert by_release(lambda: last_value(marked())) == expected
+    assert by_release(lambda: last_value(marked().repartition())) == expected
+
+
+def test_a_processor_stores_only_what_it_assigns(by_release):
+    def count(key, value, context):
+        if key not in context.state:
+            context.state[key] = []
+        context.state[key].append(value)
+        yield key, len(context.state[key])
+
+    assert by_release(lambda: last_value(stream("in").process(count))) == [0, 2]

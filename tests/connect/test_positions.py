@@ -1,14 +1,23 @@
 """What sinks store beside their offsets, and what the ledger lets a worker overwrite after a cut."""
 
+from contextlib import nullcontext
 from typing import get_type_hints
 
 import pytest
 
 from rafka.client.offsets import Position, TopicPartition
-from rafka.client.positions import Continuity, Resumption
+from rafka.client.positions import (
+    Continuity,
+    Resumption,
+    ResumptionFacts,
+    StoredPosition,
+    TopicAncestry,
+    resume_from,
+)
 from rafka.connect import ConnectorContext, RetriableError, SinkBatch, SinkOffset
 from rafka.connect.connectors.sqlite.sink import SqliteSink
-from rafka.connect.positions import OffsetLedger
+from rafka.connect.errors import FatalError
+from rafka.connect.positions import OffsetLedger, rewind_past_drill
 from rafka.connect.settings import SettingsReader
 
 PARTITION = TopicPartition("t", 0)
@@ -53,12 +62,24 @@ def test_a_position_from_a_forgotten_drill_is_reported_and_may_be_overwritten():
     assert ledger.advanced(PARTITION, range(9, 12), stored).next == 12
 
 
-@pytest.mark.parametrize(("leader_epoch", "warns"), [(1010, True), (3, False)])
-def test_a_cut_warns_that_a_drill_may_have_begun_earlier(leader_epoch, warns):
-    stored, gaps = ledger_at(leader_epoch).advanced(PARTITION, range(9), None), []
-    cut = Resumption(Continuity.CUT, Position(7, 0), range(7, 9))
-    ledger_at(0).accept(PARTITION, stored.position, cut, gaps.append)
-    assert ("records are being skipped" in gaps[0]) == warns
+@pytest.mark.parametrize(
+    ("history", "stops"),
+    [
+        (TopicAncestry(b"west", (b"east",), failover_epoch=2020), True),
+        (TopicAncestry(b"west", (b"east",)), True),
+        (TopicAncestry(b"west", (b"east",), failover_epoch=2020, first_undone_epoch=1010), False),
+        (TopicAncestry(b"west", (b"east",), failover_epoch=5), False),
+        (TopicAncestry(b"west"), False),
+    ],
+    ids=["failed over", "promoted", "a recorded drill", "restored after a failover", "never mirrored"],
+)
+def test_a_cut_stops_a_sink_only_if_a_drill_may_have_begun_earlier(history, stops):
+    stored = StoredPosition(9, leader_epoch=1010)
+    cut = resume_from(stored, ResumptionFacts(history, 2020, Position(7, 5)), bytes.hex)
+    with pytest.raises(FatalError, match="drill") if stops else nullcontext():
+        assert (
+            rewind_past_drill(PARTITION, stored, cut, StoredPosition(7, leader_epoch=5)).position.offset == 7
+        )
 
 
 def test_a_pair_without_history_goes_on_in_a_copy_of_its_topic():

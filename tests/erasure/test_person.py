@@ -235,6 +235,9 @@ def test_a_sink_fails_an_erasure_only_if_it_has_not_deleted_the_row(
     ("topic", "runs", "code"),
     [
         ("upserted", ["", ""], 0),
+        ("upgraded", [None, ""], 0),
+        ("not-yet-upgraded", [None], 0),
+        ("upgraded-and-inserted", [None, 'sink.mode = "insert"'], 3),
         ("inserted", ['sink.mode = "insert"'], 3),
         ("formerly-inserted", ['sink.mode = "insert"', ""], 3),
         ("later-inserted", ["", 'sink.mode = "insert"'], 3),
@@ -250,7 +253,9 @@ def test_a_committed_tombstone_counts_only_if_the_sink_is_known_to_apply_it(eras
     )
     with Admin(erasing.broker.bootstrap) as admin:
         for setting in runs:
-            record = pipeline_record(connectors_of(text + setting))
+            record = pipeline_record(connectors_of(text + (setting or "")))
+            if setting is None:  # a run with 0.3.0, or before the upgrade is finalized
+                record = attrs.evolve(record, applies_tombstones=None)
             register(admin, f"connect-{topic}", **attrs.asdict(record, recurse=False))
         admin.alter_group_offsets(f"connect-{topic}", {TopicPartition(topic, 0): 2})
     assert len(erasing.remaining(topic, "--key", "u7", code=code)) == 1

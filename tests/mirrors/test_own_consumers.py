@@ -129,9 +129,19 @@ def test_a_sink_skips_nothing_after_a_drill_that_the_cluster_has_not_recorded(
     assert clusters.archive(clusters.west) == ([0, 1, 98, 99, *real_numbers], 0)
 
 
-def test_a_sink_stops_until_its_group_says_where_an_unrecorded_drill_began(clusters, monkeypatch):
+def test_a_sink_needs_no_help_from_its_group_after_a_recorded_drill(clusters):
+    fail_over_after_a_drill(clusters, [2])
+    with Admin(clusters.west.bootstrap) as admin:
+        admin.alter_group_offsets("connect-earliest", {ORDERS: 6})
+    assert clusters.archive(clusters.west) == ([0, 1, 98, 99, 2], 1)
+
+
+@pytest.mark.parametrize("real_numbers", [[2], [2, 3, 4, 5]])
+def test_a_sink_stops_until_its_group_says_where_an_unrecorded_drill_began(
+    clusters, monkeypatch, real_numbers
+):
     monkeypatch.setattr(discards, "is_available", lambda *_: False)
-    fail_over_after_a_drill(clusters, [2, 3, 4, 5])
+    fail_over_after_a_drill(clusters, real_numbers)
     west = clusters.west
     with Admin(west.bootstrap) as admin:
         admin.alter_group_offsets("connect-earliest", {ORDERS: 6})  # the progress of the source's pipeline
@@ -141,7 +151,7 @@ def test_a_sink_stops_until_its_group_says_where_an_unrecorded_drill_began(clust
     in_process(
         "group", "reset-offsets", "connect-earliest", "--to-offset", "2", "--execute", "-b", west.bootstrap
     )
-    assert clusters.archive(west) == ([0, 1, 98, 99, 2, 3, 4, 5], 1)
+    assert clusters.archive(west) == ([0, 1, 98, 99, *real_numbers], 1)
 
 
 def stamped_offset(broker):

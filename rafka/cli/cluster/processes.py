@@ -116,8 +116,8 @@ class LocalCluster:
         command += ["--data-dir", str(self.data_dir(node))]
         command += ["--ready-file", str(self._ready(node))]
         environment = {name: text for name, text in os.environ.items() if not name.startswith("RAFKA_")}
-        if "RAFKA_PURE" in os.environ:
-            environment["RAFKA_PURE"] = os.environ["RAFKA_PURE"]
+        for name in os.environ.keys() & {"RAFKA_PURE", "RAFKA_COMPATIBILITY"}:
+            environment[name] = os.environ[name]
         with (self.directory / f"node-{node.id}.log").open("ab") as log:
             process = start_python(command, environment, stdin=subprocess.DEVNULL, stdout=log, stderr=log)
         state_and_start = _process(process.pid)

@@ -86,6 +86,7 @@ class MetadataResponseTopic(Message):
         "earlier_ids",
         "is_mirrored",
         "failover_epoch",
+        "first_undone_epoch",
     )
     VERSIONS = range(0, 14)
     FLEXIBLE_FROM = 9
@@ -99,6 +100,7 @@ class MetadataResponseTopic(Message):
         ("earlier_ids", "[]uuid", None, "10+", "", "10000:10+", (), True),
         ("is_mirrored", "bool", None, "10+", "", "10001:10+", False, True),
         ("failover_epoch", "int32", None, "10+", "", "10002:10+", 0, True),
+        ("first_undone_epoch", "int32", None, "10+", "", "10003:10+", 0, True),
     )
 
     def __init__(
@@ -113,6 +115,7 @@ class MetadataResponseTopic(Message):
         earlier_ids: list[Uuid] | None = None,
         is_mirrored: bool = False,
         failover_epoch: int = 0,
+        first_undone_epoch: int = 0,
     ) -> None:
         self.error_code: int = error_code
         self.name: str | None = name
@@ -123,6 +126,7 @@ class MetadataResponseTopic(Message):
         self.earlier_ids: list[Uuid] = [] if earlier_ids is None else earlier_ids
         self.is_mirrored: bool = is_mirrored
         self.failover_epoch: int = failover_epoch
+        self.first_undone_epoch: int = first_undone_epoch
 
 
 class MetadataResponse(Message):

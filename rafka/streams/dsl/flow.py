@@ -16,7 +16,7 @@ from typing import Any
 import attrs
 
 from rafka.core.record.reader import Headers
-from rafka.formats.compatibility import behaves_like_0_2
+from rafka.formats.compatibility import behaves_like_0_1, behaves_like_0_2
 from rafka.serdes.plain import JSON, TEXT, serde_of
 from rafka.serdes.serde import Serde
 from rafka.streams.errors import TopologyError
@@ -176,7 +176,7 @@ class Flow:
             placing = checked_spelling(self.placing) if is_checked else self.placing
             if as_ones:
                 return [writer(context, topic, write_key, partial(next, repeat(pack(1))), placing, no_key)]
-            if sources is None:
+            if sources is None or behaves_like_0_1():
                 return [writer(context, topic, write_key, packer(), placing, no_key)]
             push = writer(context, topic, write_key, as_read.MARK.__add__, placing, no_key)
             find = as_read.value_finder(context, sources, form)
@@ -239,7 +239,7 @@ class Flow:
             values,
             is_checked=self.has_state and _can_be_ambiguous(keys),
             has_keys_as_read=keeps_key and as_read.can_lose(keys),
-            value_sources=value_sources if as_read.can_lose(self.value) else None,
+            value_sources=value_sources if as_read.can_lose(self.value) and not behaves_like_0_1() else None,
             adapt_headers=adapt_headers,
         )
         return Operation("to", (self.outlet,), sink.build, topic=topic)

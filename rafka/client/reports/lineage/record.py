@@ -79,8 +79,8 @@ class ProgramRecord:
     """The records that wait in the outside source, or -1 if that is unknown."""
     has_open_outputs: bool = False
     """Whether the records decide which topics are written. The stored outputs of earlier runs are then kept."""
-    applies_tombstones: bool = False
-    """Whether each tombstone is known to delete its key's row in the sink. Stored only if true of all earlier runs."""
+    applies_tombstones: bool | None = None
+    """Whether each tombstone deletes its key's row in the sink, in every run that has reported it. None if none has."""
     omitted: int = 0
     """The number of topics for which the stored record had no room."""
     reported_ms: int = attrs.field(default=0, eq=False)
@@ -155,7 +155,7 @@ def _shortened(text: str, chars_max: int) -> str:
 def encode_record(stored: ProgramRecord) -> str:
     """Return a stored record as ASCII text. If the topics do not fit, the longest list loses its last ones."""
     fields = attrs.asdict(stored)
-    if not stored.applies_tombstones:
+    if stored.applies_tombstones is None:
         del fields["applies_tombstones"]  # a cluster with an unfinalized upgrade must not get a new field
     topics = {field: list(getattr(stored, field)) for field in TOPIC_FIELDS}
     while True:
@@ -172,7 +172,8 @@ def encode_record(stored: ProgramRecord) -> str:
 
 def decode_record(text: str) -> ProgramRecord | None:
     """Read a stored record, or return None if the text is not a record. Fields of later versions are ignored."""
-    defaults = attrs.asdict(ProgramRecord(kind="", state="")) | dict.fromkeys(TOPIC_FIELDS, "")
+    example = ProgramRecord(kind="", state="", applies_tombstones=False)
+    defaults = attrs.asdict(example) | dict.fromkeys(TOPIC_FIELDS, "")
     with suppress(ValueError, TypeError, AttributeError, RecursionError):
         fields = {name: content for name, content in json.loads(text).items() if name in defaults}
         is_typed = all(type(content) is type(defaults[name]) for name, content in fields.items())
@@ -263,12 +264,16 @@ def register_program(
             stored,
             error=stored.error or _shortened(earlier.error, ERROR_CHARS_MAX + 6),
             outputs=tuple(dict.fromkeys([*stored.outputs, *kept_outputs])),
-            # The sink still has the rows whose tombstones an earlier run has ignored.
-            applies_tombstones=stored.applies_tombstones and earlier.applies_tombstones,
         )
-    elif stored.applies_tombstones:
+    if earlier is not None and earlier.applies_tombstones is not None:
+        # The sink still has the rows whose tombstones an earlier run has ignored.
+        stored = attrs.evolve(
+            stored, applies_tombstones=earlier.applies_tombstones and stored.applies_tombstones
+        )
+    elif stored.applies_tombstones is not None:
         versions = yield from call(versions_request(), ApiVersionsResponse, node=node)
-        stored = attrs.evolve(stored, applies_tombstones=is_usable(TOMBSTONE_REPORTS, versions))
+        if not is_usable(TOMBSTONE_REPORTS, versions):
+            stored = attrs.evolve(stored, applies_tombstones=None)
 
     positions = {TopicPartition(name, 0): Position(NO_OFFSET) for name in readable[:COPIES_MAX]}
     commit = commit_request(topology, group, positions, "", -1)

@@ -25,6 +25,7 @@ from rafka.connect.pipeline.fields import NUMBER, text_of_field
 from rafka.connect.records import UPDATE_HEADER, ConnectRecord, fields_of
 from rafka.connect.settings import suggestion
 from rafka.connect.typed.view_keys import ROW_ID_COLUMN, PrimaryKey, RowId
+from rafka.formats.compatibility import behaves_like_0_1
 from rafka.formats.datatypes import INTEGER_BITS, DataType, type_of_values
 
 COLUMNS_MAX = 1000
@@ -282,7 +283,8 @@ class TableWriter:
         if (plan := plans.get(layout := tuple(fields))) is None:
             plan = plans[layout] = self._plan(layout, is_deletion)
         action, cells, key_cells, table = plan
-        if not action.key and UPDATE_HEADER in record.headers and self._settings.mode == "upsert":
+        is_keyless_update = not action.key and UPDATE_HEADER in record.headers
+        if is_keyless_update and self._settings.mode == "upsert" and not behaves_like_0_1():
             raise RejectedRecord(
                 f"it is an update, and no key says of which row of {self._name}:"
                 ' set key, or mode = "insert" to keep every version'

@@ -22,6 +22,7 @@ from rafka.core.message import Message
 from rafka.core.metadata.authorized_operations import ON_CLUSTER, ON_TOPIC
 from rafka.core.metadata.decision import INT32_MIN, ControllerContext, ControllerResult, Refusal
 from rafka.core.metadata.image import NO_LEADER, TopicImage
+from rafka.core.metadata.mirrors.discards import discarded_epochs
 from rafka.core.metadata.nodes.addresses import addresses, controller_id, endpoint_of
 from rafka.core.metadata.nodes.directories import is_online
 from rafka.core.metadata.partition_image import PartitionImage
@@ -55,6 +56,8 @@ def metadata(request: MetadataRequest, context: ControllerContext) -> Controller
             if topic.name and topic.error_code == ErrorCode.NONE:
                 topic.earlier_ids = earlier_ids(context.image, topic.name)
                 topic.failover_epoch = failover_epoch(context.image, topic.name)
+                if undone := discarded_epochs(context.image, topic.name, 0):
+                    topic.first_undone_epoch = undone[0].first_epoch
                 topic.is_mirrored = context.image.own_config(topic.name).get(MIRROR_STATE, STOPPED) != STOPPED
     brokers = [
         MetadataResponseBroker(node_id=node.node_id, host=node.host, port=node.port, rack=node.rack)

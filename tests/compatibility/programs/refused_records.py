@@ -1,0 +1,35 @@
+"""A producer and a SQL sink whose records cannot be stored as they are."""
+
+import sqlite3
+from contextlib import closing
+from pathlib import Path
+
+from rafka.client import ClientError, Producer
+
+
+def copy_to_sqlite(user, step, topic, columns):
+    Path(f"{topic}.toml").write_text(
+        f'source = {{ type = "topic", topic = "{topic}" }}\nsink = {{ type = "sqlite", path = "copy.db" }}',
+        "utf-8",
+    )
+    with closing(sqlite3.connect("copy.db")) as database:
+        database.execute(f"CREATE TABLE {topic} ({columns})")
+        with user.running(f"connect run {topic}.toml --once") as process:
+            user.note(step, exit=process.wait(), rows=database.execute(f"SELECT * FROM {topic}").fetchall())
+
+
+def main(user):
+    with user.broker() as broker:
+        user.prepare("topic create small --config max.message.bytes=100")
+        has_raised = False
+        try:
+            with Producer(broker.bootstrap) as producer:
+                producer.enqueue("small", bytes(range(256)))
+                producer.flush()
+        except ClientError:
+            has_raised = True
+        user.note("a flush after a refused record", has_raised=has_raised)
+
+        for row in (b'{"shop":1,"id":7}', b'{"shop":2,"id":7}'):
+            broker.produce("orders", row, key=row)
+        copy_to_sqlite(user, "two keys with one primary key", "orders", "id INTEGER PRIMARY KEY")
