@@ -81,12 +81,14 @@ def health(
     stopped = [part for part in graph.parts() if part.is_troubled]
     if as_json:
         programs = {"programs": list(map(attrs.asdict, stopped))} if stopped else {}
-        show_json(as_data(report, troubles) | {"healthy": is_healthy} | programs)
+        dropped = {"dead_letters": graph.warnings} if graph.warnings else {}
+        show_json(as_data(report, troubles) | {"healthy": is_healthy} | programs | dropped)
     else:
         lines = [*(troubles or [summary(report)]), *notices(report)]
         if not counts_programs:
             # The notices have already named the mirrors.
             lines += [printable(trouble_text(part)) for part in stopped if part.kind != MIRROR]
+        lines += [printable(f"warning: {warning}") for warning in graph.warnings]
         click.echo("\n".join(lines))
     ctx.exit(0 if is_healthy else UNHEALTHY)
 

@@ -41,6 +41,7 @@ GROUPS = {
         "txn": "rafka.cli.txn.commands:txn",
         "erase": "rafka.cli.topic.erase:erase",
         "why": "rafka.cli.records.why:why",
+        "dead-letters": "rafka.cli.records.dead_letters:dead_letters",
         "receipt": "rafka.cli.receipts.receipt:receipt",
         "verify": "rafka.cli.receipts.verify:verify",
     },

@@ -14,7 +14,7 @@ keep_old_paths()
 if TYPE_CHECKING:
     from rafka.client.admin import BROKER, GROUP
     from rafka.client.batches.reader import ConsumerBatch, ConsumerRecord
-    from rafka.client.blocking import Admin, Consumer, Producer, ShareConsumer
+    from rafka.client.blocking import Admin, Consumer, Producer, ShareConsumer, Worker
     from rafka.client.consumer.callbacks import Assigned, Lost, Revoked
     from rafka.client.drivers.factory import make_admin, make_consumer, make_producer, make_share_consumer
     from rafka.client.drivers.system import ClientEnvironment
@@ -73,7 +73,7 @@ else:
     __getattr__ = lazy_exports(
         __name__,
         {
-            "blocking": "Admin Consumer Producer ShareConsumer",
+            "blocking": "Admin Consumer Producer ShareConsumer Worker",
             "consumer.callbacks": "Assigned Lost Revoked",
             "batches.reader": "ConsumerBatch ConsumerRecord",
             "drivers.factory": "make_admin make_consumer make_producer make_share_consumer",
@@ -168,6 +168,7 @@ __all__ = [
     "Unanswered",
     "UnhealthyPartition",
     "Unsupported",
+    "Worker",
     "make_admin",
     "make_consumer",
     "make_producer",

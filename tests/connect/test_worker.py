@@ -9,7 +9,7 @@ import pytest
 
 import rafka.testing
 from rafka.client import Admin, Producer, TopicPartition
-from rafka.client.reports.dead_letters import origin_of
+from rafka.client.dead_letters.letters import origin_of
 from rafka.connect import ConnectRecord, FatalError, SourceBatch
 from rafka.connect.connectors.files.sink import FileSink, FileSinkSettings
 from rafka.connect.pipeline.registry import RegistrySettings

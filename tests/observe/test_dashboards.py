@@ -7,7 +7,7 @@ import yaml
 from click.testing import CliRunner
 
 from rafka.cli.broker.metrics import dashboards
-from rafka.client.reports.dead_letters import REDRIVE_GROUP_PREFIX
+from rafka.client.dead_letters.letters import REDRIVE_GROUP_PREFIX
 from rafka.observe.alerts import ALERTS
 
 

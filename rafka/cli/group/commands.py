@@ -1,6 +1,7 @@
 """`rafka group`: the groups of all four types, their members, their offsets and how far they lag."""
 
 from collections.abc import Iterator
+from contextlib import suppress
 
 import click
 
@@ -148,9 +149,20 @@ def describe(*, names: tuple[str, ...], everyone: bool, bootstrap: str, as_json:
             if not (is_first or as_json):
                 click.echo()
             show_group(name, report, as_json=as_json)
+            if report.group.type == SHARE:
+                _warn_of_dropped_letters(cluster, name)
             is_first = False
     if missing and names:
         raise RafkaError(f"there is no group {', '.join(missing)}: see `rafka group list`")
+
+
+def _warn_of_dropped_letters(cluster: ConnectionPool, name: str) -> None:
+    from rafka.client.dead_letters.share_groups import drop_warnings, share_queues
+
+    with suppress(RafkaError):
+        queues = run(cluster, lambda _: share_queues([name]))
+        for warning in run(cluster, lambda topology: drop_warnings(topology, queues)):
+            click.echo(printable(f"warning: {warning}"), err=True)
 
 
 def show_group(name: str, report: GroupLag, *, as_json: bool) -> None:

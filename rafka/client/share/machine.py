@@ -145,6 +145,20 @@ class ShareConsumerMachine(ClientMachine):
         self._accept_implicitly(now)
         return self.run(self._confirm(), now, "acknowledging records")
 
+    def renew_due_locks(self, now: Now) -> None:
+        """Renew the locks of the application's records, each after a third of its remaining time. Call this often."""
+        for locked in list(self._given.values()):
+            if locked.is_lost(now) or (locked.renew_at is not None and now.mono < locked.renew_at):
+                continue
+            if locked.renew_at is not None:
+                self._acknowledge(locked.record, AcknowledgeKind.RENEW, now)
+            locked.renew_at = MonoNs(now.mono + (locked.expires - now.mono) // 3)
+
+    def take_failure(self) -> ClientError | None:
+        """Return the first acknowledgement that has failed since the last call or commit."""
+        failure, self._inbox.failure = self._inbox.failure, None
+        return failure
+
     def _acknowledge(self, record: ShareRecord, kind: AcknowledgeKind, now: Now) -> Pending[None]:
         self._needs_tick = True
         key = _key(record)
@@ -168,8 +182,7 @@ class ShareConsumerMachine(ClientMachine):
         results = [result for session in self._sessions.values() if (result := session.last_result())]
         if results:
             yield Until(lambda: all(result.is_done for result in results))
-        failure, self._inbox.failure = self._inbox.failure, None
-        if failure is not None:
+        if (failure := self.take_failure()) is not None:
             raise failure
 
     # ---- closing -------------------------------------------------------------------------------------

@@ -56,6 +56,8 @@ class LockedRecord:
     """The session's `incarnation` when the record was fetched."""
     expires: MonoNs
     """The time at which the lock expires. It is never earlier than the expiry on the broker."""
+    renew_at: MonoNs | None = None
+    """The time at which `renew_due_locks` renews the lock next, once it has seen the record."""
 
     def is_lost(self, now: Now) -> bool:
         """Return whether the lock has expired or its session has ended."""

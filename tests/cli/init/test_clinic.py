@@ -8,7 +8,7 @@ from decimal import Decimal
 
 import pytest
 
-from rafka.client.reports.dead_letters import origin_of
+from rafka.client.dead_letters.letters import origin_of
 from rafka.streams import TestDriver
 from tests.cli.init.projects import Demo, blocks, imported, reason_of, written
 from tests.cli.process import ENVIRONMENT

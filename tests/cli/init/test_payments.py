@@ -14,7 +14,7 @@ import pytest
 import xmlschema
 from sepaxml import SepaTransfer
 
-from rafka.client.reports.dead_letters import origin_of
+from rafka.client.dead_letters.letters import origin_of
 from rafka.streams import TestDriver
 from tests.cli.init.projects import Demo, blocks, imported, reason_of, written
 

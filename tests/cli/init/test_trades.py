@@ -9,7 +9,7 @@ from random import Random
 
 import pytest
 
-from rafka.client.reports.dead_letters import origin_of
+from rafka.client.dead_letters.letters import origin_of
 from rafka.connect.connectors.files.source import FileSource
 from rafka.connect.testing import SourceHarness
 from rafka.streams import TestDriver

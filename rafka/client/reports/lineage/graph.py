@@ -88,6 +88,8 @@ class LineageGraph:
 
     def __init__(self) -> None:
         self.nodes: dict[str, LineageNode] = {}
+        self.warnings: list[str] = []
+        """A sentence for each share group whose dead letters the brokers drop."""
         self.unchecked: dict[str, str] = {}
         """Each thing that may be missing from the graph, with the reason."""
         self.failures: dict[str, str] = {}

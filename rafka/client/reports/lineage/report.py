@@ -88,6 +88,7 @@ def lineage_graph(survey: LineageSurvey, now_ms: int) -> LineageGraph:
     graph = LineageGraph()
     graph.unchecked = dict(survey.unchecked)
     graph.failures = survey.failures
+    graph.warnings = survey.warnings
     for name in survey.topics:
         graph.add(LineageNode(topic_node_id(name), TOPIC, name))
     programs = dict(_programs(survey))

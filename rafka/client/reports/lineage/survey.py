@@ -14,12 +14,12 @@ from typing import Final, NamedTuple
 
 import attrs
 
+from rafka.client.dead_letters.share_groups import drop_warnings, share_queues
 from rafka.client.errors import ClientError, NotAuthorized, Unanswered, Unsupported, check
 from rafka.client.group.requests import read_offsets
 from rafka.client.mirrors.status import MirrorStatus, knows_mirrors, merged
 from rafka.client.network.topology import Topology, metadata_request, tenant_refusal
 from rafka.client.offsets import LATEST, TopicPartition, ask_leaders
-from rafka.client.reports.dead_letters import QUEUE_SETTING
 from rafka.client.reports.groups import SHARE, describe_any_group
 from rafka.client.reports.lineage.graph import NO_PERMISSION
 from rafka.client.reports.lineage.record import ProgramRecord, is_allowed, newest_record
@@ -32,8 +32,6 @@ from rafka.client.views import VIEWS_TOPIC, LatestRecords, ViewDefinition, ViewT
 from rafka.core.api.api_versions_response import ApiVersionsResponse
 from rafka.core.api.describe_cluster_request import DescribeClusterRequest
 from rafka.core.api.describe_cluster_response import DescribeClusterResponse
-from rafka.core.api.describe_configs_request import DescribeConfigsRequest, DescribeConfigsResource
-from rafka.core.api.describe_configs_response import DescribeConfigsResponse
 from rafka.core.api.describe_mirrors_request import DescribeMirrorsRequest
 from rafka.core.api.describe_mirrors_response import DescribeMirrorsResponse
 from rafka.core.api.list_groups_request import ListGroupsRequest
@@ -44,7 +42,6 @@ from rafka.core.api.offset_fetch_response import OffsetFetchResponse
 from rafka.core.coordinator.group.partitioner import OFFSETS_TOPIC
 from rafka.core.errors import ErrorCode
 from rafka.core.metadata.features import versions_request
-from rafka.core.metadata.image import GROUP
 from rafka.core.record.compression import Codecs
 from rafka.core.security.acl.model import AclOperation
 from rafka.core.types import LINEAGE_SUFFIX, is_lineage_group
@@ -109,6 +106,8 @@ class LineageSurvey:
         self.mirrors: list[MirrorStatus] = []
         self.forks: dict[str, str] = {}
         """The parent of each fork."""
+        self.warnings: list[str] = []
+        """A sentence for each share group whose dead letters the brokers drop."""
         self.unchecked: dict[str, str] = {}
         """Each thing that may be missing from the survey, with the reason."""
         self.failures: dict[str, str] = {}
@@ -198,6 +197,9 @@ class LineageSurvey:
                     yield from self._complete(group_id, group)
             with self._noting("dead-letter topics of share groups"):
                 yield from self._find_dead_letter_topics()
+        else:
+            with suppress(ClientError):  # only the warnings depend on this look-up
+                yield from self._find_dead_letter_topics()
 
     def _fetch_offsets(self, node: int, group_ids: list[str]) -> Steps[None]:
         """Fetch the offsets of some groups from their coordinator. A lineage group's offsets hold a program's
@@ -236,20 +238,11 @@ class LineageSurvey:
             group.assigned_topics = {partition.topic for member in members for partition in member.partitions}
 
     def _find_dead_letter_topics(self) -> Steps[None]:
-        resources = [
-            DescribeConfigsResource(
-                resource_type=GROUP, resource_name=group_id, configuration_keys=[QUEUE_SETTING]
-            )
-            for group_id, group in self.groups.items()
-            if group.is_share
-        ]
-        if not resources:
-            return
-        response = yield from call(DescribeConfigsRequest(resources=resources), DescribeConfigsResponse)
-        for result in response.results:
-            for config in result.configs:
-                if config.name == QUEUE_SETTING and result.resource_name in self.groups:
-                    self.groups[result.resource_name].dead_letters = config.value or ""
+        queues = yield from share_queues([name for name, group in self.groups.items() if group.is_share])
+        for group_id, group in self.groups.items():
+            group.dead_letters = queues.get(group_id, "")
+        with suppress(ClientError):
+            self.warnings = yield from drop_warnings(self._topology, queues, self._prober.silent)
 
     def _find_mirrors_and_forks(self, detail: LineageDetail) -> Steps[None]:
         prober = self._prober

@@ -9,15 +9,22 @@ from typing import Final
 
 import attrs
 
+from rafka.client.dead_letters.letters import (
+    QUEUE_NAME,
+    QUEUE_SETTING,
+    SHARE_PREFIX,
+    DeadLetter,
+    record_bytes,
+)
+from rafka.client.dead_letters.reader import read_letters
 from rafka.client.errors import check, check_exists
 from rafka.client.network.discovery import fetch_metadata
 from rafka.client.network.topology import Topology
 from rafka.client.offsets import EARLIEST, LATEST, TopicPartition
-from rafka.client.reports.dead_letters import QUEUE_NAME, QUEUE_SETTING, SHARE_PREFIX, origin_of
 from rafka.client.reports.groups import SHARE
 from rafka.client.reports.lag import committed_in
 from rafka.client.reports.lineage.report import declared_queues
-from rafka.client.reports.records import fetch_batches, offsets_at
+from rafka.client.reports.records import offsets_at
 from rafka.client.reports.why.model import GroupProgress, LetterFacts, RecordReport
 from rafka.client.script import PROBE_MS, Steps, call
 from rafka.core.api.describe_configs_request import DescribeConfigsRequest, DescribeConfigsResource
@@ -26,7 +33,6 @@ from rafka.core.api.list_groups_request import ListGroupsRequest
 from rafka.core.api.list_groups_response import ListGroupsResponse
 from rafka.core.metadata.image import GROUP
 from rafka.core.record.compression import Codecs
-from rafka.core.record.reader import Headers
 
 QUEUES_MAX: Final = 50
 LETTERS_MAX: Final = 100_000
@@ -60,12 +66,12 @@ def add_groups(topology: Topology, report: RecordReport) -> Steps[None]:
         )
 
 
-def letter_facts(headers: Headers) -> LetterFacts | None:
+def letter_facts(letter: DeadLetter) -> LetterFacts | None:
     """Return the record that a dead letter names; None for any other record."""
-    if not headers or (origin := origin_of(headers)) is None:
+    if letter.origin is None:
         return None
-    count = dict(headers).get(f"{SHARE_PREFIX}delivery.count") or b""
-    return LetterFacts(*origin[:5], int(count) if count.isdigit() and len(count) < 10 else None)
+    count = dict(letter.headers).get(f"{SHARE_PREFIX}delivery.count") or b""
+    return LetterFacts(*letter.origin[:5], int(count) if count.isdigit() and len(count) < 10 else None)
 
 
 def add_dead_letters(
@@ -143,33 +149,23 @@ class _LetterSearch:
                 return False
         return True
 
-    def _partition(self, topic_partition: TopicPartition, offset: int, end: int) -> Steps[bool]:
+    def _partition(self, partition: TopicPartition, offset: int, end: int) -> Steps[bool]:
         """Search a range of offsets. Return False if the budget has run out before its end."""
-        report = self.report
-        while 0 <= offset < end and (
-            batches := (yield from fetch_batches(self.topology, topic_partition, offset, 1 << 18))
-        ):
-            for batch in batches:
-                for key, value, headers, _, letter_offset in batch.rows(self.codecs, offset, end):
-                    if self.is_spent:
-                        return False
-                    self.letters += 1
-                    self.size_bytes += sum(
-                        len(content or b"") for content in (key, value, *dict(headers).values())
+        wanted = *self.report.place, self.report.offset
+        while 0 <= offset < end:
+            letters, offset = yield from read_letters(
+                self.topology, partition, range(offset, end), self.codecs
+            )
+            if not letters:
+                break
+            for letter in letters:
+                if self.is_spent:
+                    return False
+                self.letters += 1
+                self.size_bytes += record_bytes(letter)
+                facts = letter_facts(letter)
+                if facts and (facts.topic, facts.partition, facts.offset) == wanted:
+                    self.report.dead_letters.append(
+                        LetterFacts(*partition, letter.offset, facts.consumer, facts.reason, facts.deliveries)
                     )
-                    letter = letter_facts(headers)
-                    if letter and (letter.topic, letter.partition, letter.offset) == (
-                        *report.place,
-                        report.offset,
-                    ):
-                        report.dead_letters.append(
-                            LetterFacts(
-                                *topic_partition,
-                                letter_offset,
-                                letter.consumer,
-                                letter.reason,
-                                letter.deliveries,
-                            )
-                        )
-            offset = max(offset, batches[-1].header.last_offset) + 1
         return True

@@ -2,6 +2,7 @@
 
 from collections.abc import Sequence
 
+from rafka.client.dead_letters.letters import dead_letter
 from rafka.client.errors import check_exists
 from rafka.client.network.discovery import fetch_metadata
 from rafka.client.network.topology import Topology
@@ -85,4 +86,4 @@ def _add_batch(report: RecordReport, batch: FetchedBatch, codecs: Codecs) -> Non
         for key, value, headers, timestamp, _ in rows:
             key_bytes, value_bytes = (None if content is None else len(content) for content in (key, value))
             report.record = RecordFacts(timestamp, key_bytes, value_bytes, len(headers))
-            report.dead_letter_of = letter_facts(headers)
+            report.dead_letter_of = letter_facts(dead_letter(report.place, rows[0]))

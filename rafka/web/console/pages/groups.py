@@ -10,11 +10,11 @@ from math import inf
 from starlette.responses import Response
 
 from rafka.client.admin import GROUP
+from rafka.client.dead_letters.letters import QUEUE_SETTING
 from rafka.client.errors import ClientError, NotAuthorized, check
 from rafka.client.group.requests import find_coordinator
 from rafka.client.network.topology import Topology
 from rafka.client.offsets import EARLIEST, TopicPartition
-from rafka.client.reports.dead_letters import QUEUE_SETTING
 from rafka.client.reports.descriptions import GroupListing, MemberDescription, offline_partitions
 from rafka.client.reports.groups import SHARE
 from rafka.client.reports.lag import GroupLag, PartitionLag, committed_in, group_lag

@@ -10,8 +10,8 @@ from urllib.parse import quote
 
 from starlette.responses import Response, StreamingResponse
 
+from rafka.client.dead_letters.letters import origin_of
 from rafka.client.errors import ClientError
-from rafka.client.reports.dead_letters import origin_of
 from rafka.core.errors import RafkaError
 from rafka.core.record.reader import RecordRow
 from rafka.formats.envelope import write_envelopes

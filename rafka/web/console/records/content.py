@@ -18,7 +18,7 @@ from typing import NamedTuple
 from urllib.parse import unquote
 from uuid import UUID
 
-from rafka.client.reports.dead_letters import EXCEPTION_TEXT
+from rafka.client.dead_letters.letters import EXCEPTION_TEXT
 from rafka.core.errors import RafkaError
 from rafka.core.record.reader import Headers, RecordRow
 from rafka.core.record.schema_id import schema_id_of

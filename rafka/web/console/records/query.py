@@ -10,9 +10,9 @@ from contextlib import suppress
 from typing import TYPE_CHECKING
 from uuid import UUID
 
+from rafka.client.dead_letters.letters import origin_of
 from rafka.client.errors import NotAuthorized
 from rafka.client.offsets import EARLIEST, LATEST, TopicPartition, ask_leaders
-from rafka.client.reports.dead_letters import origin_of
 from rafka.client.reports.records import FetchedBatch, fetch_batches, next_record
 from rafka.client.views import ANY_FIELD, APPLICATION_PREFIX, ViewLineage
 from rafka.core.record.reader import Headers, RecordRow

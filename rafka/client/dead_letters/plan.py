@@ -1,0 +1,110 @@
+"""Says beforehand what a redrive would send, and who would get the records again."""
+
+from collections import Counter
+from collections.abc import Mapping
+
+import attrs
+
+from rafka.client.dead_letters.letters import DeadLetter, LetterContent
+from rafka.client.dead_letters.progress import RedriveProgress, read_progress
+from rafka.client.dead_letters.queues import program_graph
+from rafka.client.dead_letters.reader import visit_letters
+from rafka.client.dead_letters.share_groups import setting_of
+from rafka.client.dead_letters.sources import redrive_refusal
+from rafka.client.network.topology import Topology
+from rafka.client.offsets import TopicPartition
+from rafka.client.reports.lineage.graph import READS
+from rafka.client.reports.topic_scan import offset_ranges
+from rafka.client.script import Steps
+from rafka.core.metadata.image import TOPIC
+from rafka.core.record.compression import Codecs
+from rafka.formats.units import counted
+
+STEPS_REPEAT = (
+    "A record that has failed in a later step of a topology is sent as it is in the source topic, so all steps run "
+    "again. Those that had succeeded will count or write it twice."
+)
+
+
+@attrs.define
+class RedrivePlan:
+    """What a redrive would do. Whether the source records still exist shows only during the redrive."""
+
+    ranges: Mapping[TopicPartition, range]
+    """The offsets of the queue that the redrive covers."""
+    is_partial: bool = False
+    """Whether a limit has left later letters out."""
+    targets: Counter[str] = attrs.Factory(Counter)
+    """The number of letters for each source topic."""
+    refusals: Counter[str] = attrs.Factory(Counter)
+    """The number of letters that will be skipped for each reason."""
+    readers: dict[str, list[str]] = attrs.Factory(dict)
+    """The programs and groups that read each source topic."""
+    warnings: list[str] = attrs.Factory(list)
+
+    def effects(self) -> list[str]:
+        """Return the sentences that a user should read before confirming."""
+        sentences = [
+            f"Every reader of {topic} gets the records again: {', '.join(readers) or 'none is known'}."
+            for topic, readers in self.readers.items()
+        ]
+        sentences += [
+            f"{counted(count, 'letter')} will be skipped. Such a letter {reason}."
+            for reason, count in self.refusals.items()
+        ]
+        return sentences + self.warnings
+
+
+def plan_all(
+    topology: Topology, queue: str, codecs: Codecs, offsets_max: int | None = None
+) -> Steps[RedrivePlan]:
+    """Plan to redrive the letters that wait in a queue now."""
+    logs = yield from offset_ranges(topology, queue)
+    progress = yield from read_progress(topology, list(logs))
+    waiting = {partition: progress[partition].rest(log) for partition, log in logs.items()}
+    room = offsets_max or sum(map(len, waiting.values()))
+    ranges = {}
+    for partition, offsets in waiting.items():
+        ranges[partition] = offsets[:room]
+        room -= len(ranges[partition])
+    plan = RedrivePlan(ranges, is_partial=ranges != waiting)
+    yield from _fill(topology, plan, progress, codecs)
+    return plan
+
+
+def plan_one(
+    topology: Topology, partition: TopicPartition, offset: int, codecs: Codecs
+) -> Steps[RedrivePlan]:
+    """Plan to redrive one letter, whether or not it was redriven before."""
+    plan = RedrivePlan({partition: range(offset, offset + 1)})
+    yield from _fill(topology, plan, {partition: RedriveProgress()}, codecs)
+    return plan
+
+
+def _fill(
+    topology: Topology, plan: RedrivePlan, progress: Mapping[TopicPartition, RedriveProgress], codecs: Codecs
+) -> Steps[None]:
+    def count(letter: DeadLetter) -> None:
+        if progress[letter.queue].has_passed(letter.offset):
+            return
+        if reason := redrive_refusal(letter):
+            plan.refusals[reason] += 1
+            return
+        assert letter.origin is not None
+        plan.targets[letter.origin.topic] += 1
+        if letter.content is LetterContent.INTERMEDIATE and STEPS_REPEAT not in plan.warnings:
+            plan.warnings.append(STEPS_REPEAT)
+
+    for partition, offsets in plan.ranges.items():
+        yield from visit_letters(topology, partition, offsets, codecs, count)
+    if not plan.targets:
+        return
+    graph = yield from program_graph(topology, codecs)
+    policies = yield from setting_of(TOPIC, plan.targets, "cleanup.policy")
+    for topic in sorted(plan.targets):
+        plan.readers[topic] = [node.title for node, role in graph.users(topic) if role == READS]
+        if "compact" in policies.get(topic, ""):
+            plan.warnings.append(f"{topic} is compacted, so each record replaces any newer value of its key.")
+    plan.warnings += [
+        f"The {subject} could not be checked: {reason}." for subject, reason in graph.gaps.items()
+    ]

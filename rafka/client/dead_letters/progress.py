@@ -1,0 +1,191 @@
+"""Stores which dead letters were redriven, as the committed offsets of the group `rafka-redrive.QUEUE`.
+
+A partition's offset is the position before which all letters were sent or skipped. The offset's metadata lists the
+later letters that were sent, and then the batch that is being sent, if any.
+"""
+
+import re
+from collections.abc import Iterable, Sequence
+from typing import Final, NamedTuple
+
+from rafka.client.dead_letters.letters import REDRIVE_GROUP_PREFIX
+from rafka.client.errors import ClientError, check
+from rafka.client.group.protocol import subscription_of
+from rafka.client.group.requests import (
+    STALE_MEMBER,
+    commit_request,
+    find_coordinator,
+    offset_fetch_request,
+    read_offsets,
+)
+from rafka.client.network.topology import Topology
+from rafka.client.offsets import Position, TopicPartition
+from rafka.client.script import Steps, call
+from rafka.core.api.join_group_request import JoinGroupRequest, JoinGroupRequestProtocol
+from rafka.core.api.join_group_response import JoinGroupResponse
+from rafka.core.api.leave_group_request import LeaveGroupRequest, MemberIdentity
+from rafka.core.api.leave_group_response import LeaveGroupResponse
+from rafka.core.api.offset_commit_response import OffsetCommitResponse
+from rafka.core.api.offset_fetch_response import OffsetFetchResponse
+from rafka.core.api.sync_group_request import SyncGroupRequest
+from rafka.core.api.sync_group_response import SyncGroupResponse
+
+METADATA_CHARS_MAX: Final = 4096
+"""The default of offset.metadata.max.bytes."""
+INSTANCE_ID: Final = "redrive"
+SESSION_MS: Final = 45_000
+JOIN_LANE: Final = "redrive"
+"""A broker delays the first join of a group, which must not hold up the client's other requests."""
+# Consoles up to 0.3.0 take every number in the metadata for a redriven letter, so a batch is written without digits.
+_HIDE_DIGITS: Final = str.maketrans("0123456789", "abcdefghij")
+_SHOW_DIGITS: Final = str.maketrans("abcdefghij", "0123456789")
+
+
+class PendingBatch(NamedTuple):
+    """A batch of failed records that a redrive may or may not have appended."""
+
+    producer_id: int
+    """A producer id that is used only for this batch."""
+    started_ms: int
+    offsets: tuple[int, ...]
+    """The offsets of the letters."""
+
+
+class RedriveProgress(NamedTuple):
+    """Which letters of one partition of a queue were redriven."""
+
+    position: int = 0
+    """Every letter before this offset was sent or skipped."""
+    singles: frozenset[int] = frozenset()
+    """The offsets from `position` on that were redriven."""
+    pending: PendingBatch | None = None
+
+    @classmethod
+    def parse(cls, position: int, metadata: str) -> "RedriveProgress":
+        """Read the progress from a committed offset."""
+        singles_text, _, batch_text = metadata.partition(";")
+        singles = frozenset(position + distance for distance in _numbers_in(singles_text))
+        match _numbers_in(batch_text.translate(_SHOW_DIGITS)):
+            case [producer_id, started_ms, first, *distances]:
+                offsets = first, *(first + distance for distance in distances)
+                return cls(position, singles, PendingBatch(producer_id, started_ms, offsets))
+            case _:
+                return cls(position, singles)
+
+    @property
+    def metadata(self) -> str:
+        """The text that is committed with the position. Offsets are written as distances, to save room."""
+        text = ",".join(str(offset - self.position) for offset in sorted(self.singles))
+        if self.pending is None:
+            return text
+        producer_id, started_ms, (first, *others) = self.pending
+        numbers = producer_id, started_ms, first, *(offset - first for offset in others)
+        return f"{text};{','.join(map(str, numbers)).translate(_HIDE_DIGITS)}"
+
+    @property
+    def room(self) -> int:
+        """The number of further letters that the metadata can certainly list, beside the head of a pending batch."""
+        return (METADATA_CHARS_MAX - len(self.metadata) - 100) // 20
+
+    def has_passed(self, offset: int) -> bool:
+        return offset < self.position or offset in self.singles
+
+    def waiting(self, log: range) -> int:
+        """Return the number of offsets in a range that no redrive has passed."""
+        rest = self.rest(log)
+        return len(rest) - sum(offset in rest for offset in self.singles)
+
+    def rest(self, log: range) -> range:
+        return range(max(log.start, self.position), log.stop)
+
+    def moved(self, position: int = 0, singles: Iterable[int] = ()) -> "RedriveProgress":
+        """Return the progress at a later position, with further single letters and without a pending batch."""
+        position = max(position, self.position)
+        return RedriveProgress(
+            position, frozenset(offset for offset in (*self.singles, *singles) if offset >= position)
+        )
+
+
+def _numbers_in(text: str) -> list[int]:
+    return list(map(int, re.findall("[0-9]{1,19}", text)))
+
+
+def read_progress(
+    topology: Topology, partitions: Sequence[TopicPartition]
+) -> Steps[dict[TopicPartition, RedriveProgress]]:
+    """Return the progress in partitions of one queue, which the topology must know."""
+    progress = dict.fromkeys(partitions, RedriveProgress())
+    if not partitions:
+        return progress
+    group = REDRIVE_GROUP_PREFIX + partitions[0].topic
+    node = yield from find_coordinator(topology, group)
+    request = offset_fetch_request(topology, group, partitions)
+    response = yield from call(request, OffsetFetchResponse, node=node)
+    metadata = {
+        result.partition_index: result.metadata or ""
+        for topic in response.groups[0].topics
+        for result in topic.partitions
+    }
+    for partition, (position, _) in read_offsets(topology, response, group).items():
+        progress[partition] = RedriveProgress.parse(position, metadata[partition.partition])
+    return progress
+
+
+class ProgressWriter(NamedTuple):
+    """The only client that may store a queue's progress.
+
+    All writers join the queue's group with the same static member id, so each fences the one before it.
+    """
+
+    group: str
+    coordinator: int
+    member_id: str
+    generation: int
+
+    @classmethod
+    def take_over(cls, topology: Topology, queue: str) -> Steps["ProgressWriter"]:
+        """Become the writer of a queue's progress."""
+        group = REDRIVE_GROUP_PREFIX + queue
+        node = yield from find_coordinator(topology, group)
+        join = JoinGroupRequest(
+            group_id=group,
+            session_timeout_ms=SESSION_MS,
+            rebalance_timeout_ms=SESSION_MS,
+            group_instance_id=INSTANCE_ID,
+            protocol_type="consumer",
+            protocols=[JoinGroupRequestProtocol(name="range", metadata=subscription_of([queue]))],
+        )
+        joined = yield from call(join, JoinGroupResponse, node=node, lane=JOIN_LANE)
+        _check(joined.error_code, group)
+        sync = SyncGroupRequest(
+            group_id=group,
+            generation_id=joined.generation_id,
+            member_id=joined.member_id,
+            group_instance_id=INSTANCE_ID,
+            protocol_type="consumer",
+            protocol_name="range",
+        )
+        _check((yield from call(sync, SyncGroupResponse, node=node)).error_code, group)
+        return cls(group, node, joined.member_id, joined.generation_id)
+
+    def store(self, topology: Topology, partition: TopicPartition, progress: RedriveProgress) -> Steps[None]:
+        """Commit the progress in one partition. A commit also counts as the member's heartbeat."""
+        offsets = {partition: Position(progress.position)}
+        request = commit_request(topology, self.group, offsets, self.member_id, self.generation, INSTANCE_ID)
+        request.topics[0].partitions[0].committed_metadata = progress.metadata
+        response = yield from call(request, OffsetCommitResponse, node=self.coordinator)
+        _check(response.topics[0].partitions[0].error_code, self.group)
+
+    def leave(self) -> Steps[None]:
+        """Leave the group. If the broker refuses, the membership expires or is already replaced."""
+        member = MemberIdentity(member_id=self.member_id, group_instance_id=INSTANCE_ID)
+        request = LeaveGroupRequest(group_id=self.group, members=[member])
+        yield from call(request, LeaveGroupResponse, node=self.coordinator)
+
+
+def _check(code: int, group: str) -> None:
+    if code in STALE_MEMBER:
+        raise ClientError(
+            "another redrive of this queue has taken over, or this one has stalled: it is safe to repeat it"
+        )
+    check(code, f"the offsets of group {group}", resource=group)

@@ -1,0 +1,87 @@
+"""Restores the failed record that a dead letter stands for, from the letter or from the source topic."""
+
+from rafka.client.dead_letters.letters import (
+    SHARE_PREFIX,
+    VIEW_FORMAT,
+    DeadLetter,
+    LetterContent,
+    LetterOrigin,
+)
+from rafka.client.errors import check
+from rafka.client.network.discovery import fetch_metadata
+from rafka.client.network.topology import Topology
+from rafka.client.offsets import TopicPartition
+from rafka.client.reports.records import fetch_batches
+from rafka.client.script import Steps
+from rafka.core.errors import ErrorCode
+from rafka.core.record.builder import Record
+from rafka.core.record.compression import Codecs
+from rafka.core.record.reader import RecordRow
+
+NO_ORIGIN = "has no headers that name its origin"
+
+
+def redrive_refusal(letter: DeadLetter) -> str | None:
+    """Return why a letter of this kind is never redriven, as a phrase that follows "the letter"; otherwise None."""
+    if letter.convention == VIEW_FORMAT:
+        return (
+            "is from a view, which would fail on the record again, and count it twice once corrected: "
+            "use CREATE OR REPLACE to read the topic anew"
+        )
+    return NO_ORIGIN if letter.origin is None else None
+
+
+class SourceRecords:
+    """A reader of the records that letters stand for. It caches metadata, so each attempt needs a new reader."""
+
+    def __init__(self, topology: Topology, codecs: Codecs) -> None:
+        self._topology = topology
+        self._codecs = codecs
+        self._partition_counts: dict[str, int] = {}
+        self._batch: dict[tuple[TopicPartition, int], RecordRow] = {}
+
+    def failed_record(self, letter: DeadLetter) -> Steps[Record | str]:
+        """Return the exact key, value and headers of a letter's record, or a phrase that says why they are lost."""
+        origin = letter.origin
+        if origin is None:
+            return NO_ORIGIN
+        if origin.partition >= (yield from self._partition_count(origin.topic)):
+            return f"came from {origin.topic_partition}, which no longer exists"
+        is_copy = letter.content is LetterContent.COPY
+        # A share group's copy lacks the record's headers.
+        if not is_copy or letter.convention == SHARE_PREFIX:
+            original = yield from self.record_at(origin)
+            if original is not None and _may_stand_for(letter, original):
+                return Record(original.key, original.value, original.headers)
+        if not is_copy:
+            return "holds no copy of its record, which is deleted"
+        headers = tuple(header for header in letter.headers if not header[0].startswith(origin.prefix))
+        return Record(letter.key, letter.value, headers)
+
+    def record_at(self, origin: LetterOrigin) -> Steps[Record | None]:
+        """Return the record at a position. Its batch is kept, since the next letter is usually of the same one."""
+        partition = origin.topic_partition
+        if (partition, origin.offset) not in self._batch:
+            batches = yield from fetch_batches(self._topology, partition, origin.offset, 1)
+            rows = batches[0].rows(self._codecs, 0, batches[0].header.last_offset + 1) if batches else []
+            self._batch = {(partition, row[4]): row for row in rows}
+        row = self._batch.get((partition, origin.offset))
+        return None if row is None else Record(*row)
+
+    def _partition_count(self, topic: str) -> Steps[int]:
+        if topic not in self._partition_counts:
+            (metadata,) = (yield from fetch_metadata([topic], self._topology)).topics
+            if metadata.error_code != ErrorCode.UNKNOWN_TOPIC_OR_PARTITION:
+                check(metadata.error_code, topic)
+            self._partition_counts[topic] = len(metadata.partitions)
+        return self._partition_counts[topic]
+
+
+def _may_stand_for(letter: DeadLetter, original: Record) -> bool:
+    """Whether a letter fits the record at its origin. If the topic was created again, another record is there."""
+    pairs = (original.key, letter.key), (original.value, letter.value)
+    if letter.content is LetterContent.COPY:
+        return all(whole == copy for whole, copy in pairs)
+    if letter.content is LetterContent.TRUNCATED:
+        return all((whole or b"").startswith(part or b"") for whole, part in pairs)
+    return True

@@ -1,0 +1,161 @@
+"""A redrive sends each record once, wherever it is interrupted. The readers here also see uncommitted records."""
+
+import os
+import re
+import time
+from itertools import count
+
+import pytest
+
+from rafka.client import ClientError, Producer, Unanswered
+from rafka.client.dead_letters.letters import SHARE_PREFIX
+from rafka.client.dead_letters.progress import PendingBatch, RedriveProgress
+from rafka.client.dead_letters.queues import describe_queues
+from rafka.client.dead_letters.redrive import RESUMABLE_MS, Redrive
+from rafka.core.api.offset_commit_request import OffsetCommitRequest
+from rafka.core.api.produce_request import ProduceRequest
+from rafka.net.compression import Compression
+
+CODECS = Compression()
+WRITES = (ProduceRequest, OffsetCommitRequest)
+
+
+class Shop:
+    """A topic with two partitions, and a queue of letters that only point to its records."""
+
+    def __init__(self, live, admin, topic):
+        self.live, self.admin, self.topic, self.queue = live, admin, topic, f"dlq.{topic}"
+        live.create_topic(self.queue, 1)
+
+    def fail(self, *values, partitions=2, letters=1):
+        with Producer(self.live.bootstrap, linger_ms=0) as producer:
+            for index, value in enumerate(values):
+                sent = producer.send(self.topic, value, partition=index % partitions)
+                facts = {"topic": self.topic, "partition": sent.partition, "offset": sent.offset}
+                for _ in range(letters):
+                    producer.enqueue(
+                        self.queue, None, headers={SHARE_PREFIX + k: str(v) for k, v in facts.items()}
+                    )
+
+    def redrive(self, wrap=lambda script: script, age_ms=0):
+        job, now_ms = Redrive(self.queue, CODECS), int(time.time() * 1000) - age_ms
+        while self.admin.perform(
+            lambda cluster: wrap(job.send_next(cluster.topology, {0: 9999}, now_ms)), "test"
+        ):
+            pass
+        return job
+
+    def values(self):
+        return sorted(value for _, value in self.live.records(self.topic))
+
+
+@pytest.fixture
+def shop(live, live_admin, own):
+    return Shop(live, live_admin, own)
+
+
+def after(number, action, kinds=WRITES):
+    """Return a wrapper of scripts that runs the script `action()` once the broker has carried out a given write."""
+    writes = count()
+
+    def wrap(script):
+        reply = None
+        while True:
+            try:
+                step = script.send(reply)
+            except StopIteration as end:
+                return end.value
+            reply = yield step
+            request = (step[0] if isinstance(step, list) else step).request
+            if isinstance(request, kinds) and next(writes) == number:
+                yield from action()
+
+    return wrap
+
+
+def kill():
+    raise ClientError("killed")
+
+
+def lose_response():
+    raise Unanswered("lost")
+
+
+@pytest.mark.parametrize("write", range(7))
+def test_an_interrupted_redrive_is_completed_by_the_next(shop, write):
+    shop.fail(*"abcd", letters=2)
+    with pytest.raises(ClientError, match="killed"):
+        shop.redrive(after(write, kill))
+    shop.redrive()
+    assert b"".join(shop.values()) == b"aabbccdd"
+
+
+@pytest.mark.parametrize("write", range(7))
+def test_a_redrive_goes_on_after_a_lost_response(shop, write):
+    shop.fail(*"abcd", letters=2)
+    job = shop.redrive(after(write, lose_response))
+    assert (b"".join(shop.values()), len(job.sent), len(job.skipped)) == (b"aabbccdd", 4, 4)
+
+
+@pytest.mark.parametrize("write", range(3))
+def test_a_second_redrive_fences_the_first(shop, write):
+    def overtake():
+        return Redrive(shop.queue, CODECS).send_next(topology, {0: 4}, int(time.time() * 1000))
+
+    topology = shop.admin.machine.cluster.topology
+    shop.fail(*"abcd")
+    with pytest.raises(ClientError, match="another redrive"):
+        shop.redrive(after(write, overtake))
+    assert b"".join(shop.values()) == b"aabbccdd"
+
+
+def test_a_batch_is_not_repeated_after_some_of_its_sources_were_deleted(shop):
+    shop.fail(*"ab", partitions=1)
+    with pytest.raises(ClientError, match="killed"):
+        shop.redrive(after(0, kill, ProduceRequest))
+    shop.admin.delete_records({(shop.topic, 0): 1})
+    shop.redrive()
+    assert b"".join(shop.values()) == b"abb"
+
+
+def test_a_batch_whose_producer_may_have_expired_is_skipped(shop):
+    shop.fail("a")
+    with pytest.raises(ClientError, match="killed"):
+        shop.redrive(after(0, kill), age_ms=RESUMABLE_MS + 1000)
+    assert "too long ago" in shop.redrive().skipped[0, 0]
+    assert shop.values() == [b"a"]
+
+
+def test_a_refused_record_does_not_hold_up_the_others(shop):
+    shop.fail("a", os.urandom(5000), "b", partitions=1)
+    shop.admin.alter_configs(shop.topic, {"max.message.bytes": "1000"})
+    job = shop.redrive()
+    assert (job.sent, list(job.skipped)) == ({(0, 0): 3, (0, 2): 4}, [(0, 1)])
+
+
+def test_a_new_topic_of_the_same_name_has_other_records_at_the_same_offsets(shop):
+    shop.fail("old")
+    shop.redrive()
+    shop.admin.delete_topic(shop.topic)
+    shop.live.create_topic(shop.topic, 2)
+    shop.fail("new")
+    shop.redrive()
+    assert shop.values() == [b"new"] * 2
+
+
+def test_many_letters_take_several_steps(shop):
+    def waiting():
+        queues = shop.admin.perform(lambda cluster: describe_queues(cluster.topology, CODECS), "test")
+        return [(queue.waiting, queue.is_exact) for queue in queues if queue.topic == shop.queue]
+
+    values = [b"%d" % number for number in range(250)]
+    shop.fail(*values, letters=3)
+    assert waiting() == [(750, True)]
+    shop.redrive()
+    assert (shop.values(), waiting()) == (sorted(values * 2), [(0, True)])
+
+
+def test_an_older_console_does_not_take_a_pending_batch_for_redriven_letters():
+    progress = RedriveProgress(10, frozenset([12]), PendingBatch(1 << 62, 1_800_000_000_000, (3, 11, 15)))
+    assert RedriveProgress.parse(10, progress.metadata) == progress
+    assert re.findall("[0-9]{1,18}", progress.metadata) == ["2"]
