@@ -17,7 +17,7 @@ from rafka.core.errors import ConfigError
 from rafka.core.security.sasl.jaas import format_jaas, parse_jaas
 from rafka.core.security.sasl.scram import SCRAM_MECHANISMS
 from rafka.hosting.ports import HOST
-from rafka.io.secure_setup import ADMIN, PROTOCOL_MAP, initial_user
+from rafka.io.secure_settings import ADMIN, PROTOCOL_MAP, initial_user
 
 SASL_PROTOCOL = "SASL_PLAINTEXT"
 HELPER_LISTENER = "TEST_HELPERS"

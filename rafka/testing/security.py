@@ -12,7 +12,8 @@ from rafka.client.security.settings import ClientSecurity
 from rafka.core.config.security.sasl import FAILURE_DELAY
 from rafka.core.errors import ConfigError
 from rafka.io.entropy import SystemEntropy
-from rafka.io.secure_setup import ADMIN, NODE, SecureSetup
+from rafka.io.secure_settings import ADMIN, NODE
+from rafka.io.secure_setup import prepare_secure_setup
 from rafka.io.storage.datadir import secure_dir_of
 from rafka.testing.client import SecurePort, ask
 from rafka.testing.routes import Routes
@@ -56,7 +57,7 @@ class DeploymentSecurity:
     def complete(self, given: Mapping[str, str]) -> dict[str, str]:
         """Return a node's settings with TLS, SCRAM and ACLs on."""
         with _real_datetime_classes():
-            self._setup = SecureSetup(self._directory, {FAILURE_DELAY: "0", **given})
+            self._setup = prepare_secure_setup(self._directory, {FAILURE_DELAY: "0", **given})
         self.logins.setdefault(ADMIN, self._setup.login(ADMIN, self._setup.password))
         return self._setup.settings
 

@@ -12,7 +12,7 @@ from rafka import testing
 from rafka.cli.main import rafka
 from rafka.cli.settings.files import read_config
 from rafka.client import Admin, AuthenticationFailed, NotAuthorized, Producer
-from rafka.io.secure_setup import SecureSetup
+from rafka.io.secure_setup import prepare_secure_setup
 from rafka.tls.authority import hosts_of
 from rafka.tls.stores import key_pair_of, read_stores
 from tests.clients.support import PATIENCE
@@ -76,7 +76,7 @@ def test_existing_data_is_secured_and_a_changed_password_outlasts_a_restart(tmp_
 
 def test_the_certificate_names_the_advertised_host(tmp_path):
     given = {"listeners": "OUTSIDE://127.0.0.1:0", "advertised.listeners": "OUTSIDE://broker.test:1"}
-    settings = SecureSetup(str(tmp_path), given).settings
+    settings = prepare_secure_setup(str(tmp_path), given).settings
     assert "broker.test" in hosts_of(key_pair_of(read_stores(settings), {}).chain[0])
 
 

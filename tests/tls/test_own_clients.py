@@ -7,7 +7,7 @@ import pytest
 from rafka.cli.web.broker_trust import BrokerTrust
 from rafka.connect.connectors.endpoints import TlsFiles
 from rafka.core.config.settings import Settings
-from rafka.io.secure_setup import SecureSetup
+from rafka.io.secure_setup import prepare_secure_setup
 from rafka.io.tls.listeners import TlsListeners
 from rafka.tls.authority import LOCAL_HOSTS, as_pem, issue, new_authority
 from rafka.tls.contexts import client_context, renewed_client_context, server_context
@@ -92,15 +92,17 @@ def test_the_console_trusts_what_its_broker_serves_while_a_renewal_is_refused(re
 )
 def test_the_administrators_files_trust_a_companys_certificate(prefix, issuers, clients, doubts, tmp_path):
     own = {prefix + name: text for name, text in key_store(tmp_path, SERVER, *issuers).items()}
-    setup = SecureSetup(str(tmp_path / "keys"), {"listeners": "SASL_SSL://localhost:1"} | own | clients)
+    setup = prepare_secure_setup(
+        str(tmp_path / "keys"), {"listeners": "SASL_SSL://localhost:1"} | own | clients
+    )
     setup.publish("localhost:1")
     properties = setup.login("admin", "x").properties
     assert (accepts(properties, SERVER), accepts(properties, STRANGER)) == (True, False)
-    assert len(list(setup.doubts("localhost"))) == doubts
-    assert "not valid for other.test" in next(setup.doubts("other.test"))
+    assert len(list(setup.trust.warnings("localhost"))) == doubts
+    assert "not valid for other.test" in next(setup.trust.warnings("other.test"))
 
 
 def test_the_administrator_trusts_the_development_authority_beside_one_for_clients(tmp_path):
-    setup = SecureSetup(str(tmp_path), {"listeners": "SASL_SSL://localhost:1"} | CLIENTS)
+    setup = prepare_secure_setup(str(tmp_path), {"listeners": "SASL_SSL://localhost:1"} | CLIENTS)
     handshake(client_context(setup.login("admin", "x").properties), server_context(setup.settings))
-    assert list(setup.doubts("localhost")) == []
+    assert list(setup.trust.warnings("localhost")) == []

@@ -13,7 +13,8 @@ from rafka.client.security import export
 from rafka.core.errors import ConfigError, RafkaError
 from rafka.formats.address import split_address
 from rafka.io.broker import DEFAULT_LISTEN
-from rafka.io.secure_setup import ADMIN, PROTOCOL, SecureSetup
+from rafka.io.secure_settings import ADMIN, PROTOCOL
+from rafka.io.secure_setup import prepare_secure_setup
 from rafka.io.storage.datadir import secure_dir_of
 
 
@@ -48,7 +49,7 @@ class SecureStart:
             raise RafkaError(f"{directory} is in the data directory: choose another with --secure-dir")
         self._had_data = Path(data_dir, "meta.properties").exists()
         self._advertised = advertise if advertise is not None and split_address(advertise)[1] else None
-        self._setup = SecureSetup(directory, configured)
+        self._setup = prepare_secure_setup(directory, configured)
         self.settings = self._setup.settings
 
     def announce(self, address: str) -> None:
@@ -85,6 +86,6 @@ class SecureStart:
             head += "The password is new: it works only if the data directory had no SCRAM users before.\n"
         head += "".join(
             f"warning: {warning}\n"
-            for warning in setup.doubts(split_address(servers.split(",", maxsplit=1)[0])[0])
+            for warning in setup.trust.warnings(split_address(servers.split(",", maxsplit=1)[0])[0])
         )
         return "\n".join([head, *(f"{title}:\n{indent(text, '    ')}" for title, text in sections.items())])

@@ -10,7 +10,7 @@ from rafka.core.api.describe_user_scram_credentials_request import DescribeUserS
 from rafka.core.api.describe_user_scram_credentials_response import DescribeUserScramCredentialsResponse
 from rafka.core.security.sasl.scram import ITERATIONS_MIN, SCRAM_MECHANISMS
 from rafka.io.entropy import SystemEntropy
-from rafka.io.secure_setup import NODE
+from rafka.io.secure_settings import NODE
 from rafka.web.console.page import PageError, PageRequest
 from rafka.web.console.rendering import url
 
