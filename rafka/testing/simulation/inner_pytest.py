@@ -24,7 +24,8 @@ from rafka.testing.simulation.hashes import UNCHANGED, number_objects
 from rafka.testing.simulation.launch import PytestJob, WorkerVerdict
 from rafka.testing.simulation.plan import SimulationPlan
 from rafka.testing.simulation.plugin import FIXTURE
-from rafka.testing.simulation.run import RunEnd, RunExit, SeedRun, SimulatedTest
+from rafka.testing.simulation.results import RunEnd, RunExit
+from rafka.testing.simulation.run import SeedRun, SimulatedTest
 from rafka.testing.simulation.saved_files import SavedFiles, watch_created_paths
 from rafka.testing.simulation.search import SearchProgress, SetUpSuspected, repeat_seed, search
 from rafka.testing.simulation.standby import Standby

@@ -15,7 +15,7 @@ from rafka.sim.report.run_log import RunLog, RunLogger
 from rafka.sim.report.timeline import page
 from rafka.testing.simulation.cluster import HELPERS
 from rafka.testing.simulation.plan import FAULTS, REPLAY, replay_text
-from rafka.testing.simulation.run import RunEnd, StoryLine
+from rafka.testing.simulation.results import RunEnd, StoryLine
 from rafka.testing.simulation.transport import WRITES
 
 FOLDER = Path(".rafka-sim")

@@ -26,7 +26,8 @@ from rafka.testing.simulation.exit_handlers import ExitHandlers
 from rafka.testing.simulation.hashes import number_objects
 from rafka.testing.simulation.launch import WORKER, WorkerVerdict
 from rafka.testing.simulation.measuring import RunCoverage
-from rafka.testing.simulation.run import RepeatableTest, RunEnd, SeedRun
+from rafka.testing.simulation.results import RunEnd
+from rafka.testing.simulation.run import RepeatableTest, SeedRun
 from rafka.testing.simulation.run_warnings import RunWarning
 from rafka.testing.simulation.shared_files import (
     FileWatch,
