@@ -207,7 +207,8 @@ class ModelCluster:
             end_offset = self.image.offset + 1
             running = [controller.node for controller in self.controllers if controller.is_up]
             return all(
-                node.image.offset + 1 == end_offset and not node.quorum.is_saving for node in running
+                node.image.offset + 1 == end_offset and not node.quorum.snapshotter.is_saving
+                for node in running
             ) and all(broker.fetch_offset >= end_offset for broker in self.brokers.values() if broker.is_up)
 
         self.network.run_until(is_settled)

@@ -28,7 +28,7 @@ from rafka.cli.network.connection import BrokerConnection
 from rafka.client.offsets import TopicPartition as Place
 from rafka.client.offsets import offsets_request
 from rafka.core.api.list_offsets_response import ListOffsetsResponse
-from rafka.core.node.requests.partition_queries import EARLIEST_LOCAL
+from rafka.core.node.requests.list_offsets import EARLIEST_LOCAL
 from rafka.speedups import BUILD
 
 MIB, RECORD_BYTES = 1 << 20, 10_000

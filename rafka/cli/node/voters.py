@@ -172,7 +172,9 @@ def _lines(quorum: "RaftManager", stored: Addresses, voters: Addresses | None, p
     """Describe what is stored, and what the plan may lose."""
     node_id = quorum.config.key.id
     log = quorum.raft.log
-    written = f", written at {iso(quorum.dated_ms)}" if quorum.dated_ms else ""
+    written = (
+        f", written at {iso(quorum.loader.last_timestamp_ms)}" if quorum.loader.last_timestamp_ms else ""
+    )
     yield f"node {node_id} has the metadata up to epoch {log.last_epoch}, offset {log.end_offset}{written}"
     yield f"its voters: {_text(stored)}"
     if plan == "none" and voters is not None:
@@ -204,7 +206,7 @@ def _as_json(quorum: "RaftManager", stored: Addresses) -> dict[str, object]:
         "node": quorum.config.key.id,
         "epoch": quorum.raft.log.last_epoch,
         "end_offset": quorum.raft.log.end_offset,
-        "written": iso(quorum.dated_ms) if quorum.dated_ms else None,
+        "written": iso(quorum.loader.last_timestamp_ms) if quorum.loader.last_timestamp_ms else None,
         "voters": [{"node": voter, "address": join_address(*address)} for voter, address in stored.items()],
         "not_in_sync": _not_in_sync(quorum),
     }

@@ -484,7 +484,7 @@ class Node:
         self.produces.end(now)
         if self.router.bulk is not None:
             self.router.bulk.is_stopping = True
-        self.control.propose_deferred(now)
+        self.control.proposer.propose_deferred(now)
         self.publisher.end(now)
         self.services.end(now)
         self.log_manager.end()

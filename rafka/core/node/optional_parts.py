@@ -47,7 +47,7 @@ def cluster_membership(
         settings,
         control.quorum,
         control.controller,
-        control.tick,
+        control.broker_timer.tick,
         partitions,
         router.clients,
         Uuid(entropy.bytes(16)),

@@ -23,7 +23,7 @@ from rafka.core.api.offset_commit_request import (
 from rafka.core.api.produce_request import PartitionProduceData, ProduceRequest, TopicProduceData
 from rafka.core.config.remote.tiering import IS_TIERED
 from rafka.core.errors import ErrorCode
-from rafka.core.node.requests.partition_queries import LATEST
+from rafka.core.node.requests.list_offsets import LATEST
 from rafka.core.record.batch import split
 from rafka.core.record.builder import Record, build_batch, records_of
 from rafka.core.record.schema_id import SCHEMAS_TOPIC

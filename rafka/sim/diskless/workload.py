@@ -21,7 +21,7 @@ from rafka.core.config.remote import tiering
 from rafka.core.config.setting import INT64_MAX
 from rafka.core.errors import ErrorCode
 from rafka.core.metadata.topics.names import REMOTE_EXTENTS
-from rafka.core.node.requests.partition_queries import EARLIEST, LATEST
+from rafka.core.node.requests.list_offsets import EARLIEST, LATEST
 from rafka.core.record.builder import Record, build_batch
 from rafka.core.time_units import MS
 from rafka.sim.clients.broker_route import RETRY_MS, BrokerRoute, RoutedClients, RoutedScript

@@ -33,7 +33,7 @@ from rafka.core.config.security.erasures import erasure_in, key_hash
 from rafka.core.effects import Unlink
 from rafka.core.errors import ErrorCode
 from rafka.core.log.directory import STRAY
-from rafka.core.node.requests.partition_queries import EARLIEST, LATEST
+from rafka.core.node.requests.list_offsets import EARLIEST, LATEST
 from rafka.core.receipts.documents import ProofKind
 from rafka.core.receipts.requests import proof_request
 from rafka.core.record.builder import Record, build_batch

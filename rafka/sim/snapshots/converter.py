@@ -138,6 +138,9 @@ class Converter:
         current_name = today(kind, name, "methods")
         if not current_name or isinstance(owner, Removed):
             return None  # the method is gone, and `migration.py` replaces the state that refers to it
+        *parts, current_name = current_name.split(".")
+        for part in parts:  # the method has moved into a part of its owner
+            owner = getattr(owner, part)
         if not hasattr(owner, current_name):
             raise MissingRow(f"unknown method {kind.__name__}.{name}", "methods", name, kind)
         return method_of(owner, current_name)
@@ -158,7 +161,7 @@ def name_of(kind: type) -> str:
 
 
 def today(kind: type, name: str, table: str = "fields") -> str:
-    """Return today's name for a field or method of release 0.2.0. For a field, it may be a dotted path or empty."""
+    """Return today's name for a field or method of release 0.2.0. It may be a dotted path or empty."""
     current_name: str = CHANGES[table].get(name_of(kind), {}).get(name, name)
     return current_name
 

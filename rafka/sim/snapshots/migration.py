@@ -54,9 +54,9 @@ from rafka.core.node.quota.stage import _QUOTA_KEYS, _OpenRequest
 from rafka.core.node.replicas.directory_assignments import DirectoryAssignments
 from rafka.core.node.replicas.fetcher import ReplicaFetcher
 from rafka.core.node.replicas.offline_replicas import OfflineReplicas
+from rafka.core.node.requests.delete_records import DelayedDeleteRecords
 from rafka.core.node.requests.groups import GroupCoordinatorService
 from rafka.core.node.requests.leader_hints import LeaderHints
-from rafka.core.node.requests.partition_queries import DelayedDeleteRecords
 from rafka.core.node.services import SERVICES
 from rafka.core.node.share.dead_letters import DeadLetterWriter
 from rafka.core.node.share.handler import ShareFetchHandler
@@ -87,6 +87,7 @@ from rafka.sim.snapshots.converter import RENAMES, AddedFields, Converter
 from rafka.sim.snapshots.copiers import split_copiers
 from rafka.sim.snapshots.fetches import connect_fetches, renew_fetches
 from rafka.sim.snapshots.produces import renew_produces
+from rafka.sim.snapshots.quorum import connect_quorum, restore_boot_stage
 from rafka.sim.snapshots.senders import renew_senders
 from rafka.sim.snapshots.stand_ins import StandIn, read_stand_ins
 from rafka.speedups import require_python_classes
@@ -216,6 +217,8 @@ def _converted(server: StandIn, converter: Converter, quorum_config: str) -> tup
 def _add_new_parts(converter: Converter, node: Node) -> None:
     """Add the parts that the releases lacked, and that depend on other objects: policies, supervision and checks."""
     node.services.supervise()
+    connect_quorum(node)
+    restore_boot_stage(converter, node)
     renew_produces(converter, node)
     connect_fetches(converter, node.fetches)
     node.log_manager.image = node.image
@@ -400,8 +403,8 @@ def _restore_clients(node: Node, *, is_holding: bool) -> None:
     node.router.is_holding = is_holding
     for conn, client in node.router.clients.items():
         node.router.connected(conn, client)
-    queued: deque[Any] = node.control._line
-    node.control._line = deque((request, ClientIdentity(listener, "")) for request, listener in queued)
+    queued: deque[Any] = node.control._queue
+    node.control._queue = deque((request, ClientIdentity(listener, "")) for request, listener in queued)
 
 
 def _bind_alarms(node: Node) -> None:
@@ -420,7 +423,7 @@ def _bind_alarms(node: Node) -> None:
 
 def _alarm_methods(node: Node) -> dict[Hashable, Alarm]:
     methods: dict[Hashable, Alarm] = {
-        ("controller",): node.control.tick,
+        ("controller",): node.control.broker_timer.tick,
         ("groups", -1): node.groups._expire_writes,
         ("housekeeping", "cleaning"): node.log_manager.start_cleaning,
         ("housekeeping", "retention"): node.log_manager.check_retention,
@@ -447,7 +450,7 @@ def _alarm_methods(node: Node) -> dict[Hashable, Alarm]:
 def _bind_timeouts(node: Node) -> None:
     """Pair each parked request with the method that handles its timeout."""
     methods: dict[type, Any] = {
-        DelayedDeleteRecords: node.queries._timed_out,
+        DelayedDeleteRecords: node.queries._deletions._timed_out,
         DelayedFetch: node.fetches._timed_out,
     }
     parked: dict[Any, Any] = node.purgatory._parked

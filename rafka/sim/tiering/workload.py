@@ -30,7 +30,7 @@ from rafka.core.config.setting import INT32_MAX, INT64_MAX
 from rafka.core.errors import ErrorCode
 from rafka.core.metadata.image import TOPIC
 from rafka.core.metadata.topics.names import REMOTE_EXTENTS
-from rafka.core.node.requests.partition_queries import EARLIEST, LATEST
+from rafka.core.node.requests.list_offsets import EARLIEST, LATEST
 from rafka.core.receipts.documents import ProofKind
 from rafka.core.receipts.requests import proof_request
 from rafka.core.record.builder import Record, build_batch

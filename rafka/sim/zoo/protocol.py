@@ -139,15 +139,15 @@ def _off_by_one(plant: Plant) -> None:
 
 @bug("P09", "here", "ListOffsets reports a log start that is one too low", "LV", "LO7", deletes_records=True)
 def _earliest_off(plant: Plant) -> None:
-    from rafka.core.node.requests import partition_queries
+    from rafka.core.node.requests import list_offsets
 
     def special(original: Any, partition: Any, timestamp: int, replica_id: int, result: Any) -> None:
         original(partition, timestamp, replica_id, result)
-        if timestamp == partition_queries.EARLIEST and result.offset > 0:
+        if timestamp == list_offsets.EARLIEST and result.offset > 0:
             plant.hit()
             result.offset -= 1
 
-    plant.patch(partition_queries, "_special", special)
+    plant.patch(list_offsets, "_fill_special_offset", special)
 
 
 @bug(
@@ -160,19 +160,19 @@ def _earliest_off(plant: Plant) -> None:
     journal_bytes=0,
 )
 def _told_early(plant: Plant) -> None:
-    def decide(original: Any, control: Any, decision: Any, now: Now) -> None:
+    def submit(original: Any, control: Any, decision: Any, now: Now, request: Any = None) -> None:
         if decision.records and decision.replies:
             plant.hit()
             control.out.effects += decision.replies
             decision = Decision(decision.records, [])
-        original(control, decision, now)
+        original(control, decision, now, request)
 
-    plant.patch(ControllerRuntime, "_decide", decide)
+    plant.patch(ControllerRuntime, "submit", submit)
 
 
 @bug("P11", "here", "added partitions are lost at a restart", "LV", "MD1", has_admin=True)
 def _forgets_partitions(plant: Plant) -> None:
-    from rafka.core.node.quorum import raft_manager
+    from rafka.core.node.quorum import loader
 
     def decode(original: Any, data: bytes) -> Any:
         message = original(data)
@@ -181,7 +181,7 @@ def _forgets_partitions(plant: Plant) -> None:
             return None
         return message
 
-    plant.patch(raft_manager, "decode", decode)
+    plant.patch(loader, "decode", decode)
 
 
 @bug(

@@ -7,7 +7,7 @@ from rafka.core.api.delete_topics_request import DeleteTopicsRequest
 from rafka.core.events import Terminated
 from rafka.core.metadata import records
 from rafka.core.node import metadata_publisher
-from rafka.core.node.requests import controller
+from rafka.core.node.controller import proposer
 from tests.core.node.brokers import Cluster
 from tests.core.node.datapath.test_produce import batch, only, producing, send
 from tests.core.node.world import World
@@ -23,7 +23,7 @@ DELETION = DeleteTopicsRequest(topic_names=["t"], timeout_ms=1000)
 def small_steps(monkeypatch):
     monkeypatch.setattr(metadata_publisher, "LOGS_A_TURN", 1)
     monkeypatch.setattr(metadata_publisher, "DELETIONS_A_TURN", 1)
-    monkeypatch.setattr(controller, "RECORDS_AT_ONCE", 10)
+    monkeypatch.setattr(proposer, "RECORDS_AT_ONCE", 10)
 
 
 def turn(world):

@@ -444,7 +444,7 @@ def test_a_metadata_snapshot_of_the_documented_number_of_partitions():
     quorum = world.node.quorum
     for _ in range(2):  # the first compiles codecs
         alter(world.connect(), "retention.ms", str(quorum.raft.applied_offset))
-        quorum._bytes_since_snapshot = quorum.config.snapshot_bytes
+        quorum.snapshotter.log_grew(quorum.config.snapshot_bytes)
         with counted() as costs:
             ring(world, quorum._on_alarm)
     assert quorum.raft.log.start_offset == quorum.raft.applied_offset
@@ -483,7 +483,7 @@ def test_a_broker_with_the_documented_number_of_replicas_is_fenced_and_gets_its_
         last.boot()
         fleet.until(lambda: all(13 in one.isr for one in first.image.topic("t").partitions))
         controller.node.control.controller._balance_at = fleet.ns
-        ring(controller, controller.node.control.tick)
+        ring(controller, controller.node.control.broker_timer.tick)
         fleet.wait(100)
         assert all(one.leader == one.replicas[0] for one in first.image.topic("t").partitions)
     assert_short_turns(costs, 200 / 30)

@@ -101,7 +101,9 @@ class FedBroker:
         self.broker.handle(event, now)
 
     def tick(self, now):
-        self.core.out.alarms.clear(self.core.control.tick)  # its own quorum has nothing to decide
+        self.core.out.alarms.clear(
+            self.core.control.broker_timer.tick
+        )  # its own quorum has nothing to decide
         if now.mono >= self.next:
             self.next = MonoNs(now.mono + FEED_NS)
             if self.is_serving and self.world.reaches_controller(self.number):

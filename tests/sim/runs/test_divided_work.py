@@ -9,10 +9,10 @@ from rafka.core.coordinator.group import shard
 from rafka.core.log.formats import producer_snapshot
 from rafka.core.metadata.partitions import elections
 from rafka.core.node import metadata_publisher, node
+from rafka.core.node.controller import proposer
 from rafka.core.node.coordinators import loader
 from rafka.core.node.datapath import backlog, fetch
 from rafka.core.node.replicas import fetcher
-from rafka.core.node.requests import controller
 from rafka.core.node.routing import bulk
 from rafka.core.record.stream import TURN_NS
 from rafka.sim.profile import profile_of, with_nodes
@@ -23,7 +23,7 @@ STEPS = {
     "_serve": backlog.Backlog,
     "_continue": metadata_publisher.MetadataPublisher,
     "drop_stale_slices": fetch.FetchAttempt,
-    "_give_way": controller.ControllerRuntime,
+    "_wait_for_next_turn": proposer.DecisionProposer,
     "_resume": sweep.Sweep,
     "proceed": bulk._BulkRequest,
 }
@@ -34,7 +34,7 @@ def steps(monkeypatch):
     """Lower the limits, and count the steps that they cause."""
     monkeypatch.setattr(metadata_publisher, "LOGS_A_TURN", 1)
     monkeypatch.setattr(metadata_publisher, "DELETIONS_A_TURN", 1)
-    monkeypatch.setattr(controller, "RECORDS_AT_ONCE", 1)
+    monkeypatch.setattr(proposer, "RECORDS_AT_ONCE", 1)
     monkeypatch.setattr(fetch, "WORK_A_TURN", 1)
     monkeypatch.setattr(fetcher, "BATCHES_A_TURN", 2)
     monkeypatch.setattr(backlog, "PORTION_WEIGHT", 1)

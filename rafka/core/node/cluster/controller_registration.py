@@ -81,7 +81,7 @@ class ControllerRegistration:
             node = self.request.controller_id
             self.out.note("warning", "another directory votes", reason=REPLACED.format(node=node), node=node)
         if self.clock is not None:
-            self.clock.dated(self.quorum.dated_ms)
+            self.clock.dated(self.quorum.loader.last_timestamp_ms)
 
 
 def controller_registration_of(

@@ -194,7 +194,7 @@ class ClusterMembership:
     @property
     def fatal_error(self) -> str | None:
         """Return why the node must stop, in one sentence; None: it need not."""
-        if self.quorum.mismatch.is_confirmed:
+        if self.quorum.transport.mismatch.is_confirmed:
             return FATAL_ERRORS[ErrorCode.INCONSISTENT_CLUSTER_ID].format(cluster=self.controller.cluster_id)
         if self.quorum.broken == SUPERSEDED:
             return SUPERSEDED
@@ -209,7 +209,7 @@ class ClusterMembership:
     def compare_clocks(self) -> None:
         """Check the host's clock against the timestamp of the record that has just unfenced the broker."""
         if self.is_broker:
-            self.clock.dated(self.quorum.dated_ms)
+            self.clock.dated(self.quorum.loader.last_timestamp_ms)
 
     def compare_controller_clock(self, now: Now) -> None:
         """Compare the active controller's clock with the brokers' clocks, once per heartbeat interval.

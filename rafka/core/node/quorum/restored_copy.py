@@ -47,7 +47,7 @@ class RestoredCopy:
     def measure_age(self, now: Now) -> None:
         """Take the age of the last metadata record, before this node appends any."""
         if self.is_pending:
-            self._age_ms = max(self._age_ms, now.wall - self.quorum.dated_ms)
+            self._age_ms = max(self._age_ms, now.wall - self.quorum.loader.last_timestamp_ms)
 
     def records(self, now: Now) -> list[Message]:
         """Return the records that skip the epochs and ids which the original cluster may have handed out."""

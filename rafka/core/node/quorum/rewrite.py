@@ -27,7 +27,6 @@ from rafka.core.machine import Address
 from rafka.core.metadata.draft import Draft
 from rafka.core.metadata.image import Image
 from rafka.core.metadata.nodes.broker_transitions import fence
-from rafka.core.metadata.records import decode
 from rafka.core.node.quorum.config import DIRECTORY
 from rafka.core.node.quorum.image_snapshot import encode_image, restore_image
 from rafka.core.node.quorum.raft_manager import RaftManager
@@ -37,7 +36,6 @@ from rafka.core.raft.forced import EPOCH_GAP, forced_after
 from rafka.core.raft.storage.files import snapshot_file
 from rafka.core.raft.storage.moves import MOVES, moves_text
 from rafka.core.raft.voters import Voter, VoterEndpoint, VoterSet
-from rafka.core.record.builder import records_of
 from rafka.core.script import Script
 from rafka.core.stored.partition_record import PartitionRecord
 from rafka.core.stored.producer_ids_record import ProducerIdsRecord
@@ -47,23 +45,19 @@ from rafka.core.types import File
 def read(quorum: RaftManager) -> Script[None]:
     """Load the stored state into a new manager, which is never opened, and its image. Raises RafkaError.
 
-    This also sets `quorum.dated_ms` to the timestamp of the last record, from which `force` takes the metadata's
-    age.
+    This also sets the loader's `last_timestamp_ms`, from which `force` takes the metadata's age.
     """
     stored = yield from quorum.load()
     if isinstance(stored, str):
         raise RafkaError(stored)
     raft, image = quorum.raft, quorum.image
     raft.open(stored, 0)
-    quorum.addresses.moves = quorum.files.moves
+    quorum.transport.addresses.moves = quorum.files.moves
     if stored.snapshot is not None:
-        quorum.dated_ms = restore_image(image, stored.snapshot.id, stored.snapshot.data)
+        quorum.loader.last_timestamp_ms = restore_image(image, stored.snapshot.id, stored.snapshot.data)
     for batch in raft.log.batches:
-        assert batch.data is not None
-        for record in records_of(batch.data) if batch.kind == DATA else ():
-            if record.value is not None and (message := decode(record.value)) is not None:
-                image.apply(message, record.offset)
-            quorum.dated_ms = record.timestamp or quorum.dated_ms
+        if batch.kind == DATA:
+            quorum.loader.decode_and_apply(batch)
 
 
 def move(quorum: RaftManager, addresses: Mapping[int, Address]) -> Script[None]:
@@ -83,7 +77,7 @@ def force(quorum: RaftManager, address: Address, wall_ms: int) -> Script[None]:
     if snapshot.epoch > INT32_MAX - EPOCH_GAP:
         raise RafkaError("the quorum has no epochs left to skip")
     _fence_all(image, raft.voters)
-    _skip_numbers(image, max(0, wall_ms - quorum.dated_ms), wall_ms)
+    _skip_numbers(image, max(0, wall_ms - quorum.loader.last_timestamp_ms), wall_ms)
     listener = next(iter(raft.voters.voters.values())).endpoints[0].name
     alone = VoterSet([Voter(raft.key, (VoterEndpoint(listener, *address),))])
     # `contained_ms` is the timestamp of the last record that the snapshot contains, which here is the present.

@@ -32,7 +32,7 @@ from rafka.core.node.receipts.copier import TreeCopier, answer_replica
 from rafka.core.node.receipts.keeper import ReceiptCounts, TreeKeeper, guarded
 from rafka.core.node.receipts.prover import NOT_LEADER, WAIT_MS_MAX, Prover, receipts_are_off
 from rafka.core.node.receipts.publisher import FactPublisher
-from rafka.core.node.requests.partition_queries import LATEST
+from rafka.core.node.requests.list_offsets import LATEST
 from rafka.core.node.supervisor import SupervisedVisit
 from rafka.core.receipts.batches import ProofRefusal
 from rafka.core.receipts.documents import VERSION, ProofDocument, ProofKind

@@ -4,6 +4,8 @@ The controller decides from committed metadata only, so one decision with record
 needs another is queued, and decided again once the first is applied. Decisions without records are answered at once. A
 node that loses the leadership answers NOT_CONTROLLER; the next leader may still commit the records. A sole voter is
 always the controller, and queues writes until it has elected itself.
+
+The parts that this module coordinates are in `core/node/controller`.
 """
 
 from collections import deque
@@ -11,12 +13,10 @@ from collections.abc import Callable, Sequence
 from typing import TYPE_CHECKING, Any
 
 from rafka.core.api.create_topics_request import CreateTopicsRequest
-from rafka.core.api.init_producer_id_request import InitProducerIdRequest
 from rafka.core.api.metadata_request import MetadataRequest
 from rafka.core.api.metadata_response import MetadataResponse
 from rafka.core.api_rules import API_KEYS
 from rafka.core.client_identity import ClientIdentity
-from rafka.core.config.security.sasl import SIGNING_KEY, SWEEP_INTERVAL
 from rafka.core.effects import Reply
 from rafka.core.errors import ErrorCode
 from rafka.core.events import Requested
@@ -24,6 +24,10 @@ from rafka.core.machine import Decision, Outbox
 from rafka.core.message import Message
 from rafka.core.metadata.controller import Controller
 from rafka.core.metadata.image import Image
+from rafka.core.node.controller.boot_records import BootRecords, BootStage
+from rafka.core.node.controller.proposer import DecisionProposer, ProposedDecision
+from rafka.core.node.controller.restore_gate import RestoreGate
+from rafka.core.node.controller.timers import BrokerTimer, TokenExpiryTimer
 from rafka.core.node.hooks import Hooks
 from rafka.core.node.quorum.raft_manager import RaftManager
 from rafka.core.node.quorum.restored_copy import RestoredCopy
@@ -32,40 +36,16 @@ from rafka.core.node.requests.topic_listings import TopicListings
 from rafka.core.note_limit import LimitedNote
 from rafka.core.replication.partition import Partition
 from rafka.core.shape import field, mutable
-from rafka.core.types import ConnId, MonoNs, Now
+from rafka.core.types import ConnId, Now
 
 if TYPE_CHECKING:
     from rafka.core.node.security.authorization.stage import AuthorizationStage
     from rafka.core.quota.limit import MutationAllowance
 
-PAUSE_NS = 100_000_000
-"""The short delay before periodic work is tried again, for example while the disk is full."""
-RECORDS_AT_ONCE = 500
-"""A decision with more records is encoded in a later turn than the one that made it, to keep both turns short."""
-LONG_LINE = 3
-"""Behind so many queued requests, a costly write joins the line without being decided first."""
-REPLACED = "it has been away for broker.replacement.delay.ms; its replicas are copied to others"
-"""The reason in the log line about a replaced broker."""
+LONG_QUEUE = 3
+"""Behind so many queued requests, a costly write is queued without being decided first."""
 _REPEATED_APIS = (API_KEYS["BrokerRegistration"], API_KEYS["BrokerHeartbeat"])
 """The requests that a broker sends again on a new connection if it gets no response."""
-
-
-class _ProposedDecision:
-    """A decision of the controller whose records are not yet committed."""
-
-    __slots__ = ("_control", "decision")
-
-    def __init__(self, control: "ControllerRuntime", decision: Decision[Message]) -> None:
-        self._control = control
-        self.decision = decision
-
-    def committed(self, now: Now) -> None:
-        """Send the replies."""
-        self._control.committed(self.decision, now)
-
-    def lost(self, code: ErrorCode, now: Now) -> None:
-        """Answer with the error."""
-        self._control.lost(self.decision, code, now)
 
 
 @mutable(repr=False)
@@ -82,36 +62,25 @@ class ControllerRuntime:
     authorization: "AuthorizationStage | None"
     reply: Callable[[list[Reply]], None]
     """Sends the replies of a committed decision, once the node has applied it."""
-    boot_error: ErrorCode | None = None
-    """The error with which the start-up records failed."""
     restored: RestoredCopy = field(init=False)
-    """Tracks whether the data directory was restored from a copy, whose metadata must be adjusted before it is
-    used.
-    """
-    _restore: Decision[Message] | None = None
-    """The last proposal of a restored cluster's first records."""
-    _is_deciding: bool = False
-    """Whether the records of a decision are in flight."""
-    _deferred: _ProposedDecision | None = None
-    """A large decision that waits for the next turn."""
-    _line: deque[tuple[Requested, ClientIdentity]] = field(factory=deque)
-    """The requests that wait until the decision in flight is committed or lost."""
-    _boot: Decision[Message] | None = None
-    """The start-up records, until they are committed or lost."""
-    _is_booting: bool = False
-    """Whether the start-up records have yet to be proposed."""
-    _replaced: tuple[int, ...] = ()
-    """The brokers whose replacement has been logged."""
-    _request: tuple[Requested, ClientIdentity] | None = None
-    """The request that is being decided, with its sender. None while the controller decides on its own."""
-    _notes: list[LimitedNote] = field(factory=list)
-    """The lines to log once the decision in flight is committed."""
+    """Tracks whether the data directory was restored from a copy."""
+    proposer: DecisionProposer = field(init=False)
+    broker_timer: BrokerTimer = field(init=False)
+    _token_timer: TokenExpiryTimer = field(init=False)
+    _restore_gate: RestoreGate = field(init=False)
     _listings: TopicListings = field(init=False)
+    _boot_records: BootRecords = field(factory=BootRecords)
+    _queue: deque[tuple[Requested, ClientIdentity]] = field(factory=deque)
+    """The requests that wait until the decision in flight is committed or lost."""
 
     def __attrs_post_init__(self) -> None:
-        self._listings = TopicListings(self.out, self.controller)
         self.restored = RestoredCopy(self.out, self.quorum)
-        if not self._is_sole:
+        self.proposer = DecisionProposer(self.out, self.quorum)
+        self.broker_timer = BrokerTimer(self)
+        self._token_timer = TokenExpiryTimer(self)
+        self._restore_gate = RestoreGate(self.out, self.controller, self.restored)
+        self._listings = TopicListings(self.out, self.controller)
+        if not self._is_sole_voter:
             self.controller.resign(self.quorum.leader_id)
 
     @property
@@ -127,18 +96,33 @@ class ControllerRuntime:
     @property
     def is_settled(self) -> bool:
         """Whether no decision is in flight or queued."""
-        return not self._is_deciding and not self._line and not self._is_booting
+        return (
+            not self.proposer.is_busy
+            and not self._queue
+            and self._boot_records.stage is not BootStage.WAITING
+        )
 
     @property
-    def _is_sole(self) -> bool:
+    def boot_error(self) -> ErrorCode | None:
+        """The error with which the start-up records failed, if they did."""
+        return self._boot_records.error
+
+    @property
+    def _is_sole_voter(self) -> bool:
         """Whether this node is the only voter, or has no peers and has not opened its quorum yet."""
         return self.quorum.is_alone or (not self.quorum.is_open and not self.quorum.has_peers)
 
     @property
-    def _is_active(self) -> bool:
+    def is_active(self) -> bool:
+        """Whether this node is the active controller."""
         return self.quorum.is_active and self.controller.is_active
 
-    def boot(self, now: Now, more: Sequence[Message] = ()) -> None:
+    @property
+    def can_decide(self) -> bool:
+        """Whether this node is the active controller, and no decision is in flight."""
+        return self.is_active and not self.proposer.is_busy
+
+    def boot(self, now: Now, extra_records: Sequence[Message] = ()) -> None:
         """Append the start-up records: those of a new cluster, or the changes since the last start.
 
         In a cluster nothing is appended: the first leader sets the feature levels, and brokers register by request.
@@ -147,221 +131,152 @@ class ControllerRuntime:
         boot = self.controller.boot(now)
         if self.quorum.has_peers:
             return
-        self._boot, self.boot_error = Decision([*boot.records, *more], []), None
-        self._is_booting = True
-        self._decide_queued(now)
+        self._boot_records.begin([*boot.records, *extra_records])
+        if self._boot_records.stage is BootStage.WAITING:
+            self._decide_queued(now)
 
     def quorum_changed(self, now: Now) -> None:
         """Activate or resign the controller as the quorum's leader changes; called after each tick of the quorum."""
-        quorum, controller = self.quorum, self.controller
+        quorum = self.quorum
+        controller = self.controller
         if quorum.is_active:
             if not controller.is_active or controller.leader_id != controller.node_id:
                 self._activate(now)
-        elif self._is_sole:
+        elif self._is_sole_voter:
             controller.is_active = True
         elif controller.is_active or controller.leader_id != quorum.leader_id:
             controller.resign(quorum.leader_id)
-        if not self._is_deciding and not self._awaits_own_election():
+        if not self.proposer.is_busy and not self._awaits_own_election():
             self._decide_queued(now)
 
     def _activate(self, now: Now) -> None:
         """Become the active controller; in a new cluster, first commit its metadata.version."""
-        if self.image.features or not self.quorum.has_peers:
-            self.controller.activate(now)
-            self.restored.measure_age(now)
-            if self.quorum.has_peers and not self._is_deciding:
-                self._decide(self.controller.upgrade(is_sole=self.quorum.is_alone), now)
-            if SIGNING_KEY in self.controller.settings.given:
-                self.out.alarms.set(self._sweep_tokens, MonoNs(now.mono + PAUSE_NS))
-        elif not self._is_deciding:
-            self._decide(self.controller.found(), now)
+        is_new_cluster = self.quorum.has_peers and not self.image.features
+        if is_new_cluster:
+            if not self.proposer.is_busy:
+                self.submit(self.controller.found(), now)
+            return
+        self.controller.activate(now)
+        self.restored.measure_age(now)
+        if self.quorum.has_peers and not self.proposer.is_busy:
+            self.submit(self.controller.upgrade(is_sole=self.quorum.is_alone), now)
+        self._token_timer.start(now)
 
     def handle(self, event: Requested, client: ClientIdentity, now: Now) -> None:
-        """Decide a request."""
+        """Decide a request, or queue it if its records cannot be proposed yet."""
         if isinstance(event.body, MetadataRequest) and self._listings.take(event, client):
             return
-        is_busy = self._is_deciding and len(self._line) >= LONG_LINE
-        if is_busy and self.controller.postpone_if_costly(event, now):
-            self._line.append((event, client))
+        is_overloaded = self.proposer.is_busy and len(self._queue) >= LONG_QUEUE
+        if is_overloaded and self.controller.postpone_if_costly(event, now):
+            self._queue.append((event, client))
             return
         self.controller.voters = self.quorum.voter_ids if self.quorum.has_peers else ()
-        # The allowance is what the client's controller mutation quota still permits (KIP-599).
+        allowance = self._mutation_allowance(event, client, now)
+        # `wanted` lists the requests that this broker will send to the active controller on its clients' behalf.
+        wanted_before = len(self.controller.wanted)
+        decision = self.controller.handle(event, client, now, allowance)
+        for wanted in self.controller.wanted[wanted_before:]:
+            self._log_automatic_topics(wanted, client, now)
+        if decision.records:
+            if self.proposer.is_busy or self._awaits_own_election():
+                self._queue.append((event, client))
+                return
+            decision = self._restore_gate.check(decision, event.body, now)
+        if allowance is not None:
+            _charge_quota(allowance, decision.replies[0].body)
+        self.submit(decision, now, (event, client))
+
+    def _mutation_allowance(
+        self, event: Requested, client: ClientIdentity, now: Now
+    ) -> "MutationAllowance | None":
+        """Return what the client's controller mutation quota still permits (KIP-599), or None without a quota."""
         allowance: MutationAllowance | None = None
         for hook in self.hooks.on_decision:
             allowance = hook(event, client, now) or allowance
-        wanted_count = len(self.controller.wanted)
-        decision = self.controller.handle(event, client, now, allowance)
-        if len(self.controller.wanted) > wanted_count:
-            self._log_wanted_topics(self.controller.wanted[wanted_count:], client, now)
-        if decision.records and (self._is_deciding or self._awaits_own_election()):
-            self._line.append((event, client))
-            return
-        if decision.records:
-            decision = self._after_restore(decision, event.body, now)
-        if allowance is not None:
-            response: Any = decision.replies[0].body
-            throttle_ms = allowance.settle()
-            if not isinstance(response, MetadataResponse):  # a producer would hold back its other topics too
-                response.throttle_time_ms = throttle_ms
-        self._request = event, client
-        self._decide(decision, now)
-        self._request = None
+        return allowance
 
     def disconnected(self, conn: ConnId) -> None:
         """Drop the listings, queued registrations and heartbeats of a closed connection.
 
         A broker whose request has timed out closes its connection and asks again. If many brokers start at once, the
-        line would otherwise grow faster than it is served.
+        queue would otherwise grow faster than it is served.
         """
         self._listings.disconnected(conn)
-        if any(event.conn == conn for event, _ in self._line):
-            self._line = deque(
+        if any(event.conn == conn for event, _ in self._queue):
+            self._queue = deque(
                 (event, client)
-                for event, client in self._line
+                for event, client in self._queue
                 if event.conn != conn or event.api_key not in _REPEATED_APIS
             )
 
-    def _log_wanted_topics(self, requests: Sequence[Message], client: ClientIdentity, now: Now) -> None:
+    def _log_automatic_topics(self, request: Message, client: ClientIdentity, now: Now) -> None:
         """Log for which client this broker asks for a topic. The active controller sees only the broker."""
-        for request in requests:
-            for topic in request.topics if isinstance(request, CreateTopicsRequest) else ():
+        if isinstance(request, CreateTopicsRequest):
+            for topic in request.topics:
                 fields = {"topic": topic.name, "automatic": True, **client.log_fields()}
                 self.out.note_limited(LimitedNote("topic requested", client.log_source, fields), now)
 
-    def _after_restore(self, decision: Decision[Message], request: object, now: Now) -> Decision[Message]:
-        """Return a decision, or the one that must replace it because the metadata was restored from a backup.
-
-        The original cluster may have handed out epochs and producer ids after the backup was taken, so the first
-        records after a restore skip those. In a cluster they are proposed in place of the first decision, whose
-        client is told to retry. A single broker writes them at its start. They are pending here only if its disk is
-        full: it then issues no producer ids, but must still be able to delete topics.
-        """
-        controller = self.controller
-        if not self.restored.is_pending:
-            if controller.image.restored_offset > 0 and not self.restored.admits(request):
-                return Decision([], controller.refused(decision, ErrorCode.STALE_BROKER_EPOCH))
-            return decision
-        if controller.settings.membership.is_clustered:
-            retries = controller.refused(decision, ErrorCode.NOT_CONTROLLER)
-            self._restore = Decision(self.restored.records(now), retries)
-            return self._restore
-        if isinstance(request, InitProducerIdRequest):
-            return Decision([], controller.refused(decision, ErrorCode.KAFKA_STORAGE_ERROR))
-        return decision
-
-    def tick(self, now: Now) -> None:
-        """Run the controller's timers, which fence silent brokers and elect leaders."""
-        if self._is_active and not self._is_deciding:
-            decision = self.controller.tick(now)
-            self._log_replacements()
-            if decision is not None:
-                self._decide(decision, now)
-        self._arm(now)
-
-    def _sweep_tokens(self, now: Now) -> None:
-        """Remove expired delegation tokens, for as long as this controller is active."""
-        from rafka.core.metadata.credentials.delegation_tokens import SWEEP_MAX, expired_token_removals
-
-        if not self._is_active:
-            return
-        pause_ns = PAUSE_NS
-        if self.is_settled:
-            removals = expired_token_removals(self.image, now.wall)
-            self._decide(Decision(removals, []), now)
-            if len(removals) < SWEEP_MAX:
-                pause_ns = self.controller.settings.number(SWEEP_INTERVAL) * 1_000_000
-        self.out.alarms.set(self._sweep_tokens, MonoNs(now.mono + pause_ns))
-
     def propose(self, records: list[Message], now: Now) -> None:
         """Append records that no request has asked for. The controller is active and settled."""
-        self._decide(Decision(records, []), now)
+        self.submit(Decision(records, []), now)
 
-    def _log_replacements(self) -> None:
-        before, self._replaced = self._replaced, self.controller.replaced
-        for node_id in self._replaced:
-            if node_id not in before:
-                self.out.note("warning", "broker replaced", node=node_id, reason=REPLACED)
+    def submit(
+        self, decision: Decision[Message], now: Now, request: tuple[Requested, ClientIdentity] | None = None
+    ) -> None:
+        """Propose a decision's records. A decision without records is answered at once.
+
+        `request` is the decided request with its sender, whom the log lines name.
+        """
+        if decision.records:
+            notes = MetadataNotes(self.image, decision.records, request).build()
+            self.proposer.propose(ProposedDecision(self, decision), notes, now)
+        else:
+            self.out.effects += decision.replies
 
     def committed(self, decision: Decision[Message], now: Now) -> None:
         """Send the replies of a decision that the image now contains, and decide the queued requests."""
-        self._is_deciding = False
-        notes, self._notes = self._notes, []
-        for note in notes:
-            self.out.note_limited(note, now)
-        if decision is self._boot:
-            self._boot = None
-        elif decision is self._restore:
-            self._restore = None
-            self.restored.finish()
-            self.out.note("info", "metadata restored", reason="leader epochs and producer ids are skipped")
+        self.proposer.finish(now, is_committed=True)
+        self._boot_records.finish(decision, error=None)
+        self._restore_gate.committed(decision)
         self.reply(decision.replies)
         self._decide_queued(now)
 
     def lost(self, decision: Decision[Message], code: ErrorCode, now: Now) -> None:
         """Answer a decision whose records did not reach the disk, or may be undone, with the error."""
-        self._is_deciding = False
-        if decision is self._boot:
-            self._boot, self.boot_error = None, code
+        self.proposer.finish(now, is_committed=False)
+        self._boot_records.finish(decision, error=code)
         self.out.effects += self.controller.refused(decision, code)
         self._decide_queued(now)
 
     def _awaits_own_election(self) -> bool:
         """Whether this sole voter has yet to persist its own election."""
-        return self._is_sole and not self.quorum.is_active and self.quorum.refusal is ErrorCode.NOT_CONTROLLER
+        return (
+            self._is_sole_voter
+            and not self.quorum.is_active
+            and self.quorum.refusal is ErrorCode.NOT_CONTROLLER
+        )
 
     def _decide_queued(self, now: Now) -> None:
-        if self._is_booting and self._boot is not None:
-            if self._boot.records and self._awaits_own_election():
-                return
-            self._is_booting = False
-            self._decide(self._boot, now)
+        """Propose the start-up records if they wait, and otherwise decide the queued requests again."""
+        if self._boot_records.stage is BootStage.WAITING:
+            if not self._awaits_own_election():
+                self.submit(self._boot_records.take(), now)
             return
-        queued, self._line = self._line, deque()
-        # Once a decision is in flight, the other requests stay in line: their records would only be dropped again.
-        while queued and not self._is_deciding:
+        queued = self._queue
+        self._queue = deque()
+        # Once a decision is in flight, the other requests stay queued: their records would only be dropped again.
+        while queued and not self.proposer.is_busy:
             event, client = queued.popleft()
+            # The ACLs may have changed while the request was queued.
             admitted = event if self.authorization is None else self.authorization.readmit(event, client, now)
             if admitted is not None:
                 self.handle(admitted, client, now)
-        self._line += queued
-        self._arm(now)
+        self._queue += queued
+        self.broker_timer.schedule(now)
 
-    def _decide(self, decision: Decision[Message], now: Now) -> None:
-        """Propose a decision's records. A decision without records is answered at once."""
-        if not decision.records:
-            self.out.effects += decision.replies
-            return
-        self._is_deciding = True
-        self._notes = MetadataNotes(self.image, decision.records, self._request).build()
-        proposed = _ProposedDecision(self, decision)
-        if len(decision.records) > RECORDS_AT_ONCE:
-            self._deferred = proposed
-            self.out.alarms.set(self._give_way, MonoNs(0))
-        else:
-            self.quorum.propose(decision.records, proposed, now)
 
-    def _give_way(self, _now: Now) -> None:
-        """Schedule the large decision's proposal with a second alarm.
-
-        This first alarm may fire in the very turn of the decision. An alarm that is set now cannot.
-        """
-        self.out.alarms.set(self.propose_deferred, MonoNs(0))
-
-    def propose_deferred(self, now: Now) -> None:
-        """Encode and append the records of a large decision, if one waits."""
-        proposed, self._deferred = self._deferred, None
-        if proposed is not None:
-            self.quorum.propose(proposed.decision.records, proposed, now)
-
-    def _arm(self, now: Now) -> None:
-        """Set the controller's alarm, if there are other brokers to watch. A full disk delays it by PAUSE_NS."""
-        deadline = None
-        has_others = any(node_id != self.image.node_id for node_id in self.image.brokers)
-        if self._is_active and not self._is_deciding and has_others:
-            deadline = self.controller.deadline()
-        if deadline is not None and self.quorum.refusal is not None:
-            deadline = MonoNs(max(deadline, now.mono + PAUSE_NS))
-        if deadline is None:
-            self.out.alarms.clear(self.tick)
-        else:
-            self.out.alarms.set(self.tick, deadline)
+def _charge_quota(allowance: "MutationAllowance", response: Any) -> None:
+    """Charge a decision's mutations to the client's quota, and put the throttle time into the response."""
+    throttle_ms = allowance.settle()
+    if not isinstance(response, MetadataResponse):  # a producer would hold back its other topics too
+        response.throttle_time_ms = throttle_ms

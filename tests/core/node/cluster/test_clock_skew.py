@@ -282,7 +282,7 @@ def test_the_active_controller_dates_metadata_by_the_time_of_the_brokers(hours) 
         fleet.wait(30_000)
         assert said(fleet) == {1: [WRONG]}, name
         fleet.hosts[3].answer(creating(name.replace(" ", "-")))
-        assert abs(host.node.quorum.dated_ms - fleet.now.wall) < 2 * APART_MS
+        assert abs(host.node.quorum.loader.last_timestamp_ms - fleet.now.wall) < 2 * APART_MS
         host.boot()
         fleet.serve()
     fleet.wait(5_000)

@@ -19,7 +19,7 @@ from rafka.core.metadata.topics.names import (
     TRANSACTION_STATE,
 )
 from rafka.core.node.coordinators import loader, log_growth, table
-from rafka.core.node.quorum import raft_manager
+from rafka.core.node.quorum import snapshotter
 from rafka.core.node.startup import Stage
 from rafka.core.record.batch import TRANSACTIONAL, Header, batch_of_pairs
 from rafka.core.record.builder import records_of
@@ -335,7 +335,7 @@ def test_a_start_replays_only_the_share_state_since_the_last_snapshots(replayed)
 
 
 def test_the_metadata_log_is_snapshotted_in_proportion_to_the_live_state(monkeypatch):
-    monkeypatch.setattr(raft_manager, "EARLY_SNAPSHOT_BYTES", 2_000)
+    monkeypatch.setattr(snapshotter, "EARLY_SNAPSHOT_BYTES", 2_000)
     world = World()
     world.create("t")
     for number in range(200):

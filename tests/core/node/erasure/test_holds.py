@@ -5,7 +5,7 @@ import pytest
 from rafka.core.api.create_topics_request import CreatableTopicConfig
 from rafka.core.api.delete_topics_request import DeleteTopicsRequest, DeleteTopicState
 from rafka.core.errors import ErrorCode
-from rafka.core.node.requests.partition_queries import EARLIEST
+from rafka.core.node.requests.list_offsets import EARLIEST
 from rafka.core.record.builder import Record, build_batch
 from rafka.core.tenant.names import prefix_for
 from rafka.sim.tenants.client import creation

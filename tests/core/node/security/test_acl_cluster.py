@@ -152,7 +152,7 @@ def test_a_broker_that_falls_behind_again_before_its_first_request_applies_the_a
     assert not broker.answer(creation(acl("alice", "Cluster.Describe"))).results[0].error_code
     broker.cluster.wait(1000)
     broker.cluster.apart.add(broker.id)
-    broker.node.quorum.told_high_watermark += 1
+    broker.node.quorum.transport.leader_high_watermark += 1
     assert not broker.node.quorum.is_current
     codes = [
         ask_as(broker, one, request_of("DescribeLogDirs", 4, None)).error_code for one in ("alice", "bob")

@@ -14,7 +14,7 @@ from rafka.core.api.share_acknowledge_request import AcknowledgementBatch
 from rafka.core.effects import Reply
 from rafka.core.errors import ErrorCode
 from rafka.core.metadata.acls import CHANGES_MAX
-from rafka.core.node.requests.partition_queries import EARLIEST_LOCAL
+from rafka.core.node.requests.list_offsets import EARLIEST_LOCAL
 from rafka.core.record.builder import build_batch
 from rafka.core.recording.frozen import freeze, thaw
 from rafka.core.security.acl.model import AclFilter, AclPermission

@@ -12,7 +12,7 @@ from rafka.core.errors import ConfigError, ErrorCode
 from rafka.core.metadata.features import RELEASE, RELEASE_0_2
 from rafka.core.metadata.nodes.releases import release_record
 from rafka.core.metadata.topics.names import REMOTE_EXTENTS
-from rafka.core.node.requests.partition_queries import EARLIEST, EARLIEST_LOCAL, LATEST
+from rafka.core.node.requests.list_offsets import EARLIEST, EARLIEST_LOCAL, LATEST
 from rafka.core.node.services import services_of
 from rafka.core.store.extents import object_id_of
 from rafka.core.store.failures import StoreFailure

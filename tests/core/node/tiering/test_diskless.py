@@ -16,7 +16,7 @@ from rafka.core.coordinator.extents.shard import ExtentOperation
 from rafka.core.effects import Pause
 from rafka.core.errors import ErrorCode
 from rafka.core.node.backup.cutter import cut_of
-from rafka.core.node.requests.partition_queries import EARLIEST, LATEST
+from rafka.core.node.requests.list_offsets import EARLIEST, LATEST
 from rafka.core.node.services import services_of
 from rafka.core.node.tiering.diskless import service
 from rafka.core.record.builder import Record, build_batch

@@ -3,7 +3,7 @@
 import pytest
 
 from rafka.core.log.formats.checkpoint import LOG_START, log_start_text
-from rafka.core.node.requests.partition_queries import EARLIEST, LATEST
+from rafka.core.node.requests.list_offsets import EARLIEST, LATEST
 from rafka.sim.world.disk import Inode
 from tests.core.node.backup.test_restore_points import catalogue_of, enable
 from tests.core.node.backup.test_segments import Restored

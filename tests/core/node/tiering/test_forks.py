@@ -19,7 +19,7 @@ from rafka.core.coordinator.extents.forks import next_step
 from rafka.core.coordinator.extents.records import ListHead
 from rafka.core.effects import StoreEffect
 from rafka.core.errors import ErrorCode
-from rafka.core.node.requests.partition_queries import EARLIEST, LATEST
+from rafka.core.node.requests.list_offsets import EARLIEST, LATEST
 from rafka.core.receipts.documents import ProofKind
 from rafka.core.receipts.requests import proof_request
 from rafka.core.record.batch import Header

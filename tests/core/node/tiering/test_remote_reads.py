@@ -6,7 +6,7 @@ import pytest
 
 from rafka.core.api.fetch_request import FetchPartition
 from rafka.core.errors import ErrorCode
-from rafka.core.node.requests.partition_queries import (
+from rafka.core.node.requests.list_offsets import (
     EARLIEST,
     EARLIEST_LOCAL,
     EARLIEST_PENDING_UPLOAD,
