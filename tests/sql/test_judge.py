@@ -321,6 +321,9 @@ def test_a_written_query(query):
         ("SELECT count(*) FROM a GROUP BY s COLLATE NOCASE", "COLLATE in GROUP BY"),
         ("SELECT DISTINCT ON (k) n FROM a", "DISTINCT ON"),
         ("SELECT rank() OVER (ORDER BY sum(n)) FROM a GROUP BY k", "OVER beside GROUP BY"),
+        ("SELECT sum(n) EXPORT_STATE AS total FROM a", "EXPORT_STATE"),
+        ("SELECT k, [sum(n) EXPORT_STATE] AS totals FROM a GROUP BY k", "EXPORT_STATE"),
+        ("SELECT finalize(x) AS total FROM (SELECT sum(n) EXPORT_STATE AS x FROM a)", "EXPORT_STATE"),
         ("FROM a USING SAMPLE 3", "a sample"),
         ("SELECT current_setting('http_proxy') FROM a", "current_setting"),
         ("SELECT json_serialize_plan('SELECT 1', optimize := true) FROM a", "json_serialize_plan"),
@@ -330,6 +333,12 @@ def test_a_written_query(query):
 def test_what_has_no_plan_is_refused_by_name(query, name):
     with pytest.raises(RafkaError, match=f"does not support .*{name}"):
         planned(query)
+
+
+def test_an_exported_state_may_be_finalized_in_the_same_expression():
+    driver = planned("SELECT finalize(sum(n) EXPORT_STATE) AS total FROM a")
+    deliver(driver, [("a", "x", {"n": 1}), ("a", "x", {"n": 2})])
+    assert driver.read("v")[-1] == ("[]", {"total": 3})
 
 
 def test_a_record_that_fails_is_set_aside_alone():

@@ -22,7 +22,8 @@ The package's docstring lists the passes, and explains the terms and the drawing
 
 import secrets
 import time
-from collections.abc import Mapping, Sequence
+from collections.abc import Iterator, Mapping, Sequence
+from contextlib import contextmanager
 from functools import partial
 
 import attrs
@@ -111,10 +112,8 @@ class ViewPlanner:
         plan = PlanBuilder(self._sql, self._evaluator, self._partitions, may_sort_state=may_sort_state)
         clocks = ClockPlanner(plan, self._source_columns, self._created_ms)
         planner = QueryPlanner(plan, clocks, partial(self._tables.plan_read, plan))
-        try:
+        with _errors_as_refusals():
             return plan, planner.plan_query(self._root, self._result_names)
-        except duckdb.Error as error:
-            refuse("this form of query", str(error).partition("\n")[0])
 
     def _plan_of(self, view: ViewDefinition) -> tuple[PlanBuilder, ViewRelation]:
         """Return the plan whose stores have the form that a view was created with."""
@@ -177,7 +176,8 @@ class ViewPlanner:
     def topology(self, view: ViewDefinition) -> StreamTopology:
         """Return the topology that keeps the view's topic up to date."""
         plan, result = self._plan_of(view)
-        return plan_outputs(plan, result, view, self._tables.schemas, self._evaluator.row_bytes_max)
+        with _errors_as_refusals():
+            return plan_outputs(plan, result, view, self._tables.schemas, self._evaluator.row_bytes_max)
 
 
 def _volatile_functions(database: duckdb.DuckDBPyConnection) -> set[str]:
@@ -237,3 +237,15 @@ def definition_of(  # noqa: PLR0913 – the last four are options
     except TopologyError as error:
         raise RafkaError(str(error)) from None
     return view
+
+
+@contextmanager
+def _errors_as_refusals() -> Iterator[None]:
+    """Refuse a query that is valid as a whole, if DuckDB rejects one of the steps into which it is planned."""
+    try:
+        yield
+    except duckdb.Error as error:
+        reason = str(error).partition("\n")[0]
+        if "AGGREGATE_STATE" in reason:  # SQL cannot name this type, so no step can take it as input
+            refuse("EXPORT_STATE as a column", "leave it out, or put finalize(…) around the aggregate")
+        refuse("this form of query", reason)
