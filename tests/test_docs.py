@@ -13,6 +13,8 @@ The first word after the fence says what a block is:
                        a file for another engine, which tests/jvm/engines runs
     python file, ini file
                        a file of an application's tests, which tests/package/test_beside_applications.py runs
+    python fastapi, python django
+                       a file for a web framework, which is not run
     transcript         a session of the native protocol, which tests/net/native/test_transcripts.py replays
     text, abnf         none of these
 
@@ -141,6 +143,8 @@ class Reader:
                 pass
             case ["sql" | "yaml" | "properties"] | ["python", "flink" | "spark"] | ["python" | "ini", "file"]:
                 pass
+            case ["python", "fastapi" | "django"]:
+                pass
             case other:
                 assert other == ["text"], "a fence says bash, python, output, toml, json or text"
 
@@ -220,7 +224,8 @@ def uses_a_broker(page):
     found = blocks(page)
     starts_one = any(block.kind == "bash background" or "rafka cluster up" in block.code for block in found)
     return not starts_one and any(
-        DOCUMENTED in block.code or re.search(r"rafka (topic|produce|consume|group|connect run)", block.code)
+        DOCUMENTED in block.code
+        or re.search(r"rafka (topic|produce|consume|group|bench|connect run)", block.code)
         for block in found
         if block.kind in ("bash", "python")
     )

@@ -21,7 +21,7 @@ HEAD = """# Settings
 <!-- Written by tools/generate_configuration.py from rafka/core/config. Change it there. -->
 
 Settings have the same names, types, ranges and meanings as in Apache Kafka. Some
-[defaults differ](../start/coming-from-kafka.md#defaults-that-differ). "Rafka only" marks a setting that Kafka does not
+[defaults differ](differences.md#defaults-that-differ). "Rafka only" marks a setting that Kafka does not
 have.
 
 `rafka run` and `rafka format` read settings from the sources below. You can repeat `--config`: a later

@@ -1,4 +1,4 @@
-"""Writes the table of metrics in docs/operate/metrics.md from the catalogue, so that the table always matches the code.
+"""Writes the table of metrics in docs/reference/metrics.md from the catalogue, so that it always matches the code.
 
     python tools/generate_metrics.py
 
@@ -10,7 +10,7 @@ from pathlib import Path
 from rafka.observe import catalogue
 from rafka.observe.catalogue import Metric
 
-PAGE = Path(__file__).parents[1] / "docs/operate/metrics.md"
+PAGE = Path(__file__).parents[1] / "docs/reference/metrics.md"
 BEGIN = "<!-- Written by tools/generate_metrics.py from rafka/observe/catalogue.py. Change it there. -->\n"
 END = "<!-- End of the generated table. -->\n"
 HEADER = "| metric | type | labels | meaning | in Kafka |\n|---|---|---|---|---|\n"

@@ -1,6 +1,6 @@
 """The variable RAFKA_COMPATIBILITY, which selects an earlier release's answers where later releases give other ones.
 
-docs/reference/compatibility.md lists these differences. Defaults no longer change, so the list does not grow.
+docs/operate/upgrading.md lists these differences. Defaults no longer change, so the list does not grow.
 """
 
 import os

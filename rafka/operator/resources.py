@@ -72,7 +72,7 @@ class ClusterExternalSpec:
 
 @attrs.frozen(kw_only=True)
 class ClusterResourceSpec:
-    """The `spec` of a RafkaCluster, as docs/operate/operator.md describes it."""
+    """The `spec` of a RafkaCluster, as docs/reference/kubernetes.md describes it."""
 
     image: str
     nodes: int = 3

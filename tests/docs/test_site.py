@@ -18,7 +18,7 @@ pytestmark = pytest.mark.browser
 SEARCHES = {
     "disaster recovery": ["recovery/disaster-recovery"],
     "GDPR": ["security/erasure"],
-    "permissions": ["security/authorization"],
+    "permissions": ["security/permissions"],
     "consumer lag": ["develop/groups", "operate/metrics"],
     "exactly once": ["develop/transactions"],
     "CI": ["testing/testing"],
@@ -28,16 +28,16 @@ SEARCHES = {
         "develop/dead-letters",
         "develop/client",
     ],
-    "graceful shutdown": ["operate/operating", "develop/client"],
+    "graceful shutdown": ["recipes/shutdown"],
     "--key-column": ["start/records"],
-    "how do I delete a topic": ["reference/cli"],
+    "how do I delete a topic": ["start/topics"],
     "encryp": ["security/encryption"],
     "glosary": ["reference/glossary"],
 }
 ENTRIES = {
     "retention.ms": "docs/reference/configuration.html#retentionms",
     "linger_ms": "docs/reference/client-settings.html#linger_ms",
-    "rafka_group_lag_seconds": "docs/operate/metrics.html#rafka_group_lag_seconds",
+    "rafka_group_lag_seconds": "docs/reference/metrics.html#rafka_group_lag_seconds",
     "rafka mirror pause": "commands/mirror.html#rafka-mirror-pause",
 }
 PHONE = {"width": 390, "height": 760}

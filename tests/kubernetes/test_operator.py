@@ -124,7 +124,8 @@ def test_a_namespace_goes_without_the_operator(site):
 
 
 def test_the_pages_examples_are_accepted(site):
-    examples = [block.code for block in blocks(ROOT / "docs/operate/operator.md") if block.kind == "yaml"]
+    pages = ("docs/operate/operator.md", "docs/reference/kubernetes.md")
+    examples = [block.code for page in pages for block in blocks(ROOT / page) if block.kind == "yaml"]
     resources = [one for text in examples for one in yaml.safe_load_all(text)]
     for one in resources:
         site.plane.call("POST", f"{site.path(one['kind'])}?fieldValidation=Strict", one)

@@ -75,7 +75,7 @@ LABELS = {"tenant", "limit",
     "mechanism", "command", "mirror", "service", "target",
     "version", "python", "driver", "api", "error", "kind", "topic", "codec", "operation", "state", "type", "group",
 }  # fmt: skip
-"""Each has a bounded number of values: a new one needs its bound, and a word in docs/operate/metrics.md."""
+"""Each has a bounded number of values: a new one needs its bound, and a word in docs/reference/metrics.md."""
 
 
 def test_names_follow_the_rules_of_prometheus():

@@ -34,7 +34,7 @@ def test_the_answers(like_kafka, cases, monkeypatch):
 
 
 def test_it_takes_back_each_numeric_default_that_the_manual_lists_as_different():
-    manual = (ROOT / "docs/start/coming-from-kafka.md").read_text("utf-8")
+    manual = (ROOT / "docs/reference/differences.md").read_text("utf-8")
     of_kafka = dict(re.findall(r"^\| `([a-z.]+)` \| `(-?\d+)` \| `\d+` \|", manual, re.MULTILINE))
     del of_kafka["offsets.topic.replication.factor"]  # follows the number of nodes
     assert len(of_kafka) >= 3

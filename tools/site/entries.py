@@ -10,7 +10,7 @@ from tools.source_tree import ROOT
 
 REFERENCE_PAGES = [
     ROOT / f"docs/{name}.md"
-    for name in ("reference/configuration", "reference/client-settings", "operate/metrics")
+    for name in ("reference/configuration", "reference/client-settings", "reference/metrics")
 ]
 TABLE_OF_ENTRIES = re.compile(r"^\| (?:setting|metric) \|.* meaning \|.*\n(?:\|.*\n)+", re.MULTILINE)
 

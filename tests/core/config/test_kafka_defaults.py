@@ -1,4 +1,4 @@
-"""docs/start/coming-from-kafka.md lists every default of Apache Kafka's that differs, and some settings that only Rafka has.
+"""docs/reference/differences.md lists every default of Apache Kafka's that differs, and some settings that only Rafka has.
 
 kafka_defaults.json holds the values with the source DEFAULT_CONFIG that Apache Kafka 4.4.0 returned to DescribeConfigs,
 with synonyms, for a broker and for a new topic.
@@ -12,7 +12,7 @@ from rafka.core.config.broker import BROKER_SETTINGS
 from rafka.core.config.topic import TOPIC_SETTINGS
 
 KAFKA = json.loads(Path(__file__).with_name("kafka_defaults.json").read_text("utf-8"))
-PAGE = Path(__file__).parents[3] / "docs/start/coming-from-kafka.md"
+PAGE = Path(__file__).parents[3] / "docs/reference/differences.md"
 UNREPORTED = {
     "super.users": "",
     "allow.everyone.if.no.acl.found": "false",
