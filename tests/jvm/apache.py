@@ -33,12 +33,19 @@ log.cleaner.enable=false
 
 @contextlib.contextmanager
 def kafka(
-    directory: Path, ports: Sequence[int] = (), settings: str = "", options: Sequence[str] = ()
+    directory: Path,
+    ports: Sequence[int] = (),
+    settings: str = "",
+    options: Sequence[str] = (),
+    *,
+    server: str = "server",
+    stop: signal.Signals = signal.SIGTERM,
 ) -> Iterator[str]:
     """Run one node on directory/data until the block ends; its address. The data stays for the next run.
 
     ports: the broker's and the controller's; unset: free ones.
     settings: further lines of its file, which win over those here. options: for Java.
+    server: the kind of `jars` with the wanted version of Kafka. stop: the signal that ends the node.
     """
     port, controller = ports or steady_ports(2)
     data = directory / "data"
@@ -46,37 +53,39 @@ def kafka(
     properties.write_text(PROPERTIES.format(port=port, controller=controller, data=data) + settings)
     if not data.exists():
         votes = "--no-initial-controllers" if "process.roles=broker\n" in settings else "--standalone"
-        format_storage(properties, [votes], options)
-    with archived(jars("server") / ARCHIVE) as option:
-        process = start_node(properties, [*FLAGS, *options, option])
+        format_storage(properties, [votes], options, server)
+    with archived(jars(server) / ARCHIVE) as option:
+        process = start_node(properties, [*FLAGS, *options, option], server=server)
         try:
             address = f"127.0.0.1:{port}"
             until(lambda: serves(address) or process.poll() is not None, "Kafka serves, or has given up", 180)
             assert process.poll() is None, (directory / OUTPUT).read_text()
             yield address
-            process.send_signal(signal.SIGTERM)
+            process.send_signal(stop)
             process.wait(180)
         finally:
             process.kill()
             process.wait()
 
 
-def format_storage(properties: Path, arguments: Sequence[str], options: Sequence[str] = ()) -> None:
+def format_storage(
+    properties: Path, arguments: Sequence[str], options: Sequence[str] = (), server: str = "server"
+) -> None:
     """Prepare a node's data directory. arguments: for Kafka's storage tool. options: for Java."""
-    archive = f"-XX:SharedArchiveFile={jars('server') / ARCHIVE}"
-    java = ["java", *FLAGS, *options, LOGGING, "-cp", f"{jars('server')}/*", archive]
+    archive = f"-XX:SharedArchiveFile={jars(server) / ARCHIVE}"
+    java = ["java", *FLAGS, *options, LOGGING, "-cp", f"{jars(server)}/*", archive]
     done = run([*java, "kafka.tools.StorageTool", "format", "-t", CLUSTER, "-c", str(properties), *arguments])
     assert done.returncode == 0, done.stdout + done.stderr
 
 
 def start_node(
-    properties: Path, options: Sequence[str], plugins: Sequence[str] = ()
+    properties: Path, options: Sequence[str], plugins: Sequence[str] = (), server: str = "server"
 ) -> subprocess.Popen[bytes]:
     """Start a node without waiting for it. Its output goes to the file OUTPUT, beside its properties.
 
     options: for Java. plugins: further kinds of `jars` for the class path.
     """
-    class_path = os.pathsep.join(f"{jars(kind)}/*" for kind in ("server", *plugins))
+    class_path = os.pathsep.join(f"{jars(kind)}/*" for kind in (server, *plugins))
     command = ["java", *options, LOGGING, "-cp", class_path, "kafka.Kafka", str(properties)]
     with properties.with_name(OUTPUT).open("wb") as output:
         return subprocess.Popen(command, stdout=output, stderr=subprocess.STDOUT)

@@ -29,6 +29,7 @@ from rafka.formats.timestamps import iso
 
 if TYPE_CHECKING:
     from rafka.core.log.durable_ends import DurableEnds
+    from rafka.core.log.formats.kafka_checkpoints import KafkaLogState
     from rafka.core.log.log import Log
     from rafka.core.log.recovery.inspection import LogFinding, LogReport
     from rafka.core.machine import Outbox
@@ -109,7 +110,8 @@ def dump(
         else:
             batches.append(facts)
 
-    report = inspected(directory, see, record=expected_ends([directory])[directory])
+    record = expected_ends([directory])[directory]
+    report = inspected(directory, see, record=record, kafka=kafka_states([directory])[directory])
     if batches and terminal_width():
         draw_batches(batches)
     elif not as_json:
@@ -139,8 +141,11 @@ def verify(
     keyring = keyring_from(key_file, key_provider)
     directories = [directory for path in paths for directory in logs_in(path)]
     records = expected_ends(directories)
+    states = kafka_states(directories)
     reports = [
-        inspected(directory, codecs=codecs, keyring=keyring, record=records[directory])
+        inspected(
+            directory, codecs=codecs, keyring=keyring, record=records[directory], kafka=states[directory]
+        )
         for directory in directories
     ]
     if as_json:
@@ -204,7 +209,7 @@ def repair(path: Path, *, drop_damaged: bool, cut: bool, keep_in: Path | None, a
         return
     with held(path.parent):
         replay(path.parent)
-        report = inspected(path)
+        report = inspected(path, kafka=kafka_states([path])[path])
         if report.is_damaged and not option:
             show_findings(report.findings)
             raise RafkaError(
@@ -212,6 +217,8 @@ def repair(path: Path, *, drop_damaged: bool, cut: bool, keep_in: Path | None, a
                 "damaged batches with --drop-damaged --keep-in DIR, or all records from the damage on with --cut "
                 "--keep-in DIR; if only the oldest segments are missing, both keep the others"
             )
+        if report.kafka is not None:
+            report = converted(path, report)
         lost: list[range] = []
         if report.is_damaged:
             assert keep_in is not None
@@ -325,11 +332,13 @@ def inspected(
     codecs: Any = None,
     keyring: Keyring = NO_KEYS,
     record: "DurableEnds | None" = None,
+    kafka: "KafkaLogState | None" = None,
 ) -> "LogReport":
     """Read and check all files of a partition's directory. Raises RafkaError.
 
     `see` is called with the file name, position, header and bytes of each batch. With `codecs`, the records in each
-    batch are checked too. `record` saves reading the data directory's record of durable ends again.
+    batch are checked too. `record` saves reading the data directory's record of durable ends again. `kafka` is
+    the log's result of `kafka_states`.
     """
     from rafka.core.log.recovery.inspection import inspect
     from rafka.core.types import File
@@ -340,11 +349,24 @@ def inspected(
         raise RafkaError(f"{directory} is not a partition directory, which has a name such as orders-0")
     record = record or recorded_ends(real.parent)
     report = ReadOnlyRunner(str(real.parent)).run(
-        inspect(File(real.name), partition_of(real), see, codecs, keyring, record)
+        inspect(File(real.name), partition_of(real), see, codecs, keyring, record, kafka=kafka)
     )
     if report is None:
         raise RafkaError(f"{directory} does not exist")
     return report
+
+
+def kafka_states(directories: list[Path]) -> dict[Path, "KafkaLogState | None"]:
+    """Return what Kafka's checkpoints say about each log; None unless Kafka was the last to use the log."""
+    from rafka.core.log.formats.kafka_checkpoints import read_kafka_states
+    from rafka.io.storage.script_runner import ReadOnlyRunner
+
+    states = {
+        data_dir / name: state
+        for data_dir in {directory.resolve().parent for directory in directories}
+        for name, state in (ReadOnlyRunner(str(data_dir)).run(read_kafka_states()) or {}).items()
+    }
+    return {directory: states.get(directory.resolve()) for directory in directories}
 
 
 def recorded_ends(data_dir: Path) -> "DurableEnds":
@@ -352,14 +374,14 @@ def recorded_ends(data_dir: Path) -> "DurableEnds":
     from rafka.core.errors import StorageError
     from rafka.core.log.directory import ROOT, entries_of
     from rafka.core.log.durable_ends import DurableEnds
+    from rafka.core.log.formats.kafka_checkpoints import RECOVERY_POINTS
     from rafka.core.node.quorum.restored_copy import RESTORED
-    from rafka.core.node.startup import KAFKA_RECOVERY_POINTS
     from rafka.io.storage.script_runner import ReadOnlyRunner
 
     record, files = DurableEnds(), ReadOnlyRunner(str(data_dir))
     with suppress(StorageError):
         entries = files.run(entries_of(ROOT)) or []
-        if not any(entry.name in (RESTORED, KAFKA_RECOVERY_POINTS) for entry in entries):
+        if not any(entry.name in (RESTORED, RECOVERY_POINTS) for entry in entries):
             files.run(record.read(entries))
     return record
 
@@ -424,7 +446,12 @@ def partition_of(directory: Path) -> int:
 
 @contextmanager
 def held(data_dir: Path) -> Iterator[None]:
-    """Lock the directory against brokers, if it is a data directory. Raises RafkaError."""
+    """Lock the directory against brokers, if it is a data directory. Raises RafkaError.
+
+    At the end, Kafka's checkpoints are written if the directory was taken over from Kafka.
+    """
+    from rafka.io.kafka_directory import prepare_rollback
+    from rafka.io.log_output import open_log_output
     from rafka.io.storage.datadir import META, open_data_dir
 
     directory = open_data_dir(str(data_dir), None) if (data_dir / META).exists() else None
@@ -432,6 +459,7 @@ def held(data_dir: Path) -> Iterator[None]:
         yield
     finally:
         if directory is not None:
+            prepare_rollback(directory.path, open_log_output("warning", "text"))
             directory.close()
 
 
@@ -445,6 +473,16 @@ def replay(data_dir: Path) -> None:
         out = Outbox()
         ReadWriteRunner(str(data_dir)).run(replay_journal(out))
         show_notes(out)
+
+
+def converted(path: Path, report: "LogReport") -> "LogReport":
+    """Convert one of Kafka's logs as a starting broker does, and inspect it again. Raises RafkaError."""
+    from rafka.core.log.recovery.takeover import convert_log
+    from rafka.io.storage.script_runner import ReadWriteRunner
+
+    with closing(ReadWriteRunner(str(path.parent))) as files:
+        files.run(convert_log(report))
+    return inspected(path, kafka=report.kafka)
 
 
 def drop_batches(path: Path, report: "LogReport", keep_in: Path) -> list[range]:

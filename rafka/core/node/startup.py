@@ -33,22 +33,19 @@ from rafka.core.config.log import UNPACK_LIMIT
 from rafka.core.config.native import native_listeners
 from rafka.core.config.security.encryption import ALLOW_MISSING, KEY_FILE
 from rafka.core.config.settings import Settings
-from rafka.core.effects import List, Listen, Stop, SyncDir, Unlink
+from rafka.core.effects import List, Listen, Stop
 from rafka.core.errors import RafkaError, StorageError
 from rafka.core.events import Entry, Failed, Listed, Listening
 from rafka.core.log.directory import (
     IDENTITY,
-    ROOT,
     STRAY,
     discard,
-    ensure,
     entries_of,
     leftovers,
     owner_of,
     put_aside,
     remove,
 )
-from rafka.core.log.formats.checkpoint import forget
 from rafka.core.log.formats.journal import JOURNAL
 from rafka.core.log.journal.journal import Journal
 from rafka.core.log.journal.postponed import PostponedReplay
@@ -78,8 +75,6 @@ if TYPE_CHECKING:
     from rafka.core.node.cluster.membership import ClusterMembership
 
 LOGS_AT_ONCE = 64
-KAFKA_RECOVERY_POINTS = "recovery-point-offset-checkpoint"
-"""Kafka's recovery points, in a data directory that it has used. They are stale once this broker appends."""
 FATAL = 1
 """The exit code of a failed start."""
 SERVING = "serving"
@@ -211,12 +206,7 @@ class Startup:
         try:
             self.last_epoch = yield from take_clean_shutdown(listed.entries)
             self.epochs.read(listed.entries)
-            yield from self.ends.read(
-                listed.entries,
-                is_copy=self.control.restored.is_pending,
-                is_from_kafka=any(entry.name == KAFKA_RECOVERY_POINTS for entry in listed.entries),
-            )
-            yield from _take_over(listed.entries)
+            yield from self.ends.read(listed.entries, is_copy=self.control.restored.is_pending)
             if self.member is not None and self.member.is_broker:
                 yield from self._note_start(self.member, listed.entries)
         except StorageError as error:
@@ -457,13 +447,3 @@ def _is_needless(directory: File, topic: TopicImage | None) -> bool:
     index = directory.rpartition("-")[2]
     partitions = topic.partitions
     return index.isdecimal() and int(index) < len(partitions) and partitions[int(index)].leader != NO_LEADER
-
-
-def _take_over(entries: list[Entry]) -> Script[None]:
-    """If Kafka has used the directory, remove its recovery points and this broker's older checkpoints."""
-    if any(entry.name == KAFKA_RECOVERY_POINTS for entry in entries):
-        for entry in entries:
-            if entry.is_dir:
-                yield from forget(File(entry.name))
-        ensure((yield Unlink(File(KAFKA_RECOVERY_POINTS))))
-        ensure((yield SyncDir(ROOT)))

@@ -28,6 +28,10 @@ class ReadOnlyRunner:
     def __init__(self, root: str) -> None:
         self._files = OpenFiles(root)
 
+    def close(self) -> None:
+        """Close the files that scripts have left open."""
+        self._files.close()
+
     def run(self, script: Script[T]) -> T:
         """Run a script and return its result. Its exceptions propagate."""
         try:

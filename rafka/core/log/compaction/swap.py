@@ -152,17 +152,24 @@ def finish(directory: File, entries: Sequence[Entry]) -> Script[bool]:
     cleaned = [name for name in names if name.endswith(CLEANED)]
     swaps = [name for name in names if name.endswith(SWAP)]
     deleted = [name for name in names if name.endswith(DELETED)]
-    first_cleaned = min((_base_of(name) for name in cleaned), default=None)
-    undone = [name for name in swaps if first_cleaned is not None and _base_of(name) >= first_cleaned]
+    committed = committed_swaps(names)
+    undone = [name for name in swaps if name not in committed]
     if not (cleaned or swaps or deleted):
         return False
     ensure((yield SyncDir(directory)))  # the directory entries may be in the page cache only
     yield from _remove(directory, deleted)
     yield from _remove(directory, undone)  # before .cleaned, which says that they are to be undone
     yield from _remove(directory, cleaned)
-    for name in sorted(name for name in swaps if name not in undone):
+    for name in committed:
         yield from _complete(directory, name, names)
     return True
+
+
+def committed_swaps(names: Sequence[str]) -> list[str]:
+    """Return, in order, the `.swap` files of a log's directory that recovery puts in the place of their sources."""
+    first_cleaned = min((_base_of(name) for name in names if name.endswith(CLEANED)), default=None)
+    swaps = (name for name in names if name.endswith(SWAP))
+    return sorted(name for name in swaps if first_cleaned is None or _base_of(name) < first_cleaned)
 
 
 def _complete(directory: File, name: str, names: Sequence[str]) -> Script[None]:

@@ -22,8 +22,7 @@ from typing import NamedTuple
 
 from rafka.core.effects import Rename, Sync, SyncDir, Unlink, Write
 from rafka.core.errors import StorageError
-from rafka.core.log.directory import ensure, entries_of
-from rafka.core.log.formats.chain import CHAIN
+from rafka.core.log.directory import ensure
 from rafka.core.script import Script
 from rafka.core.types import NO_ANSWER, File
 
@@ -113,20 +112,6 @@ def replace(file: File, text: bytes, attempt: int) -> Script[None]:
     temporary = yield from prepare(file, text, attempt)
     ensure((yield Rename(temporary, file)))
     ensure((yield SyncDir(File(file.rpartition("/")[0]))))
-
-
-def forget(directory: File) -> Script[None]:
-    """Remove the chains and offset checkpoints of a log that Kafka may have changed. Raises StorageError.
-
-    Recovery then reads all its batches.
-    """
-    entries = (yield from entries_of(directory)) or []
-    suffixes = (CHAIN, LOG_START, CLEANED_UP_TO, REMOVED_UP_TO, DELETE_HORIZON_AT, ERASED_UP_TO)
-    stale = [entry.name for entry in entries if entry.name.endswith(suffixes)]
-    for name in stale:
-        ensure((yield Unlink(File(f"{directory}/{name}"))))
-    if stale:
-        ensure((yield SyncDir(directory)))
 
 
 def _lines(text: bytes, fields: int) -> CheckpointEntries | None:

@@ -10,12 +10,17 @@ indexes with the links. Snapshots and checkpoints are checked by their own check
 aborted transactions against the snapshot of the last link.
 
 A finding is damage if the broker would refuse to open or serve the data. It is a notice if recovery repairs it: a
-torn tail, or a file that can be rebuilt. Kafka's directories have no chain, so only their batch CRCs are checked.
+torn tail, or a file that can be rebuilt.
+
+A log that Kafka was the last to use has no valid chain. Kafka's checkpoints then say where the log starts and how far
+it was synced, and a gap between two segments is damage only if compaction does not explain it.
 """
 
 from collections.abc import Callable, Mapping, Sequence
+from itertools import pairwise
 
 from rafka.core.errors import CorruptRecord
+from rafka.core.log.compaction.swap import SWAP, committed_swaps
 from rafka.core.log.directory import IDENTITY, content, entries_of, topic_id_in
 from rafka.core.log.durable_ends import DurableEnds
 from rafka.core.log.formats.chain import (
@@ -30,10 +35,11 @@ from rafka.core.log.formats.chain import (
 from rafka.core.log.formats.chain import seed as seed_of
 from rafka.core.log.formats.checkpoint import EPOCHS, LOG_START, epochs_in, log_start_in
 from rafka.core.log.formats.index import INDEX, OFFSET_ENTRY_BYTES, TIME_ENTRY_BYTES, TIME_INDEX, is_sound
+from rafka.core.log.formats.kafka_checkpoints import KafkaLogState
 from rafka.core.log.formats.producer_snapshot import SNAPSHOT, crc_of, states_in, transactions_in
 from rafka.core.log.formats.txn_index import TXN_INDEX
 from rafka.core.log.recovery.first_segment import missing_before
-from rafka.core.log.recovery.segment_scan import scan
+from rafka.core.log.recovery.segment_scan import OLD_FORMAT, scan
 from rafka.core.log.segment import SUFFIX, Segment, base_offset_of, file_name
 from rafka.core.record.batch import Header
 from rafka.core.record.builder import records_of
@@ -46,6 +52,7 @@ from rafka.core.types import File, Uuid
 DAMAGE, NOTICE = "damage", "notice"
 DIFFERS = "the batches up to here differ from those written"
 """The finding for batches that have valid CRCs, but not the chain's checksum."""
+OLD_FORMAT_REMEDY = "in Kafka, copy what you need to a new topic, then delete the topic or its old segments"
 
 BatchObserver = Callable[[str, int, Header, memoryview], None]
 """Gets the file, position, header and bytes of each batch."""
@@ -78,6 +85,8 @@ class SegmentReport:
     max_timestamp: int = -1
     whole_bytes: int = 0
     """The position up to which the batches are valid and in order."""
+    last_epoch: int = -1
+    """The leader epoch of the last valid batch."""
 
 
 @mutable
@@ -93,6 +102,12 @@ class LogReport:
     """The offset up to which the log is known to have been synced."""
     missing_from: int | None = None
     """The first offset of the oldest segments, if those are missing."""
+    kafka: KafkaLogState | None = None
+    """The state in Kafka's checkpoints, if Kafka was the last to use the log."""
+    gaps: list[range] = field(factory=list)
+    """The offsets between two segments that Kafka's cleaner has removed."""
+    has_old_format: bool = False
+    """Whether a segment has messages of magic 0 or 1."""
 
     @property
     def is_damaged(self) -> bool:
@@ -107,18 +122,23 @@ def inspect(
     codecs: Codecs | None = None,
     keyring: Keyring = NO_KEYS,
     record: DurableEnds | None = None,
+    *,
+    kafka: KafkaLogState | None = None,
 ) -> Script[LogReport | None]:
     """Inspect a log; None if there is no such directory. Raises StorageError when a file cannot be read.
 
     `see` is called for every batch. With `codecs`, the records are decompressed and parsed too. `record` has the
-    durable ends of the log's data directory.
+    durable ends of the log's data directory. `kafka` is given if Kafka was the last to use that directory.
     """
     entries = yield from entries_of(directory)
     if entries is None:
         return None
     sizes = {entry.name: entry.size for entry in entries if not entry.is_dir}
     inspector = _Inspector(directory, sizes, see, codecs, keyring)
-    yield from inspector.all(partition, record)
+    if kafka is None:
+        yield from inspector.all(partition, record)
+    else:
+        yield from inspector.all_of_kafka(partition, kafka)
     return inspector.report
 
 
@@ -144,6 +164,8 @@ class _Inspector:
     _missing_keys: set[str] = field(factory=set)
     """The fingerprints of the missing encryption keys that were reported already."""
     _last_link: ChainLink | None = None
+    _is_compacted: bool = False
+    """Whether records are missing inside a segment, which only compaction causes."""
 
     def __attrs_post_init__(self) -> None:
         self.report = LogReport(self.directory)
@@ -154,11 +176,63 @@ class _Inspector:
             self.report.synced_offset = record.of((self.report.topic_id, partition)).synced
         bases = sorted(base for name in self.sizes if (base := base_offset_of(name)) is not None)
         for base in bases:
-            yield from self._segment(base, is_last=base == bases[-1])
+            yield from self._segment(base, file_name(base, SUFFIX), is_last=base == bases[-1])
             if base == bases[0]:
                 yield from self._start(base)
         yield from self._snapshots()
         yield from self._checkpoints()
+
+    def all_of_kafka(self, partition: int, state: KafkaLogState) -> Script[None]:
+        """Inspect the segments that Kafka would serve, and ignore the files of an earlier run of Rafka."""
+        report = self.report
+        report.kafka = state
+        report.synced_offset = state.recovery_point
+        yield from self._identity(partition)
+        self._seed = None
+        names = {base: name for name in self.sizes if (base := base_offset_of(name)) is not None}
+        for name in committed_swaps(list(self.sizes)):
+            if (base := base_offset_of(name, SUFFIX + SWAP)) is not None:
+                names[base] = name
+        bases = sorted(names)
+        obsolete_below = max((base for base in bases if base <= state.log_start), default=0)
+        for base in bases:
+            if base >= obsolete_below:
+                yield from self._segment(base, names[base], is_last=base == bases[-1])
+                if names[base].endswith(SWAP):
+                    obsolete_below = report.segments[-1].end_offset
+        self._judge_gaps(state)
+        if (
+            report.segments
+            and not report.is_damaged
+            and report.segments[-1].end_offset < state.recovery_point
+        ):
+            last = report.segments[-1]
+            what = (
+                f"ends at offset {last.end_offset}, but Kafka had synced the log up to {state.recovery_point}"
+            )
+            self._found(NOTICE, last.file, -1, what)
+
+    def _judge_gaps(self, state: KafkaLogState) -> None:
+        """Tell the gaps that Kafka's cleaner has left between segments from those of lost segments."""
+        segments = self.report.segments
+        is_swapping = any(name.endswith(SWAP) for name in self.sizes)
+        # A follower that has copied a compacted log has gaps above its own cleaner's offset.
+        is_compacted = self._is_compacted or is_swapping
+        indexed_bases = (base_offset_of(name, INDEX) for name in self.sizes)
+        lost_bases = [
+            base for base in indexed_bases if base is not None and file_name(base, SUFFIX) not in self.sizes
+        ]
+        for previous, current in pairwise(segments):
+            gap = range(previous.end_offset, current.base_offset)
+            if not gap or previous.whole_bytes < previous.size_bytes:
+                continue
+            has_lost_segment = not is_swapping and any(base in gap for base in lost_bases)
+            if (is_compacted or gap.stop <= state.cleaned_up_to) and not has_lost_segment:
+                self.report.gaps.append(gap)
+            else:
+                self._found(
+                    DAMAGE, current.file, 0, f"offsets {gap.start} to {gap.stop} are missing before it"
+                )
 
     def _found(self, kind: str, name: str, position: int, what: str) -> None:
         self.report.findings.append(LogFinding(kind, f"{self.directory}/{name}", position, what))
@@ -185,9 +259,9 @@ class _Inspector:
 
     # ---- one segment -------------------------------------------------------------------------------
 
-    def _segment(self, base: int, *, is_last: bool) -> Script[None]:
+    def _segment(self, base: int, name: str, *, is_last: bool) -> Script[None]:
         segment = Segment(self.directory, base)
-        name = file_name(base, SUFFIX)
+        segment.file = File(f"{self.directory}/{name}")
         previous = self.report.segments[-1] if self.report.segments else None
         current = SegmentReport(name, base, self.sizes[name], base)
         self._place(previous, current)
@@ -224,7 +298,7 @@ class _Inspector:
             self._found(
                 DAMAGE, current.file, 0, f"begins at {current.base_offset}, before the end of {previous.file}"
             )
-        elif current.base_offset > previous.end_offset:
+        elif current.base_offset > previous.end_offset and self.report.kafka is None:
             gap = f"offsets {previous.end_offset} to {current.base_offset} are missing before it"
             self._found(DAMAGE if self._seed is not None else NOTICE, current.file, 0, gap)
 
@@ -233,8 +307,15 @@ class _Inspector:
     ) -> None:
         """Report an invalid batch. It is only a torn tail if it lies in the unsynced part of the last segment."""
         rest = current.size_bytes - corruption.position
-        if (
+        kafka = self.report.kafka
+        # Kafka keeps no recovery point for the metadata log.
+        is_synced_whole = kafka is not None and kafka.is_closed and not kafka.recovery_point
+        if corruption.reason == OLD_FORMAT:
+            self.report.has_old_format = True
+            self._found(DAMAGE, current.file, corruption.position, f"{OLD_FORMAT}: {OLD_FORMAT_REMEDY}")
+        elif (
             is_last
+            and not is_synced_whole
             and corruption.position >= synced_bytes
             and current.end_offset >= self.report.synced_offset
         ):
@@ -252,6 +333,9 @@ class _Inspector:
         segment.size_bytes += header.size_bytes
         current.batches += 1
         current.records += header.count
+        if header.count < header.last_offset + 1 - current.end_offset:
+            self._is_compacted = True
+        current.last_epoch = header.leader_epoch
         current.end_offset = header.last_offset + 1
         current.max_timestamp = max(current.max_timestamp, header.max_timestamp)
         if self.see is not None:

@@ -80,7 +80,7 @@ from rafka.core.log.read import index_loader
 from rafka.core.log.recovery import recovery_point, transaction_files
 from rafka.core.log.recovery.first_segment import missing_before
 from rafka.core.log.recovery.salvage import sound_batches
-from rafka.core.log.recovery.segment_scan import make_durable, make_name_durable, scan
+from rafka.core.log.recovery.segment_scan import OLD_FORMAT, make_durable, make_name_durable, scan
 from rafka.core.log.recovery.written_end import last_header
 from rafka.core.log.segment import (
     DERIVED_SUFFIXES,
@@ -497,7 +497,8 @@ class _LogLoader:
         corruption = yield from scan(
             segment, size_bytes, next_offset, self._take, again=is_last and not is_durable
         )
-        if corruption is not None and (not is_last or log.log_end_offset < self._synced):
+        may_be_torn = is_last and log.log_end_offset >= self._synced
+        if corruption is not None and (not may_be_torn or corruption.reason == OLD_FORMAT):
             raise CorruptRecord(corruption.position, f"{segment.file}: {corruption.reason}")
         if corruption is not None:
             fields = {"file": segment.file, "position": corruption.position, "reason": corruption.reason}

@@ -10,18 +10,21 @@ for data that a power failure loses (fsyncgate).
 """
 
 from collections.abc import Callable
+from zlib import crc32
 
 from rafka.core.effects import Read, Sync, SyncDir, Truncate, Write
 from rafka.core.errors import CorruptRecord
 from rafka.core.log.directory import ROOT, data_of, ensure
 from rafka.core.log.segment import RELATIVE_OFFSET_MAX, Segment
-from rafka.core.record.batch import HEADER_BYTES, Header, check, size_at
+from rafka.core.record.batch import HEADER_BYTES, LENGTH_OVERHEAD, MAGIC, Header, check, size_at
+from rafka.core.record.validate import MAGIC_AT
 from rafka.core.script import Script
 from rafka.core.types import NO_ANSWER, File
 
 READ_BYTES = 1 << 20
 BATCH_BYTES_MAX = 1 << 30
 """A larger length is corruption, and is not read."""
+OLD_FORMAT = "records in a format from before Kafka 0.11, which Rafka cannot read"
 
 BatchHandler = Callable[[Segment, Header, memoryview], None]
 
@@ -51,13 +54,24 @@ def scan(
             if valid_bytes == 0:
                 length = _longer(view, end - position)
         except CorruptRecord as error:
-            corruption = CorruptRecord(segment.size_bytes, error.reason)
+            reason = OLD_FORMAT if is_old_message(view[valid_bytes:]) else error.reason
+            corruption = CorruptRecord(segment.size_bytes, reason)
         if valid_bytes and again:
             ensure((yield Write(segment.file, position, [view[:valid_bytes]])))
         if corruption is not None:
             return corruption
         length = length if valid_bytes == 0 else READ_BYTES
     return None
+
+
+def is_old_message(data: memoryview) -> bool:
+    """Return whether `data` begins with an intact message of magic 0 or 1, which no torn write can produce."""
+    # Such a message has an offset, a length, and a CRC-32 of everything from the magic byte on.
+    if len(data) <= MAGIC_AT or data[MAGIC_AT] >= MAGIC:
+        return False
+    size = size_at(data, 0)[1]
+    crc = int.from_bytes(data[LENGTH_OVERHEAD:MAGIC_AT])
+    return MAGIC_AT < size <= len(data) and crc32(data[MAGIC_AT:size]) == crc
 
 
 def make_durable(segment: Segment, directory: File, *, cut: bool) -> Script[None]:

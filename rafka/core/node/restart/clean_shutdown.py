@@ -15,10 +15,11 @@ from typing import Final
 from rafka.core.effects import Sync, SyncDir, Unlink, Write
 from rafka.core.events import Entry
 from rafka.core.log.directory import ROOT, content, ensure
+from rafka.core.log.formats.kafka_checkpoints import CLEAN_SHUTDOWN
 from rafka.core.script import Script
 from rafka.core.types import NO_ANSWER, File
 
-FILE: Final = File(".kafka_cleanshutdown")
+FILE: Final = File(CLEAN_SHUTDOWN)
 BYTES_MAX: Final = 1024
 NO_EPOCH: Final = -1
 

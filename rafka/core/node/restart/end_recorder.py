@@ -67,25 +67,25 @@ class EndRecorder:
 
     # ---- the start ---------------------------------------------------------------------------------
 
-    def read(self, entries: Sequence[Entry], *, is_copy: bool, is_from_kafka: bool) -> Script[None]:
+    def read(self, entries: Sequence[Entry], *, is_copy: bool) -> Script[None]:
         """Read the record before any log is opened. `entries` lists the data directory. Raises StorageError.
 
         In a copy of a running node's directory the record may be newer than the logs, so it cannot tell damage from
-        a torn write. And Kafka does not maintain the record at all.
+        a torn write.
         """
         record = self.partitions.durable_ends
         sizes = {entry.name: entry.size for entry in entries}
         self.quorum.partition.log.durable_ends = record
-        is_usable = not (is_copy or is_from_kafka)
+        is_usable = not is_copy
         try:
             yield from record.read(entries)
         except StorageError as error:
             self.out.note("warning", "log ends not read", reason=str(error))
             is_usable = False
         self._has_old_file = HIGH_WATERMARKS in sizes
-        if record.ends and not is_from_kafka:
+        if record.ends:
             self._committed_before = {key: end.committed for key, end in record.ends.items()}
-        elif self._has_old_file and not is_from_kafka:
+        elif self._has_old_file:
             self._committed_before = yield from read_high_watermarks(sizes[HIGH_WATERMARKS])
         if is_usable:
             yield from record.clear_digest()
