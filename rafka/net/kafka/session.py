@@ -367,7 +367,7 @@ class KafkaSession:
                 raise RemoteProtocolError(f"a request of {len(frame)} bytes has no whole header") from None
             dialect = self._protocol.dialect(api_key, version)
             if dialect is None:
-                self._refuse(api_key, version, correlation_id)
+                self._refuse(frame)
                 continue
             plains = dialect.plains
             cached = None if plains is None else plains.read(frame, id_length)
@@ -426,11 +426,16 @@ class KafkaSession:
         self._order.append(plain)
         return plain
 
-    def _refuse(self, api_key: int, version: int, correlation_id: int) -> None:
+    def _refuse(self, frame: memoryview) -> None:
         """Handle a request of an unsupported version: answer it if it is ApiVersions, and raise otherwise."""
+        api_key, version, correlation_id, id_length = _HEADER.unpack_from(frame, 0)
         if api_key != API_VERSIONS:
             name = APIS[api_key].name if api_key in APIS else f"API {api_key}"
-            raise RemoteProtocolError(f"{name} version {version} is not served here")
+            reason = f"{name} version {version} is not served here"
+            if api_key in APIS and 0 <= version < APIS[api_key].first_version:
+                client_id = _client_id(frame, id_length)[0] or ""
+                reason += f": upgrade the client {client_id[:100]!r}, which is too old for Kafka 4 (KIP-896)"
+            raise RemoteProtocolError(reason)
         slot = _Slot(self._protocol.speak(api_key, 0), correlation_id, self.now)
         answer = _unsupported(self._protocol.served[API_VERSIONS])
         slot.pieces = _framed(slot, answer)

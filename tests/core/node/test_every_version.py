@@ -125,3 +125,11 @@ def test_the_documentation_lists_what_is_served_and_nothing_else():
         assert APIS[int(key)].name == name.strip()
         listed[int(key)] = (int(low), int(high or low))
     assert listed == World().node.served
+
+
+def test_a_client_that_is_too_old_is_named(world):
+    client = world.connect()
+    produce_v2 = b"\0\0\0\2\0\0\0\1\0\5nginx"
+    client.raw(len(produce_v2).to_bytes(4) + produce_v2)
+    world.run()
+    assert "Produce version 2 is not served here: upgrade the client 'nginx'" in client.closed
