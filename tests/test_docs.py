@@ -49,6 +49,8 @@ PROVIDER = ROOT / "docs/operate/provider.md"
 """tests/kubernetes/test_provider.py follows it on an API server."""
 DATABASE_TO_DATABASE = ROOT / "docs/connect/database-to-database.md"
 """tests/docs/test_database_to_database.py follows it with a PostgreSQL server."""
+MIGRATING = ROOT / "docs/operate/migrating.md"
+"""tests/jvm/test_migration_page.py follows it with Apache Kafka."""
 LONG_PAGES = [
     ROOT / "docs/recovery/backup.md",
     ROOT / "docs/operate/balancing.md",
@@ -236,7 +238,7 @@ def uses_a_broker(page):
     [
         pytest.param(page, marks=[pytest.mark.long] if page in LONG_PAGES else [])
         for page in PAGES
-        if page not in (RUNBOOKS, PROVIDER, DATABASE_TO_DATABASE)
+        if page not in (RUNBOOKS, PROVIDER, MIGRATING, DATABASE_TO_DATABASE)
     ],
     ids=lambda page: str(page.relative_to(ROOT)),
 )

@@ -79,6 +79,7 @@ GROUPS = {
         "backup": "rafka.cli.backup.commands:backup",
         "restore": "rafka.cli.backup.restore:restore",
         "mirror": "rafka.cli.mirror.commands:mirror",
+        "migrate": "rafka.cli.mirror.migrate:migrate",
     },
     "Cluster administration": {
         "broker": "rafka.cli.broker.commands:broker",

@@ -148,10 +148,19 @@ def _line(finding: MoveFinding) -> str:
 def show_findings(
     name: str, findings: Sequence[MoveFinding], *, as_json: bool, is_dry_run: bool = False
 ) -> None:
-    """Print the findings by outcome, the worst first. Those that follow without a remark are only counted."""
+    """Print the findings about a mirror."""
     if as_json:
         show_json({"mirror": name, **({"dry_run": True} if is_dry_run else {}), **findings_json(findings)})
         return
+    show_by_outcome(findings)
+    if is_dry_run:
+        click.echo("dry run: nothing was changed")
+    elif not findings:
+        click.echo("nothing is being mirrored")
+
+
+def show_by_outcome(findings: Sequence[MoveFinding]) -> None:
+    """Print the findings by outcome, the worst first. Those that follow without a remark are only counted."""
     by_outcome = grouped((finding.outcome, finding) for finding in findings)
     for outcome in filter(by_outcome.__contains__, MoveOutcome):
         click.echo(f"{outcome}:")
@@ -159,10 +168,6 @@ def show_findings(
         lines = [f"{kind}: {count}" for kind, count in plain.items()]
         for line in lines + [_line(finding) for finding in by_outcome[outcome] if finding.detail]:
             click.echo(f"  {printable(line)}")
-    if is_dry_run:
-        click.echo("dry run: nothing was changed")
-    elif not findings:
-        click.echo("nothing is being mirrored")
 
 
 def warn_of_findings(findings: Sequence[MoveFinding]) -> None:

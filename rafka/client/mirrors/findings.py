@@ -34,9 +34,11 @@ _OBSTACLES: Final = {
 class MoveOutcome(StrEnum):
     """What a move means for one item."""
 
+    FAILS = "would not work"
     STAYS = "stays behind"
     REPEATS = "repeats"
     REMOVED = "is removed"
+    IGNORED = "has no effect"
     UNKNOWN = "unknown"
     FOLLOWS = "follows"
 

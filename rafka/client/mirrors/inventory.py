@@ -59,6 +59,9 @@ class ItemKind(StrEnum):
     TENANT = "tenant"
     SCHEMAS = "schemas"
     PROGRAM = "program"
+    FEATURE = "feature"
+    NODE = "node"
+    LOG = "log"
 
 
 @value
@@ -113,7 +116,9 @@ def take_inventory(side: MirrorSide, topics: Collection[str]) -> MirrorProcedure
 
     names = yield from at(side, topic_names)
     existing = [name for name in names if name in topics]
-    settings = yield from read(ItemKind.TOPIC_SETTING, lambda _: _overrides(TOPIC, existing, resolve.TOPIC))
+    settings = yield from read(
+        ItemKind.TOPIC_SETTING, lambda _: overridden_settings(TOPIC, existing, resolve.TOPIC)
+    )
     groups = yield from read(ItemKind.GROUP, group_progress)
     ends = yield from read(ItemKind.RECORDS, lambda topology: offsets_of(topology, existing))
     group_settings = yield from read(ItemKind.GROUP_SETTINGS, _group_settings)
@@ -197,7 +202,10 @@ def cluster_acls(_topology: Topology) -> Steps[frozenset[Acl]]:
     )
 
 
-def _overrides(resource_type: int, names: Sequence[str], config_source: int) -> Steps[OverridesByName]:
+def overridden_settings(
+    resource_type: int, names: Sequence[str], config_source: int
+) -> Steps[OverridesByName]:
+    """Return the settings of topics or groups whose values come from `config_source`."""
     overrides = {}
     for start in range(0, len(names), RESOURCES_A_REQUEST):
         resources = [
@@ -226,7 +234,7 @@ def _group_settings(_topology: Topology) -> Steps[OverridesByName]:
     names = sorted(
         entry.resource_name for entry in response.config_resources if not prefix_of(entry.resource_name)
     )
-    overrides = yield from _overrides(GROUP, names, resolve.DYNAMIC_GROUP)
+    overrides = yield from overridden_settings(GROUP, names, resolve.DYNAMIC_GROUP)
     return {name: settings for name, settings in overrides.items() if settings}
 
 

@@ -358,7 +358,7 @@ def _parse(pairs: Mapping[str, str]) -> tuple[dict[str, str], tuple[str, ...]]:
                 if given.setdefault(name, canonical) != canonical:
                     why = f"contradicts {name}={setting.shown(given[name])}"
                     errors.append(ConfigError(key, setting.shown(text), why))
-            elif (warning := _judge(key, text)) is not None:
+            elif (warning := _judge(key, pairs)) is not None:
                 warnings.append(warning)
         except ConfigError as error:
             errors.append(error)
@@ -370,17 +370,31 @@ def _parse(pairs: Mapping[str, str]) -> tuple[dict[str, str], tuple[str, ...]]:
     return given, tuple(warnings)
 
 
-def _judge(key: str, text: str) -> str | None:
+def judge_setting(key: str, pairs: Mapping[str, str]) -> str | None:
+    """Check one of a node's settings by itself, and return its warning, if any. Raises: ConfigError."""
+    setting = setting_of(key)
+    if setting is None:
+        return None if key.startswith(REFERENCE_OF) else _judge(key, pairs)
+    _one_directory(dict([canonical_pair(key, setting, pairs[key])]))
+    return None
+
+
+def _judge(key: str, pairs: Mapping[str, str]) -> str | None:
     """Return the warning for an unsupported setting, if any. Raises: ConfigError if it is refused."""
     from rafka.core.config.unserved import unserved
 
+    text = pairs[key]
+    data_dir = pairs.get("log.dirs", pairs.get("log.dir", ""))
+    if key == "metadata.log.dir" and text.strip().rstrip("/") == data_dir.strip().rstrip("/"):
+        return None
     verdict = unserved(key)
     hint = _nearest(key) if verdict is None else ""
     shown = HIDDEN if any(part in f"{key.lower()} {hint}" for part in SECRETS) else text
     if verdict is None:
         raise ConfigError(key, shown, "there is no such setting", hint)
     if not verdict.harmless and text.strip() != verdict.default:
-        raise ConfigError(key, shown, verdict.reason, "remove it")
+        first_step = "move any __cluster_metadata-0 into log.dirs, and " if key == "metadata.log.dir" else ""
+        raise ConfigError(key, shown, verdict.reason, f"{first_step}remove it")
     return f"{key} does nothing: {verdict.reason}" if verdict.harmless else None
 
 
@@ -533,5 +547,6 @@ def _check_advertised(listeners: tuple[Listener, ...], advertised: tuple[Listene
 def _one_directory(given: Mapping[str, str]) -> str | None:
     text = given.get("log.dirs")
     if text is not None and len(entries(text)) != 1:
-        raise ConfigError("log.dirs", text, "this broker keeps all data in one directory")
+        hint = "if the directories have data, do not just name one: reassign their partitions to a new broker"
+        raise ConfigError("log.dirs", text, "this broker keeps all data in one directory", hint)
     return text

@@ -81,6 +81,11 @@ _REFUSED = {
 }
 
 _HARMLESS = {
+    "Kafka 4 has removed it": """
+    auto.include.jmx.reporter broker.id.generation.enable controlled.shutdown.max.retries
+    controlled.shutdown.retry.backoff.ms inter.broker.protocol.version leader.imbalance.per.broker.percentage
+    log.message.downconversion.enable log.message.format.version offsets.commit.required.acks reserved.broker.max.id
+    """,
     "a node renews its own token on a fixed schedule": """
     sasl.login.connect.timeout.ms sasl.login.read.timeout.ms sasl.login.refresh. sasl.login.retry.
     """,
