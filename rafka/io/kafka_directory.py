@@ -13,10 +13,12 @@ from rafka.core.effects import Note
 from rafka.core.errors import StorageError
 from rafka.core.log.formats.checkpoint import LOG_START
 from rafka.core.log.formats.kafka_checkpoints import RECOVERY_POINTS, read_kafka_states
+from rafka.core.metadata.features import LEVEL_MAX, LEVEL_MIN
 from rafka.core.node.restart.high_watermarks import HIGH_WATERMARKS
 from rafka.io.storage.datadir import DataDirError
 from rafka.io.storage.script_runner import ReadOnlyRunner, ReadWriteRunner
 
+REFUSAL = "cannot be taken over from Kafka, and is unchanged:"
 FINDINGS_SHOWN = 10
 DAMAGE_REMEDY = (
     "If other brokers have a damaged partition in sync, move its directory away. Otherwise start Kafka and stop it "
@@ -59,8 +61,13 @@ def _was_taken_over(path: str) -> bool:
 def _convert(path: str, notes: Callable[[Note], None]) -> None:
     from rafka.core.log.recovery.inspection import DAMAGE
     from rafka.core.log.recovery.takeover import inspect_kafka_logs, take_over
+    from rafka.core.node.quorum.stored_version import stored_metadata_version
 
     reader = ReadOnlyRunner(path)
+    level = reader.run(stored_metadata_version())
+    if level is not None and not LEVEL_MIN <= level <= LEVEL_MAX:
+        why = f"its metadata.version is {level}, and Rafka supports {LEVEL_MIN} (Kafka 4.0) to {LEVEL_MAX}"
+        raise DataDirError(path, f"{REFUSAL} {why}. Change the level in Kafka, or migrate with a mirror")
     states = reader.run(read_kafka_states()) or {}
     notes(Note("info", "inspecting Kafka's logs", {"logs": len(states)}))
     reports = reader.run(inspect_kafka_logs(states))
@@ -71,7 +78,7 @@ def _convert(path: str, notes: Callable[[Note], None]) -> None:
             lines.append(f"  and {len(damage) - FINDINGS_SHOWN} more, which `rafka log verify` lists")
         if any(report.is_damaged and not report.has_old_format for report in reports):
             lines.append(DAMAGE_REMEDY)
-        raise DataDirError(path, "\n".join(["cannot be taken over from Kafka, and is unchanged:", *lines]))
+        raise DataDirError(path, "\n".join([REFUSAL, *lines]))
     Path(path, HIGH_WATERMARKS).unlink(missing_ok=True)
     with closing(ReadWriteRunner(path)) as files:
         files.run(take_over(reports))

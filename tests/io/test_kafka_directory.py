@@ -10,6 +10,11 @@ from confluent_kafka import TopicPartition
 from rafka import testing
 from rafka.cli.node.log import inspected, reopen
 from rafka.core.errors import RafkaError
+from rafka.core.metadata.records import encode
+from rafka.core.raft.storage.records import snapshot_bytes
+from rafka.core.raft.voters import NO_VOTERS
+from rafka.core.record.builder import build_batch
+from rafka.core.stored.feature_level_record import FeatureLevelRecord
 from rafka.io.kafka_directory import prepare_rollback, take_over_from_kafka
 from rafka.io.storage.script_runner import ReadWriteRunner
 from tests.cli.command import in_process
@@ -90,6 +95,21 @@ def test_what_cannot_be_served_is_refused_unchanged(tmp_path, layout):
     for command in ("verify", "repair"):
         assert in_process("log", command, tmp_path / "t-0").returncode == 1
     assert contents_of(tmp_path) == before
+
+
+def test_the_metadata_version_decides_whether_kafka_is_new_enough(tmp_path):
+    def level(number):
+        return [encode(FeatureLevelRecord(name="metadata.version", feature_level=number))]
+
+    leave_as_kafka(tmp_path, {0: TEN})
+    metadata = tmp_path / "__cluster_metadata-0"
+    metadata.mkdir()
+    snapshot = snapshot_bytes(level(21), 1, NO_VOTERS, contained_ms=0, wall_ms=0)
+    (metadata / f"{5:020}-{1:010}.checkpoint").write_bytes(snapshot)
+    with pytest.raises(RafkaError, match="version is 21"):
+        take_over(tmp_path)
+    (metadata / f"{5:020}.log").write_bytes(build_batch(level(25), timestamp=0, base_offset=5))
+    take_over(tmp_path)
 
 
 def test_a_malformed_checkpoint_is_refused(tmp_path):

@@ -27,10 +27,9 @@ GROUPS = ("busy", "quiet")
 class Ageing:
     """The clients that work on one run of a broker."""
 
-    def __init__(self, bootstrap: str, random: Random, *, has_transactions: bool = True) -> None:
+    def __init__(self, bootstrap: str, random: Random) -> None:
         self._bootstrap = bootstrap
         self._random = random
-        self._has_transactions = has_transactions
         self._admin = admin_of(bootstrap)
         self._producer = producer_of(bootstrap, enable_idempotence=True, batch_num_messages=1)
 
@@ -38,8 +37,8 @@ class Ageing:
         """Do every kind of work, in a random order."""
         for topic in sorted(TOPICS.keys() - self._admin.list_topics(timeout=PATIENCE).topics.keys()):
             create(self._bootstrap, topic, **TOPICS[topic])
-        steps = [self._overwrite, self._overwrite, self._trim, self._recreate, self._commit, self._expire]
-        steps += [self._transact] if self._has_transactions else []
+        steps = [self._overwrite, self._overwrite, self._trim, self._recreate, self._expire]
+        steps += [self._commit, self._transact]
         self._random.shuffle(steps)
         for step in steps:
             step()

@@ -18,9 +18,11 @@ from rafka.core.log.formats.kafka_checkpoints import read_kafka_states
 from rafka.core.log.recovery.takeover import inspect_kafka_logs
 from rafka.hosting.ports import steady_ports
 from rafka.io.storage.script_runner import ReadOnlyRunner
+from tests.cli.command import in_process
 from tests.cli.members import Member
-from tests.cli.process import running
+from tests.cli.process import rafka, running
 from tests.clients.support import admin_of, only, until
+from tests.io.kafka_files import contents_of
 from tests.jvm.ageing import Ageing, served_by
 from tests.jvm.apache import CLUSTER, kafka
 from tests.jvm.differential.harness import Wire
@@ -86,13 +88,27 @@ def logs_with_gaps(data):
     return {report.directory for report in reports if report.gaps}
 
 
-@pytest.mark.parametrize(("server", "seed"), [("server", 1), ("server_3", 2)])
-def test_both_brokers_serve_the_same_from_an_aged_directory(java, tmp_path, server, seed):
+@pytest.mark.parametrize(("first_version", "seed"), [("4.4", 1), ("3.9", 2)])
+def test_both_brokers_serve_the_same_from_an_aged_directory(java, tmp_path, first_version, seed):
     random, ports = Random(seed), steady_ports(2)
     data = tmp_path / "data"
-    kafka_node = partial(kafka, tmp_path, ports, server=server)
+    kafka_node = partial(kafka, tmp_path, ports)
+    if first_version == "3.9":
+        with kafka_node(SETTINGS + CLEANING, server="server_3") as bootstrap:
+            Ageing(bootstrap, random).work()
+            Ageing(bootstrap, random).work()
+            check = in_process("migrate", "check", "--bootstrap", bootstrap)
+        assert "upgrade to Kafka 4 first" in check.stdout
+        assert "KIP-896" in check.stdout
+        before = contents_of(data)
+        assert "metadata.version is 21" in rafka("run", "--config", tmp_path / "server.properties").stderr
+        assert contents_of(data) == before
     with kafka_node(SETTINGS + CLEANING, stop=signal.SIGKILL) as bootstrap:
         Ageing(bootstrap, random).work()
+        upgrade = in_process(
+            "feature", "upgrade", "metadata.version=33", "transaction.version=2", "--bootstrap", bootstrap
+        )
+        assert upgrade.returncode == 0, upgrade.stderr
         Ageing(bootstrap, random).work()
         move_away_and_back(tmp_path, bootstrap, ports[1])
     shutil.copytree(data, tmp_path / "killed")
@@ -116,8 +132,7 @@ def test_both_brokers_serve_the_same_from_an_aged_directory(java, tmp_path, serv
         with rafka_node(tmp_path, FROZEN) as bootstrap:
             assert served_by(bootstrap) == expected
         with rafka_node(tmp_path, settings) as bootstrap:
-            # Rafka's transactions need transaction.version, which Kafka 3 does not have.
-            Ageing(bootstrap, random, has_transactions=server == "server").work()
+            Ageing(bootstrap, random).work()
         with rafka_node(tmp_path, FROZEN) as bootstrap:
             expected = served_by(bootstrap)
         with kafka_node(SETTINGS + FROZEN) as bootstrap:

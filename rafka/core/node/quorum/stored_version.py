@@ -1,0 +1,45 @@
+"""Reads metadata.version from the files of a stopped node, without recovering or changing them."""
+
+from contextlib import suppress
+
+from rafka.core.errors import CorruptRecord
+from rafka.core.log.directory import content, entries_of
+from rafka.core.log.formats.kafka_checkpoints import KafkaLogState
+from rafka.core.log.recovery.inspection import inspect
+from rafka.core.metadata.features import METADATA_FEATURE
+from rafka.core.metadata.records import decode
+from rafka.core.node.quorum.config import DIRECTORY
+from rafka.core.raft.storage.files import snapshot_file, snapshot_named
+from rafka.core.raft.storage.records import read_snapshot
+from rafka.core.record.batch import Header
+from rafka.core.record.builder import records_of
+from rafka.core.script import Script
+from rafka.core.stored.feature_level_record import FeatureLevelRecord
+
+
+def stored_metadata_version() -> Script[int | None]:
+    """Return the last level in the newest snapshot and the log after it; None if they have none. Raises RafkaError."""
+    levels: list[int] = []
+    start_offset = 0
+
+    def read_levels(batch: memoryview) -> None:
+        for record in records_of(batch):
+            message = decode(record.value or b"")
+            if isinstance(message, FeatureLevelRecord) and message.name == METADATA_FEATURE:
+                levels.append(message.feature_level)
+
+    def see(_file: str, _position: int, header: Header, batch: memoryview) -> None:
+        if header.base_offset >= start_offset and not header.is_control:
+            read_levels(batch)
+
+    # The listing is sorted by name, and so by offset.
+    for entry in reversed((yield from entries_of(DIRECTORY)) or []):
+        if (snapshot_id := snapshot_named(entry.name)) is not None:
+            data = yield from content(snapshot_file(DIRECTORY, snapshot_id), entry.size)
+            with suppress(CorruptRecord):  # recovery, too, falls back on an older snapshot
+                for batch, _ in read_snapshot(data).batches:
+                    read_levels(batch)
+                start_offset = snapshot_id.end_offset
+                break
+    yield from inspect(DIRECTORY, 0, see, kafka=KafkaLogState(log_start=start_offset))
+    return levels[-1] if levels else None
