@@ -14,6 +14,7 @@ from rafka.core.errors import StorageError
 from rafka.core.log.formats.checkpoint import LOG_START
 from rafka.core.log.formats.kafka_checkpoints import RECOVERY_POINTS, read_kafka_states
 from rafka.core.metadata.features import LEVEL_MAX, LEVEL_MIN
+from rafka.core.node.quorum.config import DIRECTORY as METADATA_DIRECTORY
 from rafka.core.node.restart.high_watermarks import HIGH_WATERMARKS
 from rafka.io.storage.datadir import DataDirError
 from rafka.io.storage.script_runner import ReadOnlyRunner, ReadWriteRunner
@@ -48,7 +49,7 @@ def prepare_rollback(path: str, notes: Callable[[Note], None]) -> None:
 
     try:
         with closing(ReadWriteRunner(path)) as files:
-            files.run(write_kafka_checkpoints())
+            files.run(write_kafka_checkpoints(METADATA_DIRECTORY))
     except StorageError as error:
         hint = "run `rafka log repair` on the data directory before a rollback to Kafka"
         notes(Note("warning", "Kafka's checkpoints not written", {"reason": str(error), "hint": hint}))

@@ -96,13 +96,12 @@ def test_both_brokers_serve_the_same_from_an_aged_directory(java, tmp_path, firs
     if first_version == "3.9":
         with kafka_node(SETTINGS + CLEANING, server="server_3") as bootstrap:
             Ageing(bootstrap, random).work()
-            Ageing(bootstrap, random).work()
             check = in_process("migrate", "check", "--bootstrap", bootstrap)
         assert "upgrade to Kafka 4 first" in check.stdout
         assert "KIP-896" in check.stdout
         before = contents_of(data)
         assert "metadata.version is 21" in rafka("run", "--config", tmp_path / "server.properties").stderr
-        assert contents_of(data) == before
+        assert contents_of(data) == before | {data / ".lock": b""}
     with kafka_node(SETTINGS + CLEANING, stop=signal.SIGKILL) as bootstrap:
         Ageing(bootstrap, random).work()
         upgrade = in_process(

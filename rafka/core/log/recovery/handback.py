@@ -24,7 +24,6 @@ from rafka.core.log.formats.checkpoint import (
 from rafka.core.log.formats.index import INDEX, TIME_ENTRY_BYTES, TIME_INDEX, time_entries
 from rafka.core.log.formats.kafka_checkpoints import REPLICATED_UP_TO, offsets_text, partition_index
 from rafka.core.log.segment import base_offset_of, file_name
-from rafka.core.metadata.topics.names import CLUSTER_METADATA
 from rafka.core.script import Script
 from rafka.core.types import NO_ANSWER, File
 
@@ -39,7 +38,7 @@ def empty_kafka_checkpoints() -> Script[None]:
             ensure((yield Sync(File(entry.name), NO_ANSWER)))
 
 
-def write_kafka_checkpoints() -> Script[None]:
+def write_kafka_checkpoints(metadata_directory: File) -> Script[None]:
     """Write what Kafka needs to serve the logs of a stopped node as Rafka did. Raises StorageError."""
     root_entries = (yield from entries_of(ROOT)) or []
     ends = DurableEnds()
@@ -54,7 +53,7 @@ def write_kafka_checkpoints() -> Script[None]:
         topic_id = yield from owner_of(directory, entries)
         if topic_id is not None:
             yield from _complete_last_segment(directory, sizes, chain.seed(topic_id, index))
-        if directory == f"{CLUSTER_METADATA}-0":
+        if directory == metadata_directory:  # Kafka's checkpoints have only partitions
             continue
         if topic_id is not None:
             checkpoints[REPLICATED_UP_TO][directory] = ends.of((topic_id, index)).committed
