@@ -15,6 +15,7 @@ def test_the_java_share_consumer_and_kafkas_tools(
         "split": {"first polls": 21, "offsets": list(range(120))},
         "explicit": {"deliveries": "0:1 1:1 1:2 1:3 1:4 1:5 2:1 3:1 3:1", "errors": []},
         "committed": {"offsets": [0, 4]},
+        "delayed": {"deliveries": "0:1 1:1 2:1 0:2 0:3"},
     }
     queue = f"{name}-split"
 

@@ -17,11 +17,11 @@ from rafka.client.network.topology import Topology
 from rafka.client.script import PROBE_MS, Steps
 from rafka.client.settings import ShareConsumerOptions
 from rafka.client.share.records import ShareRecord
+from rafka.core.config.group import RETRY_BACKOFF
 from rafka.core.metadata.image import GROUP
 
 POLL_S = 0.1
 """The longest time between two looks at the locks and at a request to stop."""
-_BACKOFF = "share.retry.backoff.ms"
 _NOT_PLAIN = (
     "the handler must be a plain function: for a coroutine, use lambda record: asyncio.run(handle(record))"
 )
@@ -155,6 +155,6 @@ def _setting_warnings(topology: Topology, group: str) -> Steps[list[str]]:
         warnings.append(
             f"share group {group} discards the jobs that it gives up on: set errors.deadletterqueue.topic.name"
         )
-    if (yield from setting_of(GROUP, [group], _BACKOFF)).get(group) == "":
-        warnings.append(f"share group {group} retries without a pause: set {_BACKOFF}")
+    if (yield from setting_of(GROUP, [group], RETRY_BACKOFF)).get(group) == "":
+        warnings.append(f"share group {group} retries without a pause: set {RETRY_BACKOFF}")
     return warnings

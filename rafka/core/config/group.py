@@ -23,6 +23,8 @@ from rafka.core.errors import ConfigError
 from rafka.core.shape import value
 
 _OFFSET_RESET: Final = "share.auto.offset.reset"
+RETRY_BACKOFF: Final = "share.retry.backoff.ms"
+RETRY_BACKOFF_MAX: Final = "share.retry.backoff.max.ms"
 _BY_DURATION: Final = (
     r"(?a)by_duration:(?i:\+?P(?=.)(?:(\d{1,19})D)?"
     r"(?:T(?=.)(?:(\d{1,19})H)?(?:(\d{1,19})M)?(?:(\d{1,19})(?:[.,](\d{0,9}))?S)?)?)"
@@ -45,6 +47,8 @@ _INHERITED: Final = (
 _OFFLOADS: Final = tuple(f"{protocol}.assignor.offload.enable" for protocol in GROUP_PROTOCOLS)
 INTERNAL_GROUP_SETTINGS: Final = (
     *_OFFLOADS,
+    RETRY_BACKOFF,
+    RETRY_BACKOFF_MAX,
     "streams.num.warmup.replicas",
     "streams.task.offset.interval.ms",
     "streams.acceptable.recovery.lag",
@@ -100,6 +104,20 @@ GROUP_SETTINGS: Final = table(
     ),
     Setting(
         "share.renew.acknowledge.enable", ConfigType.BOOLEAN, "true", "Whether members may renew their locks."
+    ),
+    Setting(
+        RETRY_BACKOFF,
+        ConfigType.INT,
+        "0",
+        "The pause before a record's second delivery, which doubles for each further one. Kafka lacks this setting.",
+        low=0,
+    ),
+    Setting(
+        RETRY_BACKOFF_MAX,
+        ConfigType.INT,
+        "300000",
+        "The length at which the pause between deliveries stops growing. Kafka lacks this setting.",
+        low=0,
     ),
     Setting(
         "streams.assignor.name",
@@ -172,6 +190,8 @@ class GroupConfig:
     streams_task_offset_interval_ms: int
     streams_acceptable_recovery_lag: int
     streams_rack_aware_assignment_tags: tuple[str, ...]
+    share_retry_backoff_ms: int = 0
+    share_retry_backoff_max_ms: int = 0
 
 
 def group_text(setting: Setting, own: Mapping[str, str], broker: Mapping[str, str]) -> str:

@@ -19,6 +19,7 @@ from functools import partial
 from typing import Final
 
 from rafka.core.api import APIS
+from rafka.core.config.group import RETRY_BACKOFF, RETRY_BACKOFF_MAX
 from rafka.core.config.racks import CLUSTER_WIDE, LEADER_RACK
 from rafka.core.config.remote.store import STORE_URL, chooses_topics, is_backed_up
 from rafka.core.config.remote.tiering import is_diskless, is_tiered
@@ -153,6 +154,15 @@ def names_racks(own: Mapping[str, str]) -> bool:
 
 def _cluster_names_racks(image: Image) -> bool:
     return any(map(names_racks, image.broker_configs.values()))
+
+
+def delays_retries(own: Mapping[str, str]) -> bool:
+    """Whether a group's overrides have a setting for the pause between deliveries."""
+    return RETRY_BACKOFF in own or RETRY_BACKOFF_MAX in own
+
+
+def _has_delayed_retries(image: Image) -> bool:
+    return any(map(delays_retries, image.group_configs.values()))
 
 
 def _has_revocations(image: Image) -> bool:
@@ -345,6 +355,7 @@ CLOSED_RESTORES: Final = Capability("closed topics during a restore", 300, is_on
 PRESERVATION: Final = Capability("legal holds that preserve all records", 300, is_on_topic=is_preserved)
 DISKLESS_ERASURES: Final = Capability("erasures in diskless topics", 300, is_required=_has_diskless_erasures)
 
+DELAYED_RETRIES: Final = Capability("delayed retries in share groups", 400, is_required=_has_delayed_retries)
 UNDONE_FAILOVERS: Final = Capability("records of undone failovers", 400, is_required=_has_discarded_epochs)
 KEY_COUNTS: Final = Capability("counts of records by encryption key", 400)
 
@@ -362,6 +373,7 @@ CAPABILITIES: Final[tuple[Capability, ...]] = (
     *(STORE_IDENTITIES, BACKUP_CHOICES),
     CLOSED_RESTORES,
     *(PRESERVATION, DISKLESS_ERASURES),
+    DELAYED_RETRIES,
     *(UNDONE_FAILOVERS, KEY_COUNTS),
 )
 BY_API: Final = {name: capability for capability in CAPABILITIES for name in capability.apis}

@@ -29,6 +29,10 @@ class InFlightRange:
     """The number of records that were first delivered together with these."""
     is_rejected: bool = False
     """Whether a consumer has rejected the records."""
+    released_at: int = 0
+    """The time from which the pause before the next delivery is counted."""
+    is_waiting: bool = False
+    """Whether the records are available, but their pause has not ended."""
 
     @property
     def size(self) -> int:
@@ -67,6 +71,22 @@ class InFlightRanges:
         while self.ranges[count].is_complete:
             count += 1
         del self.ranges[:count]
+
+    def merge_complete(self) -> None:
+        """Join adjacent complete ranges.
+
+        The joined range has the highest state and count of its parts, so it replaces them at the share coordinator.
+        """
+        merged: list[InFlightRange] = []
+        for span in self.ranges:
+            if merged and span.is_complete and (lower := merged[-1]).is_complete:
+                lower.last_offset = span.last_offset
+                lower.state = max(lower.state, span.state)
+                lower.delivery_count = max(lower.delivery_count, span.delivery_count)
+                lower.version = max(lower.version, span.version)
+            else:
+                merged.append(span)
+        self.ranges = merged
 
     def _index(self, offset: int) -> int:
         return max(bisect_right(self.ranges, offset, key=_FIRST_OFFSET) - 1, 0)

@@ -9,6 +9,10 @@ share coordinator until that succeeds, or discards the share partition. A record
 to the dead-letter queue before its last change is stored, so the next leader continues from the same delivery
 count. Acquisitions are not stored.
 
+With a retry backoff, a released record *waits* before it can be acquired again. The wait is not stored: to the share
+coordinator the record is simply available, and a new leader begins the pause again. A waiting record holds the start
+offset back for long, so the in-flight limit then counts only the incomplete records.
+
 In this module, `span` is an `InFlightRange`: consecutive offsets that are in the same state.
 
 Sources: KIP-932, KIP-1191, KIP-1206, KIP-1222; Kafka's `SharePartition`.
@@ -19,6 +23,7 @@ from collections.abc import Sequence
 from operator import attrgetter
 from typing import Final, NamedTuple
 
+from rafka.core.backoff import Backoff
 from rafka.core.errors import ErrorCode
 from rafka.core.history.kinds import HistoryKind
 from rafka.core.history.store import DeliveryChange
@@ -35,6 +40,7 @@ from rafka.core.share.state import (
     StateRange,
     combine,
 )
+from rafka.core.time_units import MS
 
 LAST_OFFSET: Final = attrgetter("last_offset")
 
@@ -56,6 +62,13 @@ class DeliveryRules:
     """How far past the start offset a first delivery may begin."""
     may_renew: bool
     has_dead_letter_queue: bool
+    retry_backoff_ms: int = 0
+    retry_backoff_max_ms: int = 0
+
+    def pause_ns(self, delivery_count: int) -> int:
+        """Return how long a record waits after this many deliveries."""
+        longest_ms = max(self.retry_backoff_ms, self.retry_backoff_max_ms)
+        return Backoff(self.retry_backoff_ms, longest_ms, doublings_max=31).pause(delivery_count - 1) * MS
 
 
 @mutable
@@ -102,6 +115,8 @@ class SharePartition:
         self._changes: list[DeliveryChange] = []
         self.next_expiry: int | None = None
         """No acquisition lock expires before this time."""
+        self.next_retry: int | None = None
+        """No pause ends before this time."""
         for first, last, state, count in combine(stored, start_offset):
             (span,) = self.in_flight.isolate(first, last)
             span.state = state if ACKNOWLEDGED <= state <= ARCHIVED else AVAILABLE
@@ -137,7 +152,7 @@ class SharePartition:
     ) -> Acquisition:
         """Lock available records below `end` for a member, lowest first, and charge them to its budget.
 
-        `batches` must be all deliverable batches from the start offset to `end`. Available offsets outside them are
+        `batches` must be all deliverable batches from `next_offset` to `end`. Available offsets outside them are
         archived: they were deleted, compacted away or aborted, or are transaction markers.
         """
         taken = Acquisition([], [])
@@ -155,9 +170,16 @@ class SharePartition:
         return taken
 
     def _is_acquirable(self, span: InFlightRange) -> bool:
-        if span.state != AVAILABLE or span.version > self.stored_version:
+        if span.state != AVAILABLE or span.is_waiting or span.version > self.stored_version:
             return False
-        return span.delivery_count > 0 or span.first_offset < self.start_offset + self.rules.max_record_locks
+        return span.delivery_count > 0 or self._room_at(span.first_offset) > 0
+
+    def _room_at(self, offset: int) -> int:
+        """Return how many first deliveries the in-flight limit allows from the beginning of a range on."""
+        if not self.rules.retry_backoff_ms:
+            return self.start_offset + self.rules.max_record_locks - offset
+        earlier = self.in_flight.overlapping(self.start_offset, offset - 1)
+        return self.rules.max_record_locks - sum(span.size for span in earlier if not span.is_complete)
 
     def _skip(self, span: InFlightRange, end: int) -> None:
         """Archive the offsets of a range that are below `end`, because they have no record to deliver."""
@@ -184,7 +206,7 @@ class SharePartition:
                 return False
             limit = min(limit, first + throttled - 1)
         if span.delivery_count == 0:
-            wanted = min(wanted, self.start_offset + self.rules.max_record_locks - first)
+            wanted = min(wanted, self._room_at(first))
         if budget.is_record_limit:
             limit = min(limit, first + wanted - 1)
         else:
@@ -233,7 +255,7 @@ class SharePartition:
                 if kind == RENEW:
                     self._lock(span, now)
                 elif kind == RELEASE:
-                    self._release(span, HistoryKind.RELEASED)
+                    self._release(span, HistoryKind.RELEASED, now)
                 elif kind == REJECT:
                     span.is_rejected = True
                     self._note(span, HistoryKind.REJECTED)
@@ -243,11 +265,11 @@ class SharePartition:
         self.in_flight.drop_complete()
         return None
 
-    def release_member(self, member_id: str) -> None:
+    def release_member(self, member_id: str, now: int) -> None:
         """Release the records of a member whose share session has ended."""
         for span in self.in_flight.ranges:
             if span.state == ACQUIRED and span.member_id == member_id:
-                self._release(span, HistoryKind.ABANDONED)
+                self._release(span, HistoryKind.ABANDONED, now)
         self.in_flight.drop_complete()
 
     def expire_locks(self, now: int) -> int:
@@ -256,7 +278,7 @@ class SharePartition:
         expired = [span for span in held if span.locked_until <= now]
         self.next_expiry = min((span.locked_until for span in held if span.locked_until > now), default=None)
         for span in expired:
-            self._release(span, HistoryKind.EXPIRED)
+            self._release(span, HistoryKind.EXPIRED, now)
         self.in_flight.drop_complete()
         return sum(span.size for span in expired)
 
@@ -285,12 +307,14 @@ class SharePartition:
                 return ShareError(ErrorCode.INVALID_RECORD_STATE, message)
         return None
 
-    def _release(self, span: InFlightRange, cause: HistoryKind) -> None:
+    def _release(self, span: InFlightRange, cause: HistoryKind, now: int) -> None:
         self._note(span, cause)
         if span.delivery_count >= self.rules.delivery_count_limit:
             self._give_up(span)
         else:
             self._change(span, AVAILABLE)
+            span.released_at = now
+            self._update_pause(span, now)
 
     def _give_up(self, span: InFlightRange) -> None:
         self._change(span, ARCHIVING if self.rules.has_dead_letter_queue else ARCHIVED)
@@ -311,6 +335,44 @@ class SharePartition:
         changes, self._changes = self._changes, []
         return changes
 
+    # ---- pauses between deliveries -----------------------------------------------------------------
+
+    def configure(self, rules: DeliveryRules, now: int) -> None:
+        """Apply the group's current settings, also to the records that are waiting."""
+        if rules != self.rules:
+            self.rules = rules
+            self.end_pauses(now)
+
+    def released(self) -> list[InFlightRange]:
+        """Return the ranges that are to be delivered again."""
+        return [span for span in self.in_flight.ranges if span.state == AVAILABLE and span.delivery_count]
+
+    def start_pauses(self, remembered: Sequence[InFlightRange], now: int) -> None:
+        """Let the released records of a newly loaded share partition wait.
+
+        Their pauses begin now, except for the ranges that this broker has `remembered` from an earlier load.
+        """
+        for span in self.released():
+            span.released_at = now
+        for earlier in remembered:
+            if earlier.last_offset < self.end_offset:
+                for span in self.in_flight.isolate(earlier.first_offset, earlier.last_offset):
+                    if span.delivery_count == earlier.delivery_count:
+                        span.released_at = earlier.released_at
+        self.end_pauses(now)
+
+    def end_pauses(self, now: int) -> None:
+        """Make the records acquirable whose pauses have ended."""
+        self.next_retry = None
+        for span in self.released():
+            self._update_pause(span, now)
+
+    def _update_pause(self, span: InFlightRange, now: int) -> None:
+        retry_at = span.released_at + self.rules.pause_ns(span.delivery_count)
+        span.is_waiting = now < retry_at
+        if span.is_waiting and (self.next_retry is None or retry_at < self.next_retry):
+            self.next_retry = retry_at
+
     # ---- storage -----------------------------------------------------------------------------------
 
     def require_write(self) -> None:
@@ -321,6 +383,9 @@ class SharePartition:
         """Return the changes that the share coordinator may not have stored yet, or None if there are none."""
         if self.version == self.stored_version:
             return None
+        if self.rules.retry_backoff_ms:
+            # Any number of records can complete behind a waiting one, and the stored state must not grow with them.
+            self.in_flight.merge_complete()
         ranges = self.in_flight.ranges
         changed = [
             StateRange(span.first_offset, span.last_offset, span.state, span.delivery_count)

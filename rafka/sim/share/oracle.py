@@ -4,6 +4,7 @@
     SH2  a delivery count never goes down, rises after a confirmed release, and stays within the limit
     SH3  a record is not delivered after its acceptance or rejection was confirmed
     SH4  every record is accepted in the end, or is in the dead-letter queue for a reason
+    SH5  after a confirmed release, a record waits for the pause before each further delivery, under any leader
 
 It also checks LO2 of `oracles/ledger.py`: an offset always holds the same record.
 
@@ -21,6 +22,7 @@ from rafka.core.share.acknowledgements import ACCEPT, REJECT, RELEASE
 from rafka.sim.oracles.ledger import Ledger, Violation
 
 LOCK_MS: Final = 1000
+BACKOFF_MAX_MS: Final = 1500
 _NEVER_AGAIN: Final = 1 << 15
 """The lowest allowed delivery count of a record that must not be delivered again."""
 
@@ -45,6 +47,10 @@ class ShareExchange:
     None if these did not stay the same throughout the exchange.
     """
 
+    def binds(self, later: "ShareExchange") -> bool:
+        """Whether the response to a later request must agree with this response."""
+        return self.received_ns <= later.sent_ns and self.newest_epoch <= later.known_epoch
+
 
 @attrs.define(eq=False)
 class _QueuedRecord:
@@ -54,6 +60,8 @@ class _QueuedRecord:
     deliveries: list[tuple[ShareExchange, int]] = attrs.field(factory=list)
     floors: list[tuple[ShareExchange, int]] = attrs.field(factory=list)
     """The lowest delivery count that each response allows afterwards."""
+    releases: list[tuple[ShareExchange, int]] = attrs.field(factory=list)
+    """The confirmed releases, each with the delivery count that it has ended."""
     sent_kinds: set[int] = attrs.field(factory=set)
     """The acknowledgement types that were sent for it, whether confirmed or not."""
     is_dead_letter: bool = False
@@ -66,7 +74,10 @@ class ShareOracle:
     delivered.
     """
 
-    def __init__(self, ledger: Ledger, delivery_count_limit: int, *, starts_earliest: bool) -> None:
+    def __init__(
+        self, ledger: Ledger, delivery_count_limit: int, *, starts_earliest: bool, backoff_ms: int = 0
+    ) -> None:
+        self.backoff_ms = backoff_ms
         self.limit = delivery_count_limit
         self.starts_earliest = starts_earliest
         self.deleted_before: dict[int, int] = defaultdict(int)
@@ -86,9 +97,7 @@ class ShareOracle:
         record = self._records[place]
         self._ledger.count("share deliveries" if count == 1 else "share redeliveries")
         for earlier, floor in reversed(record.floors):
-            is_binding = (
-                earlier.received_ns <= exchange.sent_ns and earlier.newest_epoch <= exchange.known_epoch
-            )
+            is_binding = earlier.binds(exchange)
             if is_binding and floor == _NEVER_AGAIN:
                 raise Violation("SH3", f"{place} is delivered after {earlier.member_id} completed it")
             if is_binding and count < floor:
@@ -104,6 +113,26 @@ class ShareOracle:
                 )
         record.deliveries.append((exchange, count))
         record.floors.append((exchange, count))
+        if self.backoff_ms:
+            self._check_pauses(place, count, exchange)
+
+    def _check_pauses(self, place: QueuePlace, count: int, exchange: ShareExchange) -> None:
+        """Check that every delivery since a release has had its pause. This also exposes a count that has jumped."""
+        for release, released_count in self._records[place].releases:
+            if not release.binds(exchange):
+                continue
+            self._ledger.count("SH5")
+            self._ledger.count("pauses across leaders", int(release.term != exchange.term))
+            pauses_ms = sum(
+                min(self.backoff_ms * 2 ** (delivery - 1), BACKOFF_MAX_MS)
+                for delivery in range(released_count, count)
+            )
+            waited_ms = (exchange.received_ns - release.sent_ns) // 1_000_000
+            if waited_ms < pauses_ms:
+                raise Violation(
+                    "SH5",
+                    f"delivery {count} of {place} came {waited_ms} ms after a release, not {pauses_ms} ms",
+                )
 
     def held(self, place: QueuePlace, count: int, locked: ShareExchange, until_ns: int) -> None:
         """Check that no other member acquired a record while it was locked.
@@ -128,6 +157,8 @@ class ShareOracle:
         """Record an acceptance, release or rejection that the broker confirmed."""
         self._ledger.count("share acknowledgements")
         self._records[place].floors.append((exchange, count + 1 if kind == RELEASE else _NEVER_AGAIN))
+        if kind == RELEASE:
+            self._records[place].releases.append((exchange, count))
 
     def dead_letter(self, place: QueuePlace, count: int, content: bytes | None) -> None:
         """Check a record of the dead-letter queue."""

@@ -30,6 +30,7 @@ from rafka.core.api.incremental_alter_configs_request import (
 )
 from rafka.core.api.produce_request import PartitionProduceData, ProduceRequest, TopicProduceData
 from rafka.core.api.share_group_heartbeat_request import ShareGroupHeartbeatRequest
+from rafka.core.config.group import RETRY_BACKOFF, RETRY_BACKOFF_MAX
 from rafka.core.errors import ErrorCode
 from rafka.core.node.share.dead_letters import TOPIC_ENABLED
 from rafka.core.record.builder import build_batch
@@ -41,7 +42,7 @@ from rafka.sim.fault_profiles import SURVIVABLE, Profile
 from rafka.sim.knobs import Knob
 from rafka.sim.random_streams import RandomStream
 from rafka.sim.share.consumer import fetches, heartbeats
-from rafka.sim.share.oracle import LOCK_MS, ShareOracle
+from rafka.sim.share.oracle import BACKOFF_MAX_MS, LOCK_MS, ShareOracle
 from rafka.sim.share.queue import DEAD_LETTERS, QUEUE, SHARE_GROUP, SimulatedQueue
 from rafka.sim.workloads.interface import Workload, WorkloadClients
 from rafka.sim.world.world import World
@@ -50,6 +51,9 @@ _TIMEOUT_MS = 1500
 _GROUP_RESOURCE = 32
 SHARE_CONSUMERS: Final = Knob(
     "share_consumers", "The members of a share group, which has a topic and a producer of its own."
+)
+SHARE_BACKOFF_MS: Final = Knob(
+    "share_backoff_ms", "The share group's first pause between deliveries.", highest=BACKOFF_MAX_MS
 )
 BROKER_SETTINGS: Final = {
     "group.share.heartbeat.interval.ms": "300",
@@ -69,7 +73,12 @@ class ShareClients(WorkloadClients):
     """The clients of one share group."""
 
     def __init__(self, world: World, shared: SharedState, chance: RandomStream) -> None:
-        oracle = ShareOracle(shared.ledger, chance.one_of(2, 3, 5, 10), starts_earliest=chance.happens(0.6))
+        oracle = ShareOracle(
+            shared.ledger,
+            chance.one_of(2, 3, 5, 10),
+            starts_earliest=chance.happens(0.6),
+            backoff_ms=shared.knobs[SHARE_BACKOFF_MS],
+        )
         self._queue = SimulatedQueue(world, shared, oracle, chance.one_of(1, 1, 2, 3))
         self._clients = RoutedClients(world, chance)
 
@@ -107,6 +116,8 @@ class ShareClients(WorkloadClients):
             "errors.deadletterqueue.topic.name": DEAD_LETTERS,
             "errors.deadletterqueue.copy.record.enable": "true",
         }
+        if queue.oracle.backoff_ms:
+            settings |= {RETRY_BACKOFF: str(queue.oracle.backoff_ms), RETRY_BACKOFF_MAX: str(BACKOFF_MAX_MS)}
         configs = [AlterableConfig(name=name, value=text) for name, text in settings.items()]
         group = AlterConfigsResource(
             resource_type=_GROUP_RESOURCE, resource_name=SHARE_GROUP, configs=configs
@@ -226,12 +237,13 @@ WORKLOAD: Final = Workload(
         flush_os=0.0,
         knobs={SHARE_CONSUMERS.name: 3, "producers": 0, "readers": 0, "groups": 0, "compacts": False},
     ),
-    knobs=[SHARE_CONSUMERS],
+    knobs=[SHARE_CONSUMERS, SHARE_BACKOFF_MS],
     promises={
         "SH1": "An acquired record of a share group has one holder",
         "SH2": "A record's delivery count never goes down, and stays within the limit",
         "SH3": "A share group never gets a record again after its acceptance or rejection was confirmed",
         "SH4": "A share group accepts every record, or finds it in its dead-letter queue",
+        "SH5": "A released record waits for its share group's retry backoff, also under a new leader",
     },
     clients=ShareClients,
     settings=BROKER_SETTINGS,

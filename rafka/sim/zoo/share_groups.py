@@ -5,6 +5,7 @@ from typing import Any
 from rafka.core.coordinator.share import shard
 from rafka.core.coordinator.share.shard import ShareShard
 from rafka.core.node.retried_request import RetriedRequest
+from rafka.core.node.share.batch_cache import BatchCache
 from rafka.core.node.share.dead_letters import DeadLetterWriter
 from rafka.core.node.share.leader import SharePartitionLeader
 from rafka.core.node.share.persister import StatePersister
@@ -30,7 +31,7 @@ def _any_member(plant: Plant) -> None:
 
 @bug("Q02", "KIP-932", "the end of one share session releases the records of all members", "SH1")
 def _releases_all(plant: Plant) -> None:
-    def release(original: Any, share: Any, member_id: str) -> None:
+    def release(original: Any, share: Any, member_id: str, now: int) -> None:
         for holder in [
             offset_range.member_id
             for offset_range in share.in_flight.ranges
@@ -38,7 +39,7 @@ def _releases_all(plant: Plant) -> None:
         ]:
             if holder != member_id:
                 plant.hit()
-            original(share, holder)
+            original(share, holder, now)
 
     plant.patch(SharePartition, "release_member", release)
 
@@ -160,3 +161,38 @@ def _ignores_errors(plant: Plant) -> None:
             persister.share.stored(persister.share.version)
 
     plant.patch(StatePersister, "answered", answered)
+
+
+@bug(
+    "Q11",
+    "here",
+    "a new leader delivers waiting records at once",
+    "SH5",
+    faults=_KILLS,
+    share_backoff_ms=1500,
+)
+def _skips_pauses(plant: Plant) -> None:
+    def start_pauses(original: Any, share: Any, remembered: Any, now: int) -> None:
+        if remembered:
+            original(share, remembered, now)
+        elif share.released():
+            plant.hit()
+
+    plant.patch(SharePartition, "start_pauses", start_pauses)
+
+
+@bug(
+    "Q12",
+    "here",
+    "the batch cache does not go back to a record that has waited",
+    "SH4",
+    share_backoff_ms=1500,
+)
+def _cache_stays_ahead(plant: Plant) -> None:
+    def move_to(original: Any, cache: Any, offset: int, offsets_kept: int) -> None:
+        if offset < cache.first_offset:
+            plant.hit()
+        else:
+            original(cache, offset, offsets_kept)
+
+    plant.patch(BatchCache, "move_to", move_to)

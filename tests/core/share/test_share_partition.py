@@ -67,7 +67,7 @@ def test_records_that_keep_failing_are_delivered_in_smaller_ranges():
     share, deliveries = partition(), []
     for _ in range(5):
         deliveries += acquire(share, 20)
-        share.release_member("a")
+        share.release_member("a", 0)
         share.stored(share.version)
     assert deliveries == [(0, 19), (0, 19), (0, 19), (0, 9), (0, 0)]
     assert [offsets(one) for one in share.dead_letters()] == [range(1)]

@@ -23,6 +23,7 @@ final class Sharing {
         driver.check("split", this::split);
         driver.check("explicit", this::explicit);
         driver.check("committed", this::committed);
+        driver.check("delayed", this::delayed);
     }
 
     private String queue(String name, int records) throws Exception {
@@ -89,6 +90,27 @@ final class Sharing {
         }
         facts.put("deliveries", String.join(" ", seen.stream().sorted().toList()));
         facts.put("errors", errors);
+    }
+
+    /** The first record waits while the others are delivered, and returns once its pause is shortened. */
+    private void delayed(Map<String, Object> facts) throws Exception {
+        String topic = queue("-delayed", 3);
+        set(topic, "share.retry.backoff.ms", "3600000");
+        List<String> seen = new ArrayList<>();
+        try (var consumer = consumer(topic, "share.acknowledgement.mode", "explicit", "share.acquire.mode", "record_limit", "max.poll.records", 1)) {
+            for (int count : List.of(3, 5)) {
+                Driver.until(count + " deliveries", () -> {
+                    for (var record : consumer.poll(POLL)) {
+                        consumer.acknowledge(record, record.offset() == 0 ? AcknowledgeType.RELEASE : AcknowledgeType.ACCEPT);
+                        seen.add(record.offset() + ":" + record.deliveryCount().get());
+                    }
+                    consumer.commitSync();
+                    return seen.size() >= count;
+                });
+                set(topic, "share.retry.backoff.ms", "100");
+            }
+        }
+        facts.put("deliveries", String.join(" ", seen));
     }
 
     private void committed(Map<String, Object> facts) throws Exception {

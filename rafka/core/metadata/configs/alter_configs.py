@@ -384,7 +384,7 @@ def _checked(
     if resource[0] == TOPIC:
         return checked(resource[1], wanted, context)
     if resource[0] == GROUP:
-        return group_checked(wanted, context.image)
+        return group_checked(wanted, context)
     if resource[0] == CLIENT_METRICS:
         return subscription_checked(wanted)
     return _broker_checked(resource, wanted, _own(resource, context), context)

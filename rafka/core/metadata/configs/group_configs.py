@@ -15,8 +15,9 @@ from rafka.core.config.group import (
 from rafka.core.config.resolve import DEFAULT, DYNAMIC_GROUP, Origin, broker_origins
 from rafka.core.config.setting import Setting
 from rafka.core.errors import ErrorCode
+from rafka.core.metadata.capabilities import DELAYED_RETRIES, capability_refusal, delays_retries
 from rafka.core.metadata.configs.topic_configs import parsed
-from rafka.core.metadata.decision import Refusal
+from rafka.core.metadata.decision import ControllerContext, Refusal
 from rafka.core.metadata.image import Image
 
 
@@ -31,12 +32,14 @@ def _cached(overrides: tuple[tuple[str, str], ...], broker: tuple[tuple[str, str
     return group_config_of(dict(overrides), dict(broker))
 
 
-def group_checked(given: Mapping[str, str], image: Image) -> dict[str, str] | Refusal:
+def group_checked(given: Mapping[str, str], context: ControllerContext) -> dict[str, str] | Refusal:
     """Validate a group's overrides and return their canonical values."""
     overrides = parsed(given, GROUP_SETTINGS, "group")
     if isinstance(overrides, Refusal):
         return overrides
-    problem = wrong_with_group(overrides, image.layers().merged())
+    if delays_retries(overrides) and (refusal := capability_refusal(DELAYED_RETRIES, context)):
+        return refusal
+    problem = wrong_with_group(overrides, context.image.layers().merged())
     return overrides if problem is None else Refusal(ErrorCode.INVALID_CONFIG, problem)
 
 

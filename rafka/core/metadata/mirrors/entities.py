@@ -142,7 +142,7 @@ def entity_changes(
         return [] if before == after else "this cluster has its own"
     kind, _, name = key.partition(":")
     if kind == EntityKind.GROUP:
-        records = _group_changes(name, before, after, context.image)
+        records = _group_changes(name, before, after, context)
     elif kind == EntityKind.USER:
         records = _user_changes(name, before, after, context)
     else:
@@ -153,9 +153,9 @@ def entity_changes(
 
 
 def _group_changes(
-    group_id: str, before: Mapping[str, str], after: Mapping[str, str], image: Image
+    group_id: str, before: Mapping[str, str], after: Mapping[str, str], context: ControllerContext
 ) -> list[Message] | str:
-    settings = group_checked(after, image)
+    settings = group_checked(after, context)
     if isinstance(settings, Refusal):
         return settings.message or settings.code.name
     return config_changes(GROUP, group_id, before, settings)

@@ -1,7 +1,8 @@
 """Caches the positions of the batches that a share group can be given next from one partition.
 
 The cache reaches from the group's start offset to a little past its last delivery. A batch header is read again
-only after some seconds, however often and to however many members the batch is delivered.
+only after some seconds, however often and to however many members the batch is delivered. For a group with a retry
+backoff, the cache is instead a window around the next offset to deliver.
 """
 
 from bisect import bisect_left
@@ -32,6 +33,8 @@ class BatchCache:
     on_scanned: Alarm
     """Called after each scan of the log."""
     batches: list[ScannedBatch] = field(factory=list)
+    first_offset: int = 0
+    """The offset before which `move_to` has dropped the batches."""
     end_offset: int = 0
     """The offset up to which the log has been scanned."""
     error: ErrorCode | None = None
@@ -53,6 +56,15 @@ class BatchCache:
         """The offset up to which the group may read."""
         return self.partition.last_stable_offset if self._is_read_committed else self.partition.high_watermark
 
+    def move_to(self, offset: int, offsets_kept: int) -> None:
+        """Make the cache reach an offset, and begin at most `offsets_kept` before it. Call `refresh` next."""
+        if self.first_offset <= offset <= self.end_offset:
+            self.first_offset = max(self.first_offset, offset - offsets_kept)
+        else:
+            self.batches = []
+            self.first_offset = self.end_offset = offset
+            self.cancel()
+
     def refresh(self, start_offset: int, now: Now, *, is_read_committed: bool) -> None:
         """Drop the batches that are consumed, deleted, moved or due for a check. The others can be sent now."""
         log = self.partition.log
@@ -65,7 +77,7 @@ class BatchCache:
             self._generation, self._is_read_committed = log.generation, is_read_committed
             self.batches, self.end_offset = [], 0
             self.cancel()
-        first = max(start_offset, log.earliest_offset)
+        first = max(start_offset, log.earliest_offset, self.first_offset)
         self.end_offset = max(self.end_offset, first)
         del self.batches[: bisect_left(self.batches, first, key=LAST_OFFSET)]
         if self.batches and self.batches[0].first_offset < first:

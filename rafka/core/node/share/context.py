@@ -10,10 +10,13 @@ from rafka.core.metadata.image import Image
 from rafka.core.node.broker_client import BrokerClient
 from rafka.core.record.compression import Codecs
 from rafka.core.shape import field, mutable
+from rafka.core.share.in_flight import InFlightRange
+from rafka.core.share.state import SharePartitionKey
 from rafka.core.time_units import MS
 from rafka.core.types import MonoNs, Now
 
 _BACKOFF_NS: Final = Backoff(20 * MS, 1_280 * MS)
+_REMEMBERED_PARTITIONS_MAX: Final = 1000
 
 
 @mutable
@@ -38,6 +41,19 @@ class ShareContext:
     codecs: Codecs
     history: HistoryStore
     counters: ShareCounters = field(factory=ShareCounters)
+    pauses: dict[SharePartitionKey, list[InFlightRange]] = field(factory=dict)
+    """The released ranges of share partitions that were unloaded, oldest first.
+
+    A share partition is unloaded when its last consumer leaves. If each load began the pauses again, consumers that
+    run only briefly would never get a waiting record.
+    """
+
+    def remember_pauses(self, key: SharePartitionKey, released: list[InFlightRange]) -> None:
+        """Keep a share partition's released ranges for its next load."""
+        if released:
+            self.pauses[key] = released
+        if len(self.pauses) > _REMEMBERED_PARTITIONS_MAX:
+            del self.pauses[next(iter(self.pauses))]
 
 
 def retry_time(failures: int, now: Now) -> MonoNs:

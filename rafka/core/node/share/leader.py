@@ -12,14 +12,16 @@ from rafka.core.replication.partition import Partition
 from rafka.core.share.acknowledgements import AcknowledgedRange
 from rafka.core.share.partition import Acquisition, DeliveryRules, FetchBudget, ShareError, SharePartition
 from rafka.core.share.state import SharePartitionKey
+from rafka.core.time_units import MS
 from rafka.core.types import MonoNs, Now, Ticket
 
+RETRY_STEP_NS: Final = 20 * MS
 UNCOUNTED_BYTES: Final = 1 << 31
 """The size that is reported while the log has more records than were scanned. It satisfies any min_bytes."""
 
 
 class SharePartitionLeader:
-    """Connects a share partition's state machine to its log, coordinator, lock timer and dead-letter topic.
+    """Connects a share partition's state machine to its log, coordinator, timers and dead-letter topic.
 
     `on_change` is called whenever the parked requests in `waiters` may be able to continue.
     """
@@ -69,6 +71,10 @@ class SharePartitionLeader:
         self.persister.stop(error)
         self.cache.cancel()
         self._context.out.alarms.clear(self._expire_locks)
+        self._context.out.alarms.clear(self._end_pauses)
+        if self.share is not None and self.share.rules.retry_backoff_ms:
+            stored = [span for span in self.share.released() if span.version <= self.share.stored_version]
+            self._context.remember_pauses(self.key, stored)
         if self._dead_letters is not None:
             self._dead_letters.stop()
 
@@ -78,7 +84,8 @@ class SharePartitionLeader:
         """Return about how many bytes `acquire` can give in this turn, and scan the log if it has more."""
         share, cache = self.share, self.cache
         if share is not None:
-            share.rules = rules
+            share.configure(rules, now.mono)
+            self._set_retry_alarm(share)
         if cache.error is not None:
             code, cache.error = cache.error, None
             return ShareError(code)
@@ -88,11 +95,16 @@ class SharePartitionLeader:
             return ShareError(ErrorCode.KAFKA_STORAGE_ERROR)
         if share is None:
             return 0
-        cache.refresh(share.start_offset, now, is_read_committed=is_read_committed)
         offset = share.next_offset()
+        # Behind a waiting record, the incomplete offsets can lie too far apart for the cache to cover them all.
+        is_windowed = bool(rules.retry_backoff_ms) or cache.first_offset > share.start_offset
+        if is_windowed and offset is not None:
+            cache.move_to(offset, rules.max_record_locks)
+        cache.refresh(share.start_offset, now, is_read_committed=is_read_committed)
         if offset is None:
             return 0
-        cache.extend_to(max(offset, share.end_offset) + min(max_records, rules.max_record_locks))
+        needed_from = offset if is_windowed else max(offset, share.end_offset)
+        cache.extend_to(needed_from + min(max_records, rules.max_record_locks))
         if offset >= cache.end_offset or not cache.is_at_hand(offset):
             return 0
         return UNCOUNTED_BYTES if cache.end_offset < cache.readable_end else max(cache.size_from(offset), 1)
@@ -109,7 +121,7 @@ class SharePartitionLeader:
 
     def acknowledge(self, member_id: str, ranges: Sequence[AcknowledgedRange], now: Now) -> int | ShareError:
         """Apply acknowledgements; return the version that must be stored before they are confirmed."""
-        share = self._configured()
+        share = self._configured(now)
         if share is None:
             return ShareError(
                 ErrorCode.INVALID_RECORD_STATE, "The records were acquired from another leader."
@@ -124,20 +136,31 @@ class SharePartitionLeader:
 
     def release_member(self, member_id: str, now: Now) -> None:
         """Release the records that a member holds."""
-        if (share := self._configured()) is not None:
-            share.release_member(member_id)
+        if (share := self._configured(now)) is not None:
+            share.release_member(member_id, now.mono)
         self.advance(now)
 
-    def _configured(self) -> SharePartition | None:
+    def _configured(self, now: Now) -> SharePartition | None:
         if self.share is not None:
-            self.share.rules = delivery_rules(self._context.image, self.key.group_id)
+            self.share.configure(delivery_rules(self._context.image, self.key.group_id), now.mono)
         return self.share
 
     def _expire_locks(self, now: Now) -> None:
-        share = self._configured()
+        share = self._configured(now)
         assert share is not None
         self._context.counters.expired += share.expire_locks(now.mono)
         self.advance(now)
+
+    def _end_pauses(self, now: Now) -> None:
+        assert self.share is not None
+        self.share.end_pauses(now.mono)
+        self.advance(now)
+
+    def _set_retry_alarm(self, share: SharePartition) -> None:
+        if share.next_retry is not None:
+            # Each alarm visits all ranges, so pauses that end close together share one.
+            rounded_up = share.next_retry + -share.next_retry % RETRY_STEP_NS
+            self._context.out.alarms.set(self._end_pauses, MonoNs(rounded_up))
 
     def _start_work(self, now: Now) -> None:
         share = self.share
@@ -157,4 +180,5 @@ class SharePartitionLeader:
                 self._context.history.delivered(log, epoch, self.key.group_id, change, now)
             if share.next_expiry is not None:
                 self._context.out.alarms.set(self._expire_locks, MonoNs(share.next_expiry))
+            self._set_retry_alarm(share)
         self.persister.advance(now)

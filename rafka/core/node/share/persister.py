@@ -52,6 +52,8 @@ def delivery_rules(image: Image, group_id: str) -> DeliveryRules:
         config.share_renew_acknowledge_enable,
         bool(config.errors_deadletterqueue_topic_name)
         and image.features.get(SHARE_FEATURE, 0) >= _DEAD_LETTERS_FROM,
+        config.share_retry_backoff_ms,
+        config.share_retry_backoff_max_ms,
     )
 
 
@@ -117,7 +119,7 @@ class StatePersister:
         """Take the result of the request in flight."""
         if self.error is not None:
             return
-        if isinstance(event, Answered) and self._take(event.body):
+        if isinstance(event, Answered) and self._take(event.body, now):
             self._failures = 0
             self._resume(now)
         else:
@@ -128,7 +130,7 @@ class StatePersister:
         self._is_waiting = False
         self.on_progress(now)
 
-    def _take(self, response: Message) -> bool:
+    def _take(self, response: Message, now: Now) -> bool:
         """Apply a response; return False if the request must be retried."""
         if isinstance(response, ListOffsetsResponse):
             listed = response.topics[0].partitions[0]
@@ -156,6 +158,7 @@ class StatePersister:
                 self.share = SharePartition(
                     result.start_offset, state_ranges(result.state_batches), self._rules()
                 )
+                self.share.start_pauses(self.context.pauses.pop(self.key, ()), now.mono)
         elif self.share is None:
             self.share = SharePartition(self._start_offset, [], self._rules())
         else:

@@ -4,6 +4,11 @@ import pytest
 
 from rafka.core.api.alter_mirror_request import AlterMirrorRequest
 from rafka.core.api.describe_upgrade_request import DescribeUpgradeRequest
+from rafka.core.api.incremental_alter_configs_request import (
+    AlterableConfig,
+    AlterConfigsResource,
+    IncrementalAlterConfigsRequest,
+)
 from rafka.core.api.update_features_request import FeatureUpdateKey, UpdateFeaturesRequest
 from rafka.core.errors import ErrorCode
 from rafka.core.machine import Decision
@@ -37,6 +42,7 @@ NEW_SINCE_0_2 = [
     capabilities.CLOSED_RESTORES.subject,
     capabilities.PRESERVATION.subject,
     capabilities.DISKLESS_ERASURES.subject,
+    capabilities.DELAYED_RETRIES.subject,
     capabilities.UNDONE_FAILOVERS.subject,
     NEW_FORMAT.subject,
 ]
@@ -235,3 +241,13 @@ def test_a_level_that_is_no_number_counts_as_none():
     cluster = Cluster([1])
     cluster.commit(Decision([ConfigRecord(resource_type=110, name=RELEASE_FEATURE, value="x")], []))
     assert described(cluster).previous_release == 0
+
+
+def test_a_retry_backoff_waits_for_finalize():
+    cluster = upgraded("0a3c58e0")
+    setting = AlterableConfig(name="share.retry.backoff.ms", value="1000")
+    group = AlterConfigsResource(resource_type=32, resource_name="workers", configs=[setting])
+    request = IncrementalAlterConfigsRequest(resources=[group])
+    assert "rafka upgrade finalize" in cluster.ask(request).responses[0].error_message
+    finalize(cluster)
+    assert not cluster.ask(request).responses[0].error_code
