@@ -23,6 +23,7 @@ CLIENT_DRIVERS = {
         *(f"asynchronous/{name}" for name in ("admin", "base", "consumer", "producer")),
         *(f"blocking/{name}" for name in ("admin", "base", "consumer", "producer")),
         "blocking/registrar",
+        "blocking/worker",
         "drivers/base",
         "drivers/oauth",
         "on_trio",

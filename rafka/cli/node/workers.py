@@ -61,7 +61,7 @@ LAST_OUTPUT_S: Final = 5.0
 """The longest wait for the rest of an ended worker's log output."""
 
 
-class Worker(SupervisedChild[Popen[bytes]]):
+class BrokerWorker(SupervisedChild[Popen[bytes]]):
     """The process of one worker, which is a broker."""
 
     backoff_s: ClassVar[Backoff[float]] = Backoff(1.0, 1.0)
@@ -135,7 +135,9 @@ class Workers:
         root = Path(base.log_dirs or DEFAULT_DATA_DIR).absolute()
         options = ["--driver", driver, "--log-level", log_level, "--log-format", log_format]
         workers = [
-            Worker(number, root / f"worker-{number}", worker_settings, options, is_json=log_format == "json")
+            BrokerWorker(
+                number, root / f"worker-{number}", worker_settings, options, is_json=log_format == "json"
+            )
             for number, worker_settings in enumerate(plan(base, self.count), 1)
         ]
         check_root(root, self.count)
@@ -154,7 +156,7 @@ class Workers:
                 remove_ready_file(ready_file)
 
 
-def _serve(supervisor: Supervisor, workers: list[Worker], reporter: StartupReporter) -> int:
+def _serve(supervisor: Supervisor, workers: list[BrokerWorker], reporter: StartupReporter) -> int:
     """Return the exit code at the first signal, or when a worker ends before all have served."""
     is_announced = False
     while not supervisor.stop_requests:
@@ -266,7 +268,7 @@ def check_root(root: Path, count: int) -> None:
         raise RafkaError(f"{root} has the data of {existing} workers: give --workers {existing}")
 
 
-def prepare(workers: list[Worker]) -> None:
+def prepare(workers: list[BrokerWorker]) -> None:
     """Format the directories that are new, all for one cluster whose first voter is the first worker."""
     first = Settings.from_pairs(workers[0].settings)
     identity = identity_of(str(workers[0].directory), first.node_id)
