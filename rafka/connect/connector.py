@@ -67,6 +67,10 @@ class ConnectorBase:
     """What sources and sinks share. A subclass declares `settings: ItsClass`, an attrs class or a dataclass.
 
     The constructor must not touch the other system: that is for `open`.
+
+    A setting can be a `str`, `int`, `float`, `bool`, `Literal`, `Path`, `timedelta`, `ByteSize`, `Secret` or another
+    settings class, or a list, tuple, dict or optional of these. For further checks, raise SettingError in
+    `__post_init__`. The docstring below a field appears in `rafka connect list TYPE`.
     """
 
     settings: Any

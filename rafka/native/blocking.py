@@ -75,6 +75,11 @@ class Client:
 
     `servers` is the address of a broker as `host:port`, or several. Calls raise ClientError, at the latest after
     `operation_timeout_ms`. Leaving the `with` block waits for the appends that are still in progress.
+
+    Besides `operation_timeout_ms` and the options for TLS and SASL, it takes `compress`, `trusted_keys`, `client_id`,
+    `buffer_memory` (32 MiB of unacknowledged records), `batch_size` (64 KiB for combined appends) and
+    `topic_timeout_ms` (2,000 for a missing topic). `request_timeout_ms` is capped at half of the operation's timeout,
+    and `connect_timeout_ms` at a third. A reader that has started keeps reconnecting without a time limit.
     """
 
     def __init__(

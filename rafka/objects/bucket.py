@@ -63,7 +63,7 @@ class BucketSettings:
     """The URL of the token service (STS); by default Amazon's in the region."""
     region: str = "us-east-1"
     endpoint: str | None = None
-    """The URL of a store other than Amazon's."""
+    """The URL of a store other than Amazon's. The default is the variable AWS_ENDPOINT_URL."""
     ca_file: Path | None = None
     """One more authority to trust, in PEM."""
     checksum: bool | None = None

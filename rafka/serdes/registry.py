@@ -36,6 +36,10 @@ class SchemaRegistry:
 
     The methods take `record`, a dataclass, an attrs class or a msgspec struct to read values as. Without it they
     read plain values. The subject of a topic is TOPIC-value or TOPIC-key.
+
+    Timestamps are read as `datetime`, Avro's decimals as `Decimal`, and enums as their names. With JSON Schema, a
+    fraction is a `float` unless `record` declares a `Decimal`. The headers `__key_schema_id` and `__value_schema_id`
+    can name a record's schema too. Writing a value that does not fit its schema raises Unwritable.
     """
 
     def __init__(

@@ -205,7 +205,10 @@ class Deployment(FaultTarget, ABC):
         self.start()
 
     def reset(self) -> None:
-        """Start again at the same address with only the initial `topics`: no other data, faults or moved clock."""
+        """Start again at the same address with only the initial `topics`: no other data, faults or moved clock.
+
+        Create new clients afterwards. A broker with a `data_dir` of your own refuses to reset.
+        """
         if self._scratch is None and self.data_dir:
             raise RafkaError(
                 f"reset would erase {self.data_dir}: it works only with a temporary data directory"
@@ -500,7 +503,10 @@ class Deployment(FaultTarget, ABC):
     def rebalance(
         self, group: str, *, poll: Callable[[], object] | None = None, timeout_s: float = GROUP_WAIT_S
     ) -> dict[str, list[tuple[str, int]]]:
-        """Wait for a consumer group's assignment, force a rebalance, and return the next one. Raises: WaitTimeout."""
+        """Wait for a consumer group's assignment, force a rebalance, and return the next one. Raises: WaitTimeout.
+
+        Every partition is revoked, even with a cooperative assignor. A member learns of it with its next heartbeat.
+        """
         __tracebackhide__ = True
         from rafka.testing.groups.rebalance import assign_again, begin_rebalance, is_revoking
 
@@ -553,7 +559,13 @@ class Deployment(FaultTarget, ABC):
         seconds: float = 0,
         ms: float = 0,
     ) -> None:
-        """Move the brokers' clock forward; return once retention, compaction and group expiry have caught up."""
+        """Move the brokers' clock forward; return once retention, compaction and group expiry have caught up.
+
+        Retention deletes only whole segments, and compaction includes the active segment only once it is older than
+        `segment.ms` or `max.compaction.lag.ms`. Old transactions are aborted. To expire the offsets of a group that
+        has members, advance twice: once for the members, and once for the offsets. Connections and the heartbeats
+        between nodes are not affected, so there is no failover.
+        """
         if not isinstance(duration, timedelta):
             raise ConfigError(
                 "duration", repr(duration), "has no unit", "write advance(seconds=30), or pass a timedelta"

@@ -148,7 +148,11 @@ def rafka_cluster(rafka_settings: dict[str, object]) -> Iterator[testing.Cluster
 
 @pytest.fixture(scope="session")
 def rafka_broker_of_session(rafka_settings: dict[str, object]) -> Iterator[testing.Broker]:
-    """A broker that tests share for the whole session."""
+    """A broker that tests share for the whole session.
+
+    If `rafka_settings` has a narrower scope, which needs pytest 8.1, there is one broker for each set of settings.
+    Only tests and function-scoped fixtures can then depend on this fixture.
+    """
     with testing.broker(settings=rafka_settings) as running:
         yield running
 

@@ -14,7 +14,14 @@ from rafka.testing.runner import Runner, need_process
 
 
 class Broker(Deployment):
-    """A test broker that runs in a thread of this process."""
+    """A test broker that runs in a thread of this process.
+
+    It defaults to `flush=os`, `group.initial.rebalance.delay.ms=0`, and one partition for each internal topic. It
+    shares the test's interpreter, so it is unsuitable for benchmarks.
+
+    A forked child can use clients and helper methods, but only the parent can stop the broker or move its clock. If a
+    test freezes time more than an hour ahead, the broker rejects the records of clients that follow that time.
+    """
 
     def __init__(
         self,

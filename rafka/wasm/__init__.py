@@ -9,4 +9,8 @@
 
 A record is passed as its "tail": its key, value and headers as a Kafka batch encodes them, which is also the format
 of Redpanda's interface. A "stride" is a group of records that a module processes without returning to Python.
+
+Versions 1 to 3 of the interface work. A batch's producer id and epochs are always -1, and sleeping returns at once. A
+topic's record gets the same random bytes in every attempt, and so does the module's start-up code. Registering a
+schema is not part of the transform's transaction.
 """

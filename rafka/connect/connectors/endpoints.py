@@ -22,11 +22,11 @@ class TlsFiles:
     """The TLS settings that the settings classes of such connectors inherit."""
 
     ca_file: Path | None = None
-    """The authorities to trust, in PEM; by default those of the system."""
+    """The CAs to trust, in PEM. The default is the system's CAs."""
     cert_file: Path | None = None
-    """A certificate to show, in PEM."""
+    """The connector's own certificate, in PEM."""
     key_file: Path | None = None
-    """Its key, unless that is in the same file."""
+    """The certificate's private key, if it is in a separate file."""
 
     def tls_context(self) -> ssl.SSLContext:
         """Return a client's TLS context, which picks up changed files for new connections. Raises FatalError."""

@@ -59,7 +59,7 @@ class TopicSourceSettings:
     key_format: DataFormat | None = None
     """How keys are read."""
     registry: RegistrySettings | None = None
-    """For the formats of a registry: url, and user and password, or token."""
+    """The schema registry: `url`, and optionally `ca`, and `user` and `password` or `token`."""
     decode_connect_types: bool = True
     """For the formats of a registry: whether the dates and times of Kafka Connect and Debezium are decoded."""
 
@@ -84,13 +84,13 @@ class TopicSinkSettings:
     key_format: DataFormat = "auto"
     """How keys are written."""
     registry: RegistrySettings | None = None
-    """For TOPIC-value and TOPIC-key: registry writes by the latest schema, and avro and json-schema register one."""
+    """The schema registry: `url`, and optionally `ca`, and `user` and `password` or `token`."""
     partitions: int | None = None
     """The partitions of a topic that has to be created; by default the broker's num.partitions."""
     compact: bool = False
     """Whether a topic that has to be created keeps only the last record of each key."""
     max_record: ByteSize = RECORD_BYTES
-    """A larger record is rejected."""
+    """The largest record, up to 64 MiB. A database source can need nine times a row's size in memory."""
 
     def __attrs_post_init__(self) -> None:
         if not TOPIC_NAME.fullmatch(self.topic.replace(PLACEHOLDER, "x")):

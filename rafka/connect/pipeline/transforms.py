@@ -207,7 +207,7 @@ class _Mask:
 
     fields: tuple[str, ...]
     text: str = "***"
-    """What stands in their place."""
+    """The text that replaces each field's content."""
     hash_key: Secret | None = None
     """Replaces each content by its HMAC-SHA256 instead, so that equal contents stay equal."""
     optional: bool = False

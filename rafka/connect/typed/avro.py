@@ -3,6 +3,9 @@
 A "reading" has the DataType of a schema, and converts decoded values into Rafka's form. A "writing" has the schema
 of a DataType, and converts values for the encoder. A "note" is an extra schema attribute that records the exact
 DataType. So a type that Avro lacks can be written as a string, and still be read back as itself.
+
+Avro cannot mark a field as missing, and a SQL sink treats a missing field differently from a null. A record that
+lacks a field is therefore written with a second schema that omits the field.
 """
 
 import re

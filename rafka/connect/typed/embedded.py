@@ -2,6 +2,8 @@
 
 A "reading" has the DataType of a schema, and converts payloads into Rafka's form. A "writing" has the schema of a
 DataType, and converts values into payloads. A "note" is an extra schema parameter that records the exact DataType.
+
+The float NaN is written as Kafka Connect writes it, although Connect's own converter reads that as 0.
 """
 
 from collections.abc import Mapping

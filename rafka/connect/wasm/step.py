@@ -35,16 +35,16 @@ class WasmStepSettings:
     module: Path
     """The .wasm file."""
     outputs: tuple[str, ...] = ()
-    """The names that it may give records. The first is its default; without any, a record keeps its name."""
+    """The topics or tables to which the module may route records. The first is the default."""
     env: dict[str, str | Secret] = attrs.field(factory=dict)
-    """Its environment variables."""
+    """The module's environment variables, which can be secrets."""
     input: str = ""
-    """What it finds in REDPANDA_INPUT_TOPIC."""
+    """The value of the module's variable REDPANDA_INPUT_TOPIC."""
     fuel: int = FUEL
-    """The instructions that it may run for one record. Only the default grows with the record's size."""
+    """The module's instruction limit for one record. Only the default grows with the record's size."""
     memory: ByteSize = ByteSize(MEMORY_BYTES)
     registry: RegistrySettings | None = None
-    """The schema registry that it may call."""
+    """The schema registry that the module may call."""
 
     def load(self, reader: SettingsReader) -> "WasmStep":
         if not all(map(TOPIC_NAME.fullmatch, self.outputs)):

@@ -100,7 +100,11 @@ def global_table(topic: str, value: str = ..., *, key: SerdeChoice = ...) -> Glo
 def global_table(
     topic: str, value: SerdeChoice = "json", *, key: SerdeChoice = "text"
 ) -> GlobalTable[Any, Any]:
-    """Return a table that each instance loads whole before it processes a record, and then keeps up to date."""
+    """Return a table that each instance loads whole before it processes a record, and then keeps up to date.
+
+    A join with this table ignores event time, so a record that is processed again may get a newer row. The topic
+    should be compacted, and the topology cannot also read it as a stream or an ordinary table.
+    """
     checked_name(topic, "The name of a topic")
     return GlobalTable(GlobalSource(topic, chosen_serde(key), chosen_serde(value)))
 

@@ -48,6 +48,10 @@ def _step(flow: Flow, kind: str, build: Callable[..., Any], function: object, *p
 class Stream(Aggregations[V, "Table[K, Any]"], Generic[K, V]):
     """A stream of independent records, like a KStream. A function that takes only the value is never called with
     None.
+
+    `filter`, `map`, `map_with_key` and `map_async` pass a null value on, so that deletions reach the output. `branch`
+    sends it to the last stream, and `flat_map` and `key_by` drop it. If a stream feeds several steps, each gets its
+    own copy of the value.
     """
 
     flow: Flow
@@ -121,6 +125,13 @@ class Stream(Aggregations[V, "Table[K, Any]"], Generic[K, V]):
 
         With `order="key"`, the calls for one key are made one after another. With "partition", all results keep the
         order of the input.
+
+        An attempt that exceeds `timeout` fails with TimeoutError. After an exception in `retry_on`, the call is
+        retried up to `retries` times, with a pause that starts at `backoff` and doubles up to 30 s.
+
+        Records wait in the store `name` until their results are written, and later windows stay open for them. A task
+        pauses its input at 2 * `parallel` waiting records. An upgrade cannot remove or rename the step while records
+        wait. All async functions of an instance share one event loop, so none of them may block.
         """
         rule = calling.call_rule(change, parallel, order, timeout, retries, retry_on, backoff)
         return Stream(calling.called(self.flow, rule, name))
@@ -196,6 +207,12 @@ class Stream(Aggregations[V, "Table[K, Any]"], Generic[K, V]):
 
         `ttl` is how long a row of the state is kept after its last change. With `ordered`, the state has a method
         `range`. With `save_in_place=False`, the state returns copies, and stores only what is assigned to it.
+
+        The keys of an ordered state must be numbers, strings, bytes, or tuples of these. Iterating over the state
+        reads all its keys, and so does the first `len`. A stored time zone becomes a fixed offset.
+
+        `on_timer(key, context)` runs before the record that moves stream time past the timer. The results of all
+        timers that become due together stay in memory until their transaction is written.
         """
         checked_function(handle, "process", "key", "value", "context")
         if not all(isinstance(punctuation, Punctuation) for punctuation in punctuations):
@@ -265,6 +282,10 @@ class Stream(Aggregations[V, "Table[K, Any]"], Generic[K, V]):
 
         In a left or outer join, `combine` gets None for the missing side. For a global table, `on` finds the key in
         a value.
+
+        A table keeps no history, so a record is joined with the row that the table has when the record is processed.
+        Unlike in Kafka Streams, two joined streams share one stream time. New records on one side therefore expire
+        old records on the other, and a late record may miss a match.
         """
         given: object = other
         if isinstance(given, Table | GlobalTable) and (within is not None or grace is not None):
@@ -290,7 +311,11 @@ class Stream(Aggregations[V, "Table[K, Any]"], Generic[K, V]):
     def to(
         self, topic: str, *, key: SerdeChoice | None = None, value: SerdeChoice | None = None
     ) -> StreamTopology:
-        """Write to a topic. What is unchanged keeps the format that it was read in; new values are JSON."""
+        """Write to a topic. What is unchanged keeps the format that it was read in; new values are JSON.
+
+        A value that no step has replaced keeps its exact bytes, even if a function has modified it in place. The
+        exception is a schema registry's format, which is encoded again for the output topic's subject.
+        """
         return StreamTopology((self.flow.written(topic, key, value, inherits_headers=True),))
 
     def route(
@@ -373,7 +398,12 @@ class Table(Generic[K, V]):
         on: Callable[[V], Any] | None = None,
         name: str | None = None,
     ) -> "Table[K, R]":
-        """Join by key, or with the row whose key `on` finds in each value. With a name, the result is stored."""
+        """Join by key, or with the row whose key `on` finds in each value. With a name, the result is stored.
+
+        Unlike in Kafka Streams, a record that changes both tables gives a single result, and the result of a join
+        with `on` has the time of the newer row. Unless that join has a name, a filter after it also writes deletions
+        for rows that never passed.
+        """
         given: object = other
         if not isinstance(given, Table):
             raise TopologyError("A table joins a table: write stream.join(table, …), or call .to_table()")
@@ -404,7 +434,12 @@ def _table_of(fold: Fold, flow: Flow) -> Table[Any, Any]:
 
 @attrs.frozen(eq=False)
 class GroupedTable(Aggregations[V, Table[K, Any]], Generic[K, V]):
-    """A table's rows in groups. A row that changes is subtracted from its old group and added to its new one."""
+    """A table's rows in groups. A row that changes is subtracted from its old group and added to its new one.
+
+    `reduce` and `aggregate` therefore also take a function that subtracts a value. `min`, `max`, `top` and `distinct`
+    keep all of a group's values in one store entry, which suits groups of up to a few thousand rows. They and `mean`
+    delete a group's result with its last row.
+    """
 
     flow: Flow
     group_of: Callable[[V], K]
@@ -480,7 +515,11 @@ class WindowedStream(Aggregations[V, "WindowedTable[K, Any]"], Generic[K, V]):
 
 @attrs.frozen(eq=False, init=False)
 class WindowedTable(Generic[K, V]):
-    """The result of a windowed aggregation: a value for each key and window."""
+    """The result of a windowed aggregation: a value for each key and window.
+
+    Its keys are written as JSON, but only the record's own key decides the partition. After `group_by`, results reach
+    the aggregation in no fixed order.
+    """
 
     results: WindowResults
 

@@ -16,6 +16,17 @@ class StreamTopology:
     """The final operations of a graph ("ends"), with all steps that lead to them.
 
     A topology holds no state. `first + second` is a topology with the ends of both.
+
+    Final results depend only on the input, if each partition is out of order by no more than the grace period.
+    Table-table joins, and `count`, `sum`, `mean`, `min` and `max` without windows, accept any order. Other stateful
+    steps without a grace period need ordered input. Besides `idle_ms` and `quiet_ms`, these are the exceptions:
+
+    - Records with equal times are ordered by topic (tables first) and partition, so the partition count matters.
+    - The results of `suppress`, timers and stream joins are not in time order. Only windows and stream-stream joins
+      wait for them.
+    - Two branches of a stream that meet again after `key_by` have no fixed order.
+    - A sum of floats can differ in its rounding.
+    - A topic that the topology writes with `to` and reads again carries no watermarks.
     """
 
     ends: tuple[Operation, ...]
@@ -31,7 +42,10 @@ class StreamTopology:
         return StreamTopology(self.ends + given.ends, self.resources).using(*given.resources)
 
     def using(self, *resources: StreamResource[Any]) -> "StreamTopology":
-        """Return this topology with resources, which each instance keeps open for its functions."""
+        """Return this topology with resources, which each instance keeps open for its functions.
+
+        Plain resources are opened before async ones, each kind in the given order, and closed in reverse.
+        """
         given: tuple[object, ...] = resources
         if not all(isinstance(resource, StreamResource) for resource in given):
             raise TopologyError("using() takes functions that are marked with @resource")

@@ -104,7 +104,11 @@ def every(
     *,
     clock: Literal["stream", "wall"] = "stream",
 ) -> Punctuation:
-    """Return a punctuation that runs whenever the clock passes a multiple of the interval. Missed runs are skipped."""
+    """Return a punctuation that runs whenever the clock passes a multiple of the interval. Missed runs are skipped.
+
+    The punctuation calls `function(context)`. Its results get the time of the call, and no headers. A wall clock lags
+    with the task, so that the function cannot mistake an unread backlog for a time without records.
+    """
     if clock not in ("stream", "wall"):
         raise TopologyError(f'The clock is {clock!r}: use "stream" or "wall"')
     if not callable(action):

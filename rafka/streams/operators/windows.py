@@ -124,17 +124,27 @@ def hopping(size: TimeSpan, *, every: TimeSpan, grace: TimeSpan = "0s", keep: Ti
 
 
 def sliding(size: TimeSpan, *, grace: TimeSpan = "0s", keep: TimeSpan = "0s") -> Windows:
-    """Return a window for each distinct set of a key's records that are at most `size` apart."""
+    """Return a window for each distinct set of a key's records that are at most `size` apart.
+
+    A window includes its end, and becomes final 1 ms later than in Kafka Streams.
+    """
     return Windows("sliding", span_ms(size, "The size of a window"), 0, *_ends(grace, keep))
 
 
 def session(gap: TimeSpan, *, grace: TimeSpan = "0s", keep: TimeSpan = "0s") -> Windows:
-    """Return windows that last while a key's records are at most `gap` apart."""
+    """Return windows that last while a key's records are at most `gap` apart.
+
+    When sessions merge, a null value deletes each old result. Unlike in Kafka Streams, a record inside a session
+    causes no deletion, a closed session never gets another record, and a session becomes final 1 ms later.
+    """
     return Windows("session", span_ms(gap, "The gap of a session"), 0, *_ends(grace, keep))
 
 
 def daily(zone: str, *, grace: TimeSpan = "0s", keep: TimeSpan = "0s") -> Windows:
-    """Return the days of a time zone such as "Europe/Oslo", from midnight to midnight, however long they are."""
+    """Return the days of a time zone such as "Europe/Oslo", from midnight to midnight, however long they are.
+
+    This needs the system's time zone database, or the package `tzdata`.
+    """
     try:
         ZoneInfo(zone)
     except (ZoneInfoNotFoundError, ValueError, TypeError, OSError):
@@ -145,7 +155,10 @@ def daily(zone: str, *, grace: TimeSpan = "0s", keep: TimeSpan = "0s") -> Window
 
 
 def counted(records: int) -> Windows:
-    """Return back-to-back windows of this many records of a key. Their bounds are record numbers, counted from 0."""
+    """Return back-to-back windows of this many records of a key. Their bounds are record numbers, counted from 0.
+
+    A window that is not full stays open. The store keeps each key's count forever, and cannot be queried.
+    """
     if type(records) is not int or records < 1:
         raise TopologyError(f"counted() needs a whole number from 1, not {records!r:.60}")
     return Windows("counted", records, 0, 0, 0)

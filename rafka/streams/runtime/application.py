@@ -44,6 +44,10 @@ class Application:
     `http` is a port or HOST:PORT on which to answer queries; 0 takes any free port. `http_host` is the name by
     which other instances reach this one. `options` are the fields of StreamsSettings, and the settings that all
     clients have. Raises ConfigError.
+
+    An instance needs memory for two transactions, for `buffer_bytes`, and for caches: 64 MiB for SQLite, and up to 16
+    MiB for each store of each task. Heartbeats and queries go on during a slow function, unless it holds the global
+    interpreter lock. A task that must move waits up to 150 s for such a function.
     """
 
     def __init__(
@@ -173,6 +177,8 @@ class Application:
         """Return a key's committed row, or its windows that start in a range; without a key, the store's first rows.
 
         Raises StateUnavailable if no instance has answered within the timeout.
+
+        An instance that is cut off from its group may return outdated rows.
         """
         end = END_OF_TIME if until is None else milliseconds(until)
         return self._parts()[2].rows(store, key, milliseconds(since), end, limit, timeout_s)

@@ -162,6 +162,11 @@ def test(
 
     `seeds` is a number of seeds, or the seeds themselves. With `every_effect`, the first seed is also run once for
     each effect of an instance (a disk write or a network action), with a crash right after it.
+
+    Call that argument as `simulate(topology, partitions=2, brokers=1, reorder=False, quiet=False)`. If the topology
+    joins topics, all input is written before the application starts, unless `reorder` is true. With `quiet`, a run
+    continues until all windows have closed. The application's `compared` lists the output topics whose final results
+    could be compared with those of a TestDriver.
     """
     chosen = list(range(1, seeds + 1) if isinstance(seeds, int) else seeds)
     if not chosen:

@@ -93,6 +93,10 @@ class SimulatedCluster(FaultTarget):
 
         After an exception in `restart_on` it is started again, as by a supervisor. Any other exception fails the
         test.
+
+        A failed assertion always fails the test, even in a background task. Other exceptions in background tasks are
+        only logged. To restart after `sys.exit`, list SystemExit. Jobs for an executor run in the event loop's
+        thread.
         """
         if not callable(main):
             raise ConfigError("main", repr(main), "not a function", "write start(main, argument)")

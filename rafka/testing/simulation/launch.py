@@ -100,6 +100,10 @@ def simulate(
     """Run `await test(cluster, *args)` for many seeds, in virtual time and under faults; return their outcomes.
 
     Another process imports the test, so it is a function at the top of a file. Raises: SeedFailed.
+
+    The options are those of the marker `rafka_simulate`. With `strict_faults`, an injected fault that fires in no
+    seed fails the test. With `isolate_files=True`, so does a seed that passes only with the files of earlier seeds.
+    With `strict_files`, so does such a file that cannot be reset.
     """
     __tracebackhide__ = True
     if WORKER in os.environ:

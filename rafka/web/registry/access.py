@@ -1,6 +1,9 @@
 """Rights by subject. An ACL names a subject as the topic `_schemas:SUBJECT`, with its context if it has one.
 
 Read on the registry's topic covers reading every subject, and Read with Write covers every change.
+
+Rights on a subject are not enough to change a mode, an alias or a context. With tenants, the registry's own user also
+needs access to each tenant's topic, `_tenant.NAME.ID._schemas`.
 """
 
 from collections.abc import Iterable

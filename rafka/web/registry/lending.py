@@ -1,4 +1,8 @@
-"""A server's own login at a registry, used for a caller as far as that caller's ACLs allow."""
+"""A server's own login at a registry, used for a caller as far as that caller's ACLs allow.
+
+Describe and DescribeConfigs on the cluster allow reading every subject, and Describe and Alter allow changes. Without
+subject ACLs, the console's schema pages accept only these rights on the cluster.
+"""
 
 from collections.abc import Collection
 from typing import Any

@@ -1,6 +1,7 @@
 /**
  * A failure of a call. `code` is the broker's, such as `CONFLICT` or `DIVERGED`, or one of the client's:
- * `UNAVAILABLE` (the timeout has passed), `PROTOCOL`, `INTEGRITY`, `UNPROVEN` and `CLOSED`.
+ * `UNAVAILABLE` (the timeout has passed), `PROTOCOL` (the broker violated it), `INTEGRITY` (a hash or a proof is
+ * wrong), `UNPROVEN` (the records are stored, but their receipt is missing) and `CLOSED`.
  */
 export class RafkaError extends Error {
   override readonly name = "RafkaError";

@@ -52,9 +52,10 @@ class FileSourceSettings:
     """The settings of the source `file`."""
 
     path: Path
-    """A file or a folder. With * and ? in its name or its folders', it is several."""
+    """A file, a folder, or a pattern with `*`, `?` and `**`."""
     format: FileFormat | None = None
-    """By default the file's extension tells."""
+    """By default, the file's extension decides. With whole, each file of up to 64 MiB becomes one record, and
+    `follow` requires `complete_after`."""
     follow: bool = False
     """Whether to wait for more lines and more files, instead of ending."""
     complete_after: timedelta | None = None

@@ -43,7 +43,7 @@ class WebhookSettings(TlsFiles):
     secret: Secret | None = None
     """The secret with which requests must be signed."""
     signature: SignatureScheme = "standard"
-    """How they are signed."""
+    """The signature scheme. A signed timestamp must be within 5 minutes of the source's clock."""
     key_header: str = ""
     """The header that becomes a record's key."""
     headers: tuple[str, ...] = ()

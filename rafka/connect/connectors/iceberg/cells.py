@@ -1,6 +1,8 @@
 """Converts field values ("cells") into Arrow arrays of an Iceberg table's column types.
 
 A value that its column could not hold exactly is refused, unless the pipeline's `TimeRules` truncate it.
+
+pyiceberg 0.12 reads a null list or map of structs as an empty one, although the data file has the null.
 """
 
 import struct

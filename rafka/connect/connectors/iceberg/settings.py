@@ -66,13 +66,14 @@ class IcebergSinkSettings:
     truncate_times: bool = False
     """Whether a time that is finer than a microsecond is truncated. Otherwise its record is rejected."""
     partition_by: tuple[str, ...] | None = None
-    """For a new table: columns, or transforms such as "bucket(16, id)"; by default "day(_kafka_timestamp)"."""
+    """How to partition a new table: a list of columns C, or of year(C), month(C), day(C), hour(C), bucket(N, C) and
+    truncate(N, C). The default is ["day(_kafka_timestamp)"]."""
     every: timedelta = timedelta(minutes=1)
     """The longest time that a record waits for its commit."""
     max_records: int = 200_000
     """A commit comes sooner if this many records wait."""
     max_bytes: ByteSize = ByteSize(32 << 20)
-    """Or this many bytes."""
+    """Like `max_records`, but counted in bytes."""
     keep_snapshots: int = 100
     """The pipeline expires its older snapshots, unless the table's own retention keeps them; 0 keeps all."""
 

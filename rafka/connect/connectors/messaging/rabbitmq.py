@@ -111,7 +111,7 @@ class RabbitSourceSettings(RabbitServer):
     routing_keys: tuple[str, ...] = ("#",)
     """The keys of those bindings."""
     prefetch: int = 500
-    """The messages that may await their commit."""
+    """The maximum number of unacknowledged messages. They must fit in the pipeline's `memory`."""
     start: Literal["earliest", "latest"] = "earliest"
     """Where a new pipeline begins, if the queue is a stream."""
 
@@ -417,7 +417,10 @@ class RabbitSource(SourceConnector):
 
 
 class RabbitSink(SinkConnector):
-    """Publishes records as persistent, mandatory messages, and waits for the server to confirm each."""
+    """Publishes records as persistent, mandatory messages, and waits for the server to confirm each.
+
+    If one of several queues refuses a message, the others receive it again with every retry.
+    """
 
     settings: RabbitSinkSettings
     format = "bytes"

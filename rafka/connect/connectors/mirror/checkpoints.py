@@ -7,6 +7,8 @@ The checkpoint of a partition is a JSON object:
     next, end      the original's first offset that is not copied yet, and the copy's end offset
     history        the original's history id
     epoch          `next` once more, and the leader epoch of the original's record before that offset
+
+The epoch is missing after a crash just after a write. Without it, a loss in the source can go unnoticed.
 """
 
 from collections.abc import Mapping

@@ -50,13 +50,14 @@ class MirrorSettings:
     topics: tuple[str, ...] = (".*",)
     """Regular expressions for the whole names of the topics to copy."""
     exclude: tuple[str, ...] = ("_.*", "connect-.*-offsets")
-    """The same for topics to leave out."""
+    """Regular expressions for the topics to skip."""
     groups: tuple[str, ...] = (".*",)
-    """The same for the groups whose positions are copied."""
+    """Regular expressions for the groups whose offsets are copied."""
     prefix: str = ""
     """Put before the name of each copy."""
     schemas: MirroredSchemas | None = None
-    """Two registries: { source.url = "…", target.url = "…" }."""
+    """The registries `source` and `target`, each with `url`, and optionally `ca_file`, `user`, `password` or `token`.
+    Copying schemas needs the extra `http`."""
     refresh: timedelta = timedelta(seconds=10)
     """How often it looks for new topics, partitions, settings, positions and schemas."""
     compression: Literal["uncompressed", "gzip", "snappy", "lz4", "zstd"] = "zstd"

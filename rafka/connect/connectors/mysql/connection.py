@@ -48,7 +48,7 @@ class MysqlAccess:
     password: Secret | None = None
     sslmode: Literal["prefer", "require", "verify-full"] = "prefer"
     sslrootcert: Path | None = None
-    """The certificate of the authority that the server's must come from."""
+    """The CA that must have issued the server's certificate."""
 
     def __attrs_post_init__(self) -> None:
         check_host(self.host)

@@ -31,9 +31,8 @@ class MysqlSourceSettings(MysqlAccess):
     zero_dates: Literal["text", "null"] = "text"
     """What stands for a date whose month or day is 0."""
     truncate: Literal["delete", "skip", "stop"] | None = None
-    """What happens when rows go without being named, as by TRUNCATE, or with a table or a partition. The default is
-    delete, but skip for a pipeline that version 0.2.0 or earlier has started.
-    """
+    """What to do when rows disappear without a logged deletion, as with TRUNCATE or a dropped partition. The default is
+    delete. An existing pipeline keeps the default that it started with."""
     gaps: Literal["stop", "snapshot", "skip"] = "stop"
     """What happens if the log is gone, or has changes that cannot be read."""
     accepted_gaps: tuple[str, ...] = ()
@@ -41,13 +40,13 @@ class MysqlSourceSettings(MysqlAccess):
     requested_snapshots: dict[str, str] = attrs.field(factory=dict, hash=False)
     """Any text for each table. The table is read again whenever the source starts with another text for it."""
     cascades: Literal["refuse", "ignore"] = "refuse"
-    """What happens to a table whose foreign keys change its rows without a word in the log."""
+    """What to do with a table whose cascading changes the server does not log."""
     heartbeat: timedelta = timedelta(seconds=10)
     """How often the position moves on while the tables are idle."""
     chunk_rows: int = 5000
     """The most rows in one batch of a snapshot, which is also bounded in bytes."""
     server_id: int | None = None
-    """By which the server tells its replicas apart; by default a checksum of the pipeline's name."""
+    """The source's replica id, which must be unique. The default is derived from the pipeline's name."""
 
     def __attrs_post_init__(self) -> None:
         super().__attrs_post_init__()

@@ -2,6 +2,8 @@
 
 Statements such as TRUNCATE, DROP, RENAME and ALTER are logged as text, without the rows that they change. This is
 no SQL parser: it looks only at keywords and names. `alterations.py` decides what an ALTER has done to the columns.
+
+A write that a trigger or a view passes on to another database goes unnoticed.
 """
 
 import re

@@ -3,6 +3,9 @@
 In the binary log, a TABLE_MAP event with the table's columns precedes each statement's rows. With
 `binlog_row_metadata = FULL` it includes the names, signedness, character sets, ENUM and SET symbols, and the key as
 they were at that moment. So the source needs no schema history.
+
+MariaDB's events do not identify JSON, UUID and INET columns. If such a column is dropped while the source is behind,
+its earlier values are delivered as plain text or bytes.
 """
 
 import struct

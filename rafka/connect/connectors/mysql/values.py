@@ -3,6 +3,8 @@
 Snapshots and the binary log first decode a value into one common "raw form", which this module then "finishes". So
 both give identical records. The raw form is a number for integers, floats, BIT and YEAR; the server's text for
 decimals and times; and bytes for everything else.
+
+In a multi-byte character set other than Unicode, such as gbk, each value that is not ASCII costs a query.
 """
 
 import codecs

@@ -3,6 +3,10 @@
 The write-ahead log reports no row changes for them, but they leave "traces" in the system catalogue. The source
 stores the traces in its position, and compares them later. It stores only digests, since the position must stay
 small with thousands of tables.
+
+These statements change rows: adding a column with a default, renaming a column or an enum's value, reusing a former
+column's name, rewriting a column's type, and changing the key. A partition that VACUUM FULL or CLUSTER has rewritten
+cannot be told from a truncated one, and so causes a snapshot too.
 """
 
 from collections.abc import Mapping, Sequence

@@ -62,7 +62,7 @@ class PostgresAccess:
     password: Secret | None = None
     sslmode: Literal["disable", "prefer", "require", "verify-ca", "verify-full"] = "prefer"
     sslrootcert: Path | None = None
-    """The certificate of the authority that the server's must come from."""
+    """The CA that must have issued the server's certificate."""
 
     def __attrs_post_init__(self) -> None:
         for host in self.host.split(","):  # libpq also takes several, and the folder of a socket

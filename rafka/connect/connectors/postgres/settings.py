@@ -34,21 +34,21 @@ class PostgresSourceSettings(PostgresAccess):
     interrupt_snapshot: bool = True
     """Whether the first snapshot gives way to a statement such as ALTER TABLE, at the cost of repeated rows."""
     toast: Literal["read", "omit", "placeholder"] = "read"
-    """What stands for a large value that an update has not changed."""
+    """Whether a large value that an update has not changed is read from the table, left out of the record, or replaced
+    by Debezium's placeholder."""
     decimals: Literal["text", "number"] = "text"
     """The JSON type of numeric columns. Both keep all digits, but many readers round numbers."""
     generated: bool = False
     """Whether records have the stored generated columns, which needs PostgreSQL 18."""
     truncate: Literal["delete", "skip", "stop"] | None = None
-    """What happens when rows go without being named, as by TRUNCATE, or with a table or a partition. The default is
-    delete, but skip for a pipeline that version 0.2.0 or earlier has started.
-    """
+    """What to do when rows disappear without a logged deletion, as with TRUNCATE or a dropped partition. The default is
+    delete. An existing pipeline keeps the default that it started with."""
     gaps: Literal["stop", "snapshot", "skip"] = "stop"
-    """What happens if the publication may have left out changes of a table."""
+    """What to do when changes may be missing, because the slot was lost or the publication has changed."""
     accepted_gaps: tuple[str, ...] = ()
     """The ids of single gaps that are skipped. The error for a gap has its id."""
     heartbeat: timedelta = timedelta(seconds=10)
-    """How often the catalogue is looked at, and the position moves on while the tables are idle."""
+    """How often the source checks for changed tables, and advances the slot while the tables are idle."""
     chunk_rows: int = 5000
     """The most rows in one batch of a snapshot, which is also bounded in bytes."""
     slot: str | None = None

@@ -2,6 +2,9 @@
 
 Dates and times are taken from Arrow as integer counts, because Python's classes hold neither nanoseconds nor all
 years. A value becomes a Python date or time if that can hold it, and otherwise text.
+
+When Parquet is read, a duration becomes seconds, a map becomes a list of pairs, a time of day loses its zone, and a
+VARIANT stays an undecoded struct. UUIDs, durations, JSON and decimals without a fixed scale are written as text.
 """
 
 import math

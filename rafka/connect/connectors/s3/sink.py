@@ -65,7 +65,7 @@ class S3SinkSettings(BucketSettings):
     max_records: int = 100_000
     """Files are written sooner if this many records wait."""
     max_bytes: ByteSize = ByteSize(32 << 20)
-    """Or this many bytes."""
+    """Like `max_records`, but counted in bytes."""
 
     def __attrs_post_init__(self) -> None:
         with connector_errors():

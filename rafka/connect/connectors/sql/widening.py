@@ -1,6 +1,9 @@
 """Chooses a wider type for a column of PostgreSQL or MySQL, after the source has widened its own column.
 
 Types are compared as SQL text, because each dialect decides which type it creates for a field.
+
+Generated columns and columns with a default are never widened. Nor, in MySQL, are columns with a comment, or NOT NULL
+columns outside the primary key. PostgreSQL refuses to widen a column that a view uses, which stops the sink.
 """
 
 import re

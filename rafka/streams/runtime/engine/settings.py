@@ -15,6 +15,7 @@ class StreamsSettings:
     commit_interval_ms: int = 100
     """The least time between two transactions, and the resolution of wall-clock punctuations."""
     transaction_timeout_ms: int = 10_000
+    """How long the open transaction of a dead instance can block `read_committed` consumers."""
     transaction_bytes: int = 16 << 20
     """The size of output and changed state at which a transaction commits early."""
     buffer_bytes: int = 32 << 20
@@ -24,7 +25,9 @@ class StreamsSettings:
     batch_bytes: int = 1_000_000
     """The size of a batch before compression. It is halved for a topic that refuses it."""
     compression_type: str = "none"
+    """The compression of produced batches."""
     fetch_wait_ms: int = 250
+    """How long a fetch waits when there are no new records."""
     turn_records: int = 4096
     """The most records to process before the engine attends to the network again."""
     replication_factor: int = 0
@@ -34,6 +37,7 @@ class StreamsSettings:
     state_cleanup_ms: int = 600_000
     """How long the state of a task that has moved away stays on the disk."""
     transaction_version_max: int = 2
+    """The highest version of the transaction protocol to use: 1 or 2."""
     idle_ms: int = 1_000
     """How long a record waits for an empty input that might still deliver an earlier record."""
     quiet_ms: int = 60_000
@@ -41,7 +45,7 @@ class StreamsSettings:
     ahead_records: int = 50_000
     """How many records a task may repartition ahead of the event time of the slowest task in its subtopology."""
     watermarks: str = "on"
-    """With "off", repartition topics carry no watermarks. `older_releases.py` says when that is needed."""
+    """With "off", repartition topics carry no watermarks, so more records may be late. An upgrade can need this."""
 
     @property
     def beat_ms(self) -> int:
