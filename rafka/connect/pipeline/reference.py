@@ -53,10 +53,10 @@ def settings_of_type(name: str) -> list[tuple[str, ...]]:
         raise SettingError(
             (), f"there is no type {name}; {suggestion(name, (row[0] for row in type_rows()))}"
         )
-    return [(role, *row) for role, kind in settings_classes.items() for row in _setting_rows(kind)]
+    return [(role, *row) for role, kind in settings_classes.items() for row in setting_rows(kind)]
 
 
-def _setting_rows(kind: type[Any]) -> list[tuple[str, str, str]]:
+def setting_rows(kind: type[Any]) -> list[tuple[str, str, str]]:
     """Return the name, the default and the meaning of each setting."""
     texts, hints = _docstrings(kind), get_type_hints(kind)
     rows = []
