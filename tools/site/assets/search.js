@@ -5,11 +5,15 @@
   const STOP_WORDS = new Set(
     "a an and are as at be by can do does for from how i in into is it my of on or the to what when with".split(" "),
   );
-  const SYNONYMS = new Map([["message", "record"], ["messages", "records"], ["postgres", "postgresql"]]);
+  const SYNONYMS = new Map([
+    ["message", "record"], ["messages", "records"], ["postgres", "postgresql"], ["k8s", "kubernetes"], ["max", "maximum"],
+  ]);
   const HEADING_WEIGHT = 4, PAGE_TITLE_WEIGHT = 2;
   const SATURATION = 1.5, LENGTH_PENALTY = 0.5;  // BM25's k1 and b
   // The heading of a setting, a metric or a Python name is made of common words, and would crowd out the guides.
   const UNNAMED_ENTRY_BOOST = 0.5;
+  // Specifications use everyday words, such as "header" and "compression", in a sense that few readers look for.
+  const SECTION_BOOSTS = new Map([["Start", 1.1], ["Reference", 0.8]]);
 
   /** Gives "retry", "retries" and "retrying" one form. */
   const stem = (word) => (SYNONYMS.get(word) ?? word)
@@ -56,7 +60,7 @@
         const terms = isEntry ? termsOfName(namesIn(title)[0][0]) : termsIn(title);
         if (level === 1) pageTitle = terms;
         const isPage = level === 1 && path[0] !== "Commands";
-        this.#headings.push({ terms, isEntry, isPage, depth: path.length });
+        this.#headings.push({ terms, isEntry, isPage, depth: path.length, section: path[0] });
         this.#add(id, terms, HEADING_WEIGHT);
         this.#add(id, pageTitle, PAGE_TITLE_WEIGHT);
         this.#add(id, termsIn(text), 1 / (1 - LENGTH_PENALTY + LENGTH_PENALTY * text.length / averageLength));
@@ -111,13 +115,13 @@
 
     /** Favours a page that has the query in its title and is high in the navigation, and then a similar heading. */
     #boost(id, queryTerms) {
-      const { terms, isEntry, isPage, depth } = this.#headings[id];
+      const { terms, isEntry, isPage, depth, section } = this.#headings[id];
       const shared = new Set(terms.filter((term) => queryTerms.has(term))).size;
       const similarity = shared / new Set([...terms, ...queryTerms]).size;
       const isNamed = similarity === 1 || (terms.length > 1 && queryTerms.has(terms.at(-1)));
       if (isEntry && !isNamed) return UNNAMED_ENTRY_BOOST;
       if (isPage && shared === queryTerms.size) return 1.25 + 1 / depth;
-      return 1 + similarity / 4;
+      return (1 + similarity / 4) * (isEntry ? 1 : SECTION_BOOSTS.get(section) ?? 1);
     }
   };
 }
