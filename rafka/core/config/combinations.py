@@ -58,7 +58,7 @@ class TopicOperation(Enum):
     MOVE_REPLICA = "move a replica"
     ADD_REPLICA = "add a replica"
     RESTART = "restart the brokers"
-    UPGRADE = "upgrade from 0.2.0"
+    UPGRADE = "upgrade the cluster"
     RESTORE_CLUSTER = "restore the cluster"
     RESTORE_TOPIC = "restore the topic alone"
     PROMOTE = "mirror and promote"
