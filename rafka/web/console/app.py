@@ -29,6 +29,7 @@ from rafka.web.serving import BODY_BYTES_MAX
 VIEWS: Mapping[str, str] = {
     "/": "cluster:overview",
     "/rates": "cluster:rates",
+    "/sql": "sql:editor",
     "/topics": "topics:listing",
     "/topics/{topic}": "records:browse",
     "/topics/{topic}/tail": "records:tail",

@@ -79,6 +79,8 @@ class ConsoleState:
     """Held while dead letters are sent back to their topics, so that two requests do not send the same ones."""
     providers: ExpiringCache[dict[str, Any]] = attrs.Factory(ExpiringCache)
     """The OpenID provider's discovery document, by issuer."""
+    query_users: list[str | None] = attrs.Factory(list)
+    """The user of each SQL query that is running."""
 
 
 @attrs.define(repr=False)

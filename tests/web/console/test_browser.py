@@ -330,3 +330,33 @@ def test_a_person_follows_the_lineage_to_a_group(person):
         person.picture("lineage", 560)
         person.tab.locator(".flow a", has_text="group billing").first.click()
         person.tab.wait_for_url("**/group?id=billing")
+
+
+def test_a_query_is_run_corrected_and_cancelled(person, console, broker):
+    def run(text):
+        person.field("Query").fill(text)
+        person.tab.keyboard.press("Control+Enter")
+
+    broker.produce("dlq.reports", "a letter")
+    person.open(console, "/")
+    person.sees("Dead letters waiting")
+    person.inspect("home")
+    person.press("SQL", "link")
+    with person.tab.expect_navigation(url=re.compile("query=")):
+        person.press("orders", "link")
+    person.press("Run")
+    person.sees("100 rows from")
+    run("SELECT totl FROM orders")
+    person.sees('"totl" not found')
+    person.problems[:] = [problem for problem in person.problems if "status of 400" not in problem]
+    run("SELECT sum(hash(range)) FROM range(1000000000000000)")
+    person.press("Cancel")
+    person.sees("The query was cancelled.")
+    run(
+        "SELECT _key AS customer, count(*) AS orders, max(total) FROM orders GROUP BY ALL ORDER BY ALL LIMIT 5"
+    )
+    person.sees("5 rows from")
+    person.sees("c-101")
+    person.inspect("sql")
+    person.tab.reload()
+    assert person.field("Query").input_value().startswith("SELECT _key")

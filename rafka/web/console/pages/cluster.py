@@ -1,4 +1,4 @@
-"""The first page: health, brokers, disks and live rates."""
+"""The first page: health, failing programs, dead letters, brokers, disks and live rates."""
 
 import asyncio
 from collections import Counter
@@ -14,6 +14,7 @@ from rafka.client.reports.problems import notices, problems
 from rafka.client.reports.usage import log_dirs
 from rafka.core.api.describe_log_dirs_response import DescribeLogDirsResult
 from rafka.web.console.page import PageRequest, SortKeys
+from rafka.web.console.pages.attention import needing_attention
 from rafka.web.console.rates import known_rates, measure_rates
 from rafka.web.console.topics import is_internal
 
@@ -32,8 +33,8 @@ class DiskUse(NamedTuple):
 async def overview(page: PageRequest) -> Response:
     """Show the cluster."""
     metadata = await page.admin.metadata(None)
-    health, brokers = await asyncio.gather(
-        _health(page), page.admin.perform(lambda _: describe_brokers(metadata))
+    health, brokers, attention = await asyncio.gather(
+        _health(page), page.admin.perform(lambda _: describe_brokers(metadata)), needing_attention(page)
     )
     silent = health.unreachable if health else {}
     nodes = [broker.node_id for broker in metadata.brokers if broker.node_id not in silent]
@@ -54,6 +55,7 @@ async def overview(page: PageRequest) -> Response:
         "cluster.html",
         cluster_id=metadata.cluster_id,
         health=health,
+        attention=attention,
         problems=list(problems(health)) if health else [],
         notices=list(notices(health)) if health else [],
         brokers=page.ordered(brokers, orders),

@@ -83,9 +83,8 @@ async def lineage_of(page: PageRequest, detail: LineageDetail) -> LineageGraph:
 async def graph(page: PageRequest) -> Response:
     """Show all flows, or those through the node `focus`, the nodes that match `q`, or the troubled parts."""
     whole = await lineage_of(page, LineageDetail.LAG)
-    _mask_errors(page, whole)
-    troubled = [part for part in whole.parts() if part.is_troubled]
-    troubled.sort(key=lambda part: part.state not in _SEVERE)
+    mask_errors(page, whole)
+    troubled = troubled_parts(whole)
     focus = page.text("focus")
     wants_troubled = page.choice("show", ("all", "troubled")) == "troubled"
     if focus and focus not in whole.nodes:
@@ -113,7 +112,7 @@ async def graph(page: PageRequest) -> Response:
         start=start,
         number=page_number,
         flow_count=len(flows),
-        boxes=[_box(part) for part in (rows if is_filtered else rows[:ROWS_MAX])],
+        boxes=[box_of(part) for part in (rows if is_filtered else rows[:ROWS_MAX])],
         troubled_count=len(troubled),
         part_count=len(whole.parts()),
         topic_count=len(topics),
@@ -122,7 +121,13 @@ async def graph(page: PageRequest) -> Response:
     )
 
 
-def _mask_errors(page: PageRequest, lineage: LineageGraph) -> None:
+def troubled_parts(lineage: LineageGraph) -> list[LineageNode]:
+    """Return the parts that do not do their work, the worst first."""
+    troubled = (part for part in lineage.parts() if part.is_troubled)
+    return sorted(troubled, key=lambda part: part.state not in _SEVERE)
+
+
+def mask_errors(page: PageRequest, lineage: LineageGraph) -> None:
     """Hide the errors that may show a masked field of the topics that a part reads or writes."""
     for part in lineage.parts():
         neighbours = [edge.source for edge in lineage.incoming(part.id)]
@@ -135,7 +140,7 @@ def _mask_errors(page: PageRequest, lineage: LineageGraph) -> None:
 
 def _drawing(flow: LineageGraph, chosen: Collection[str]) -> LineageDrawing:
     """Lay out a flow. Internal topics and long lists of similar ends are drawn only around a chosen node."""
-    boxes = {node_id: _box(node) for node_id, node in flow.nodes.items()}
+    boxes = {node_id: box_of(node) for node_id, node in flow.nodes.items()}
     folded_edges: list[LineageEdge] = []
     ends = []
     for node_id, node in flow.nodes.items():
@@ -167,7 +172,8 @@ def _drawing(flow: LineageGraph, chosen: Collection[str]) -> LineageDrawing:
     return LineageDrawing(label, [boxes[node_id] for node_id in layout.boxes], edges, layout)
 
 
-def _box(node: LineageNode) -> LineageBox:
+def box_of(node: LineageNode) -> LineageBox:
+    """Return how a node is shown, and where it links to."""
     name, kind = node.name, "" if node.kind == TOPIC else node.kind
     if node.kind == SYSTEM:
         name, _, kind = node.name.partition(" ")

@@ -195,6 +195,30 @@ on("click", "[data-copy]", (button) => {
   setTimeout(() => (button.textContent = label), 2000);
 });
 
+// ---- SQL: the server ends a query when its request is aborted
+
+let runningQuery = null;
+
+on("submit", "#sql", async (form, event) => {
+  event.preventDefault();
+  runningQuery?.abort();
+  const query = (runningQuery = new AbortController());
+  const status = (textContent) => element("p", { className: "muted", role: "status", textContent });
+  for (const [name, value] of new FormData(form)) setParameter(name, value);
+  find("#cancel").hidden = false;
+  find("#answer").replaceChildren(status("Running…"));
+  const { part, problem } = await request(location.href, { signal: query.signal, cache: "no-store" });
+  if (query !== runningQuery) return;
+  find("#answer").replaceChildren(query.signal.aborted ? status("The query was cancelled.") : (problem ?? part));
+  if (document.activeElement.id === "cancel") form.query.focus();
+  find("#cancel").hidden = true;
+});
+on("click", "#cancel", () => runningQuery.abort());
+addEventListener("pagehide", () => runningQuery?.abort());
+on("keydown", "#sql textarea", ({ form }, event) => {
+  if (event.key === "Enter" && (event.ctrlKey || event.metaKey)) form.requestSubmit();
+});
+
 // ---- forms
 
 function showPositions() {

@@ -1,0 +1,200 @@
+"""Runs a SQL query in a child process, and feeds it the records that the user may read.
+
+The records and schemas are fetched here, with the user's own session. `sql/confined.py` describes the child.
+"""
+
+import asyncio
+import json
+import os
+import pickle
+import sys
+from collections.abc import AsyncGenerator, Collection, Mapping
+from contextlib import AsyncExitStack, aclosing, suppress
+from tempfile import TemporaryDirectory
+from typing import Any, Final
+from uuid import UUID
+
+import attrs
+from starlette.requests import Request
+
+from rafka.client.errors import NotAuthorized
+from rafka.client.offsets import EARLIEST, TopicPartition
+from rafka.client.reports.records import fetch_batches, offsets_at
+from rafka.client.reports.views import view_statuses
+from rafka.client.views import VIEWS_TOPIC, CatalogContents, read_catalog, stable_offsets
+from rafka.core.record.reader import RecordRow
+from rafka.formats.units import size_text
+from rafka.schemas.errors import RegistryError
+from rafka.schemas.source import SchemaSource
+from rafka.web.console.page import PageError, PageRequest
+from rafka.web.console.records.query import RecordQuery
+from rafka.web.console.records.scan import CODECS, FETCH_BYTES, record_runs
+from rafka.web.console.records.transactions import READ_COMMITTED
+
+TIMEOUT_S: Final = 30
+MEMORY_BYTES: Final = 1_000_000_000
+INPUT_BYTES_MAX: Final = 250_000_000
+ROWS_MAX: Final = 1000
+MESSAGE_BYTES_MAX: Final = 16 << 20
+ADVICE: Final = "Read fewer records, or use the command `rafka sql`."
+INHERITED_VARIABLES: Final = ("LD_LIBRARY_PATH", "PYTHONHOME", "RAFKA_PURE", "RAFKA_COMPATIBILITY")
+"""The child gets no other variable of the console, since any other may be a secret."""
+
+
+class ConsoleQuery:
+    """One run of a query. `since_ms` leaves out the earlier records of the topics that are not views."""
+
+    def __init__(self, page: PageRequest, text: str, since_ms: int | None) -> None:
+        self._page = page
+        self._text = text
+        self._since_ms = since_ms
+        self._catalog = CatalogContents()
+        self._readers: dict[str, AsyncGenerator[tuple[int, list[RecordRow]], None]] = {}
+        self._warnings: list[str] = []
+        self._sent_bytes = 0
+
+    async def run(self) -> dict[str, Any]:
+        """Return the child's result. Cancelling this call kills the child. Raises RafkaError."""
+        try:
+            async with asyncio.timeout(TIMEOUT_S), AsyncExitStack() as stack:
+                orders = await self._orders()
+                child = await _start_child(stack.enter_context(TemporaryDirectory(prefix="rafka-sql-")))
+                stack.push_async_callback(_end_child, child)
+                result = await self._serve(child, orders, stack)
+        except TimeoutError:
+            raise PageError(f"The query was stopped after {TIMEOUT_S} s. {ADVICE}") from None
+        await self._warn_of_views(self._readers.keys() & orders["views"])
+        return result | {"warnings": self._warnings + result["warnings"]}
+
+    async def _orders(self) -> dict[str, Any]:
+        admin = self._page.admin
+        topics = [topic.name for topic in (await admin.metadata(None)).topics if topic.name]
+        if VIEWS_TOPIC in topics:
+            try:
+                self._catalog = await admin.perform(read_catalog, CODECS)
+            except NotAuthorized:
+                self._warnings.append(f"Without Read on {VIEWS_TOPIC}, a view is read as a topic of changes")
+        return {
+            "query": self._text,
+            "topics": topics,
+            "views": {name: view for name, view in self._catalog.definitions.items() if view.is_view},
+            "has_registry": self._page.settings.registry is not None,
+            "timeout_s": TIMEOUT_S,
+            "memory_bytes": MEMORY_BYTES,
+            "rows_max": ROWS_MAX,
+        }
+
+    async def _serve(
+        self, child: asyncio.subprocess.Process, orders: Mapping[str, Any], stack: AsyncExitStack
+    ) -> dict[str, Any]:
+        """Answer the child's requests until it has a result."""
+        reply: object = orders
+        topic = ""
+        while True:
+            match await self._exchange(child, reply):
+                case {"read": str(topic)}:
+                    if topic not in self._readers:
+                        records = self._records(topic, None if topic in orders["views"] else self._since_ms)
+                        self._readers[topic] = await stack.enter_async_context(aclosing(records))
+                    reply = await anext(self._readers[topic], None)
+                case {"schema": [schema_id, str(subject)]}:
+                    reply = await self._schema(topic, schema_id, subject)
+                case {"result": dict(result)}:
+                    return result
+                case {"error": str(error)}:
+                    raise PageError(error)
+                case _:
+                    limit = size_text(MEMORY_BYTES)
+                    raise PageError(f"The query needs more than {limit} of memory, or has crashed. {ADVICE}")
+
+    async def _exchange(self, child: asyncio.subprocess.Process, message: object) -> object:
+        """Send a message, and return the child's next one, or None if the child has ended."""
+        assert child.stdin is not None
+        assert child.stdout is not None
+        data = pickle.dumps(message)
+        self._sent_bytes += len(data)
+        if self._sent_bytes > INPUT_BYTES_MAX:
+            raise PageError(f"The query reads more than {size_text(INPUT_BYTES_MAX)}. {ADVICE}")
+        with suppress(ConnectionError, ValueError):
+            child.stdin.write(data)
+            await child.stdin.drain()
+            return json.loads(await child.stdout.readline())
+        return None
+
+    def _page_of(self, topic: str) -> PageRequest:
+        """Return the request with which the user would browse a topic, so that the same masks and rights apply."""
+        scope = {**self._page.request.scope, "path_params": {"topic": topic}, "query_string": b""}
+        return attrs.evolve(self._page, request=Request(scope))
+
+    async def _records(
+        self, topic: str, since_ms: int | None
+    ) -> AsyncGenerator[tuple[int, list[RecordRow]], None]:
+        """Yield runs of a topic's committed records, each with its partition."""
+        admin = self._page.admin
+        settings = self._page.settings
+        masked = PageError(f"The topic {topic} has masked fields, so it cannot be queried here.", 403)
+        if settings.masks_of(topic):
+            raise masked
+        browser = RecordQuery(self._page_of(topic))
+        metadata = await self._page.topic(topic)
+        partitions = [TopicPartition(topic, partition.partition_index) for partition in metadata.partitions]
+        ends = await admin.perform(stable_offsets, partitions)
+        starts = await admin.perform(offsets_at, partitions, EARLIEST if since_ms is None else since_ms)
+        for partition in partitions:
+            offset = starts[partition]
+            while 0 <= offset < ends[partition]:
+                batches = await admin.perform(fetch_batches, partition, offset, FETCH_BYTES, READ_COMMITTED)
+                if not batches:
+                    raise PageError(f"Records of {topic} have just been deleted. Run the query again.", 503)
+                for rows, _ in record_runs(batches, range(offset, ends[partition]), 1):
+                    # Dead letters and the rows of views inherit the masks of the topics that they come from.
+                    if settings.masks and any(browser.decoder(row).masks for row in rows):
+                        raise masked
+                    yield partition.partition, [row for row in rows if since_ms is None or row[3] >= since_ms]
+                offset = max(offset, batches[-1].header.last_offset) + 1
+
+    async def _schema(self, topic: str, schema_id: int | str, subject: str) -> SchemaSource | None:
+        if isinstance(schema_id, int) and schema_id >> 31:
+            return None  # binary data that only looks as if it had a schema id
+        try:
+            registry = self._page_of(topic).registry
+            return await registry.source(
+                UUID(schema_id) if isinstance(schema_id, str) else schema_id, subject
+            )
+        except RegistryError as error:
+            if error.status != 404:
+                raise
+            return None
+
+    async def _warn_of_views(self, names: Collection[str]) -> None:
+        if not names:
+            return
+        for status in await self._page.admin.perform(view_statuses, CODECS, self._catalog, names):
+            view = status.view
+            if status.state != "running" and not status.is_hidden:
+                self._warnings.append(
+                    f"The view {view.name} may be out of date, because its state is {status.state}"
+                )
+            if status.has_dead_letter:
+                self._warnings.append(f"The view {view.name} has skipped the records in {view.failed_topic}")
+
+
+async def _start_child(folder: str) -> asyncio.subprocess.Process:
+    environment = {name: os.environ[name] for name in INHERITED_VARIABLES if name in os.environ}
+    environment["OMP_NUM_THREADS"] = "1"  # DuckDB may import NumPy, which reserves memory for each thread
+    environment["PYTHONPATH"] = os.pathsep.join(map(os.path.abspath, sys.path))
+    return await asyncio.create_subprocess_exec(
+        *(sys.executable, "-P", "-m", "rafka.sql.confined"),
+        stdin=asyncio.subprocess.PIPE,
+        stdout=asyncio.subprocess.PIPE,
+        cwd=folder,
+        env=environment,
+        limit=MESSAGE_BYTES_MAX,
+        start_new_session=True,
+    )
+
+
+async def _end_child(child: asyncio.subprocess.Process) -> None:
+    with suppress(ProcessLookupError):
+        child.kill()
+    await child.communicate()
