@@ -34,6 +34,7 @@ GROUPS = {
         "sql": "rafka.cli.sql.command:sql",
         "console": "rafka.cli.web.console:console",
         "init": "rafka.cli.init.command:init",
+        "up": "rafka.cli.up.command:up",
     },
     "Topics and groups": {
         "topic": "rafka.cli.topic.commands:topic",

@@ -45,7 +45,7 @@ class ReplicaChange:
 
 @value
 class SettingsEdit:
-    """Changes settings of the cluster, a tenant or a topic. A value of None removes the setting."""
+    """Changes settings of the cluster, a tenant, a topic or a group. A value of None removes the setting."""
 
     changes: Mapping[str, str | None]
 

@@ -7,6 +7,7 @@ from typing import Final, TypeVar
 
 from rafka.balance.reassignments import targets
 from rafka.balance.settings import BROKER, EVERY_BROKER, TOPIC
+from rafka.client.admin import GROUP
 from rafka.client.errors import ClientError, NotAuthorized, Unsupported, check, is_retriable
 from rafka.client.mirrors.status import describe_mirrors
 from rafka.client.network.discovery import fetch_metadata
@@ -45,7 +46,7 @@ from rafka.core.tenant.names import prefix_of
 T = TypeVar("T")
 BATCH: Final = 200
 """The most resources in one request."""
-SET_ON_TOPIC, SET_ON_CLUSTER = 1, 3
+SET_ON_TOPIC, SET_ON_CLUSTER, SET_ON_GROUP = 1, 3, 8
 """Kafka's numbers for the source of a setting."""
 _LACKING: Final = (ErrorCode.UNSUPPORTED_VERSION, ErrorCode.SECURITY_DISABLED)
 """The errors that mean that the cluster does not support a kind of resource at all."""
@@ -98,6 +99,7 @@ def observe_contents(
         acls=(yield from read("acl", wanted.acls or wanted.users, _acls(), frozenset())),
         quotas=(yield from read("quota", wanted.quotas or wanted.users, _quotas(), {})),
         mirrors=(yield from read("mirror", wanted.mirrors, _mirrors(cluster), {})),
+        groups=(yield from read("group", wanted.groups, _groups(list(wanted.groups)), {})),
         unreadable=unreadable,
         lacking=frozenset(lacking),
         salts=salts,
@@ -147,6 +149,11 @@ def _own(result: DescribeConfigsResult, source: int) -> OwnSettings:
 def _cluster() -> Steps[OwnSettings]:
     (result,) = yield from _described(BROKER, [EVERY_BROKER])
     return _own(result, SET_ON_CLUSTER)
+
+
+def _groups(names: Sequence[str]) -> Steps[Mapping[str, OwnSettings]]:
+    results = yield from _described(GROUP, names)
+    return {result.resource_name: _own(result, SET_ON_GROUP) for result in results}
 
 
 def _tenants() -> Steps[Mapping[str, OwnSettings]]:

@@ -12,7 +12,7 @@ from rafka.balance.planner import Move, fill_up
 from rafka.balance.reassignments import ClusterPlacement, reassign, standing
 from rafka.balance.replica_removal import check_in_sync, trim
 from rafka.balance.settings import BROKER, DELETE, SET, TOPIC, settings_of
-from rafka.client.admin import REQUEST_MS
+from rafka.client.admin import GROUP, REQUEST_MS
 from rafka.client.errors import BrokerError, ClientError, is_retriable
 from rafka.client.mirrors.status import alter_mirror, describe_mirrors
 from rafka.client.network.network_client import NetworkClient
@@ -59,7 +59,7 @@ _Batch: TypeAlias = Sequence[ContentsAction]
 _Outcomes: TypeAlias = Steps[list[ClientError | None]]
 RETRY_MS: Final = 20_000
 """How long one batch may hold up the others."""
-_RESOURCES: Final = {"cluster": BROKER, "tenant": TENANT, "topic": TOPIC}
+_RESOURCES: Final = {"cluster": BROKER, "tenant": TENANT, "topic": TOPIC, "group": GROUP}
 _BATCHED: Final = (TopicCreation, TopicDeletion, PartitionGrowth, SettingsEdit, AclAddition, ReplicaChange)
 """The edits of which several fit in one request."""
 _VALIDATED: Final = (TopicCreation, PartitionGrowth, SettingsEdit, QuotaEdit, MirrorEdit)

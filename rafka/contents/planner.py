@@ -90,6 +90,7 @@ def plan_contents(wanted: WantedContents, observed: ObservedContents, *, prune: 
         ("quota", map(entity_text, wanted.quotas), _quotas),
         ("schema", wanted.schemas, _schemas),
         ("mirror", wanted.mirrors, _mirrors),
+        ("group", wanted.groups, _groups),
     ]
     all_differences: list[ContentsAction | ContentsProblem] = []
     for kind, names, differences in parts:
@@ -197,6 +198,11 @@ def _tenants(wanted: WantedContents, observed: ObservedContents) -> Differences:
     for name in _undeclared(wanted, "tenant", observed.tenants, wanted.tenants):
         reason = "it is not declared; all its topics go with it"
         yield ContentsAction("delete", "tenant", name, reason, SettingsEdit({"id": None}))
+
+
+def _groups(wanted: WantedContents, observed: ObservedContents) -> Differences:
+    for name, settings in sorted(wanted.groups.items()):
+        yield from _edits("group", name, settings, observed.groups.get(name, {}), SettingsEdit)
 
 
 def _undeclared(

@@ -1,8 +1,8 @@
 """The contents of a cluster, as the user declares them and as they were observed.
 
-"Contents" are the resources inside a cluster: its settings, tenants, topics, users, ACLs, quotas, schemas and
-mirrors. `observer.py` reads them, `planner.py` compares them with the wanted ones, and `performer.py` applies the
-plan. To "prune" is to remove what exists but is not declared.
+"Contents" are the resources inside a cluster: its settings, tenants, topics, users, ACLs, quotas, schemas, mirrors
+and group settings. `observer.py` reads them, `planner.py` compares them with the wanted ones, and `performer.py`
+applies the plan. To "prune" is to remove what exists but is not declared.
 """
 
 from collections.abc import Mapping
@@ -15,7 +15,9 @@ from rafka.core.security.acl.model import Acl
 from rafka.core.shape import field, value
 from rafka.core.types import Uuid
 
-ContentKind: TypeAlias = Literal["cluster", "tenant", "topic", "user", "acl", "quota", "schema", "mirror"]
+ContentKind: TypeAlias = Literal[
+    "cluster", "tenant", "topic", "user", "acl", "quota", "schema", "mirror", "group"
+]
 OwnSettings: TypeAlias = Mapping[str, str]
 """The settings that are set on a resource itself, without those that it inherits. A secret's value is `HIDDEN`."""
 RETENTION: Final = ("retention.ms", "retention.bytes", "cleanup.policy")
@@ -93,6 +95,8 @@ class WantedContents:
     """The kinds and names of resources that no prefix covers."""
     ignored: tuple[str, ...] = ()
     """Shell patterns for names that no prefix covers."""
+    groups: Mapping[str, OwnSettings] = field(factory=dict)
+    """The settings of groups. No prefix covers a group, because a cluster cannot list the groups with settings."""
 
     def covers(self, kind: ContentKind, name: str) -> bool:
         """Whether a name is covered by a prefix, and so may be pruned.
@@ -171,3 +175,4 @@ class ObservedContents:
     """The mirrors whose secrets are not the wanted ones."""
     login: str | None = None
     """The user as whom the caller has logged in. That user's credentials and ACLs are never pruned."""
+    groups: Mapping[str, OwnSettings] = field(factory=dict)

@@ -150,6 +150,7 @@ def test_every_command_that_answers_does_it_in_json_too():
         "slo probe",
         "streams run",
         "transform run",
+        "up",
     ]
 
 

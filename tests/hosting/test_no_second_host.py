@@ -21,11 +21,13 @@ STARTS = (
 )
 OTHER_STARTS = {
     "cli/backup/trial_broker.py": "a broker that ends with the command, and is never restarted",
-    "cli/cluster/processes.py": "nodes that outlive the command, and one run of ps",
+    "cli/cluster/processes.py": "nodes that outlive the command",
     "cli/main.py": "the command itself, where a process cannot be replaced",
+    "cli/up/launch_plan.py": "one run of the project's checks",
     "cli/web/activation.py": "the console, which a connection starts and no timer",
     "sim/runs/process_pool.py": "a pool that ends with its seeds",
     "sim/upgrade/release.py": "one run of git",
+    "web/console/sql_process.py": "one query, which ends with its request",
     "testing/served/registry.py": "a test's registry, which ends with its broker and is never restarted",
     "testing/simulation/launch.py": "a worker that ends with its test",
     "testing/simulation/search.py": "forks that end with their seed, or with their test",

@@ -8,7 +8,6 @@ A process is identified by its pid and start time, so a reused pid is never sign
 atomically. A lock on the directory admits one command at a time.
 """
 
-import calendar
 import contextlib
 import fcntl
 import json
@@ -24,10 +23,10 @@ from typing import Any, Final
 import attrs
 
 from rafka.core.errors import RafkaError
+from rafka.hosting.process_state import process_state
 from rafka.hosting.python_process import start_python
 
 STATE: Final = "cluster.json"
-PROC: Final = Path("/proc")
 HOST: Final = "127.0.0.1"
 READY_S: Final = 60.0
 END_S: Final = 30.0
@@ -98,7 +97,7 @@ class LocalCluster:
 
     def state(self, node: NodeProcess) -> str:
         """Return the state of a node's process."""
-        state_and_start = _process(node.pid)
+        state_and_start = process_state(node.pid)
         if state_and_start is None or state_and_start[1] != node.began:
             return STOPPED
         if state_and_start[0] in "Tt":  # stopped by a signal or by a debugger
@@ -120,7 +119,7 @@ class LocalCluster:
             environment[name] = os.environ[name]
         with (self.directory / f"node-{node.id}.log").open("ab") as log:
             process = start_python(command, environment, stdin=subprocess.DEVNULL, stdout=log, stderr=log)
-        state_and_start = _process(process.pid)
+        state_and_start = process_state(process.pid)
         node.pid, node.began = process.pid, state_and_start[1] if state_and_start else 0
         self.save()
 
@@ -231,33 +230,6 @@ def read(directory: Path) -> LocalCluster | None:
         return None
     except (ValueError, KeyError, TypeError) as error:
         raise RafkaError(f"{directory / STATE} is damaged: remove {directory} and begin again") from error
-
-
-def _process(pid: int) -> tuple[str, int] | None:
-    """Return the state and start time of a process; None if it is gone or a zombie."""
-    if pid <= 0:
-        return None
-    if not (PROC / "self" / "stat").exists():
-        return _process_by_ps(pid)
-    try:
-        text = (PROC / str(pid) / "stat").read_text("utf-8", "replace")
-    except OSError:
-        return None
-    # The command name, in parentheses, may hold anything. After it, field 0 is the state and field 19 the start time.
-    fields = text.rpartition(")")[2].split()
-    is_dead = fields[0] in "ZX"
-    return None if is_dead else (fields[0], int(fields[19]))
-
-
-def _process_by_ps(pid: int) -> tuple[str, int] | None:
-    """Like `_process`, on a system without Linux's /proc, such as macOS."""
-    command = ["ps", "-o", "stat=", "-o", "lstart=", "-p", str(pid)]
-    environment = os.environ | {"LC_ALL": "C", "TZ": "UTC"}
-    done = subprocess.run(command, env=environment, capture_output=True, text=True, check=False)  # noqa: S603
-    state, _, began = done.stdout.strip().partition(" ")
-    if not state or state[0] in "ZX":
-        return None
-    return state[0], calendar.timegm(time.strptime(began.strip()))
 
 
 def leader_of(address: str, timeout_s: float = 2.0) -> int | None:

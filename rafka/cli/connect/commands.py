@@ -43,10 +43,13 @@ def connect() -> None:
 
 def _pipelines(files: Sequence[Path]) -> "list[ConnectPipeline]":
     from rafka.connect.pipeline.file import load_pipeline
+    from rafka.hosting.project_folder import is_project_file
 
     named: dict[str, ConnectPipeline] = {}
     for argument in files:
-        paths = sorted(argument.glob("*.toml")) if argument.is_dir() else [argument]
+        paths = [argument]
+        if argument.is_dir():
+            paths = sorted(path for path in argument.glob("*.toml") if not is_project_file(path))
         if not paths:
             raise RafkaError(f"{argument} has no *.toml file")
         for pipeline in map(load_pipeline, paths):

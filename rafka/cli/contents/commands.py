@@ -92,7 +92,7 @@ def plan(**options: Unpack[ContentsOptions]) -> None:
         contents_plan = session.checked(plan_contents(session.wanted, observed, prune=session.prune))
     if not options["as_json"]:
         for action in contents_plan.actions:
-            _show(action)
+            show_action(action)
     _conclude(contents_plan, declared, "to make", options)
     if contents_plan.actions or contents_plan.problems:
         raise click.exceptions.Exit(
@@ -113,7 +113,7 @@ def apply(**options: Unpack[ContentsOptions]) -> None:
     repeat.
     """
     with _opened(options) as (declared, session, observed):
-        contents_plan = session.apply(observed, (lambda _: None) if options["as_json"] else _show)
+        contents_plan = session.apply(observed, (lambda _: None) if options["as_json"] else show_action)
     _conclude(contents_plan, declared, "made", options)
     if contents_plan.problems:
         raise click.exceptions.Exit(1)
@@ -202,14 +202,16 @@ def _opened(
         yield declared, session, observed
 
 
-def _line(kind: str, name: str, reason: str) -> str:
+def plan_line(kind: str, name: str, reason: str) -> str:
+    """Return the text of an action or a problem, without its verb."""
     subject = kind if kind == "acl" or not name else f"{kind} {name}"
     return printable(f"{subject}: {reason}" if reason else subject)
 
 
-def _show(action: "ContentsAction") -> None:
+def show_action(action: "ContentsAction") -> None:
+    """Print an action of a plan."""
     click.echo(
-        f"{styled(action.verb, COLOURS[action.verb])} {_line(action.kind, action.name, action.reason)}"
+        f"{styled(action.verb, COLOURS[action.verb])} {plan_line(action.kind, action.name, action.reason)}"
     )
 
 
@@ -233,9 +235,9 @@ def _conclude(
         show_json({"actions": actions, "kept": kept, "problems": problems})
         return
     for action in contents_plan.kept:
-        click.echo(f"keep   {_line(action.kind, action.name, action.reason)}")
+        click.echo(f"keep   {plan_line(action.kind, action.name, action.reason)}")
     for problem, details in zip(contents_plan.problems, problems, strict=True):
-        line = _line(problem.kind, problem.name, problem.reason)
+        line = plan_line(problem.kind, problem.name, problem.reason)
         click.echo(f"Error: {details['place']}: {line}" if details["place"] else f"Error: {line}", err=True)
     parts = [
         f"{counted(len(contents_plan.actions), 'change')} {verb}" if contents_plan.actions else "no changes"

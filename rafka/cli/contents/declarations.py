@@ -89,6 +89,7 @@ class Declarations:
             quotas=items["quota"],
             schemas=items["schema"],
             mirrors=items["mirror"],
+            groups=items["group"],
             prefixes=self._prefixes_by_kind(tuple(prefixes)),
             unmanaged=frozenset(self.unmanaged),
             ignored=tuple(self.ignored),

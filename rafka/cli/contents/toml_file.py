@@ -16,6 +16,7 @@ import click
 from rafka.cli.acl import arguments
 from rafka.cli.contents.declarations import Declarations, FilePlace, warn
 from rafka.cli.terminal.text import printable
+from rafka.cli.up.file import contents_of_project
 from rafka.contents.checks import (
     TENANT_KEYS,
     SettingPath,
@@ -38,6 +39,7 @@ from rafka.core.security.acl.model import WILDCARD, Acl, AclPermission, PatternT
 from rafka.formats.settings.errors import TOO_DEEP, MalformedFile, SettingError
 from rafka.formats.settings.reader import UNKNOWN, SettingsReader, suggestion
 from rafka.formats.settings.toml import line_of, read_toml
+from rafka.hosting.project_folder import PROJECT_FILE
 
 T = TypeVar("T")
 DEFAULT_ENTITY = "<default>"
@@ -57,6 +59,12 @@ class _TopLevel:
     quotas: tuple[dict[str, Any], ...] | None = None
     schemas: dict[str, dict[str, Any]] | None = None
     mirrors: dict[str, dict[str, Any]] | None = None
+    groups: dict[str, dict[str, Any]] | None = None
+
+
+@attrs.frozen(kw_only=True)
+class _Group:
+    settings: dict[str, Any]
 
 
 @attrs.frozen(kw_only=True)
@@ -184,6 +192,8 @@ class _TomlFile:
         self._reader = SettingsReader(top.file.parent)
 
     def add(self, table: Mapping[str, Any]) -> None:
+        if self._top.file.name == PROJECT_FILE:
+            table = contents_of_project(table, attrs.fields_dict(_TopLevel))
         top = self._reader.read(_TopLevel, table)
         self._declared.prefixes[self._top.file] = top.prefixes
         self._declared.ignored += top.ignore
@@ -197,6 +207,7 @@ class _TomlFile:
             ("quota", top.quotas, self._add_quotas),
             ("schema", top.schemas, self._add_schema),
             ("mirror", top.mirrors, self._add_mirror),
+            ("group", top.groups, self._add_group),
         ]
         for kind, tables, add in sections:
             if tables is not None:
@@ -217,7 +228,8 @@ class _TomlFile:
             key, name = str(error.path[0]), file_place.path[-1]
             if len(error.path) > 1 or UNKNOWN not in error.problem:
                 raise
-            if key in ("prefixes", "ignore") or (key in ("acls", "quotas") and table[key] == []):
+            is_empty_list = key in ("acls", "quotas") and table[key] == []
+            if key in ("prefixes", "ignore", "pipelines", "apply", "state_dir") or is_empty_list:
                 raise SettingError(key, "this belongs above the first table") from None
             is_misspelt = nearest(key, inspect.signature(kind).parameters)
             if isinstance(table[key], dict) and isinstance(name, str) and not is_misspelt:
@@ -262,6 +274,13 @@ class _TomlFile:
         self._declared.add("topic", name, name, wanted, file_place)
         self._declared.add_part("topic", name, "partitions", file_place.within("partitions"))
         self._declared.add_part("topic", name, "replica", file_place.within("replication_factor"))
+
+    def _add_group(self, table: Mapping[str, Any], file_place: FilePlace) -> None:
+        name = str(file_place.path[-1])
+        group = self._read(_Group, table, file_place)
+        with_paths = self._settings("group", name, group.settings, file_place, "settings")
+        settings = {key: text for key, (_, text) in with_paths.items()}
+        self._declared.add("group", name, name, settings, file_place)
 
     def _add_tenant(self, table: Mapping[str, Any], file_place: FilePlace) -> None:
         name = str(file_place.path[-1])

@@ -139,7 +139,7 @@ def sql(
         from rafka.cli.sql import views
         from rafka.cli.sql.reading import ReadingBounds
 
-        schemas = _schemas(options["registry_url"], options["registry_ca"], options["as_text"])
+        schemas = schema_readers(options["registry_url"], options["registry_ca"], options["as_text"])
     except ModuleNotFoundError as error:
         from rafka.hosting.extras import missing_extra
 
@@ -196,7 +196,10 @@ def _check_bounds(bounds: "ReadingBounds", follow: bool) -> None:
         raise click.UsageError("--until-offset must be greater than --from-offset, which is 0 by default")
 
 
-def _schemas(url: str | None, authority: str | None, as_text: tuple[str, ...]) -> "SchemaReaders | None":
+def schema_readers(
+    url: str | None, authority: str | None, as_text: tuple[str, ...]
+) -> "SchemaReaders | None":
+    """Return the readers for the records of a registry, or None without a URL."""
     token, tls = registry_login(url, authority)
     if not url:
         return None

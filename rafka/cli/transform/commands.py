@@ -49,7 +49,7 @@ def _size(_ctx: click.Context, _param: click.Parameter, text: str | None) -> int
 
 
 def _with_module(command: F) -> F:
-    """Add what `_definition` reads."""
+    """Add what `checked_definition` reads."""
     options: list[Callable[[F], F]] = [
         click.argument("file", type=connect.FILE),
         click.option("-i", "--input-topic", "input", metavar="TOPIC", help="The topic to read."),
@@ -99,7 +99,7 @@ def _dry_registry(module: "WasmModule", options: "RegistryOptions") -> "ModuleRe
     return registry
 
 
-def _definition(
+def checked_definition(
     file: Path, base: dict[str, Any], given: dict[str, Any], registry: "RegistryOptions"
 ) -> "tuple[TransformDefinition, bytes]":
     """Return a transform's definition and its module's code, after checking that the module starts.
@@ -132,7 +132,8 @@ def _definition(
 
 
 @contextmanager
-def _catalog(bootstrap: str) -> "Iterator[TransformCatalog]":
+def open_transform_catalog(bootstrap: str) -> "Iterator[TransformCatalog]":
+    """Open the cluster's catalog of transforms for the block."""
     from rafka.cli.network.admin import admin_of
     from rafka.connect.wasm.catalog import TransformCatalog
 
@@ -207,7 +208,7 @@ def test(
         raise click.UsageError("give --input with a file of JSON documents, or --input-topic")
     base = {"name": "test", "input": "input", "outputs": ("output",), "dead_letters": "test.dlq"}
     registry = _registry_options(given)
-    definition, _ = _definition(file, base, given, registry)
+    definition, _ = checked_definition(file, base, given, registry)
     connect.show_outcomes(
         parse_pipeline(file, definition.pipeline_text(file, registry)), sample, expect, count, bootstrap
     )
@@ -267,7 +268,7 @@ def deploy(
         raise click.UsageError("give only one of --from-beginning, --from-offset and --since")
     registry = _registry_options(given)
     name = file.stem if name is None else name
-    with _catalog(bootstrap) as catalog:
+    with open_transform_catalog(bootstrap) as catalog:
         if name in catalog.unreadable:
             raise RafkaError(f"{name}: {catalog.unreadable[name]}; delete it first")
         if (old := catalog.definitions.get(name)) is None and not (given["input"] and given["outputs"]):
@@ -278,7 +279,7 @@ def deploy(
             )
         base = attrs.asdict(old, recurse=False) if old else {"name": name, "dead_letters": f"{name}.dlq"}
         start = None if from_beginning else TransformStart(from_offset, since)
-        new = catalog.deploy(*_definition(file, base, given, registry), start)
+        new = catalog.deploy(*checked_definition(file, base, given, registry), start)
         is_run = any(row["state"] not in ("stopped", "paused") for row in _rows(catalog))
         is_paused = catalog.is_paused(new)
     if as_json:
@@ -327,7 +328,7 @@ def list_(bootstrap: str, as_json: bool) -> None:
     """List the transforms with their states. The counts begin when a transform is started or replaced."""
     from rafka.cli.terminal.output import show_json, show_rows
 
-    with _catalog(bootstrap) as catalog:
+    with open_transform_catalog(bootstrap) as catalog:
         rows = _rows(catalog)
     if as_json:
         show_json(rows)
@@ -351,7 +352,7 @@ def describe(name: str, bootstrap: str, as_json: bool) -> None:
     """Show a transform's settings, its state, and how far it has read each partition."""
     from rafka.cli.transform.description import description_of, show_description
 
-    with _catalog(bootstrap) as catalog:
+    with open_transform_catalog(bootstrap) as catalog:
         definition = _deployed(name, catalog)
         summary = next(row for row in _rows(catalog) if row["name"] == name)
         description = description_of(definition, summary, catalog.positions(definition) or {})
@@ -381,7 +382,7 @@ def resume(name: str, bootstrap: str, as_json: bool) -> None:
 def _set_paused(name: str, bootstrap: str, *, is_paused: bool, as_json: bool) -> None:
     from rafka.cli.terminal.output import show_json
 
-    with _catalog(bootstrap) as catalog:
+    with open_transform_catalog(bootstrap) as catalog:
         catalog.set_paused(_deployed(name, catalog), is_paused=is_paused)
     if as_json:
         show_json({"name": name, "paused": is_paused})
@@ -416,7 +417,7 @@ def logs(name: str, follow: bool, tail: int | None, bootstrap: str, as_json: boo
         else:
             click.echo(f"{moment} {printable(line)}")
 
-    with _catalog(bootstrap) as catalog, closing(catalog.logs(name)) as lines:
+    with open_transform_catalog(bootstrap) as catalog, closing(catalog.logs(name)) as lines:
         # `lines` yields None when it has reached the present end, which ends this first pass.
         earlier = deque(iter(lines.__next__, None), tail)
         if not earlier and name not in catalog.definitions:
@@ -435,7 +436,7 @@ def delete(name: str, bootstrap: str, as_json: bool) -> None:
     """Stop and remove a transform. Its topics are kept, and a new transform with the same name starts afresh."""
     from rafka.cli.terminal.output import show_json
 
-    with _catalog(bootstrap) as catalog:
+    with open_transform_catalog(bootstrap) as catalog:
         if name not in catalog.definitions | catalog.unreadable:
             raise _unknown(name, catalog)
         catalog.delete(name)

@@ -6,16 +6,17 @@ from types import SimpleNamespace
 import pytest
 
 from rafka.cli.cluster import processes
+from rafka.hosting import process_state
 from tests.cli.process import until
 
 
 @pytest.mark.parametrize("has_proc", [True, False])
 def test_a_process_is_followed_with_and_without_proc(tmp_path, monkeypatch, has_proc):
     if not has_proc:
-        monkeypatch.setattr(processes, "PROC", tmp_path)
+        monkeypatch.setattr(process_state, "PROC", tmp_path)
     with subprocess.Popen(["sleep", "60"]) as process:
         try:
-            _, began = processes._process(process.pid)
+            _, began = process_state.process_state(process.pid)
             node = processes.NodeProcess(1, 0, 0, process.pid, began)
             nodes = processes.LocalCluster(tmp_path, "id", [node])
             assert nodes.state(node) == processes.STARTING

@@ -1,0 +1,222 @@
+"""Reads a project's `rafka.toml`, which has the tables of `rafka apply` and the tables of `ProjectTables`."""
+
+import os
+import re
+import secrets
+from collections.abc import Collection, Iterator, Mapping
+from contextlib import contextmanager
+from datetime import timedelta
+from pathlib import Path
+from typing import Any, Literal
+
+import attrs
+import click
+
+from rafka.cli.options import DEFAULT_BOOTSTRAP
+from rafka.cli.terminal.text import printable
+from rafka.core.errors import RafkaError
+from rafka.formats.settings.errors import MalformedFile, SettingError
+from rafka.formats.settings.reader import UNKNOWN, VARIABLE, ByteSize, SettingsReader, suggestion
+from rafka.formats.settings.toml import line_of, read_toml
+from rafka.hosting.project_folder import CLUSTER_VARIABLES, DEFAULT_STATE_DIR, PROJECT_FILE, project_text
+
+NAME = re.compile(r"[A-Za-z0-9][\w.-]{0,79}", re.ASCII)
+EXTRAS = {"views": ("sql", "schemas"), "transforms": ("wasm", "schemas"), "topologies": ("streams",)}
+"""The optional dependencies that each table may need."""
+
+
+@attrs.frozen(kw_only=True)
+class BrokerTable:
+    """The local broker, which runs unless a cluster is named."""
+
+    listen: str = attrs.Factory(lambda: os.environ.get("RAFKA_LISTEN") or DEFAULT_BOOTSTRAP)
+    console: str | None = None
+    registry: str | None = None
+    """The address at which the broker serves a schema registry."""
+    secure: bool = False
+    verbose: bool = False
+    settings: dict[str, Any] = attrs.Factory(dict)
+
+
+@attrs.frozen(kw_only=True)
+class ViewTable:
+    """A materialized view."""
+
+    query: str
+    columns: dict[str, str] = attrs.Factory(dict)
+    """The SQL types of all fields that the query reads. Without them, the view waits for records to sample."""
+    primary_key: tuple[str, ...] = ()
+    format: Literal["json", "avro"] = "json"
+    keep: timedelta | None = None
+
+
+@attrs.frozen(kw_only=True)
+class TransformTable:
+    """A Wasm transform."""
+
+    module: Path
+    input: str
+    outputs: tuple[str, ...]
+    dead_letters: str | None = None
+    env: dict[str, str] = attrs.Factory(dict)
+    fuel: int | None = None
+    memory: ByteSize | None = None
+
+
+@attrs.frozen(kw_only=True)
+class TopologyTable:
+    """A stream application."""
+
+    target: str
+    workers: int = 1
+    http: str | None = None
+    settings: dict[str, int | str] = attrs.Factory(dict)
+
+    def __attrs_post_init__(self) -> None:
+        if self.workers < 1:
+            raise SettingError("workers", "expected at least 1")
+
+
+@attrs.frozen(kw_only=True)
+class ProgramTable:
+    """Any other command, such as a worker or a web server."""
+
+    command: str
+    port: int | None = None
+    """The port that the command gets as PORT. The project is ready once the port accepts connections."""
+    env: dict[str, str] = attrs.Factory(dict)
+    once: bool = False
+    """Whether the command is done when it has ended with the exit code 0."""
+    stop_timeout: timedelta = timedelta(seconds=30)
+
+    def __attrs_post_init__(self) -> None:
+        if self.port is not None and not 0 <= self.port < 1 << 16:
+            raise SettingError("port", "expected 1 to 65535, or 0 for a free port")
+        _check_variables(self.env)
+
+
+@attrs.frozen(kw_only=True)
+class ProjectTables:
+    """The keys of a project file that `rafka apply` ignores."""
+
+    state_dir: Path = Path(DEFAULT_STATE_DIR)
+    apply: tuple[Path, ...] = ()
+    """Further files for `rafka apply`."""
+    pipelines: tuple[Path, ...] = ()
+    env: dict[str, Any] = attrs.Factory(dict)
+    broker: BrokerTable = attrs.Factory(BrokerTable)
+    views: dict[str, ViewTable] = attrs.Factory(dict)
+    transforms: dict[str, TransformTable] = attrs.Factory(dict)
+    topologies: dict[str, TopologyTable] = attrs.Factory(dict)
+    programs: dict[str, ProgramTable] = attrs.Factory(dict)
+
+    def __attrs_post_init__(self) -> None:
+        _check_variables(self.env)
+        for section in ("views", "transforms", "topologies", "programs"):
+            for name in getattr(self, section):
+                if not NAME.fullmatch(name):
+                    raise SettingError(
+                        (section, name), "a name has up to 80 letters, digits, '.', '_' and '-'"
+                    )
+
+
+@attrs.frozen
+class _Variables:
+    env: dict[str, str | int]
+
+
+def _check_variables(names: Collection[str]) -> None:
+    for name in names:
+        if not VARIABLE.fullmatch(name):
+            raise SettingError(("env", name), "a variable's name has letters, digits and '_'")
+        if name.startswith(CLUSTER_VARIABLES):
+            raise SettingError(("env", name), "choose the cluster and the login with options of `rafka up`")
+
+
+def contents_of_project(table: Mapping[str, Any], content_keys: Collection[str]) -> dict[str, Any]:
+    """Return the part of a project file that `rafka apply` reads. Raises SettingError for an unknown key."""
+    known_keys = [*content_keys, *attrs.fields_dict(ProjectTables)]
+    for key in table:
+        if key not in known_keys:
+            hint = "a worker goes into [programs.NAME]" if key == "workers" else suggestion(key, known_keys)
+            raise SettingError(key, f"{UNKNOWN}; {hint}")
+    return {key: content for key, content in table.items() if key in content_keys}
+
+
+class ProjectFile:
+    """The project file in the working directory. The constructor raises RafkaError, which names the line.
+
+    The constructor also creates the state directory, and the secrets that the file wants generated.
+    """
+
+    def __init__(self, environment: Mapping[str, str]) -> None:
+        self.environment = dict(environment)
+        """The given environment, with the file's `[env]` for the variables that it lacks."""
+        try:
+            self._text = project_text(Path(PROJECT_FILE))
+            table = read_toml(self._text)
+        except MalformedFile as error:
+            raise RafkaError(printable(error.in_file(PROJECT_FILE))) from None
+        reader = SettingsReader(environment=self.environment)
+
+        def read(keys: Collection[str]) -> ProjectTables:
+            with self.locating():
+                return reader.read(ProjectTables, {key: table[key] for key in keys if key in table})
+
+        # The other tables may refer to the variables.
+        early = read(("state_dir", "env"))
+        with self.locating("state_dir"):
+            _create_state_dir(early.state_dir)
+        for name, content in early.env.items():
+            if name in self.environment:
+                continue
+            if isinstance(content, dict) and list(content) == ["generate"]:
+                with self.locating("env", name):
+                    self.environment[name] = _generated_secret(Path(str(content["generate"])))
+            else:
+                with self.locating():
+                    self.environment[name] = str(reader.read(_Variables, {"env": {name: content}}).env[name])
+        self.tables = read(attrs.fields_dict(ProjectTables))
+
+    def place(self, *path: str | int) -> str:
+        """Return the file's name and the line of a key."""
+        return f"{PROJECT_FILE}:{line_of(self._text, path)}"
+
+    @contextmanager
+    def locating(self, *path: str | int) -> Iterator[None]:
+        """Raise the block's errors as a RafkaError that begins with the line of the key `path`."""
+        try:
+            yield
+        except SettingError as error:
+            located = error.within(*path)
+            if UNKNOWN in error.problem and error.path[-1] in ("state_dir", "apply", "pipelines"):
+                located = SettingError(located.path, "this belongs above the first table")
+        except ModuleNotFoundError as error:
+            from rafka.hosting.extras import missing_extra
+
+            located = SettingError(path, missing_extra(error, *EXTRAS[str(path[0])]))
+        except OSError as error:
+            located = SettingError(
+                path, f"{error.filename}: {error.strerror}" if error.filename else str(error)
+            )
+        except (RafkaError, click.UsageError, ValueError) as error:
+            located = SettingError(path, str(error))
+        else:
+            return
+        raise RafkaError(f"{self.place(*located.path)}: {located}")
+
+
+def _create_state_dir(folder: Path) -> None:
+    if not folder.is_dir():
+        folder.mkdir(mode=0o700, parents=True)
+        (folder / ".gitignore").write_text("*\n")
+
+
+def _generated_secret(file: Path) -> str:
+    """Return the secret in a file, which gets a random one if it has none."""
+    if not (file.exists() and file.stat().st_size):
+        file.touch(mode=0o600)
+        with file.open("w") as stream:
+            print(secrets.token_hex(), file=stream, flush=True)
+            os.fsync(stream.fileno())
+    return file.read_text().strip()

@@ -1,0 +1,53 @@
+"""Looks up a process's state and start time. The start time tells a process from a later one with the same id."""
+
+import calendar
+import os
+import subprocess
+import time
+from pathlib import Path
+
+PROC = Path("/proc")
+
+
+def process_state(pid: int) -> tuple[str, int] | None:
+    """Return the state and start time of a process; None if it is gone or a zombie."""
+    if pid <= 0:
+        return None
+    if not (PROC / "self" / "stat").exists():
+        return _process_by_ps(pid)
+    fields = _live_fields(pid)
+    return (fields[0], int(fields[19])) if fields else None
+
+
+def is_group_alive(group_id: int) -> bool:
+    """Return whether a process group has a process. Zombies do not count, since a container may never reap them."""
+    try:
+        os.killpg(group_id, 0)
+    except (ProcessLookupError, PermissionError):
+        return False
+    if not (PROC / "self" / "stat").exists():
+        return True
+    pids = (int(entry.name) for entry in PROC.iterdir() if entry.name.isdecimal())
+    return any(fields and int(fields[2]) == group_id for fields in map(_live_fields, pids))
+
+
+def _live_fields(pid: int) -> list[str]:
+    """Return the fields of a living process's `stat`: 0 is the state, 2 the group, and 19 the start time."""
+    try:
+        text = (PROC / str(pid) / "stat").read_text("utf-8", "replace")
+    except OSError:
+        return []
+    # The command name before the fields, in parentheses, may hold anything.
+    fields = text.rpartition(")")[2].split()
+    return [] if not fields or fields[0] in "ZX" else fields
+
+
+def _process_by_ps(pid: int) -> tuple[str, int] | None:
+    """Like `process_state`, on a system without Linux's /proc, such as macOS."""
+    command = ["ps", "-o", "stat=", "-o", "lstart=", "-p", str(pid)]
+    environment = os.environ | {"LC_ALL": "C", "TZ": "UTC"}
+    done = subprocess.run(command, env=environment, capture_output=True, text=True, check=False)  # noqa: S603
+    state, _, began = done.stdout.strip().partition(" ")
+    if not state or state[0] in "ZX":
+        return None
+    return state[0], calendar.timegm(time.strptime(began.strip()))
