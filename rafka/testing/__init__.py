@@ -16,18 +16,21 @@ __all__ = [
     "Cluster",
     "Fault",
     "Node",
+    "Project",
     "SeedFailed",
     "SimulatedCluster",
     "UnfiredFaultWarning",
     "WaitTimeout",
     "broker",
     "cluster",
+    "project",
     "simulate",
 ]
 
 if TYPE_CHECKING:
     from rafka.testing.faults import Fault
     from rafka.testing.nodes import Cluster, Node, cluster
+    from rafka.testing.projects import Project, project
     from rafka.testing.simulation.cluster import SimulatedCluster
     from rafka.testing.simulation.launch import SeedFailed, simulate
     from rafka.testing.standalone import Broker, broker
@@ -40,6 +43,8 @@ else:
         "Cluster": "nodes",
         "Node": "nodes",
         "cluster": "nodes",
+        "Project": "projects",
+        "project": "projects",
         "Fault": "faults",
         "UnfiredFaultWarning": "unfired",
         "WaitTimeout": "waits",

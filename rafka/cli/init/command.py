@@ -1,4 +1,4 @@
-"""`rafka init`: copy a template of a whole pipeline into a folder."""
+"""`rafka init`: copy a template of a whole project into a folder."""
 
 from pathlib import Path
 from typing import Any
@@ -11,6 +11,7 @@ from rafka.cli.options import with_json
 
 TEMPLATES = Path(__file__).with_name("templates")
 SHARED = {
+    "shop": (),
     "orders": ("page",),
     "sensors": (),
     "payments": ("page", "demo"),
@@ -43,20 +44,20 @@ def template_folder(name: str) -> Path:
 
 @click.command(
     cls=Command,
-    short_help="Write the files of a working pipeline.",
-    examples=["rafka init --template orders", "rafka init --template sensors greenhouse"],
+    short_help="Write the files of a working project.",
+    examples=["rafka init --template shop", "rafka init --template sensors greenhouse"],
 )
 @click.argument("folder", required=False, type=click.Path(file_okay=False, path_type=Path))
 @click.option(
     "--template",
     required=True,
     type=_TemplateChoice(NAMES),
-    help="orders: PostgreSQL to a live dashboard. sensors: MQTT to Parquet, with alerts. "
+    help="shop: a web service with a worker, a view and a report. "
+    "orders: PostgreSQL to a live dashboard. sensors: MQTT to Parquet, with alerts. "
     "payments: ISO 20022 to a ledger. trades: FIX to positions. clinic: HL7 v2 to FHIR, with consent.",
 )
 @with_json
 def init(*, folder: Path | None, template: str, as_json: bool) -> None:
-    """Write the files of a working pipeline to FOLDER, which defaults to the template's name."""
+    """Write the files of a working project to FOLDER, which defaults to the template's name."""
     sources = [template_folder(template), *(TEMPLATES / shared for shared in SHARED.get(template, ()))]
-    replacements = {"@TEMPLATE@": template} if template in NAMES else None
-    write_project(sources, folder or Path(template), replacements, as_json=as_json)
+    write_project(sources, folder or Path(template), as_json=as_json)

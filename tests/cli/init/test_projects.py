@@ -33,7 +33,7 @@ def test_the_inherited_test_passes_and_finds_the_planted_bug(template, tmp_path,
 
 
 @pytest.mark.long
-@pytest.mark.parametrize("template", ["orders", *FINDINGS])
+@pytest.mark.parametrize("template", ["shop", "orders", *FINDINGS])
 def test_a_new_project_has_strict_types_and_passes_pytest(template, tmp_path):
     """Its modules import each other by their bare names, so `make lint` cannot check them in the package."""
     environment = ENVIRONMENT | {"MYPYPATH": str(ROOT), "SEEDS": "1"}
