@@ -227,7 +227,7 @@ def uses_a_broker(page):
     starts_one = any(block.kind == "bash background" or "rafka cluster up" in block.code for block in found)
     return not starts_one and any(
         DOCUMENTED in block.code
-        or re.search(r"rafka (topic|produce|consume|group|bench|connect run)", block.code)
+        or re.search(r"rafka (apply|topic|produce|consume|group|bench|connect run)", block.code)
         for block in found
         if block.kind in ("bash", "python")
     )
