@@ -57,28 +57,12 @@ class Write:
     position: int
     buffers: Sequence[Buffer]
     token: Token = NO_ANSWER
-    is_behind: bool = False
-    """Whether this is a *write-behind*: an append that the driver may keep in memory, to write it with later ones.
-
-    It has no token, and the file must exist and have no other write pending. All later operations and slices see its
-    bytes at once. Until a Sync they may be lost even if only the process dies. If they cannot be written, that may
-    be reported as `Failed`, and the file's later Writes, Truncates and Syncs fail.
-    A write-behind must be inside a `WriteAll`.
-    """
     precedes_sync: bool = False
     """Whether a Sync of the file follows, and nothing depends on the Written until that has been answered too.
 
     The driver need not begin a turn for such a Written. In a file of the journal, the driver may also overwrite the
     rest of the write's last block with zeros.
     """
-
-
-@hot
-@value
-class WriteAll:
-    """Perform the write-behinds of one turn, in order. One effect is cheaper to dispatch than one for each write."""
-
-    writes: Sequence[Write]
 
 
 @hot
@@ -485,17 +469,4 @@ DiskEffect = (
 )
 StoreEffect = PutObject | GetObject | DeleteObjects | ListObjects
 NetEffect = Listen | Dial | Upgrade | Send | Fill | Pause | Unread | Resume | Close
-Effect = (
-    DiskEffect | WriteAll | StoreEffect | NetEffect | Reply | Acknowledge | Ask | Limit | Mute | Note | Stop
-)
-
-
-def one_by_one(effects: Sequence[Effect]) -> list[Effect]:
-    """Return the effects with each `WriteAll` replaced by its Writes, as the simulator and recordings take them."""
-    single: list[Effect] = []
-    for effect in effects:
-        if isinstance(effect, WriteAll):
-            single += effect.writes
-        else:
-            single.append(effect)
-    return single
+Effect = DiskEffect | StoreEffect | NetEffect | Reply | Acknowledge | Ask | Limit | Mute | Note | Stop

@@ -15,7 +15,7 @@ from collections.abc import Iterator
 from contextlib import contextmanager, suppress
 from typing import Final
 
-from rafka.core.effects import DiskEffect, Note, Send, Stop, WriteAll
+from rafka.core.effects import DiskEffect, Note, Send, Stop
 from rafka.core.node.disk_watchdog import DISK_HANGS, DISK_WORKS
 from rafka.io.log_output import LogOutput
 from rafka.observe.tally import Tally
@@ -64,8 +64,6 @@ def _disk_call(performing: object) -> dict[str, object]:
     """Return the fields that describe a call in a log line; none if the call does not use the disk."""
     if isinstance(performing, DiskEffect):
         return {"op": type(performing).__name__.lower(), "file": performing.file}
-    if isinstance(performing, WriteAll):
-        return {"op": "write"}  # of any file whose bytes the driver has collected
     # Sockets never block, so a send can only wait for the file that it reads.
     return {"op": "read for a response"} if isinstance(performing, Send | list) else {}
 

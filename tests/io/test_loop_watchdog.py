@@ -6,7 +6,7 @@ from concurrent.futures import ThreadPoolExecutor
 import pytest
 
 from rafka.client import Producer
-from rafka.core.effects import Note, Send, Stop, Write, WriteAll
+from rafka.core.effects import Note, Send, Stop, Write
 from rafka.io.loop_watchdog import LoopWatchdog
 from rafka.observe.tally import Tally
 from tests.clients.support import PATIENCE, until
@@ -26,7 +26,7 @@ def sampled(*performing):
 
 @pytest.mark.parametrize(
     ("call", "op"),
-    [(Write("a", 0, []), "write"), (WriteAll([]), "write"), (Send(1, []), "read for a response")],
+    [(Write("a", 0, []), "write"), (Send(1, []), "read for a response")],
 )
 def test_a_blocked_call_is_logged_once_and_so_is_its_end(call, op):
     assert sampled(*[call] * 4, None) == ([], False)

@@ -49,7 +49,7 @@ class Library:
         definitions = [definition for module in self._modules for definition in module.names.values()]
         self._classes = sorted(
             (cls for cls in definitions if isinstance(cls, Class) and cls.is_hot),
-            key=lambda cls: bool(cls.base),
+            key=_depth,
         )
         definitions += [
             member for cls in definitions if isinstance(cls, Class) for member in cls.members.values()
@@ -164,6 +164,10 @@ def _refuse_recursion(bodies: dict[Function, list[Line]]) -> None:
         TopologicalSorter(callees).prepare()
     except CycleError as error:
         raise UnsupportedSource(f"hot code cannot have recursion: {', '.join(error.args[1][1:])}") from None
+
+
+def _depth(cls: Class) -> int:
+    return 0 if cls.base is None else 1 + _depth(cls.base)
 
 
 def _alignment(declaration: str) -> int:

@@ -9,10 +9,10 @@ Sources: KIP-98, KIP-101; Kafka's `UnifiedLog`.
 
 from collections.abc import Sequence
 
-from rafka.core.log import roll
-from rafka.core.log.formats.chain import chained
+from rafka.core.log import roll, writer
+from rafka.core.log.head import PendingWrite
 from rafka.core.log.segment import Segment
-from rafka.core.log.state import LogState, PendingWrite
+from rafka.core.log.state import LogState
 from rafka.core.record.batch import CODEC_MASK, ENCRYPTED, TRANSACTIONAL, Batch, Header, place
 from rafka.core.types import Now
 from rafka.speedups import hot
@@ -52,7 +52,7 @@ def append_batch(log: LogState, view: memoryview, header: Header, leader_epoch: 
     place(view, offset, leader_epoch)
     if log.config.encryption_key_ids and not header.is_control:
         view, header = log.encrypt(view)
-    _enqueue(log, roll.segment_for(log, header, offset, now.wall), view, header, offset, now)
+    _store(log, roll.segment_for(log, header, offset, now.wall), view, header, offset, now)
     return offset
 
 
@@ -89,17 +89,16 @@ def append_as_follower(log: LogState, batches: Sequence[Batch], now: Now, *, is_
         if offset > log_end_offset:
             log.tail.truncate(0)
             segment.dense = None  # both assume that a batch begins at the offset after the previous one
-        _enqueue(log, segment, view, header, offset, now)
+        _store(log, segment, view, header, offset, now)
 
 
 @hot
-def _enqueue(
-    log: LogState, segment: Segment, view: memoryview, header: Header, offset: int, now: Now
-) -> None:
-    """Add a batch that has its offset to the indexes, the checksum chain, the producer state and the write queue."""
+def _store(log: LogState, segment: Segment, view: memoryview, header: Header, offset: int, now: Now) -> None:
+    """Add a batch that has its offset to the indexes, the producer state and the chain, and have it written."""
     size_bytes = len(view)
+    is_behind = writer.may_write_behind(log, segment, size_bytes, now)
     last_offset = offset + header.last_offset_delta
-    end_offset = log.log_end_offset = last_offset + 1
+    log.log_end_offset = last_offset + 1
     index_interval_bytes = log.config.index_interval_bytes
     position = segment.add(last_offset, size_bytes, header.max_timestamp, index_interval_bytes)
     log.tail.add(offset, position)
@@ -107,13 +106,27 @@ def _enqueue(
     # its batch from the index alone.
     if size_bytes > index_interval_bytes and segment.positions and segment.positions[-1] == position:
         segment.mark_dense(position)
-    chain = segment.chain = chained(segment.chain, view)
+    if is_behind:
+        writer.write_behind(log, segment, position, bytes(view), now)
+        log.producers.update_written(header, offset, now.wall)
+        if not log.is_copying:
+            log.traffic.appended_batch(size_bytes, header.last_offset_delta + 1)
+    else:
+        _queue_write(log, segment, position, view)
+        log.producers.update(header, offset, now.wall)
     if segment.size_bytes >= segment.link_at:
-        segment.link(end_offset)
-    log.producers.update(header, offset, now.wall)
+        segment.link(log.log_end_offset)
     if header.attributes & TRANSACTIONAL:
         log.track_transactions().update(view, header, offset)
-    queue = log.queue
+
+
+@hot
+def _queue_write(log: LogState, segment: Segment, position: int, view: memoryview) -> None:
+    """Add the batch that has just been appended to the Write that `writer.flush` issues at the end of the turn."""
+    queue, size_bytes, end_offset = log.queue, len(view), log.log_end_offset
+    if not queue and not log.in_flight:
+        log.written_chain = segment.chain
+    chain = segment.add_to_chain(view)
     if queue and (write := queue[-1]).segment is segment:
         write.buffers.append(view)
         write.size_bytes += size_bytes

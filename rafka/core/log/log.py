@@ -9,8 +9,8 @@ and retention, and sees only written batches. The caller applies the high waterm
 
 Batches, headers and summaries belong to the caller, and the log never changes them. Locations, scans and slices
 only point into the log's files. They are valid while `generation` stays the same and the log starts at or before
-their offset, so a caller that keeps one beyond the turn checks both before it uses it. A slice is sent from its
-file, unless `needs_load` says that `load` must turn it into bytes.
+their offset, so a caller that keeps one beyond the turn checks both before it uses it. A response gets a slice
+through `sendable`, unless `needs_load` says that `load` must turn it into bytes.
 
 A tiered log has older records in the object store, from `earliest_offset` up to `log_start_offset`. The reads that
 `tiered/reads.py` implements reach them, and Fetch asks `remote` itself. A failure there never sets `is_damaged`.
@@ -37,7 +37,6 @@ from rafka.core.log.read.index_cache import IndexCache
 from rafka.core.log.recovery import loader
 from rafka.core.log.state import LogState
 from rafka.core.log.tiered import reads as tiered
-from rafka.core.log.writer import flush_all
 from rafka.speedups import hot
 
 __all__ = [
@@ -47,7 +46,6 @@ __all__ = [
     "IndexCache",
     "Log",
     "ScannedBatch",
-    "flush_all",
 ]
 
 
@@ -59,13 +57,12 @@ class Log(LogState):
 
     recover = loader.recover
 
-    # Any number of appends in a turn, then one flush. A node flushes all its logs with `flush_all`.
+    # Any number of appends in a turn, then one flush.
     lead = appender.lead
     append = appender.append
     append_batch = appender.append_batch
     append_as_follower = appender.append_as_follower
     flush = writer.flush
-    end_write_behind = writer.end_write_behind
 
     # Events. `disk_errors.py` handles a full or failing disk.
     completed = writer.completed
@@ -79,6 +76,7 @@ class Log(LogState):
     is_current = offsets.is_current
     slices = offsets.slices
     newest_slice = offsets.newest_slice
+    sendable = offsets.sendable
     reaches = offsets.reaches
     needs_load = offsets.needs_load
     may_have_fillers = offsets.may_have_fillers
@@ -142,6 +140,9 @@ class Log(LogState):
         assert self.log_start_offset <= self.durable_offset <= self.written_offset <= self.log_end_offset
         assert self.synced_offset <= self.syncing_offset
         assert self.journalled_offset <= self.framed_offset <= self.written_offset
+        if self.buffer is not None:
+            assert self.journal is not None
+            self.journal.behind.check()
         base_offsets = [segment.base_offset for segment in self.segments]
         assert all(map(lt, base_offsets, base_offsets[1:])), "segments are in order"
         assert self.active is None or self.active is self.segments[-1]

@@ -181,17 +181,23 @@ class Producers:
 
     @hot
     def update(self, header: Header, base_offset: int, wall_ms: int) -> None:
-        """Note a batch that passed `check` and now has its offset."""
+        """Note a batch that passed `check` and now has its offset. Until `mark_written`, it can be rolled back."""
+        producer = header.producer_id
+        if producer >= 0:
+            self._undo.append((base_offset, producer, self._states.get(producer)))
+        elif self._states and header.resets_producers:
+            self._undo += [(base_offset, producer_id, entry) for producer_id, entry in self._states.items()]
+        self.update_written(header, base_offset, wall_ms)
+
+    @hot
+    def update_written(self, header: Header, base_offset: int, wall_ms: int) -> None:
+        """Like `update`, for a batch that cannot be rolled back."""
         producer = header.producer_id
         if producer < 0:
             if self._states and header.resets_producers:
-                self._undo += [
-                    (base_offset, producer_id, entry) for producer_id, entry in self._states.items()
-                ]
                 self._states, self.is_changed = {}, True
             return
         state = self._states.get(producer)
-        self._undo.append((base_offset, producer, state))
         self._states[producer] = _state_after(state, header, base_offset, wall_ms)
         self.is_changed = True
         if self._awaited:

@@ -15,7 +15,7 @@ Source: Kafka's `LogSegment`.
 from array import array
 from bisect import bisect_left, bisect_right
 
-from rafka.core.log.formats.chain import CHAIN, TIMES_VALIDATED, ChainLink, chained
+from rafka.core.log.formats.chain import CHAIN, TIMES_VALIDATED, ChainLink, chained, chained_all
 from rafka.core.log.formats.index import INDEX, OFFSET_ENTRY_BYTES, TIME_ENTRY_BYTES, TIME_INDEX
 from rafka.core.log.formats.producer_snapshot import SNAPSHOT
 from rafka.core.record.batch import Header
@@ -60,10 +60,11 @@ class Segment:
     """One file of consecutive batches, with its indexes and links."""
 
     __slots__ = (
+        "_chain",
         "_indexed_bytes",
+        "_unchained",
         "base_offset",
         "begun_ms",
-        "chain",
         "check_ends",
         "checked",
         "dense",
@@ -112,8 +113,9 @@ class Segment:
         """While `is_moving`, the file is being renamed and no read may start. `is_kept` means that the segment was
         rolled and all its files are saved.
         """
-        self.start = self.chain = chain
-        """The value of the log's chain before the segment's first batch, and after its last."""
+        self.start = self._chain = chain
+        """The value of the log's chain before the segment's first batch, and before the batches in `_unchained`."""
+        self._unchained: list[bytes] | None = None
         self.flags = 0
         """The flags of a link; see `formats/chain.py`."""
         self.offsets = _NO_NUMBERS
@@ -188,6 +190,39 @@ class Segment:
         """Return the names of all files of the segment."""
         return [file_name(self.base_offset, suffix) for suffix in (SUFFIX, *DERIVED_SUFFIXES, SNAPSHOT)]
 
+    # ---- the chain ---------------------------------------------------------------------------------
+
+    @property
+    @hot
+    def chain(self) -> int:
+        """The value of the log's chain after the segment's last batch."""
+        self.update_chain()
+        return self._chain
+
+    def set_chain(self, chain: int) -> None:
+        """Set the value after the last batch."""
+        self._chain, self._unchained = chain, None
+
+    @hot
+    def add_to_chain(self, batch: Buffer) -> int:
+        """Continue the chain over a batch, and return its new value."""
+        self._chain = chained(self.chain, batch)
+        return self._chain
+
+    @hot
+    def chain_later(self, batch: bytes) -> None:
+        """Keep a batch until `update_chain`: one checksum over many batches costs little more than over one."""
+        if self._unchained is None:
+            self._unchained = []
+        self._unchained.append(batch)
+
+    @hot
+    def update_chain(self) -> None:
+        """Continue the chain over the batches that `chain_later` has kept."""
+        if self._unchained is not None:
+            self._chain = chained_all(self._chain, self._unchained)
+            self._unchained = None
+
     # ---- appends and truncation --------------------------------------------------------------------
 
     @hot
@@ -228,7 +263,7 @@ class Segment:
         """Index and chain a batch that was read from disk, and return its position."""
         if header.lacks_max_timestamp:
             self.distrust_times()
-        self.chain = chained(self.chain, batch)
+        self.add_to_chain(batch)
         return self.add(header.last_offset, header.size_bytes, header.max_timestamp, interval_bytes)
 
     @property
@@ -308,7 +343,7 @@ class Segment:
             self.max_timestamp, self.max_timestamp_offset = -1, self.base_offset
         self.max_timestamp_offset = min(self.max_timestamp_offset, max(offset - 1, self.base_offset))
         self.trusted_from = min(self.trusted_from, position)
-        self.chain = chain
+        self.set_chain(chain)
         self.link_at = LINK_BYTES_APART + (self.link_positions[-1] if kept_count else self.saved_position)
         self._indexed_bytes = self.positions[-1] if self.positions else self.saved_position
 
@@ -317,7 +352,8 @@ class Segment:
     def resume(self, link: ChainLink, links_saved: int) -> None:
         """Take the state from a link, with no entries in memory."""
         self.flags = link.flags
-        self.start, self.chain = link.start, link.chain
+        self.start = link.start
+        self.set_chain(link.chain)
         self.size_bytes = self.trusted_from = self._indexed_bytes = link.position
         self.link_at = link.position + LINK_BYTES_APART
         self.first_timestamp = link.first_timestamp

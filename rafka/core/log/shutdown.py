@@ -64,10 +64,12 @@ def destroy(log: LogState, *, keeps_copies: bool = False) -> Script[None]:
     `keeps_copies` is for a replica that stays on this broker: its copies of truncated records (`cut_files.py`) are
     kept.
     """
-    _retire(log)
     files_being_written = [
-        segment.file for segment in log.segments if log.end_of(segment) > log.written_offset
+        segment.file
+        for segment in log.segments
+        if log.end_of(segment) > log.written_offset or _is_buffer_being_written(log, segment)
     ]
+    _retire(log)
     log.out.effects += map(Unlink, files_being_written)
     try:
         if keeps_copies:
@@ -75,6 +77,10 @@ def destroy(log: LogState, *, keeps_copies: bool = False) -> Script[None]:
         yield from discard(log.directory, log.identity[0])
     except StorageError as error:
         log.out.note("warning", "log not removed", log=log.directory, reason=str(error))
+
+
+def _is_buffer_being_written(log: LogState, segment: Segment) -> bool:
+    return log.buffer is not None and log.buffer.segment is segment and bool(log.buffer.token)
 
 
 def _has_unsaved_state(log: LogState, active: Segment) -> bool:
@@ -90,6 +96,9 @@ def _retire(log: LogState) -> None:
     """Stop serving and saving: the files are about to belong to another log."""
     log.go_offline()
     log.invalidate_lookups()
+    if log.journal is not None and log.buffer is not None:
+        # A log is released only after a checkpoint, so no acknowledged batch is left in its buffer.
+        log.journal.behind.discard(log.buffer)
     # The next log in this directory must not reuse the names of this one's temporary files.
     log.out.last_temporary = max(log.out.last_temporary, log.attempts)
     recovery_point.abandon(log, 0)

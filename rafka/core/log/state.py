@@ -2,9 +2,9 @@
 
     earliest_offset <= log_start_offset <= durable_offset <= written_offset <= log_end_offset
 
-The modules that `log.py` lists are functions over this state. The fields that an append or a read of the newest
-batches touches are direct attributes; the others are grouped by the module that owns them. A node may have 100,000
-logs, so their containers are those that are small when empty: no deques, no sets.
+The modules that `log.py` lists are functions over this state. The fields that an append changes are in `head.py`;
+the others are grouped by the module that owns them. A node may have 100,000 logs, so their containers are those that
+are small when empty: no deques, no sets.
 
 These words are Rafka's own:
 
@@ -31,24 +31,20 @@ from rafka.core.errors import ErrorCode
 from rafka.core.events import DiskEvent
 from rafka.core.log.compaction.removals import LogErasure, Removals
 from rafka.core.log.durable_ends import DurableEnds
-from rafka.core.log.epochs import Epochs
 from rafka.core.log.formats.chain import NO_PRODUCERS, seed
 from rafka.core.log.formats.producer_snapshot import TransactionSnapshot
 from rafka.core.log.formats.txn_index import TXN_INDEX
-from rafka.core.log.journal.queue import JournalQueue
+from rafka.core.log.head import Head
 from rafka.core.log.producer_table import ProducerStateEntry
-from rafka.core.log.producers import Producers
 from rafka.core.log.read.index_cache import IndexCache
-from rafka.core.log.read.tail import Tail
 from rafka.core.log.segment import Segment, file_name
-from rafka.core.log.traffic import Traffic
 from rafka.core.log.transactions import LogTransactions
 from rafka.core.machine import Outbox
 from rafka.core.record.batch import Batch
 from rafka.core.record.encryption import NO_KEYS
 from rafka.core.script import StartedScript
 from rafka.core.shape import mutable, value
-from rafka.core.types import NO_ANSWER, Buffer, File, Now, Token, Uuid
+from rafka.core.types import Buffer, File, Now, Uuid
 from rafka.speedups import hot
 
 if TYPE_CHECKING:
@@ -57,55 +53,6 @@ if TYPE_CHECKING:
 NEVER = 1 << 63
 """Later than every time and offset."""
 _BASE_OFFSET = attrgetter("base_offset")
-
-
-@hot
-class PendingWrite:
-    """Consecutive batches of one segment that wait for their Write or for its completion."""
-
-    __slots__ = (
-        "buffers",
-        "chain",
-        "end_offset",
-        "is_journalled",
-        "position",
-        "segment",
-        "size_bytes",
-        "token",
-    )
-
-    @hot
-    def __init__(
-        self,
-        segment: Segment,
-        position: int,
-        buffers: list[Buffer],
-        size_bytes: int,
-        end_offset: int,
-        chain: int,
-    ) -> None:
-        self.segment = segment
-        self.position = position
-        self.buffers = buffers
-        self.size_bytes = size_bytes
-        self.end_offset = end_offset
-        """The offset after the last batch."""
-        self.chain = chain
-        """The value of the chain after the last batch."""
-        self.token: Token = NO_ANSWER
-        """Identifies the Write while it is in flight."""
-        self.is_journalled = False
-        """Whether the journal is to make this write durable, in place of a Sync of the segment."""
-
-
-@value
-class KeptWrite:
-    """A copy of a log's last small write, from which a waiting reader is served without a disk read."""
-
-    generation: int
-    file: File
-    position: int
-    data: bytes
 
 
 @mutable
@@ -195,13 +142,11 @@ class FileDeletions:
 
 
 @hot
-class LogState:
-    """The fields of a log. `Log` adds the operations."""
+class LogState(Head):
+    """The fields of a log: those of its growing end, and those of its older records. `Log` adds the operations."""
 
     __slots__ = {  # noqa: RUF023  # grouped by subject
         "directory": "Relative to the data directory: `orders-0`.",
-        "out": "The node's outbox.",
-        "config": "The topic's current settings.",
         "identity": "The topic id and the partition.",
         "index_cache": "Shared by the logs of a node.",
         # ---- content ---------------------------------------------------------------------------------
@@ -209,38 +154,8 @@ class LogState:
         "segments": "In offset order.",
         "remote": "The records in the object store, while this replica leads and knows them.",
         "remote_start": "Records below it are deleted from the object store too; -1: unknown.",
-        "tail": "The locations of the newest batches.",
-        "epochs": "The start offset of each leader epoch.",
-        "producers": "The state of idempotent producers.",
-        "transactions": "None until the first transactional batch.",
         "log_start_offset": "Records below it are deleted from this replica.",
-        "durable_offset": "Records below it may be acknowledged.",
-        "written_offset": "Records below it are in the files.",
-        "log_end_offset": "The offset of the next record.",
         "generation": "Grows when offsets are reused or files are replaced, which makes earlier lookups stale.",
-        # ---- appends ---------------------------------------------------------------------------------
-        "active": "The segment that takes the next batch if it fits; None: the next batch starts a segment.",
-        "retry_at": "Appends are refused until this time.",
-        "is_copying": "Whether the appended batches come from a leader, which has counted them as traffic.",
-        "is_followed": "Whether followers fetch written batches, so that `out.moved` must report every write.",
-        "traffic": "Shared by the logs of one topic.",
-        # ---- writes and syncs ------------------------------------------------------------------------
-        "queue": "Writes that are not issued yet.",
-        "in_flight": "Issued Writes, oldest first.",
-        "is_awaited": "Whether a reader that needs its batches in memory has come to the end since the last write.",
-        "kept_write": "The last write, if it was awaited and small.",
-        "written_position": "The file position at written_offset.",
-        "written_chain": "The chain at written_offset.",
-        "synced_offset": "The end of the last completed Sync.",
-        "syncing_offset": "The end of the last issued Sync.",
-        "sync_token": "The Sync in flight.",
-        "journal": "The node's; None: every write is synced in its segment.",
-        "direct_offset": "The end of the last write that the journal does not have.",
-        "framed_offset": "The end of the last write that the journal has synced.",
-        "journalled_offset": "Every batch below it is synced, in its segment or in the journal.",
-        "unnamed": "The new segment whose directory entry is not durable yet.",
-        "name_token": "The SyncDir that makes that entry durable.",
-        "rollback_token": "The Truncate, and then the Sync, that remove a failed write from the file.",
         # ---- files -----------------------------------------------------------------------------------
         "has_directory": "Whether the directory exists durably.",
         "is_making_directory": "Whether its creation is in progress.",
@@ -287,39 +202,16 @@ class LogState:
         identity: tuple[Uuid, int],
         index_cache: IndexCache | None = None,
     ) -> None:
+        self.seed = seed(*identity)
+        super().__init__(out, config, self.seed)
         self.directory = directory
-        self.out = out
-        self.config = config
         self.identity = identity
         self.index_cache = IndexCache() if index_cache is None else index_cache
-        self.seed = seed(*identity)
         self.segments: list[Segment] = []
         self.remote: RemoteLog | None = None
         self.remote_start = -1
-        self.tail = Tail()
-        self.epochs = Epochs()
-        self.producers = Producers()
-        self.transactions: LogTransactions | None = None
-        self.log_start_offset = self.durable_offset = self.written_offset = self.log_end_offset = 0
+        self.log_start_offset = 0
         self.generation = 0
-        self.active: Segment | None = None
-        self.retry_at = 0
-        self.is_copying = False
-        self.is_followed = False
-        self.traffic = Traffic()
-        self.queue: list[PendingWrite] = []
-        self.in_flight: list[PendingWrite] = []
-        self.is_awaited = False
-        self.kept_write: KeptWrite | None = None
-        self.written_position = 0
-        self.written_chain = self.seed
-        self.synced_offset = self.syncing_offset = 0
-        self.sync_token = NO_ANSWER
-        self.journal: JournalQueue[LogState, PendingWrite] | None = None
-        self.direct_offset = self.framed_offset = self.journalled_offset = 0
-        self.unnamed: Segment | None = None
-        self.name_token = NO_ANSWER
-        self.rollback_token = NO_ANSWER
         self.has_directory = False
         self.is_making_directory = False
         self.has_durable_names = False
@@ -529,17 +421,6 @@ class LogState:
         """Return (the largest epoch <= `epoch`, its end offset); (-1, -1) when unknown. Source: KIP-101."""
         return self.epochs.end(epoch, self.log_end_offset)
 
-    def recoverable_offset(self) -> int:
-        """Return the offset up to which the batches survive any crash."""
-        return max(self.segment_synced_offset(), self.journalled_offset)
-
-    @hot
-    def segment_synced_offset(self) -> int:
-        """Return the offset up to which both the batches and the names of their files are synced."""
-        # A Sync may complete before a Write that it was to cover, and that Write may still fail.
-        synced = min(self.synced_offset, self.written_offset)
-        return synced if self.unnamed is None else min(synced, self.unnamed.base_offset)
-
     def segment_of(self, offset: int) -> Segment:
         """Return the segment that holds `offset`."""
         newest = self.segments[-1]
@@ -661,14 +542,7 @@ class LogState:
         """Lower the offsets, the tail, the leader epochs and the transactions to `end`, which is written."""
         self.invalidate_lookups()
         self.out.cuts += 1
-        self.log_end_offset = self.written_offset = end
-        self.durable_offset = min(self.durable_offset, end)
-        # A Sync may complete before a Write that it was to cover fails.
-        self.synced_offset = min(self.synced_offset, end)
-        self.syncing_offset = min(self.syncing_offset, end)
-        self.direct_offset = min(self.direct_offset, end)
-        self.framed_offset = min(self.framed_offset, end)
-        self.journalled_offset = min(self.journalled_offset, end)
+        self.lower_offsets(end)
         if self.altered_offset != NEVER:
             self.altered_offset = min(self.altered_offset, end)
         self.tail.truncate(end)
@@ -687,11 +561,6 @@ class LogState:
         self.epochs.truncate(0)
         self.out.cuts += 1
         self.log_start_offset = self.log_end_offset = self.altered_offset = offset
-
-    def mark_synced(self, offset: int) -> None:
-        """Record that no batch below `offset` needs a sync."""
-        self.synced_offset = max(self.synced_offset, offset)
-        self.syncing_offset = max(self.syncing_offset, offset)
 
     def mark_written(self) -> None:
         """Record that the segment files hold all batches up to the log end offset."""

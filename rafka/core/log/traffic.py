@@ -52,15 +52,22 @@ class Traffic:
     @hot
     def appended(self, batches: Sequence[Buffer], size_bytes: int, end_offset: int) -> None:
         """Count consecutive batches that have their offsets, given their total size and end offset."""
-        if self.tenant is not None:
-            self.tenant.appended_bytes += size_bytes
         (base_offset,) = _base_offset.unpack_from(batches[0])
         record_count = end_offset - base_offset
-        if len(batches) > 1:
-            self._count_samples(batches, size_bytes, record_count)
-        else:
-            self.batch_bytes.add(size_bytes)
-            self.batch_records.add(record_count)
+        if len(batches) == 1:
+            self.appended_batch(size_bytes, record_count)
+            return
+        if self.tenant is not None:
+            self.tenant.appended_bytes += size_bytes
+        self._count_samples(batches, size_bytes, record_count)
+
+    @hot
+    def appended_batch(self, size_bytes: int, record_count: int) -> None:
+        """Count one batch."""
+        if self.tenant is not None:
+            self.tenant.appended_bytes += size_bytes
+        self.batch_bytes.add(size_bytes)
+        self.batch_records.add(record_count)
 
     @hot
     def _count_samples(self, batches: Sequence[Buffer], size_bytes: int, record_count: int) -> None:

@@ -12,23 +12,22 @@ A node may have a *journal*, one write-ahead file for all its logs (`journal/jou
 no Sync of its own: once it has succeeded, the journal syncs a copy. Any other write is called *direct*: it is
 synced in its segment, and no later write is durable before that.
 
-While the node is busy and the disk has plenty of room, such a small Write is a *write-behind*: it counts as written at
-once, and goes into the journal in the same turn (`flush_all`). The driver collects these writes, and a failure
-shows at the segment's next Sync.
+While the node is busy and the disk has plenty of room, a small batch is *written behind*: it counts as written at its
+append, goes into the journal's next frame, and reaches its segment later (`write_behind.py`).
 """
 
-from collections.abc import Iterable
 from functools import partial
 
-from rafka.core.effects import Read, Sync, SyncDir, Write, WriteAll
+from rafka.core.effects import Sync, SyncDir, Write
 from rafka.core.events import DiskEvent, Failed, Synced, Written
 from rafka.core.log import disk_errors
 from rafka.core.log.directory import make
-from rafka.core.log.journal.queue import WRITE_BYTES_MAX, JournalQueue
+from rafka.core.log.head import KeptWrite, PendingWrite
+from rafka.core.log.journal.queue import WRITE_BYTES_MAX, JournalEntry
 from rafka.core.log.read.trust import review_trust
 from rafka.core.log.recovery import recovery_point
-from rafka.core.log.state import KeptWrite, LogState, PendingWrite
-from rafka.core.machine import Outbox
+from rafka.core.log.segment import Segment
+from rafka.core.log.state import LogState
 from rafka.core.script import run_inline
 from rafka.core.types import NO_ANSWER, Now, Token
 from rafka.speedups import hot
@@ -48,45 +47,42 @@ def flush(log: LogState, now: Now) -> None:
 
 
 @hot
-def flush_all(
-    logs: Iterable[LogState], journal: JournalQueue[LogState, PendingWrite] | None, out: Outbox, now: Now
-) -> None:
-    """Flush the logs that were appended to in this turn, with write-behinds where the journal allows them."""
-    if journal is not None and journal.is_busy(now):
-        logs = _write_behind(logs, out, now)
-    for log in logs:
-        flush(log, now)
+def may_write_behind(log: LogState, segment: Segment, size_bytes: int, now: Now) -> bool:
+    """Return whether the batch that is about to be added to a segment is to be written behind."""
+    journal = log.journal
+    if journal is None or not journal.is_busy(now):
+        return False
+    if log.written_offset < log.log_end_offset or log.failed is not None:
+        return False
+    # After a direct write the next is likely to be large too, which shows only at the end of the turn.
+    if log.direct_offset == log.written_offset > 0:
+        return False
+    entry_bytes = size_bytes if log.journal_entry is None else size_bytes + log.journal_entry.size_bytes
+    if _is_direct(log, segment.size_bytes, entry_bytes):
+        return False
+    return journal.behind.can_take(log, segment, size_bytes)
 
 
 @hot
-def _write_behind(logs: Iterable[LogState], out: Outbox, now: Now) -> list[LogState]:
-    """Issue the writes that may be write-behinds. Return the logs that still need a Write or a Sync."""
-    writes: list[Write] = []
-    unfinished: list[LogState] = []
-    for log in logs:
-        queue = log.queue
-        if (
-            len(queue) != 1
-            or log.in_flight
-            or log.is_offline
-            or log.rollback_token
-            or _is_direct(log, queue[0])
-        ):
-            unfinished.append(log)
-            continue
-        if now.mono >= log.trust_review_at:
-            review_trust(log, now)
-        write = queue.pop()
-        if not log.is_copying:
-            log.traffic.appended(write.buffers, write.size_bytes, write.end_offset)
-        writes.append(Write(write.segment.file, write.position, write.buffers, NO_ANSWER, True))
-        write.is_journalled = True
-        _mark_written(log, write)
-        if _awaits_own_sync(log):
-            unfinished.append(log)
-    if writes:
-        out.effects.append(WriteAll(writes))
-    return unfinished
+def write_behind(log: LogState, segment: Segment, position: int, batch: bytes, now: Now) -> None:
+    """Count the batch that has just been appended as written, and hand it to the write buffer and the journal."""
+    journal, entry = log.journal, log.journal_entry
+    assert journal is not None
+    if now.mono >= log.trust_review_at:  # saves a call for each write
+        review_trust(log, now)
+    size_bytes = len(batch)
+    segment.chain_later(batch)
+    journal.behind.add(log, segment, position, batch, now)
+    if entry is not None and entry.end_offset == log.written_offset:
+        entry.batches.append(batch)
+        entry.size_bytes += size_bytes
+        entry.end_offset = log.log_end_offset
+    else:
+        journal.add(JournalEntry(log, segment, position, [batch], size_bytes, log.log_end_offset))
+    log.written_offset = log.log_end_offset
+    log.written_position = position + size_bytes
+    if log.is_followed:
+        log.out.moved.append(log)
 
 
 @hot
@@ -126,7 +122,7 @@ def _write(log: LogState, now: Now) -> None:
         write = queue.pop(0)
         if not log.is_copying:
             log.traffic.appended(write.buffers, write.size_bytes, write.end_offset)
-        if journal is None or not journal.is_open or _is_direct(log, write):
+        if journal is None or not journal.is_open or _is_direct(log, write.position, write.size_bytes):
             log.direct_offset = write.end_offset
         else:
             write.is_journalled = True
@@ -136,10 +132,10 @@ def _write(log: LogState, now: Now) -> None:
 
 
 @hot
-def _is_direct(log: LogState, write: PendingWrite) -> bool:
+def _is_direct(log: LogState, position: int, size_bytes: int) -> bool:
     """Return whether a write must bypass the journal, even if that is open."""
     # A replay of the journal creates no files, so it cannot have the first write of a segment.
-    return not write.position or write.size_bytes > WRITE_BYTES_MAX or not log.config.flush_fsync
+    return not position or size_bytes > WRITE_BYTES_MAX or not log.config.flush_fsync
 
 
 def _may_begin_segment(log: LogState, write: PendingWrite, now: Now) -> bool:
@@ -168,13 +164,6 @@ def _sync(log: LogState, now: Now) -> None:
         return
     if log.journal is None or log.queue or _awaits_own_sync(log):
         sync_segment(log, now)
-
-
-def end_write_behind(log: LogState) -> None:
-    """Make the driver write what it has kept in memory, before a change to flush=os acknowledges those records."""
-    # Even if `journal.writes_behind` is false by now, the driver may still have earlier writes.
-    if log.journal is not None and log.durable_offset < log.written_offset:
-        log.out.effects.append(Read(log.segment_before(log.written_offset).file, 0, 1))
 
 
 @hot
@@ -223,8 +212,11 @@ def _mark_written(log: LogState, write: PendingWrite) -> None:
     log.failed = log.kept_write = None
     log.producers.mark_written(write.end_offset)
     if write.is_journalled and log.journal is not None:
-        log.journal.writes.append((log, write))
-        log.journal.held.setdefault(log.directory, write.segment.base_offset)
+        log.journal.add(
+            JournalEntry(
+                log, write.segment, write.position, write.buffers, write.size_bytes, write.end_offset
+            )
+        )
     if log.is_awaited:
         log.is_awaited = False
         if write.size_bytes <= KEPT_BYTES_MAX:
@@ -253,7 +245,8 @@ def _advance_durable_offset(log: LogState) -> None:
     if log.framed_offset > log.journalled_offset and synced_offset >= log.direct_offset:
         log.journalled_offset = log.framed_offset
     offset = log.written_offset
-    if log.config.flush_fsync:
+    # After a change to flush=os, the batches that are still buffered would not survive the death of the process.
+    if log.config.flush_fsync or log.buffer is not None:
         offset = max(synced_offset, log.journalled_offset)
     if offset > log.durable_offset and not log.is_offline:
         log.durable_offset = offset

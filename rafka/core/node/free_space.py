@@ -20,7 +20,6 @@ from rafka.core.events import DiskEvent, Measured
 from rafka.core.log.directory import measure_volume
 from rafka.core.log.journal.queue import WRITE_BYTES_MAX, JournalQueue
 from rafka.core.log.log import Log
-from rafka.core.log.state import LogState, PendingWrite
 from rafka.core.machine import Outbox
 from rafka.core.replication.partition import Partition
 from rafka.core.script import run
@@ -63,7 +62,7 @@ class FreeSpaceGuard:
     """The open logs of the node."""
     hand_over: Callable[[Partition, Now], None] | None = None
     """Makes another replica the leader of a partition; None on a single node."""
-    behind_journal: "JournalQueue[LogState, PendingWrite] | None" = None
+    behind_journal: JournalQueue | None = None
     """The journal whose logs may write behind while there is plenty of space; None if they never may."""
     setting: int = AUTOMATIC
     """The value of log.min.free.bytes."""

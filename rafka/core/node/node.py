@@ -38,7 +38,6 @@ from rafka.core.events import (
 from rafka.core.history.store import HistoryStore
 from rafka.core.log.journal.journal import Journal
 from rafka.core.log.log import Log
-from rafka.core.log.segment import SUFFIX
 from rafka.core.machine import Entropy, Outbox
 from rafka.core.metadata.api_versions import served_versions
 from rafka.core.metadata.configs.encryption import keyring_of
@@ -310,18 +309,12 @@ class Node:
         elif type(event) in _DISK_EVENTS:
             self.disk_watchdog.pending.pop(event.token, None)  # type: ignore[union-attr]  # a DiskEvent
             if not self.out.route(event, now) and isinstance(event, Failed):  # type: ignore[arg-type]  # a DiskEvent
-                self._unawaited_failure(event)
+                self.out.note("error", "operation failed", op=event.op, file=event.file, text=event.text)
         elif isinstance(event, Requested):
             if not self.shutdown.has_begun:
                 self.router.route(event, now)
         else:
             self._handle_other(event, now)
-
-    def _unawaited_failure(self, event: Failed) -> None:
-        self.out.note("error", "operation failed", op=event.op, file=event.file, text=event.text)
-        if event.op == "write" and event.file.endswith(SUFFIX) and self.partitions.journal is not None:
-            # A write-behind has failed. The checkpoint syncs its segment, so that the log learns of it.
-            self.partitions.journal.queue.is_checkpoint_due = True
 
     def _handle_other(self, event: Event, now: Now) -> None:
         match event:
@@ -421,8 +414,6 @@ class Node:
         if self.brokers.is_busy:
             self.brokers.end_turn()
         effects, stages = self.out.drain(), self.router.stages
-        if effects:
-            self.disk_watchdog.issued(effects, stages.now)
         # An amendment is a change that a request stage makes to a response.
         if stages.amendments:
             effects = stages.amended(effects)
@@ -430,6 +421,10 @@ class Node:
             effects = self.member.forwarder.wrapped(effects)
             if stages.amendments:  # the responses to Envelopes exist only now
                 effects = stages.amended(effects)
+        if self.partitions.journal is not None:
+            effects = self.partitions.journal.queue.behind.in_order(effects, stages.now)
+        if effects:
+            self.disk_watchdog.issued(effects, stages.now)
         return effects
 
     @hot

@@ -14,7 +14,7 @@ from rafka.core.history.store import HistoryStore
 from rafka.core.log.directory import ROOT, name_aside
 from rafka.core.log.durable_ends import DurableEnds
 from rafka.core.log.journal.journal import Journal
-from rafka.core.log.log import IndexCache, Log, flush_all
+from rafka.core.log.log import IndexCache, Log
 from rafka.core.log.traffic import TenantTraffic, Traffic
 from rafka.core.machine import Outbox
 from rafka.core.node.free_space import FreeSpaceGuard
@@ -188,8 +188,6 @@ class Partitions:
                 or log.config.min_insync_racks != config.min_insync_racks
             ):
                 self.out.moved.append(log)  # more may be committed now
-            if log.config.flush_fsync and not config.flush_fsync:
-                log.end_write_behind()
             log.config = config
             partition.policy = policy
 
@@ -210,14 +208,17 @@ class Partitions:
         """Append a checked batch, to be flushed at the end of the turn; return its offset."""
         assert partition.following is None, "a follower appends only fetched batches"
         log = partition.log
-        self._unflushed[log] = None
         # Only followers fetch uncommitted records. The commit wakes the sessions of consumers.
         if partition.role is not None:
             partition.wake_watchers()
         if log.config.is_restoring and log.config.is_mirrored:  # the batch keeps its offsets and leader epoch
             log.append_as_follower([(view, header)], now, is_leader=True)
-            return header.base_offset
-        return log.append_batch(view, header, partition.leader_epoch, now)
+            offset = header.base_offset
+        else:
+            offset = log.append_batch(view, header, partition.leader_epoch, now)
+        if log.written_offset < log.log_end_offset:
+            self._unflushed[log] = None
+        return offset
 
     def copied(self, partition: Partition) -> None:
         """Schedule the flush of a follower's append for the end of the turn."""
@@ -228,7 +229,8 @@ class Partitions:
         """Flush every log that was appended to in this turn: their batches share one write and one sync."""
         journal = self.journal
         if self._unflushed:
-            flush_all(self._unflushed, None if journal is None else journal.queue, self.out, now)
+            for log in self._unflushed:
+                log.flush(now)
             self._unflushed.clear()
         if journal is not None:
             journal.flush(now)

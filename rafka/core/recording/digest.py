@@ -24,7 +24,6 @@ from rafka.core.effects import (
     Sync,
     Unread,
     Write,
-    WriteAll,
 )
 from rafka.core.record.crc32c import summed
 from rafka.core.types import Buffer, FileSlice, Piece
@@ -38,7 +37,7 @@ PRIME = 0xFFFF_FFFB
 
 
 def digests(effects: Sequence[Effect], rare: list[Effect] | None = None) -> list[int]:
-    """Return a 32-bit checksum for each effect, in order. A `WriteAll` counts as its Writes.
+    """Return a 32-bit checksum for each effect, in order.
 
     All effects other than Send, Write and Sync are also appended to `rare`, if that is given.
     """
@@ -59,8 +58,6 @@ def digests(effects: Sequence[Effect], rare: list[Effect] | None = None) -> list
             add(summed(_joined(effect.file.encode(), effect.buffers), seed))  # type: ignore[union-attr]
         elif effect_class is Sync:
             add(summed(effect.file.encode(), ~effect.token & MASK))  # type: ignore[union-attr]
-        elif effect_class is WriteAll:
-            checksums += digests(effect.writes)  # type: ignore[union-attr]
         else:
             add(summed(effect_text(effect).encode(), 0))
             if rare is not None:

@@ -43,11 +43,10 @@ from rafka.core.effects import (
     Stop,
     Unread,
     Upgrade,
-    Write,
 )
 from rafka.core.events import Connected, Dialled, Disconnected, Event, Filled, Received, Terminated
 from rafka.core.machine import Machine
-from rafka.core.types import SLICE_FAILED, File, Piece
+from rafka.core.types import SLICE_FAILED, Piece
 from rafka.io.clock import now as read_clock
 from rafka.io.drivers.acceptor import ACCEPTS_A_TURN, Acceptor
 from rafka.io.drivers.connector import Connector, failure_of
@@ -250,10 +249,6 @@ class Engine:
         if self._unflushed:
             tally.performing = self._unflushed
             self._flush_all()
-        behind = self.disk.behind
-        if behind.due_at is not None and behind.due_at <= now.mono:
-            tally.performing = Write(File(next(iter(self.files.unwritten))), 0, ())
-            behind.tick(now.mono)
         tally.performing = None
         duration = self._last_turn_ns = monotonic_ns() - now.mono
         tally.turns.add(duration)
@@ -283,8 +278,6 @@ class Engine:
         due: int | None = self.machine.deadline()
         if self._acceptable:
             due = self._acceptor.paused_until if due is None else min(due, self._acceptor.paused_until)
-        if (write_at := self.disk.behind.due_at) is not None and (due is None or write_at < due):
-            due = write_at
         if self._closing:
             earliest_close = min(self._closing.values())
             due = earliest_close if due is None else min(due, earliest_close)
@@ -658,7 +651,6 @@ class Engine:
         if self._direct_reader is not None:
             self._direct_reader.close()
         self._reclaimer.close()
-        self.disk.behind.close()
         self.files.close()
         if self._tls is not None:
             self._tls.close()

@@ -30,9 +30,6 @@ class Driver(Protocol):
     def soon(self, call: Callable[[], None]) -> None:
         """As `Poller.soon`, during `run`."""
 
-    def write_out(self, file: str) -> None:
-        """Let a file have the bytes of its write-behinds, so that it can be read by its path. Raises OSError."""
-
     def terminate(self) -> None:
         """Ask the machine to stop, as SIGTERM does. Any thread may call this once, before or during `run`."""
 

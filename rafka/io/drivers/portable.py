@@ -89,10 +89,6 @@ class PortableDriver:
                 raise group.exceptions[0] from None
             raise
 
-    def write_out(self, file: str) -> None:
-        """See `Driver`."""
-        self._engine.disk.behind.write_out(file)
-
     def terminate(self) -> None:
         """Tell the machine to end, as SIGTERM does. The only method that another thread may call."""
         self._is_terminated = True

@@ -118,7 +118,9 @@ def _loaded(pieces: Sequence[Piece], size_bytes: int, files: OpenFiles) -> list[
     """Return the pieces, which have this total size, with their slices read. Raises SliceError."""
     try:
         buffers = [
-            files.read(piece.file, piece.length, piece.position) if isinstance(piece, FileSlice) else piece
+            files.existing(piece.file).read_slice(piece.length, piece.position)
+            if isinstance(piece, FileSlice)
+            else piece
             for piece in pieces
         ]
     except OSError as error:
@@ -211,17 +213,11 @@ class SocketConnection:
 
     @hot
     def _push_slice(self, piece: FileSlice, files: OpenFiles) -> None:
-        """Queue the part of a slice that is in its file, and then a copy of the part that is not written yet."""
-        start, end = piece.position, piece.position + piece.length
-        unwritten = files.unwritten.get(piece.file)
-        written_end = end if unwritten is None else min(max(start, unwritten.position), end)
-        if start < written_end:
+        if piece.length:
             opened = files.existing(piece.file)
             files.hold(opened)
-            self.outgoing.append(Slice(opened, start, written_end - start))
-        if written_end < end:
-            self.outgoing.append(files.read(piece.file, end - written_end, written_end))
-        self.unsent += piece.length
+            self.outgoing.append(Slice(opened, piece.position, piece.length))
+            self.unsent += piece.length
 
     @hot
     def send_short(self, pieces: Sequence[Piece], files: OpenFiles, tally: Tally) -> Sequence[Piece]:

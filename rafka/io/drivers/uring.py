@@ -318,10 +318,6 @@ class UringDriver:
 
     # ---- signals ----------------------------------------------------------------------------------
 
-    def write_out(self, file: str) -> None:
-        """See `Driver`."""
-        self._engine.disk.behind.write_out(file)
-
     def terminate(self) -> None:
         """Tell the machine to end, as SIGTERM does. The only method that another thread may call."""
         with contextlib.suppress(OSError):  # the driver has ended

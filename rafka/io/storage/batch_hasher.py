@@ -29,7 +29,6 @@ class BatchHasher:
         """Begin to hash, and answer in a later turn."""
         disk = self._disk
         try:
-            disk.behind.write_out(effect.file)
             opened = disk.files.existing(effect.file)
         except OSError as error:
             disk.fail(effect.file, effect.token, "read", error)

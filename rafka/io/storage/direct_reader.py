@@ -14,7 +14,7 @@ from concurrent.futures import ThreadPoolExecutor
 from contextlib import suppress
 from functools import partial
 
-from rafka.core.effects import Read, ReadDirect
+from rafka.core.effects import ReadDirect
 from rafka.core.events import Loaded
 from rafka.io.storage.disk import Disk
 from rafka.io.storage.positional_io import BLOCK_BYTES, read_into
@@ -31,11 +31,7 @@ class DirectReader:
     def perform(self, effect: ReadDirect) -> None:
         """Begin to read, and answer in a later turn."""
         try:
-            self._disk.behind.write_out(effect.file)
             self._pool.submit(self._read, effect)
-        except OSError:
-            # The end of the file is only in memory. A failure would make the scrub report intact data as damaged.
-            self._disk.perform[Read](Read(effect.file, effect.position, effect.length, effect.token))
         except RuntimeError:  # no thread is available, or the interpreter is ending
             self._pool.shutdown(cancel_futures=True)
             self._pool = ThreadPoolExecutor(1, "rafka-scrub")

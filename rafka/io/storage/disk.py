@@ -13,8 +13,8 @@ keeps that promise:
     Sync              starts once no other Sync is in flight, so syncs complete in order
     all of them       wait behind earlier effects queued for this file
 
-The bytes of write-behinds (`write_behind.py`) are written out before any other operation on their file. A frame of
-the journal is written and synced by one background operation (`direct_writer.py`), for which all others wait.
+A frame of the journal is written and synced by one background operation (`direct_writer.py`), for which all others
+wait.
 
 Rename and Unlink never wait, because an operation in flight holds a descriptor rather than a name. The storage of a
 removed file is freed in the background (`reclaimer.py`), and an Unlink is answered after that.
@@ -44,7 +44,6 @@ from rafka.core.effects import (
     Truncate,
     Unlink,
     Write,
-    WriteAll,
 )
 from rafka.core.errors import DISK_FULL
 from rafka.core.events import DiskEvent, Done, Event, Failed, Listed, Loaded, Measured, Synced, Written
@@ -56,7 +55,6 @@ from rafka.io.storage.headroom import Headroom
 from rafka.io.storage.metadata_reserve import first_room_at, reserve
 from rafka.io.storage.positional_io import BLOCK_BYTES, read_cached
 from rafka.io.storage.reclaimer import Reclaimer, hold
-from rafka.io.storage.write_behind import WriteBehind
 from rafka.observe.tally import DIRECTORY, FILE, Tally
 from rafka.speedups import hot
 
@@ -114,7 +112,6 @@ class Disk:
         self.tally = tally
         self.pending = 0
         """The number of operations that are in flight or wait for their file."""
-        self.behind = WriteBehind(files, self.fail)
         self._direct = DirectWriter(files)
         self._reclaimer = reclaimer
         self._headroom = Headroom(files.root)
@@ -124,7 +121,6 @@ class Disk:
         """Effects that wait for descriptors. Empty unless an operation is in flight."""
         self.perform: dict[type[Effect], Callable[..., None]] = {
             Write: self._write,
-            WriteAll: self.behind.add,
             Sync: self._in_order,
             Read: self._in_order,
             Truncate: self._in_order,
@@ -180,11 +176,8 @@ class Disk:
 
     @hot
     def _write(self, effect: Write) -> None:
-        assert not effect.is_behind, "a write-behind comes in a WriteAll"
         if self._queued:
             self._queued.append(effect)
-            return
-        if effect.file in self.files.unwritten and not self._write_out(effect):
             return
         try:
             opened = self.files.created(effect.file)
@@ -256,8 +249,6 @@ class Disk:
         if self._queued:
             self._queued.append(effect)
             return
-        if effect.file in self.files.unwritten and not self._write_out(effect):
-            return
         try:
             opened = self.files.existing(effect.file)
         except OSError as error:
@@ -269,29 +260,6 @@ class Disk:
             self._wait(opened, effect)
         else:
             self._start(opened, effect)
-
-    def _write_out(self, effect: Write | Sync | Read | Truncate) -> bool:
-        """Write the unwritten bytes of an effect's file. Return False if that fails; the effect is then disposed of."""
-        try:
-            self.behind.write_out(effect.file)
-        except OSError as error:
-            if self._queue_for_descriptor(effect, error):
-                return False
-            if isinstance(effect, Read):
-                self._read_unwritten(effect)
-            else:
-                self.fail(effect.file, effect.token, type(effect).__name__.lower(), error)
-            return False
-        return True
-
-    def _read_unwritten(self, effect: Read) -> None:
-        """Read a file whose end cannot be written. A failed read would make its log count as damaged."""
-        try:
-            data = self.files.read(effect.file, effect.length, effect.position)
-        except OSError as error:
-            self.fail(effect.file, effect.token, "read", error)
-        else:
-            self.answer(Loaded(effect.file, effect.token, bytes(data)))
 
     @hot
     def _wait(self, opened: OpenFile, effect: DiskEffect) -> None:
@@ -391,8 +359,6 @@ class Disk:
         if self._queued:
             self._queued.append(effect)
             return
-        if self.files.unwritten and removed is not None:
-            self.behind.write_out_within(effect.file, is_leaving=True)
         reclaimer, held_fd = self._reclaimer, None
         try:
             # An open descriptor defers the slow freeing of the file's blocks to the reclaimer. If the reserve is
@@ -443,15 +409,12 @@ class Disk:
         if self._queued:
             self._queued.append(effect)
             return
-        self.behind.write_out_within(effect.file, is_leaving=False)
         try:
             entries = self.files.list_dir(effect.file)
         except OSError as error:
             if not self._queue_for_descriptor(effect, error):
                 self.fail(effect.file, effect.token, "list", error)
             return
-        if self.files.unwritten:
-            entries = [self.behind.completed(effect.file, entry) for entry in entries]
         self.answer(Listed(effect.file, effect.token, entries))
 
     def _measure(self, effect: Measure) -> None:

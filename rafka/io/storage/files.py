@@ -24,6 +24,7 @@ from operator import attrgetter
 
 from rafka.core.effects import SECRET_FILE, DiskEffect
 from rafka.core.events import Entry
+from rafka.core.pieces import total_size
 from rafka.core.types import Buffer
 from rafka.io.limits import is_kept_for_imports
 from rafka.io.storage.metadata_reserve import first_room_at
@@ -113,39 +114,6 @@ class OpenFile:
 
 
 @hot
-class UnwrittenBytes:
-    """The end of a file, from `position` on, which is only in memory so far; see `write_behind.py`."""
-
-    __slots__ = ("due_at", "end", "has_failed", "pieces", "position")
-
-    @hot
-    def __init__(self, position: int, due_at: int) -> None:
-        self.position = position
-        self.end = position
-        self.pieces: list[bytes] = []
-        """The bytes of each append. A single growing buffer would be copied about eight times as it grows."""
-        self.has_failed = False
-        """Whether a failure to write them has been reported."""
-        self.due_at = due_at
-        """The monotonic time at which they are to be written."""
-
-    @hot
-    def read(self, start: int, end: int) -> bytes:
-        """Return the bytes between two file positions, of which the first is not below `position`."""
-        # Consumers ask for the newest pieces, so the search begins at the end.
-        pieces = self.pieces
-        first, first_position = len(pieces), self.end
-        after_last = first
-        while first_position > start:
-            if first_position >= end:
-                after_last = first
-            first -= 1
-            first_position -= len(pieces[first])
-        data: bytes = pieces[first] if after_last == first + 1 else b"".join(pieces[first:after_last])
-        return data[start - first_position : end - first_position]
-
-
-@hot
 class OpenFiles:
     """The files of one data directory. All methods raise OSError."""
 
@@ -160,8 +128,6 @@ class OpenFiles:
         """Holds and syncs a segment that is to leave the cache, then calls `synced_for_close`."""
         self._closing = 0
         """The number of files that stay in the cache only until their sync has ended."""
-        self.unwritten: dict[str, UnwrittenBytes] = {}
-        """By file, oldest first. `WriteBehind` fills and empties it."""
         self._with_tails: list[OpenFile] = []
         self._tails_bytes = 0
 
@@ -259,19 +225,6 @@ class OpenFiles:
                 self._drop_tails()
             opened.tail = tail + b"".join(buffers)
             self._with_tails.append(opened)
-
-    @hot
-    def read(self, file: str, length: int, position: int) -> Buffer:
-        """Read up to `length` bytes of a file, including its unwritten ones. This may wait for the device."""
-        unwritten = self.unwritten.get(file)
-        if unwritten is not None and position >= unwritten.position:
-            return unwritten.read(position, position + length)
-        if unwritten is None or position + length <= unwritten.position:
-            return self.existing(file).read_slice(length, position)
-        written = read_some(self.existing(file).fd, unwritten.position - position, position)
-        if position + len(written) < unwritten.position:
-            return written
-        return written + unwritten.read(unwritten.position, position + length)
 
     def _drop_tails(self) -> None:
         for opened in self._with_tails:
@@ -412,10 +365,11 @@ def _open_descriptor(path: str, flags: int) -> int:
     return fd
 
 
+@hot
 def write_all(fd: int, position: int, buffers: Sequence[Buffer]) -> int:
     """Write the buffers one after the other, however many calls that takes; return their size. Raises OSError."""
     written = pwrite(fd, buffers[0], position) if len(buffers) == 1 else _write_some(fd, position, buffers)
-    if written == sum(map(len, buffers)):
+    if written == total_size(buffers):
         return written
     rest = after(buffers, written)
     while rest:
@@ -425,6 +379,7 @@ def write_all(fd: int, position: int, buffers: Sequence[Buffer]) -> int:
     return written
 
 
+@hot
 def _write_some(fd: int, position: int, buffers: Sequence[Buffer]) -> int:
     if HAS_PWRITEV:
         return os.pwritev(fd, buffers[:IOV_MAX], position)

@@ -283,8 +283,6 @@ class StoreThreads:
         others: list[Effect] = []
         for effect in self._machine.drain():
             if isinstance(effect, StoreEffect):
-                if isinstance(effect, PutObject):
-                    self._write_out(effect)
                 self._queues[_lane_of(effect)].put(effect)
                 continue
             if type(effect) is Stop:
@@ -292,13 +290,6 @@ class StoreThreads:
                     queue.put(None)
             others.append(effect)
         return others
-
-    def _write_out(self, put: PutObject) -> None:
-        """Complete the files of an upload, which its thread reads by their paths."""
-        for piece in put.pieces:
-            if isinstance(piece, FileSlice):
-                with suppress(OSError):  # the upload then finds the file too short, and fails
-                    self._driver.write_out(piece.file)
 
     def deadline(self) -> MonoNs | None:
         """Return the machine's deadline, or now if answers wait."""

@@ -21,7 +21,7 @@ import attrs
 from rafka.core.log.log import Log
 from rafka.core.record.batch import HEADER_BYTES, Header
 from rafka.core.record.builder import records_of
-from rafka.core.types import File
+from rafka.sim.oracles.journals import written_bytes
 from rafka.sim.world.disk import SimDisk
 
 _ABORT = bytes(4)
@@ -78,9 +78,8 @@ def stored_batches(log: Log, disk: SimDisk, start: int, end: int) -> Iterator[St
     earlier_segments = sum(segment.base_offset <= start for segment in log.segments[1:])
     for segment in log.segments[earlier_segments:]:
         # The disk has renamed a compacted segment before the log hears of it.
-        inode = disk.files.get(segment.file) or disk.files.get(File(segment.file.removesuffix(".swap")))
-        position = 0
-        data = b"" if inode is None else bytes(inode.data)
+        file = segment.file if segment.file in disk.files else segment.file.removesuffix(".swap")
+        data, position = bytes(written_bytes(disk, log, file)), 0
         while position + HEADER_BYTES <= len(data) and start < end:
             header = Header(data, position)
             if header.last_offset >= end:

@@ -21,6 +21,7 @@ from rafka.core.replication.follower import whole_batches
 from rafka.sim.encryption.oracle import decrypted_segment
 from rafka.sim.oracles.allowances import CORRUPT_REPLICA
 from rafka.sim.oracles.cluster_ledger import has_damaged
+from rafka.sim.oracles.journals import JournalReader
 from rafka.sim.oracles.ledger import Ledger, Violation
 from rafka.sim.world.host import Host
 
@@ -107,5 +108,4 @@ def _served(batches: list[Batch], start: int, codecs: Codecs) -> set[str]:
 
 
 def _content(host: Host, name: str) -> bytes:
-    inode = host.disk.files.get(name)
-    return b"" if inode is None else bytes(inode.data)
+    return bytes(JournalReader(host.disk, durable=False).content(name) or b"")

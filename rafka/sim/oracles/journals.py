@@ -5,6 +5,7 @@ segment. This module shares only the format with the broker's replay, so that it
 """
 
 from rafka.core.log.formats.journal import FRAME, JOURNAL, entries_in, frames_in, id_of
+from rafka.core.log.log import Log
 from rafka.sim.world.disk import DiskCopy, SimDisk
 
 
@@ -67,3 +68,13 @@ def replayed_copy(copy: DiskCopy) -> DiskCopy:
         if (content := reader.content(name)) is not None:
             files[name] = b"" if is_journal_file(name) else bytes(content)
     return files
+
+
+def written_bytes(disk: SimDisk, log: Log, file: str) -> bytearray:
+    """Return the content of a running log's segment: the file, and then the batches that are still in memory."""
+    inode = disk.files.get(file)
+    data = bytearray() if inode is None else inode.data
+    buffer = getattr(log, "buffer", None)  # the logs of earlier releases have none
+    if buffer is None or buffer.segment.file != file or len(data) < buffer.start:
+        return data
+    return data[: buffer.start] + b"".join(buffer.batches)

@@ -25,6 +25,7 @@ from rafka.core.replication.fetch_session import SessionEntry
 from rafka.core.replication.partition import Partition
 from rafka.core.types import Uuid
 from rafka.sim.oracles.allowances import UNSYNCED_WRITES
+from rafka.sim.oracles.journals import written_bytes
 from rafka.sim.oracles.ledger import Ledger, Violation
 
 
@@ -99,8 +100,7 @@ def _check_rebuilt_state(log: Log, ledger: Ledger) -> None:
     """Rebuild producer state and leader epochs from the batches, and compare."""
     producers, epoch = Producers(), -1
     for segment in log.segments:
-        inode = ledger.disk.files.get(segment.file)
-        data = b"" if inode is None else inode.data
+        data = written_bytes(ledger.disk, log, segment.file)
         position = 0
         while position + HEADER_BYTES <= min(len(data), segment.size_bytes):
             header = Header(data, position)

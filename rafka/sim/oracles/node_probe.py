@@ -20,6 +20,7 @@ from rafka.core.node.startup import Stage
 from rafka.core.record.batch import HEADER_BYTES, Header
 from rafka.core.replication.partition import Partition
 from rafka.core.shape import evolve, mutable
+from rafka.sim.oracles.journals import written_bytes
 from rafka.sim.oracles.views import FOLLOWER, LEADER, SOLE, BatchView, PartitionView, ReplicaView
 from rafka.sim.world.disk import SimDisk
 
@@ -224,8 +225,7 @@ class NodeProbe:
                 scan.file, scan.next_at = segment.file, 0
             if segment.file in self._damaged:
                 return batches  # a corrupted file does not show the batches that were written
-            inode = self._disk.files.get(segment.file)
-            data = b"" if inode is None else inode.data
+            data = written_bytes(self._disk, log, segment.file)
             position = scan.next_at
             while position + HEADER_BYTES <= len(data):
                 header = Header(data, position)
@@ -248,15 +248,15 @@ class NodeProbe:
 
     def _is_there(self, scan: _Scan, log: Log) -> bool:
         """Return whether the last scanned batch is still in the log."""
-        inode = self._disk.files.get(scan.last_file)
+        data = written_bytes(self._disk, log, scan.last_file)
         last = scan.last
         if scan.file in self._damaged:
             return any(segment.file == scan.file for segment in log.segments)
-        if inode is None or last is None or last.end > log.log_end_offset:
+        if last is None or last.end > log.log_end_offset:
             return False
-        if scan.last_at + HEADER_BYTES > len(inode.data):
+        if scan.last_at + HEADER_BYTES > len(data):
             return False
-        header = Header(inode.data, scan.last_at)
+        header = Header(data, scan.last_at)
         return (header.base_offset, header.leader_epoch, header.crc) == (last.base, last.epoch, last.crc)
 
     # ---- metadata ------------------------------------------------------------------------------------

@@ -45,7 +45,7 @@ from rafka.sim.knobs import SOON_MINUTES, Knobs
 from rafka.sim.oracles.allowances import CORRUPT_REPLICA, CORRUPT_STRAY, UNREADABLE_PARTITION
 from rafka.sim.oracles.cluster_ledger import ClusterLedger, has_damaged
 from rafka.sim.oracles.committed_offsets import check_coordinators
-from rafka.sim.oracles.journals import is_journal_file
+from rafka.sim.oracles.journals import JournalReader, is_journal_file
 from rafka.sim.oracles.ledger import Ledger, Violation
 from rafka.sim.oracles.liveness import unmet, wrong_clocks
 from rafka.sim.oracles.metadata import MetadataOracle
@@ -597,10 +597,10 @@ class ReplicatedRun(MultiHostRun):
     def _content(self, disk: SimDisk, key: str, start: int) -> dict[int, str]:
         """Return a replica's records from an offset on. Earlier records may have been deleted."""
         values = {}
+        segments = JournalReader(disk, durable=False)  # the newest batches may be written behind
         for name in sorted(disk.names_in(key)):
-            inode = disk.files.get(name)
-            if inode is not None and name.endswith(".log"):
-                data = bytes(inode.data)
+            if name.endswith(".log"):
+                data = bytes(segments.content(name) or b"")
                 for workload in self.workloads:
                     if workload.read_segment is not None:
                         data = workload.read_segment(data)

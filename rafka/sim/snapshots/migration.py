@@ -34,13 +34,16 @@ from rafka.core.coordinator.group.shard import GroupShard
 from rafka.core.coordinator.shard import ShardDecision
 from rafka.core.counters import Histogram
 from rafka.core.log.compaction.removals import LogErasure, Removals
+from rafka.core.log.journal.journal import Journal
+from rafka.core.log.journal.queue import JournalEntry
 from rafka.core.log.log import Log
 from rafka.core.log.producer_table import packed
 from rafka.core.log.producers import Producers
 from rafka.core.log.segment import Segment
-from rafka.core.log.state import FileDeletions, PendingWrite, RecoveryPoints, StartCheckpoint
+from rafka.core.log.state import FileDeletions, RecoveryPoints, StartCheckpoint
 from rafka.core.log.tiered.chunk import RemoteChunk
 from rafka.core.log.traffic import Traffic
+from rafka.core.log.write_behind import WriteBehind
 from rafka.core.machine import Alarm, Entropy, Machine, OffsetWaiters, Timeouts, bind
 from rafka.core.node import channels
 from rafka.core.node.cluster.broker_lifecycle import BrokerLifecycle
@@ -143,7 +146,6 @@ ADDED: AddedFields = {
         "start_checkpoint": StartCheckpoint(),
         "deletions": FileDeletions(),
     },
-    PendingWrite: lambda: {"is_journalled": False},
     LeaderState: lambda: {"candidates": (), "stored": None},
     Partition: lambda: {"once_committed": 0, "lost": None, "stored": None},
     RemoteChunk: lambda: {"may_have_fillers": True},
@@ -229,6 +231,8 @@ def _add_new_parts(converter: Converter, node: Node) -> None:
             new.__attrs_post_init__()  # derives its flags
         elif isinstance(new, Producers):
             _pack_entries(new)
+        elif isinstance(new, Journal):
+            _renew_journal(new, node)
         elif isinstance(new, LeaderHints):
             new.partitions = node.partitions
         elif isinstance(new, ShareFetchHandler):
@@ -238,6 +242,21 @@ def _add_new_parts(converter: Converter, node: Node) -> None:
         elif isinstance(new, GroupShard):
             new.out = node.out
             new.rebalancer.history = GroupHistory(node.out)
+
+
+def _renew_journal(journal: Any, node: Node) -> None:
+    """Make entries of the journal's pairs of a log and a write, and tell the logs that are in its open file."""
+    queue = journal.queue
+    queue.behind, queue.file_number = WriteBehind(node.out), 0
+    for pairs in (queue.entries, journal._frame):
+        pairs[:] = [
+            JournalEntry(
+                log, write.segment, write.position, write.buffers, write.size_bytes, write.end_offset
+            )
+            for log, write in pairs
+        ]
+    for log in journal._open.logs if journal._open else ():
+        log.journal_file_number = 0
 
 
 def _pack_entries(producers: Any) -> None:

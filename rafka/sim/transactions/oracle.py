@@ -19,6 +19,7 @@ from rafka.core.record.builder import records_of
 from rafka.core.replication.partition import Partition
 from rafka.sim.check.judge import judge
 from rafka.sim.check.reader import taken
+from rafka.sim.oracles.journals import written_bytes
 from rafka.sim.oracles.ledger import Ledger, Violation
 from rafka.sim.world.disk import SimDisk
 
@@ -176,13 +177,13 @@ def audit_replica(partition: Partition, disk: SimDisk) -> None:
     starts: dict[int, int] = {}
     aborted = []
     for segment in log.segments:
-        inode, position = disk.files.get(segment.file), 0
-        while inode is not None and position + HEADER_BYTES <= segment.size_bytes:
-            header = Header(inode.data, position)
+        data, position = written_bytes(disk, log, segment.file), 0
+        while data and position + HEADER_BYTES <= segment.size_bytes:
+            header = Header(data, position)
             if not header.is_control:
                 starts.setdefault(header.producer_id, header.base_offset)
             elif (first := starts.pop(header.producer_id, None)) is not None:
-                marker = records_of(inode.data[position : position + header.size_bytes])[0]
+                marker = records_of(data[position : position + header.size_bytes])[0]
                 if marker.key == bytes(4):  # the key of an abort marker
                     aborted.append((header.producer_id, first, header.base_offset))
             position += header.size_bytes

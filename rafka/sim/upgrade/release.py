@@ -111,8 +111,7 @@ def _as_released(commit: str, original: object, module: str) -> Any:
 def _as_current(effect: Any) -> Any:
     """Return a copy of a release's effect in today's class."""
     fields = {name: getattr(effect, name) for name in effect.__match_args__}
-    if "writes" in fields:
-        fields["writes"] = [_as_current(write) for write in fields["writes"]]
+    fields.pop("is_behind", None)  # `DiskScheduler` recognises such a Write by its missing token
     return getattr(effects, type(effect).__name__)(**fields)
 
 

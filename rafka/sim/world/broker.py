@@ -8,7 +8,7 @@ from copy import copy
 
 from rafka.core.config.settings import Settings
 from rafka.core.coordinator.group.partitioner import OFFSETS_TOPIC
-from rafka.core.effects import Effect, Reply, Write, one_by_one
+from rafka.core.effects import Effect, Reply, Write
 from rafka.core.events import Connected, Disconnected, Done, Event, Failed, Synced, Written
 from rafka.core.log.log import Log
 from rafka.core.machine import Entropy
@@ -59,11 +59,14 @@ class CheckedBroker(Server[KafkaProtocol]):
             self._touched[event.file.partition("/")[0]] = None  # type: ignore[union-attr]  # those of LOG_EVENTS have one
         elif event_type in (Connected, Disconnected):
             self._must_count = True
+        if event_type is Synced and (journal := self.core.partitions.journal) is not None:
+            # A log that writes behind has no disk events of its own.
+            self._touched |= {entry.log.directory: None for entry in journal._frame}  # noqa: SLF001
         super().handle(event, now)
 
     def drain(self) -> list[Effect]:
-        """Return the turn's effects. Write-behinds come one by one, so that a fault can strike between two."""
-        effects = one_by_one(super().drain())
+        """Return the turn's effects."""
+        effects = super().drain()
         for effect in effects:
             if type(effect) is Write:
                 self._touched[effect.file.partition("/")[0]] = None

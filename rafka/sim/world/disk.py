@@ -58,7 +58,7 @@ OPS = {
 class Inode:
     """The content of a file."""
 
-    __slots__ = ("bad", "data", "modified_ms", "synced", "unsynced", "write_error")
+    __slots__ = ("bad", "data", "modified_ms", "synced", "unsynced")
 
     def __init__(self) -> None:
         self.data = bytearray()
@@ -70,8 +70,6 @@ class Inode:
         self.bad: set[int] = set()
         """The sectors that cannot be read until they are written again."""
         self.modified_ms = 0
-        self.write_error = 0
-        """The errno of a write-behind that could not be written, with which the next change or sync fails."""
 
     def apply(self, position: int, data: bytes | None) -> None:
         """Write or truncate in the page cache."""
@@ -165,29 +163,10 @@ class SimDisk:
             if error is not None:
                 return self.fail_now(effect, error, 0.5)
         try:
-            if effect_type in (Write, Sync, Truncate):
-                self._raise_write_error(effect)
             return self._performers[effect_type](effect)
         except OSError as os_error:
             error_number = os_error.errno or errno.EIO
             return Failed(effect.file, effect.token, op, error_number, str(os_error.strerror))
-
-    def _raise_write_error(self, effect: DiskEffect) -> None:
-        """Report the failure of an earlier write-behind: once, or for as long as the volume is full."""
-        inode = self.files.get(effect.file)
-        if inode is None or not inode.write_error or (isinstance(effect, Write) and effect.is_behind):
-            return
-        error = inode.write_error
-        if self.volume is None or self.volume.free_bytes(self._used_bytes()) > 0:
-            inode.write_error = 0
-        raise OSError(error, "a write-behind has failed")
-
-    def _fail_later(self, effect: Write, error: int) -> Written:
-        """Fail a write-behind. Its bytes stay readable, and only a later operation reports the error."""
-        inode = self.inode(effect.file)
-        self.append_behind(inode, effect)
-        inode.write_error = error
-        return Written(effect.file, effect.token)
 
     def append_behind(self, inode: Inode, effect: Write) -> None:
         """Make the bytes of a write-behind visible. It cannot fail; `DiskScheduler` decides whether they last."""
@@ -197,8 +176,6 @@ class SimDisk:
     def fail_now(self, effect: DiskEffect, error: int, share: float) -> DiskEvent:
         """Fail one effect with its side effects: a `share` of a write is applied, and a sync drops its dirty pages."""
         if isinstance(effect, Write) and effect.file in self.files:
-            if effect.is_behind:
-                return self._fail_later(effect, error)
             data = b"".join(effect.buffers)
             self.inode(effect.file).apply(effect.position, data[: int(share * len(data))])
         if isinstance(effect, Sync) and effect.file in self.files:
@@ -236,7 +213,7 @@ class SimDisk:
             inode = self.files[name]
             if inode is not None:
                 inode.data = _survivor(inode, rng, mode)
-                inode.synced, inode.unsynced, inode.write_error = bytearray(inode.data), [], 0
+                inode.synced, inode.unsynced = bytearray(inode.data), []
 
     def wipe(self) -> None:
         """Remove all files and directories."""
@@ -370,8 +347,6 @@ class SimDisk:
             self._put(effect.file, inode)
         buffers = effect.buffers
         if self.volume is not None and not self.volume.admits(effect, len(inode.data), self._used_bytes()):
-            if effect.is_behind:
-                return self._fail_later(effect, errno.ENOSPC)
             if (fitting := blocks_bytes(len(inode.data)) - effect.position) > 0:
                 inode.apply(effect.position, b"".join(buffers)[:fitting])
             raise OSError(errno.ENOSPC, "no space left")

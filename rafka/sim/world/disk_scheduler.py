@@ -4,9 +4,10 @@ Operations on one file run in submission order, each at its own time; operations
 order. Completions are delayed and can overtake each other, except for the syncs of one file. When the process dies,
 a prefix of each file's pending operations still runs, because the kernel had already accepted it.
 
-A write-behind (`Write.is_behind`) is visible at once. It counts as being in the process's memory until the next
-operation on its file. A change or a sync then fails if the disk refuses writes at that time. A process that dies
-loses any suffix of such bytes.
+A broker of release 0.3.0 leaves the buffering of appends to its driver. Such a *write-behind*, a Write to a segment
+without a token, is visible at once. It counts as being in the process's memory until the next operation on its file.
+A change or a sync then fails if the disk refuses writes at that time. A process that dies loses any suffix of such
+bytes.
 
 A disk that hangs (`DiskScheduler.hang`) holds operations back until it is healed, however long that takes.
 
@@ -21,6 +22,7 @@ from typing import Any, Protocol
 
 from rafka.core.effects import DiskEffect, MakeDir, Measure, Read, Rename, Sync, SyncDir, Truncate, Write
 from rafka.core.events import DiskEvent, Failed, Loaded, Measured, Synced, Written
+from rafka.core.log.segment import SUFFIX
 from rafka.core.time_units import MS
 from rafka.core.types import NO_ANSWER
 from rafka.sim.faults import FaultSchedule, Source, no_faults
@@ -120,7 +122,7 @@ class DiskScheduler:
 
     def submit(self, effect: DiskEffect) -> None:
         """Schedule an operation. Its completion is reported if it has a token or fails."""
-        if type(effect) is Write and effect.is_behind:
+        if type(effect) is Write and not effect.token and effect.file.endswith(SUFFIX):
             self._write_behind(effect)
             return
         now = self._clock.time_ns

@@ -15,11 +15,11 @@ from rafka.core.errors import CorruptRecord
 from rafka.core.log import log_start
 from rafka.core.log.compaction import cleaner, record_filter, swap
 from rafka.core.log.formats import checkpoint
+from rafka.core.log.head import Head
 from rafka.core.log.log import Log
 from rafka.core.log.read import index_loader
 from rafka.core.log.recovery import loader, recovery_point
 from rafka.core.log.retention import expired
-from rafka.core.log.state import LogState
 from rafka.core.node.log_manager import LogManager
 from rafka.core.types import Now
 from rafka.sim.zoo.registry import Plant, family, without
@@ -323,7 +323,7 @@ def _vouches_early(plant: Plant) -> None:
             plant.hit()
         return synced
 
-    plant.patch(LogState, "segment_synced_offset", segment_synced_offset)
+    plant.patch(Head, "segment_synced_offset", segment_synced_offset)
 
 
 @bug(

@@ -14,7 +14,7 @@ from typing import Any
 
 from rafka.core.effects import Sync
 from rafka.core.events import Failed, Synced, Written
-from rafka.core.log import writer
+from rafka.core.log import write_behind, writer
 from rafka.core.log.compaction import swap
 from rafka.core.log.formats.journal import FRAME, path_of
 from rafka.core.log.journal import replay
@@ -45,8 +45,8 @@ def _acks_before_sync(plant: Plant) -> None:
     def completed(original: Any, journal: Any, event: Any, now: Now) -> None:
         if isinstance(event, Written):
             plant.hit()
-            for log, chunk in journal._frame:
-                writer.on_journalled(log, chunk.end_offset)
+            for entry in journal._frame:
+                writer.on_journalled(entry.log, entry.end_offset)
         original(journal, event, now)
 
     plant.patch(Journal, "completed", completed)
@@ -104,14 +104,33 @@ def _overtakes_direct_write(plant: Plant) -> None:
     think_ms=2,
 )
 def _acks_write_behind(plant: Plant) -> None:
-    def mark_written(original: Any, log: Any, write: Any) -> None:
-        original(log, write)
-        if write.is_journalled:
-            plant.hit()
-            log.journal.writes.pop()
-            writer.on_journalled(log, write.end_offset)
+    def skip_journal(original: Any, log: Any, *batch: Any) -> None:
+        original(log, *batch)
+        plant.hit()
+        log.journal.entries.remove(log.journal_entry)
+        log.journal_entry = None
+        writer.on_journalled(log, log.written_offset)
 
-    plant.patch(writer, "_mark_written", mark_written)
+    plant.patch(writer, "write_behind", skip_journal)
+
+
+@bug(
+    "J14",
+    "here",
+    "a checkpoint syncs a segment before its buffered batches are written",
+    "LO1",
+    faults=("proc.kill",),
+    writes_behind=True,
+    think_ms=2,
+)
+def _syncs_before_buffer(plant: Plant) -> None:
+    def needed_end(original: Any, buffer: Any, effect: Any) -> Any:
+        if isinstance(effect, Sync):
+            plant.hit()
+            return 0
+        return original(buffer, effect)
+
+    plant.patch(write_behind, "_needed_end", needed_end)
 
 
 # ---- checkpoints ---------------------------------------------------------------------------------------

@@ -56,7 +56,7 @@ def _narrow_window(plant: Plant) -> None:
             plant.hit()
             producers._states[header.producer_id] = packed((epoch, batches[-1:], appended_ms))
 
-    plant.patch(Producers, "update", update)
+    plant.patch(Producers, "update_written", update)
 
 
 @bug("T04", "KAFKA-7692", "the sequence after 2^31 - 1 is expected to be 2^31", "TX1", "LO2")

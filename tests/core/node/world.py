@@ -10,7 +10,7 @@ from rafka.core.api.create_topics_request import (
     CreateTopicsRequest,
 )
 from rafka.core.config.settings import Settings
-from rafka.core.effects import Close, Fill, Listen, Note, Pause, Resume, Send, Stop, one_by_one
+from rafka.core.effects import Close, Fill, Listen, Note, Pause, Resume, Send, Stop
 from rafka.core.events import Connected, Disconnected, Failed, Listening, Received
 from rafka.core.message import decode
 from rafka.core.node.node import Node, NodeIdentity
@@ -180,7 +180,7 @@ class World:
     def turn(self):
         """Take one turn, and return its effects."""
         self.server.tick(self.now)
-        effects = one_by_one(self.server.drain())
+        effects = self.server.drain()
         self.server.check()
         for effect in effects:
             self.perform(effect)

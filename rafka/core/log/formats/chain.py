@@ -118,6 +118,12 @@ def chained(chain: int, batch: Buffer) -> int:
     return summed(bytes(batch[:PREFIX_BYTES]), chain)
 
 
+@hot
+def chained_all(chain: int, batches: list[bytes]) -> int:
+    """Return the chain after several batches."""
+    return summed(b"".join([batch[:PREFIX_BYTES] for batch in batches]), chain)
+
+
 def encode(link: ChainLink, seed: int, base_offset: int) -> bytes:
     """Write a link of the segment at `base_offset` in the log with that seed."""
     content = _link.pack(

@@ -28,8 +28,8 @@ from rafka.core.log import writer
 from rafka.core.log.directory import ROOT, ensure
 from rafka.core.log.formats.journal import ENTRY, ID_BYTES, JOURNAL, frame, path_of
 from rafka.core.log.journal import replay
-from rafka.core.log.journal.queue import JournalQueue
-from rafka.core.log.state import NEVER, LogState, PendingWrite
+from rafka.core.log.journal.queue import JournalEntry, JournalQueue
+from rafka.core.log.state import NEVER, LogState
 from rafka.core.machine import Entropy, Outbox
 from rafka.core.script import Script, run
 from rafka.core.time_units import SECOND
@@ -58,6 +58,7 @@ SPREAD_NS_MAX: Final = 5 * SECOND
 """The longest time over which a busy node spreads the syncs of a checkpoint."""
 
 
+@hot
 class JournalFile:
     """One file of the journal."""
 
@@ -90,7 +91,7 @@ class Journal:
         self.out = out
         self.entropy = entropy
         self.file_bytes = file_bytes
-        self.queue: JournalQueue[LogState, PendingWrite] = JournalQueue()
+        self.queue = JournalQueue(out)
         self.queue.busy_until = 0 if busy_rate else NEVER
         self._busy_rate = busy_rate
         self._second_end = 0
@@ -119,8 +120,8 @@ class Journal:
         """Whether writes were queued at the last `purge`, so that the file which receives them must be purged too."""
         self._paused_until = 0
         self._retry_at = 0
-        self._frame: list[tuple[LogState, PendingWrite]] = []
-        """The writes in the frame that is being synced."""
+        self._frame: list[JournalEntry] = []
+        """The entries of the frame that is being synced."""
         self._frame_file: JournalFile | None = None
         """The file of that frame; None if no frame is in flight."""
         self._unanswered = 0
@@ -141,7 +142,7 @@ class Journal:
 
         That includes the old frames that a reused file has yet to overwrite.
         """
-        self._purges_next_frame = bool(self.queue.writes)
+        self._purges_next_frame = bool(self.queue.entries)
         for file in self.files:
             file.is_purged = file.is_purged or file.is_reused or file.size_bytes > 0
         self.queue.is_checkpoint_due = self.queue.is_checkpoint_due or self.is_purging
@@ -163,7 +164,7 @@ class Journal:
         if queue.is_disk_full:
             queue.is_disk_full = False
             self._pause(now)
-        if queue.writes and self._frame_file is None:
+        if queue.entries and self._frame_file is None:
             self._write_frame(now)
         if (self._spare is None or self._needs_checkpoint_now()) and self.is_active and not self._is_working:
             self._maintain(now)
@@ -181,34 +182,40 @@ class Journal:
     @hot
     def _write_frame(self, now: Now) -> None:
         queue, file, out = self.queue, self._open, self.out
-        writes: list[tuple[LogState, PendingWrite]] = queue.writes
-        queue.writes = []
+        entries = queue.take_entries()
         is_purged, self._purges_next_frame = self._purges_next_frame, False
         if file is None or not queue.is_open:
-            self._give_back(writes, now)
+            self._give_back(entries, now)
             return
-        self._count_writes(len(writes), now)
+        self._count_writes(len(entries), now)
         if is_purged:
             file.is_purged = queue.is_checkpoint_due = True
         parts: list[Buffer] = []
-        for log, write in writes:
-            path = write.segment.file.encode()
-            parts.append(ENTRY.pack(write.position, write.size_bytes, len(path)))
+        for entry in entries:
+            path = entry.segment.file.encode()
+            parts.append(ENTRY.pack(entry.position, entry.size_bytes, len(path)))
             parts.append(path)
-            parts += write.buffers
-            if log not in file.logs:
-                file.logs[log] = write.segment.base_offset
-                if log.config.cleanup_compact and _has_rolled_after(log, write):
-                    # The checkpoint that the roll asked for, for the cleaner, may have begun before this write.
-                    queue.is_checkpoint_due = True
+            parts += entry.batches
+            if entry.log.journal_file_number != queue.file_number:
+                self._add_log(file, entry)
         buffers = frame(file.id, parts)
         out.effects.append(Write(file.path, file.size_bytes, buffers, out.token(self), precedes_sync=True))
         out.effects.append(Sync(file.path, out.token(self)))
-        self._frame, self._frame_file, self._unanswered = writes, file, 2
+        self._frame, self._frame_file, self._unanswered = entries, file, 2
         if self._expire not in out.alarms:
             out.alarms.set(self._expire, MonoNs(now.mono + AGE_NS))
         file.size_bytes += len(buffers[0]) + len(buffers[1])
         queue.is_open = file.size_bytes < 2 * self.file_bytes
+
+    def _add_log(self, file: JournalFile, entry: JournalEntry) -> None:
+        """Note a log's first entry in the open file."""
+        log = entry.log
+        log.journal_file_number = self.queue.file_number
+        file.logs[log] = entry.segment.base_offset
+        has_rolled = entry.segment is not log.active and log.direct_offset > entry.end_offset
+        if has_rolled and log.config.cleanup_compact:
+            # The checkpoint that the roll asked for, for the cleaner, may have begun before this write.
+            self.queue.is_checkpoint_due = True
 
     @hot
     def _count_writes(self, count: int, now: Now) -> None:
@@ -228,17 +235,18 @@ class Journal:
             self._frame_file.is_sealed = True
             self._warn(StorageError(event.op, event.file, event.errno, event.text))
             self._pause(now)
-            writes, self._frame = self._frame, []
-            self._give_back(writes, now)
+            entries, self._frame = self._frame, []
+            self._give_back(entries, now)
         if not self._unanswered:
-            for log, write in self._frame:
-                writer.on_journalled(log, write.end_offset)
+            for entry in self._frame:
+                writer.on_journalled(entry.log, entry.end_offset)
             self._frame, self._frame_file = [], None
 
-    def _give_back(self, writes: list[tuple[LogState, PendingWrite]], now: Now) -> None:
+    def _give_back(self, entries: list[JournalEntry], now: Now) -> None:
         """Let the logs sync these writes in their own segments, because the journal cannot."""
-        for log, write in writes:
-            log.direct_offset = max(log.direct_offset, write.end_offset)
+        for entry in entries:
+            log = entry.log
+            log.direct_offset = max(log.direct_offset, entry.end_offset)
             writer.flush(log, now)
         self.update_held(now)
 
@@ -289,6 +297,7 @@ class Journal:
         if previous is not None and not is_asked_for and previous.size_bytes < self.file_bytes:
             return
         self._closed, self._open = previous, None
+        queue.file_number += 1
         if is_wanted:
             self._open, self._spare = self._spare, None
         elif previous is None:
@@ -411,16 +420,11 @@ class Journal:
         for file in self.files:
             for log, base_offset in file.logs.items():
                 held.setdefault(log.directory, base_offset)
-        for log, write in queue.writes:
-            held.setdefault(log.directory, write.segment.base_offset)
+        for entry in queue.entries:
+            held.setdefault(entry.log.directory, entry.segment.base_offset)
         blocked, queue.blocked = queue.blocked, {}
         for log in blocked:
             writer.flush(log, now)
-
-
-def _has_rolled_after(log: LogState, write: PendingWrite) -> bool:
-    """Whether the log has begun to write a later segment."""
-    return write.segment is not log.active and log.direct_offset > write.end_offset
 
 
 def _error_of(script: Script[None]) -> Script[StorageError | None]:

@@ -17,7 +17,7 @@ from rafka.core.log.read.trust import review_trust
 from rafka.core.log.segment import LINK_BYTES_APART, BatchLocation
 from rafka.core.log.state import LogState
 from rafka.core.script import Script
-from rafka.core.types import FileSlice, Now
+from rafka.core.types import FileSlice, Now, Piece
 from rafka.speedups import hot
 
 READS_FILLERS_FROM = 12
@@ -124,6 +124,28 @@ def newest_slice(log: LogState, offset: int, end_offset: int, now: Now) -> FileS
     if start is None or end is None or offset < segment.base_offset or start < segment.trusted_from:
         return None
     return FileSlice(segment.file, start, end - start)
+
+
+@hot
+def sendable(log: LogState, pieces: list[Piece]) -> bytes | list[Piece]:
+    """Return slices in the form for a response: what their file does not have yet comes from memory."""
+    buffer = log.buffer
+    if buffer is None:
+        return pieces
+    result: list[Piece] = []
+    for piece in pieces:
+        assert isinstance(piece, FileSlice)
+        end = piece.position + piece.length
+        if end <= buffer.start or piece.file != buffer.segment.file:
+            result.append(piece)
+        elif piece.position < buffer.start:
+            result.append(FileSlice(piece.file, piece.position, buffer.start - piece.position))
+            result.append(buffer.read(buffer.start, end))
+        elif len(pieces) == 1:
+            return buffer.read(piece.position, end)
+        else:
+            result.append(buffer.read(piece.position, end))
+    return result
 
 
 @hot

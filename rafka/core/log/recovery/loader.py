@@ -479,7 +479,7 @@ class _LogLoader:
         else:
             segment.start = self.log.seed
             segment.flags = BEGINS_ANEW if segment.base_offset else 0
-        segment.chain = segment.start
+        segment.set_chain(segment.start)
 
     def _check_chain(self, segment: Segment, link: ChainLink) -> None:
         """Compare a completely read segment with its last link."""

@@ -355,6 +355,7 @@ class FetchHandler:
             if data is None:
                 continue
             row = PartitionRead(entry, partition, data)
+            row.is_loaded = attempt.loads is not None and attempt.loads[-1].data is data
             if row.is_refused:
                 attempt.work += SLOW_WORK
                 attempt.is_urgent = attempt.is_urgent or entry.key not in missing

@@ -68,7 +68,7 @@ class FetchResponder:
             if fetch.replica_id < 0 and data.log_start_offset > 0:
                 data.log_start_offset = partition.log.earliest_offset
             if row.size_bytes:
-                self._count_served(fetch, row, partition, attempt.at)
+                self._serve_records(fetch, row, partition, attempt.at)
             elif (
                 fetch.replica_id >= 0
                 and entry.session is not None
@@ -78,10 +78,15 @@ class FetchResponder:
         return fetch_response(fetch.context.session_id, topics, list(leaders.values()) if leaders else [])
 
     @hot
-    def _count_served(self, fetch: DelayedFetch, row: PartitionRead, partition: Partition, now: Now) -> None:
-        """Count the records served. A repeated fetch may mean corrupt data, so the log verifies that range."""
-        log, offset = partition.log, row.entry.wanted.fetch_offset
-        if self.repeats.is_repeat(fetch.conn, fetch.replica_id, row.entry.key, offset):
+    def _serve_records(self, fetch: DelayedFetch, row: PartitionRead, partition: Partition, now: Now) -> None:
+        """Make the slices ready to be sent, and count their bytes."""
+        log, data, offset = partition.log, row.data, row.entry.wanted.fetch_offset
+        is_buffered = False
+        if isinstance(data.records, list) and not row.is_loaded:
+            data.records = log.sendable(data.records)
+            is_buffered = isinstance(data.records, bytes)
+        # A repeated fetch may mean that the file is corrupt, so the log verifies that range.
+        if not is_buffered and self.repeats.is_repeat(fetch.conn, fetch.replica_id, row.entry.key, offset):
             log.verify(offset, row.size_bytes, now)
         if fetch.replica_id < 0:
             log.traffic.fetched_bytes += row.size_bytes

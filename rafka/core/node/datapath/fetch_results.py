@@ -17,6 +17,7 @@ from rafka.core.api.fetch_response import (
 )
 from rafka.core.errors import ErrorCode
 from rafka.core.log.log import Log
+from rafka.core.pieces import total_size
 from rafka.core.replication.fetch_session import SessionEntry, SessionKey
 from rafka.core.replication.partition import Partition
 from rafka.core.types import ZERO_UUID, FileSlice, Uuid
@@ -35,7 +36,16 @@ class PartitionRead:
     denied.
     """
 
-    __slots__ = ("data", "entry", "generation", "is_refused", "partition", "size_bytes", "version")
+    __slots__ = (
+        "data",
+        "entry",
+        "generation",
+        "is_loaded",
+        "is_refused",
+        "partition",
+        "size_bytes",
+        "version",
+    )
 
     @hot
     def __init__(self, entry: SessionEntry, partition: Partition | None, data: PartitionData) -> None:
@@ -45,6 +55,8 @@ class PartitionRead:
         self.size_bytes = records_size(data)
         self.is_refused = data.error_code != 0 or data.diverging_epoch.epoch != -1
         """Whether the result is an error or a diverging epoch."""
+        self.is_loaded = False
+        """Whether the slices are read into memory before the response is sent."""
         self.version = 0 if partition is None else partition.version
         """The partition's change counter at the time of the read."""
         self.generation = 0 if partition is None else partition.log.generation
@@ -147,11 +159,7 @@ def records_size(data: PartitionData) -> int:
     records = data.records
     if not isinstance(records, list):
         return 0 if records is None else len(records)
-    size_bytes = 0
-    for piece in records:  # cheaper than `sum` over a generator
-        if isinstance(piece, FileSlice):
-            size_bytes += piece.length
-    return size_bytes
+    return total_size(records)
 
 
 @hot

@@ -381,7 +381,7 @@ class ShareFetchHandler:
         )
         lock_ms = group_config(self.context.image, session.group_id).share_record_lock_duration_ms
         reply = Reply(event.conn, event.correlation, build(outcomes, self.manager.hints, lock_ms))
-        if reads := _slice_loads(reply.body, delayed):
+        if reads := _prepare_slices(reply.body, delayed):
             self._loaded.send(reply, reads, is_native=delayed.is_native)
         else:
             self.context.out.effects.append(reply)
@@ -396,7 +396,8 @@ class ShareFetchHandler:
         )
 
 
-def _slice_loads(response: object, delayed: DelayedShareRequest) -> list[SliceLoad]:
+def _prepare_slices(response: object, delayed: DelayedShareRequest) -> list[SliceLoad]:
+    """Make the slices of a response ready to be sent, and return those that must be loaded first."""
     sources = delayed.sources or {}
     topics = response.responses if isinstance(response, ShareFetchResponse) else []
     parts = (
@@ -405,11 +406,13 @@ def _slice_loads(response: object, delayed: DelayedShareRequest) -> list[SliceLo
         for data in topic.partitions
         if data.records
     )
-    return [
-        SliceLoad(partition, data)
-        for partition, data in parts
-        if delayed.is_native or partition.log.needs_load(data.acquired_records[0].first_offset)
-    ]
+    loads = []
+    for partition, data in parts:
+        if delayed.is_native or partition.log.needs_load(data.acquired_records[0].first_offset):
+            loads.append(SliceLoad(partition, data))
+        elif isinstance(data.records, list):
+            data.records = partition.log.sendable(data.records)
+    return loads
 
 
 def _acknowledgements(request: _Request) -> dict[TopicIdPartition, list[AnyAcknowledgementBatch]]:
