@@ -90,7 +90,7 @@ class LogEvents:
         if partition.purges:
             self._queries.moved(partition)
         # Parked fetches of consumers, and of followers.
-        if partition.readers or partition.copiers:
+        if partition.readers:
             self._fetches.moved(partition)
         if self._hooks.on_log_moved:
             for hook in self._hooks.on_log_moved:

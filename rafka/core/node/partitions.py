@@ -164,7 +164,7 @@ class Partitions:
             self._traffic.pop(partition.topic_id, None)
             del self._by_log[partition.log]
             self.history.forget(partition.log)
-            partition.changed()
+            partition.close()
         return closed
 
     def remove(self, partition: Partition) -> None:
@@ -172,7 +172,7 @@ class Partitions:
         indexes = self._by_name[partition.topic]
         del indexes[partition.index], self._by_log[partition.log]
         self.history.forget(partition.log)
-        partition.changed()
+        partition.close()
         if not indexes:
             del self._by_name[partition.topic]
             self._by_id.pop(partition.topic_id, None)
@@ -210,7 +210,7 @@ class Partitions:
         log = partition.log
         # Only followers fetch uncommitted records. The commit wakes the sessions of consumers.
         if partition.role is not None:
-            partition.wake_watchers()
+            partition.wake_readers()
         if log.config.is_restoring and log.config.is_mirrored:  # the batch keeps its offsets and leader epoch
             log.append_as_follower([(view, header)], now, is_leader=True)
             offset = header.base_offset

@@ -12,9 +12,7 @@ Epoch n is followed by n + 1, and the largest int32 by 1. The broker rejects a w
 client starts again with a full fetch. Partitions that returned records move to the end of the session, so that full
 responses do not starve the other partitions.
 
-A session may have thousands of partitions, and a record in any of them completes its fetch. So a fetch reads only
-the entries that are *awake*. An entry whose client knows everything is *idle* until a request names it or its
-partition changes.
+`session_entry.py` explains how a fetch skips the partitions that have not changed.
 
 Sessions cost memory, so the cache holds at most `slots_max`. A full cache evicts the least recently used session if
 it has been unused for `eviction_ms`, or else a session of the *party* that has the most: the parties are the
@@ -26,14 +24,14 @@ Source: KIP-227; Kafka's FetchSession, FetchManager (without the eviction of sma
 """
 
 from collections import Counter
-from collections.abc import Callable, Container, Iterable
+from collections.abc import Callable, Iterable
 from operator import attrgetter
 
-from rafka.core.api.fetch_request import FetchPartition, FetchRequest
+from rafka.core.api.fetch_request import FetchRequest
 from rafka.core.errors import ErrorCode
 from rafka.core.machine import Entropy
-from rafka.core.replication.leader import RemoteReplica
 from rafka.core.replication.partition import Partition
+from rafka.core.replication.session_entry import SessionEntry, SessionKey
 from rafka.core.shape import field, mutable
 from rafka.core.time_units import MS
 from rafka.core.types import ZERO_UUID, MonoNs, Now, Ticket
@@ -48,98 +46,11 @@ UNKNOWN_PARTITIONS_MAX = 100
 _TOPIC_LENGTH_MAX = 249
 _FOLLOWERS = "followers"
 _KEY = attrgetter("key")
-_RANK = attrgetter("rank")
-
-SessionKey = tuple[str | bytes, int]
-"""The topic name (or id, if the request version uses ids) and the partition index."""
 
 
 @hot
 @mutable(repr=False)
-class SessionEntry:
-    """One partition of a fetch or of a session."""
-
-    key: SessionKey
-    wanted: FetchPartition
-    """The parameters with which the client last named the partition."""
-    high_watermark: int = -1
-    """The high watermark, and below the log start offset, that were last sent to the client; -1: none yet."""
-    log_start_offset: int = -1
-    rank: int = 0
-    """Entries are read in the order of their ranks."""
-    session: "_Session | None" = None
-    """None if the entry belongs to one fetch alone."""
-    idle_in: Partition | None = None
-    """The partition that it watches while it is idle. The remaining fields count only then."""
-    copy: RemoteReplica | None = None
-    """The leader's state of the follower, if one fetches."""
-    version: int = 0
-    """The partition's version, and below its log end offset, when the entry became idle."""
-    log_end_offset: int = 0
-
-    @hot
-    def rest(self, partition: Partition, copy: RemoteReplica | None) -> None:
-        """Become idle, and have the partition wake this entry when it changes."""
-        assert self.session is not None
-        del self.session.awake[self]
-        self.idle_in, self.copy = partition, copy
-        self.version, self.log_end_offset = partition.version, partition.log.log_end_offset
-        partition.watch(self)
-
-    @hot
-    def rest_if_settled(self, partition: Partition, node_id: int) -> None:
-        """Become idle if this follower has everything, and no request waits for its next fetch."""
-        leading = partition.leading
-        if leading is not None and leading.is_settled(node_id) and not (partition.purges or partition.doubts):
-            self.rest(partition, leading.copies[node_id])
-
-    def wake(self) -> None:
-        """Wake the entry if it is idle."""
-        if self.idle_in is not None:
-            self.idle_in.unwatch(self)
-            self.on_partition_changed()
-
-    @hot
-    def on_partition_changed(self) -> None:
-        """See `PartitionWatcher`. A parked fetch of the session now waits in the partition, as if it had read it."""
-        partition, session = self.idle_in, self.session
-        assert partition is not None
-        assert session is not None
-        self.idle_in = None
-        session.awake[self] = None
-        fetch = session.current
-        if fetch is not None and fetch.ticket and fetch.ticket not in fetch.retried_soon:
-            # A consumer has nothing to get from an append or a follower's progress that commits no record.
-            seen = self.log_start_offset, self.high_watermark, self.high_watermark
-            fetch.wait_in(partition, seen if self.copy is None else None)
-            if fetch.on_change is not None:
-                fetch.on_change(fetch.ticket)
-
-    @hot
-    def poll(self, broker_epoch: int, now: Now | None) -> None:
-        """Wake the entry if its partition or its follower has changed without reporting it.
-
-        `broker_epoch` is the follower's. If the entry stays idle and `now` is given, this counts as a fetch by the
-        follower.
-        """
-        partition, copy = self.idle_in, self.copy
-        if partition is None:
-            return
-        log = partition.log
-        if (
-            partition.version != self.version
-            or log.log_end_offset != self.log_end_offset
-            or log.log_start_offset != self.log_start_offset
-            or (copy is not None and copy.broker_epoch != broker_epoch)
-        ):
-            self.wake()
-        elif copy is not None and now is not None:
-            copy.fetched_again(now)
-
-
-@hot
-@mutable(repr=False)
-class _Session:
+class FetchSession:
     """One cached fetch session."""
 
     session_id: int
@@ -150,7 +61,8 @@ class _Session:
     """The epoch that the next request must carry."""
     tenant: str = ""
     party: str = ""
-    awake: dict[SessionEntry, None] = field(factory=dict)
+    woken: list[SessionEntry] = field(factory=list)
+    """The entries that are awake, and those that have become idle or were removed since the last call of `awake`."""
     current: "FetchContext | None" = None
     """The fetch that has no response yet."""
     last_rank: int = 0
@@ -160,28 +72,50 @@ class _Session:
     """The topics of all entries, for the authorizer; None if they must be listed again."""
 
     def add(self, entry: SessionEntry) -> None:
+        """Add an entry, which is read after all others."""
         self.topics = None
         self.last_rank += 1
-        entry.rank, entry.session = self.last_rank, self
+        entry.rank, entry.session, entry.is_listed = self.last_rank, self, True
         self.partitions[entry.key] = entry
-        self.awake[entry] = None
+        self.woken.append(entry)
 
     def remove(self, key: SessionKey) -> None:
+        """Remove an entry, if it exists."""
         self.topics = None
         entry = self.partitions.pop(key, None)
         if entry is not None:
-            entry.wake()
-            del self.awake[entry]
+            entry.session, entry.is_idle = None, False
+            entry.leave()
+
+    @hot
+    def awake(self) -> list[SessionEntry]:
+        """Return the entries that are awake, in order."""
+        entries: list[SessionEntry] = []
+        is_sorted, previous_rank = True, 0
+        for entry in self.woken:
+            entry.is_listed = not entry.is_idle and entry.session is self
+            if entry.is_listed:
+                is_sorted = is_sorted and entry.rank > previous_rank
+                previous_rank = entry.rank
+                entries.append(entry)
+        if not is_sorted:
+            entries.sort(key=_rank_of)
+        self.woken = entries[:]
+        return entries
 
     def release(self) -> list[SessionEntry]:
         """Let go of all entries, and return them in order. A fetch without a response keeps them."""
-        entries = sorted(self.partitions.values(), key=_RANK)
+        entries, fetch = sorted(self.partitions.values(), key=_rank_of), self.current
         for entry in entries:
             entry.wake()
             entry.session = None
-        self.awake.clear()
-        if self.current is not None:
-            self.current.own = entries
+            if fetch is not None and fetch.ticket:
+                entry.own_fetch = fetch
+            else:
+                entry.leave()
+        self.woken.clear()
+        if fetch is not None:
+            fetch.own = entries
             self.current = None
         return entries
 
@@ -194,25 +128,24 @@ class _Session:
 @hot
 @mutable(repr=False)
 class FetchContext:
-    """One fetch: the partitions to read, those in which it waits, and the filter for the response."""
+    """One fetch: the partitions to read, its wait, and the filter for the response."""
 
     own: list[SessionEntry]
     """Its entries, unless it is the current fetch of a session."""
     session_id: int
     """For the response; 0: no session."""
-    _session: _Session | None = None
+    _session: FetchSession | None = None
     _is_incremental: bool = False
     ticket: Ticket = Ticket(0)
     """Identifies the fetch while it waits for data; 0 otherwise."""
     is_follower: bool = False
-    _waits_in: list[Partition] = field(factory=list)
     on_change: Callable[[Ticket], None] | None = None
     """If set, it is called when an idle entry wakes during the present wait."""
-    retried_soon: Container[Ticket] = ()
-    """The tickets of the node's parked fetches that are due for another attempt, and so need no further wake-up."""
+    is_woken: bool = False
+    """Whether a partition has ended the present wait, so that further changes need not."""
 
     @hot
-    def _shared(self) -> _Session | None:
+    def _shared(self) -> FetchSession | None:
         """Return the session if this is its current fetch, which uses the session's entries in place of its own."""
         session = self._session
         return session if session is not None and session.current is self else None
@@ -227,7 +160,7 @@ class FetchContext:
     def is_idle(self) -> bool:
         """Whether this is the current fetch of a session whose entries are all idle."""
         session = self._shared()
-        return session is not None and not session.awake
+        return session is not None and not session.awake()
 
     @hot
     def __len__(self) -> int:
@@ -252,9 +185,7 @@ class FetchContext:
     def awake(self) -> list[SessionEntry]:
         """Return the entries to read, in order."""
         session = self._shared()
-        if session is None:
-            return self.own
-        return sorted(session.awake, key=_RANK) if len(session.awake) > 1 else list(session.awake)
+        return self.own if session is None else session.awake()
 
     @hot
     def poll(self, cuts: int, broker_epoch: int, now: Now | None) -> None:
@@ -265,24 +196,23 @@ class FetchContext:
         session = self._shared()
         if session is not None and (self.is_follower or session.cuts != cuts):
             session.cuts = cuts
-            if len(session.awake) < len(session.partitions):
-                for entry in session.partitions.values():
-                    entry.poll(broker_epoch, now)
+            for entry in session.partitions.values():
+                entry.poll(broker_epoch, now)
 
     @hot
-    def wait_in(self, partition: Partition, seen: tuple[int, ...] | None) -> None:
-        """Wait for a change in a partition. `seen` is the visible offsets so far; with None, any change wakes the
-        fetch.
-        """
-        self._waits_in.append(partition)
-        (partition.copiers if self.is_follower else partition.readers)[self.ticket] = seen
+    def wait_in(self, entry: SessionEntry, partition: Partition) -> None:
+        """Wait until an entry's partition has news."""
+        if entry.session is None:
+            entry.join(partition)
+            entry.own_fetch = self
+        entry.note_offsets(partition, is_follower=self.is_follower)
 
     @hot
     def stop_waiting(self) -> None:
-        """Take the ticket out of every partition."""
-        for partition in self._waits_in:
-            (partition.copiers if self.is_follower else partition.readers).pop(self.ticket, None)
-        self._waits_in.clear()
+        """End the wait in all partitions."""
+        for entry in self.own:
+            entry.leave()
+        self.is_woken = False
         self.on_change = None
         self.ticket = Ticket(0)
 
@@ -351,7 +281,7 @@ class FetchSessions:
     """max.incremental.fetch.session.cache.slots."""
     eviction_ms: int = 120_000
     """The idle time after which a session may be evicted (Kafka: min.incremental.fetch.session.eviction.ms)."""
-    _sessions: dict[int, _Session] = field(factory=dict)
+    _sessions: dict[int, FetchSession] = field(factory=dict)
     """By id, least recently used first."""
     _parties: Counter[str] = field(factory=Counter)
     """The number of sessions of each party."""
@@ -404,9 +334,11 @@ class FetchSessions:
             assert session_id == session.session_id != NO_SESSION
             assert 1 <= session.epoch <= INT32_MAX
             assert session.partitions, "an empty session is no session"
-            assert session.awake.keys() == {
-                entry for entry in session.partitions.values() if entry.idle_in is None
-            }
+            woken = set(session.woken)
+            for entry in session.partitions.values():
+                assert entry.is_listed == (entry in woken)
+                assert entry.partition is not None if entry.is_idle else entry.is_listed
+                assert entry.partition is None or entry.partition.readers[entry.reader_index] is entry
 
     def _create(
         self,
@@ -422,7 +354,7 @@ class FetchSessions:
         session_id = NO_SESSION
         while session_id == NO_SESSION or session_id in self._sessions:
             session_id = 1 + self.entropy.below(INT32_MAX)
-        session = _Session(session_id, uses_topic_ids, {}, now.mono, tenant=tenant, party=party)
+        session = FetchSession(session_id, uses_topic_ids, {}, now.mono, tenant=tenant, party=party)
         for entry in entries:
             session.add(entry)
         self._sessions[session_id] = session
@@ -446,7 +378,7 @@ class FetchSessions:
         self._close(oldest)
         return True
 
-    def _close(self, session: _Session) -> None:
+    def _close(self, session: FetchSession) -> None:
         session.release()
         del self._sessions[session.session_id]
         self._parties[session.party] -= 1
@@ -455,7 +387,7 @@ class FetchSessions:
 
     @hot
     def _update(
-        self, session: _Session, request: FetchRequest, hosted: int, now: Now
+        self, session: FetchSession, request: FetchRequest, hosted: int, now: Now
     ) -> FetchContext | ErrorCode:
         if session.current is not None:
             session.overtake()
@@ -467,8 +399,7 @@ class FetchSessions:
                     session.add(SessionEntry((name, wanted.partition), wanted))
                 else:
                     entry.wanted = wanted
-                    if entry.idle_in is not None:
-                        entry.wake()
+                    entry.wake()
         if request.forgotten_topics_data:
             for key in _forgotten(request, uses_topic_ids=session.uses_topic_ids):
                 session.remove(key)
@@ -484,6 +415,11 @@ class FetchSessions:
         self._sessions[session.session_id] = session  # at the end: the most recently used
         context = session.current = FetchContext([], session.session_id, session, _is_incremental=True)
         return context
+
+
+@hot
+def _rank_of(entry: SessionEntry) -> int:
+    return entry.rank
 
 
 @hot

@@ -12,7 +12,7 @@ Sources: KIP-101, KIP-320; Kafka's `Partition`.
 """
 
 from collections.abc import Sequence
-from typing import Protocol
+from typing import TYPE_CHECKING
 
 from rafka.core.errors import ErrorCode
 from rafka.core.log.log import Log
@@ -25,8 +25,11 @@ from rafka.core.replication.leader import LeaderState, LiveBrokers, StoreCommits
 from rafka.core.replication.policy import ORDINARY, PartitionPolicy
 from rafka.core.script import Script
 from rafka.core.shape import value
-from rafka.core.types import Now, Ticket, Uuid
+from rafka.core.types import Now, Uuid
 from rafka.speedups import hot
+
+if TYPE_CHECKING:
+    from rafka.core.replication.session_entry import SessionEntry
 
 NO_NODE = -1
 
@@ -51,13 +54,6 @@ class LostRecords:
         return (start, self.end) if start < self.end else (0, 0)
 
 
-class PartitionWatcher(Protocol):
-    """An entry of a fetch session that is skipped until its partition changes."""
-
-    def on_partition_changed(self) -> None:
-        """Handle a change of the partition, which has forgotten this watcher."""
-
-
 @hot
 class Partition:
     """A partition of which this node has a replica.
@@ -68,18 +64,16 @@ class Partition:
         kept      appends that wait for the local disk only (acks=1); the same queue while there is one replica,
                   and in a diskless partition
         lines     these two queues, indexed by the acks of a Produce
-        readers   tickets of fetches that wait for records
-        copiers   the same for fetches by followers
-        watchers  fetch sessions that skip the partition until it changes
+        readers   entries of fetch sessions and of parked fetches, which are told of each change
         purges    DeleteRecords requests that wait for the low watermark
     """
 
     __slots__ = (
         "acks",
-        "copiers",
         "doubts",
         "following",
         "index",
+        "is_closed",
         "kept",
         "leader_epoch",
         "leader_id",
@@ -97,7 +91,6 @@ class Partition:
         "topic",
         "topic_id",
         "version",
-        "watchers",
     )
 
     def __init__(self, topic: str, topic_id: Uuid, index: int, log: Log) -> None:
@@ -117,10 +110,9 @@ class Partition:
         self.acks: OffsetWaiters[CommitWaiter] = OffsetWaiters()
         self.kept = self.acks
         self.lines = (self.acks, self.kept, self.acks)
-        self.readers: dict[Ticket, tuple[int, ...] | None] = {}
-        """Parked fetches of consumers, each with the `visible_offsets` that it saw; `copiers` has the followers'."""
-        self.copiers: dict[Ticket, tuple[int, ...] | None] = {}
-        self.watchers: dict[PartitionWatcher, None] | None = None
+        self.readers: list[SessionEntry] = []
+        self.is_closed = False
+        """Whether the node has stopped serving this object. Another may have taken its place."""
         self.purges: tuple[object, ...] = ()
         self.doubts: OffsetWaiters[CommitWaiter] = OffsetWaiters()
         """Produce errors that are held back until it is proved that this node still led when they arose.
@@ -148,8 +140,9 @@ class Partition:
     @hot
     def high_watermark(self) -> int:
         """The offset after the last committed record."""
-        role = self.role
-        return self.log.durable_offset if role is None else role.high_watermark
+        if self.leading is not None:
+            return self.leading.high_watermark
+        return self.log.durable_offset if self.following is None else self.following.high_watermark
 
     @property
     @hot
@@ -256,34 +249,24 @@ class Partition:
         self.replicas = len(self.leading.isr.members)
         self.leading.isr_changed()
 
-    # ---- watchers ----------------------------------------------------------------------------------
-
-    @hot
-    def watch(self, watcher: PartitionWatcher) -> None:
-        """Wake a watcher at the next change."""
-        if self.watchers is None:
-            self.watchers = {}
-        self.watchers[watcher] = None
-
-    def unwatch(self, watcher: PartitionWatcher) -> None:
-        """Forget a watcher."""
-        assert self.watchers is not None
-        del self.watchers[watcher]
+    # ---- readers -----------------------------------------------------------------------------------
 
     @hot
     def changed(self) -> None:
         """Note that a fetch may get another response now."""
         self.version += 1
-        if self.watchers:
-            self.wake_watchers()
+        self.wake_readers()
 
     @hot
-    def wake_watchers(self) -> None:
-        """Wake all watchers, and forget them."""
-        watchers, self.watchers = self.watchers, None
-        if watchers is not None:
-            for watcher in watchers:
-                watcher.on_partition_changed()
+    def wake_readers(self) -> None:
+        """Wake the idle entries of fetch sessions."""
+        for reader in self.readers:
+            reader.wake()
+
+    def close(self) -> None:
+        """Make the readers look the partition up again."""
+        self.is_closed = True
+        self.changed()
 
     # ---- fencing -----------------------------------------------------------------------------------
 
@@ -301,7 +284,7 @@ class Partition:
             return ErrorCode.NOT_LEADER_OR_FOLLOWER
         log = self.log
         refusal = log.refuses(now)
-        if not self.policy.commits_by_replication:
+        if self.policy is not ORDINARY and not self.policy.commits_by_replication:
             return self.policy.append_refusal(self.stored, now) or refusal
         if not log.log_end_offset and log.awaits_remote:
             return ErrorCode.NOT_LEADER_OR_FOLLOWER  # it may have to continue records in the object store
@@ -325,13 +308,12 @@ class Partition:
         return self.log.lookup(offset) if follower is None else follower.verified_lookup(self.log, offset)
 
     @hot
-    def visible_offsets(self, *, to_follower: bool) -> tuple[int, ...]:
-        """Return the offsets that bound a fetch. While they stay the same, a healthy leader has nothing new for it."""
+    def visible_offsets(self, *, to_follower: bool) -> tuple[int, int, int]:
+        """Return the offsets that bound a fetch: the start, the end for read_committed, and the end."""
+        log = self.log
         if to_follower:
-            return self.log.log_start_offset, self.log.written_offset
-        log, high_watermark = self.log, self.high_watermark
-        stable_offset = high_watermark if log.transactions is None else self.last_stable_offset
-        return log.log_start_offset, stable_offset, high_watermark
+            return log.log_start_offset, log.written_offset, log.written_offset
+        return log.log_start_offset, self.last_stable_offset, self.high_watermark
 
     @hot
     def diverging_epoch(self, last_epoch: int, offset: int) -> tuple[int, int] | ErrorCode | None:
@@ -376,8 +358,7 @@ class Partition:
     def append(self, batches: Sequence[Batch], now: Now) -> int:
         """Append checked batches in this leader's epoch; return the offset of the first record."""
         assert self.following is None, "a follower appends only fetched batches"
-        if self.watchers:
-            self.wake_watchers()
+        self.wake_readers()
         return self.log.append(batches, self.leader_epoch, now)
 
     def awaits_only_disk(self, acks: int) -> bool:
@@ -393,7 +374,7 @@ class Partition:
         role = self.role
         if role is not None:
             role.advance()
-        high_watermark = self.log.durable_offset if role is None else role.high_watermark
+        high_watermark = self.high_watermark
         if self.log.transactions is not None:
             self.log.transactions.settle(high_watermark)
         released = self.acks.reach(high_watermark)

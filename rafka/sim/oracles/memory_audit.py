@@ -21,8 +21,8 @@ from rafka.core.log.segment import base_offset_of
 from rafka.core.node.datapath.delayed_fetch import DelayedFetch
 from rafka.core.node.node import Node
 from rafka.core.record.batch import HEADER_BYTES, Header
-from rafka.core.replication.fetch_session import SessionEntry
 from rafka.core.replication.partition import Partition
+from rafka.core.replication.session_entry import SessionEntry
 from rafka.core.types import Uuid
 from rafka.sim.oracles.allowances import UNSYNCED_WRITES
 from rafka.sim.oracles.journals import written_bytes
@@ -164,16 +164,18 @@ def check_stable_offset(partition: Partition) -> None:
 
 def check_readers(node: Node, partition: Partition) -> None:
     """Assert that no fetch stays parked once its data is available, and that no session skips such data."""
-    for idle in partition.watchers or ():
-        assert isinstance(idle, SessionEntry)
-        assert idle.wanted.fetch_offset >= partition.high_watermark, "an idle entry has data available"
+    for index, reader in enumerate(partition.readers):
+        assert (reader.partition, reader.reader_index) == (partition, index)
+        if reader.is_idle:
+            assert reader.wanted.fetch_offset >= partition.high_watermark, "an idle entry has data available"
     if partition.log.config.cleanup_compact and partition.last_stable_offset < partition.high_watermark:
         return  # compaction may have removed all records before the open transaction
-    for ticket in partition.readers:
-        fetch = node.purgatory.find(ticket)
+    for fetch in node.purgatory.all():
         if not isinstance(fetch, DelayedFetch) or fetch.request.min_bytes > 1:
             continue
-        if node.fetches.is_marked(ticket):
+        if fetch.replica_id >= 0 or all(reader.fetch is not fetch.context for reader in partition.readers):
+            continue
+        if node.fetches.is_marked(fetch.ticket):
             continue  # it is queued for a retry, and one turn retries only a limited number of fetches
         if fetch.doubted_ns is not None and any(
             _is_ahead(node, session_entry) for session_entry in fetch.context.entries()

@@ -4,18 +4,17 @@ from typing import Any
 
 from rafka.core.node.datapath.delayed_fetch import DelayedFetch
 from rafka.core.node.datapath.fetch import FetchHandler
-from rafka.core.replication.fetch_session import SessionEntry, _Session
+from rafka.core.replication.fetch_session import FetchSession
 from rafka.core.replication.partition import Partition
+from rafka.core.replication.session_entry import SessionEntry
 from rafka.sim.snapshots.converter import Converter
 
 
 def renew_fetches(converter: Converter, handler: FetchHandler) -> None:
     """Give the fetches and sessions of 0.1.0 their entries, none of them idle. A divided attempt begins again."""
-    for old, new in list(converter.objects.items()):
+    for new in list(converter.objects.values()):
         match new:
-            case Partition():
-                new.watchers = None
-            case _Session():
+            case FetchSession():
                 for key, entry in list(new.partitions.items()):
                     entry.key = key
                     new.add(entry)
@@ -24,7 +23,6 @@ def renew_fetches(converter: Converter, handler: FetchHandler) -> None:
                 wanted: Any = context.own
                 context.own = [SessionEntry(key, fetch_partition) for key, fetch_partition in wanted.items()]
                 context.ticket, context.is_follower = new.ticket, new.replica_id >= 0
-                context._waits_in = converter.convert(old.fields["waits_in"])
             case _:
                 pass
     for fetch, attempt in handler._divided.items():
@@ -40,5 +38,25 @@ def connect_fetches(converter: Converter, handler: FetchHandler) -> None:
     for new in converter.objects.values():
         if isinstance(new, DelayedFetch):
             new.seeks_replica = handler.nearest is not None and bool(new.request.rack_id)
+    _renew_readers(converter, handler)
     for fetch, attempt in handler._divided.items():
         attempt.limit_bytes = min(max(fetch.request.max_bytes, 0), handler.bytes_max)
+
+
+def _renew_readers(converter: Converter, handler: FetchHandler) -> None:
+    """Make all entries awake, and those of sessions and of parked fetches the readers of their partitions."""
+    objects = converter.objects.values()
+    for new in objects:
+        if isinstance(new, Partition):
+            new.readers = []
+    for new in objects:
+        if isinstance(new, FetchSession) and handler.sessions._sessions.get(new.session_id) is new:
+            new.woken = list(new.partitions.values())
+            for entry in new.woken:
+                entry.is_listed = True
+                handler._look_up(entry, None)
+        elif isinstance(new, DelayedFetch) and new.ticket:
+            for entry in new.context.own:
+                if (partition := handler.partitions.by_key(*entry.key)) is not None:
+                    entry.join(partition)
+                    entry.own_fetch = new.context

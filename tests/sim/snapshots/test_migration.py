@@ -138,7 +138,7 @@ def test_migrated_snapshots_have_todays_fields_and_one_of_each_part(segments):
         assert {name: counts[name] for name in PARTS} == dict.fromkeys(PARTS, 1), "extend converter.PARTS"
         seen |= set(counts) | {"producer state" for one in node.partitions if one.log.producers._states}
     assert seen >= {
-        *("producer state", "PendingWrite", "Arrivals", "DelayedProduce", "DelayedFetch", "_Session"),
+        *("producer state", "PendingWrite", "Arrivals", "DelayedProduce", "DelayedFetch", "FetchSession"),
         *("ReplyAddress", "_Write", "_Load", "LeaderState", "FollowerState", "ReplicaFetcher", "_Forwarded"),
     }
 

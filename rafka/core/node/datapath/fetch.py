@@ -55,8 +55,9 @@ from rafka.core.node.datapath.wide_fetches import WideFetchQueue
 from rafka.core.node.partitions import Partitions
 from rafka.core.node.purgatory import Purgatory
 from rafka.core.node.requests.leader_hints import LeaderHints
-from rafka.core.replication.fetch_session import FetchSessions, SessionKey
+from rafka.core.replication.fetch_session import FetchSessions
 from rafka.core.replication.partition import Partition
+from rafka.core.replication.session_entry import SessionEntry, SessionKey
 from rafka.core.shape import field, mutable
 from rafka.core.types import ConnId, MonoNs, Now, Ticket
 from rafka.speedups import hot
@@ -147,26 +148,37 @@ class FetchHandler:
     @hot
     def moved(self, partition: Partition) -> None:
         """Mark the fetches that wait in a partition, except those for which a leader has nothing new."""
-        if partition.leading is None or partition.log.failed is not None or self.nearest is not None:
-            self.wake(partition)
-            return
-        for waiting in (partition.readers, partition.copiers):
-            if waiting:
-                visible = partition.visible_offsets(to_follower=waiting is partition.copiers)
-                for ticket in sorted(waiting):
-                    if waiting[ticket] != visible:
-                        self._marked[ticket] = None
+        needs_news = partition.leading is not None and partition.log.failed is None and self.nearest is None
+        self._mark_readers(partition, needs_news=needs_news)
+
+    def wake(self, partition: Partition) -> None:
+        """Mark all fetches that wait in a partition."""
+        partition.wake_readers()
+        self._mark_readers(partition, needs_news=False)
 
     @hot
-    def wake(self, partition: Partition) -> None:
-        """Mark all fetches that wait in a partition, oldest first."""
-        if partition.watchers:
-            partition.wake_watchers()
-        readers = partition.readers
-        for ticket in sorted(readers) if len(readers) > 1 else readers:
+    def _mark_readers(self, partition: Partition, *, needs_news: bool) -> None:
+        """Mark a partition's parked fetches, oldest first, and remove the readers that are of no more use."""
+        tickets: list[Ticket] = []
+        index = len(partition.readers)
+        while index:  # backwards, because the last reader takes the place of one that leaves
+            index -= 1
+            entry = partition.readers[index]
+            fetch = entry.fetch
+            if (
+                fetch is not None
+                and fetch.ticket
+                and not fetch.is_woken
+                and (not needs_news or entry.has_news(partition, is_follower=fetch.is_follower))
+            ):
+                fetch.is_woken = True
+                tickets.append(fetch.ticket)
+            if partition.is_closed or entry.is_abandoned(partition):
+                entry.leave()
+        if len(tickets) > 1:
+            tickets.sort()
+        for ticket in tickets:
             self._marked[ticket] = None
-        if partition.copiers:
-            self._marked |= dict.fromkeys(sorted(partition.copiers))
 
     def leadership_changed(self, partition: Partition, now: Now) -> None:
         """Wake a partition's fetches and, on a new leader, all parked fetches of its followers."""
@@ -200,7 +212,8 @@ class FetchHandler:
         """Retry the marked fetches, oldest mark first. Those beyond RETRIES_MAX follow in the next turns."""
         retries_left = RETRIES_MAX
         while self._marked and retries_left:
-            for ticket in list(islice(self._marked, retries_left)):
+            is_few = len(self._marked) <= retries_left
+            for ticket in list(self._marked if is_few else islice(self._marked, retries_left)):
                 retries_left -= 1
                 del self._marked[ticket]
                 self._retry(ticket, now)
@@ -333,16 +346,13 @@ class FetchHandler:
         fetch.missing = missing
         entries, denied = attempt.entries, attempt.denied
         attempt.work = 0
-        topic: str | bytes | None = None
-        hosted: dict[int, Partition] | None = None
         while attempt.position < len(entries) and attempt.work < WORK_A_TURN:
             entry = entries[attempt.position]
             attempt.position += 1
             attempt.work += 1
-            if entry.key[0] != topic:
-                topic = entry.key[0]
-                hosted = None if denied and topic in denied else self.partitions.by_name_or_id(topic)
-            partition = None if hosted is None else hosted.get(entry.key[1])
+            partition = entry.partition
+            if partition is None or partition.is_closed or denied:
+                partition = self._look_up(entry, denied)
             if missing and partition is not None:
                 missing.pop(entry.key, None)  # it exists now, so a later error ends the wait
             data: PartitionData | None
@@ -363,6 +373,17 @@ class FetchHandler:
             attempt.size_bytes += row.size_bytes
         if attempt.size_bytes and attempt.size_bytes >= attempt.limit_bytes:
             attempt.is_urgent = True  # more than max_bytes can never come, whatever min_bytes says
+
+    @hot
+    def _look_up(self, entry: SessionEntry, denied: dict[str | bytes, ErrorCode] | None) -> Partition | None:
+        """Return an entry's partition, unless it is denied or not here. The entry of a session becomes its reader."""
+        topic, index = entry.key
+        partition = None if denied and topic in denied else self.partitions.by_key(topic, index)
+        if partition is None:
+            entry.leave()
+        elif entry.session is not None:
+            entry.join(partition)
+        return partition
 
     def _refuse_missing(
         self, key: SessionKey, missing: dict[SessionKey, None], attempt: FetchAttempt
@@ -392,15 +413,13 @@ class FetchHandler:
         if fetch.replica_id >= 0:
             self._adjust_wait(fetch, now, is_first=attempt.is_first)
         self._park(fetch, SOON_NS if attempt.is_doubtful else fetch.until_ns - now.mono, now)
-        context = fetch.context
         for row in attempt.rows:
-            partition = row.partition
-            if partition is not None:
-                # A partition that was read in an earlier turn wakes the fetch at any change.
-                seen_offsets = (
-                    None if attempt.is_divided else partition.visible_offsets(to_follower=context.is_follower)
-                )
-                context.wait_in(partition, seen_offsets)
+            if row.partition is not None:
+                fetch.context.wait_in(row.entry, row.partition)
+                if (
+                    attempt.is_divided
+                ):  # the offsets may have changed since an earlier turn read the partition
+                    row.entry.forget_offsets()
 
     def _adjust_wait(self, fetch: DelayedFetch, now: Now, *, is_first: bool) -> None:
         """Extend or shorten the wait of a follower's fetch that is about to be parked."""
@@ -414,7 +433,6 @@ class FetchHandler:
     def _park(self, fetch: DelayedFetch, wait_ns: int, now: Now) -> None:
         wait_ms = -(-wait_ns // 1_000_000)  # rounded up
         fetch.context.ticket = self.purgatory.park(fetch, self._timed_out, now, wait_ms)
-        fetch.context.retried_soon = self._marked
         self._of_conn.setdefault(fetch.conn, {})[fetch] = None
 
     @hot

@@ -103,7 +103,7 @@ class IdleFollowers:
 
 def _copies_offsets(fetch: DelayedFetch) -> bool:
     """Whether an idle fetch includes a partition of the group coordinators' topic."""
-    partitions = (entry.idle_in for entry in fetch.context.entries())
+    partitions = (entry.partition for entry in fetch.context.entries())
     return any(partition is not None and partition.topic == CONSUMER_OFFSETS for partition in partitions)
 
 

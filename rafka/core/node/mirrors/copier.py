@@ -348,7 +348,7 @@ class PartitionCopier:
     def _append(self, batches: list[Batch], now: Now) -> None:
         partition = self.partition
         partition.log.append_as_follower(batches, now, is_leader=True)
-        partition.wake_watchers()
+        partition.wake_readers()
         self.node.partitions.copied(partition)
         self._end = partition.log.log_end_offset
         self.appended_ns = now.mono

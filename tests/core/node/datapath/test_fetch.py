@@ -220,7 +220,7 @@ def test_a_waiting_fetch_is_dropped_when_its_client_disconnects():
     topic.world.run()
     topic.reader.close()
     assert len(topic.world.node.purgatory) == 0
-    assert topic.world.node.partitions.find("t", 0).readers == {}
+    assert topic.world.node.partitions.find("t", 0).readers == []
     topic.write(b"a")
 
 
