@@ -132,6 +132,8 @@ class Alarms(Generic[K]):
     """A serial number for heap entries, which keeps alarms with equal times in the order in which they were set."""
     not_before: int = 0
     """No alarm is due before this time, so a turn can skip `pop_due`."""
+    _next: MonoNs | None = None
+    """The last result of `next`, until the alarms change."""
 
     @hot
     def __contains__(self, key: K) -> bool:
@@ -143,6 +145,7 @@ class Alarms(Generic[K]):
         """Set, or move, the alarm `key`."""
         if self._due.get(key) == at:
             return
+        self._next = None
         self._due[key] = at
         self.not_before = min(self.not_before, at)
         self._count += 1
@@ -153,6 +156,7 @@ class Alarms(Generic[K]):
     def clear(self, key: K) -> None:
         """Forget the alarm `key`, if it is set."""
         self._due.pop(key, None)
+        self._next = None
 
     def pop_due(self, now: MonoNs, room: int = 1 << 30) -> list[K]:
         """Take out the alarms whose time has come, earliest first.
@@ -165,6 +169,7 @@ class Alarms(Generic[K]):
             due_at, _, key = heappop(self._heap)
             if self._due.get(key) == due_at:
                 del self._due[key]
+                self._next = None
                 due.append(key)
                 room -= due_at > 0
         self.not_before = self._heap[0][0] if self._heap else NEVER
@@ -173,13 +178,13 @@ class Alarms(Generic[K]):
     @hot
     def next(self) -> MonoNs | None:
         """Return the earliest deadline."""
-        heap = self._heap
-        while heap:
-            due_at, _, key = heap[0]
+        while self._next is None and self._heap:
+            due_at, _, key = self._heap[0]
             if self._due.get(key) == due_at:
-                return due_at
-            heappop(heap)
-        return None
+                self._next = due_at
+            else:
+                heappop(self._heap)
+        return self._next
 
     def _compact(self) -> None:
         live = [entry for entry in self._heap if self._due.get(entry[2]) == entry[0]]
@@ -379,6 +384,7 @@ class Timeouts:
         self._find_earliest()
         return due
 
+    @hot
     def next(self) -> MonoNs | None:
         """Return the earliest deadline."""
         return self.earliest if self._queues else None

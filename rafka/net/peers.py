@@ -50,6 +50,7 @@ from rafka.core.time_units import MS
 from rafka.core.types import ConnId, MonoNs, Now, Ticket, Token
 from rafka.net.kafka import replica_fetch
 from rafka.net.kafka.client_session import RESPONSE_BYTES_MAX, ClientSession
+from rafka.speedups import hot
 
 NO_CONNECTION = ConnId(0)
 SWEEP = "sweep"
@@ -119,6 +120,7 @@ class _Lane:
         return bool(self.in_flight or self.waiting)
 
 
+@hot
 @mutable
 class Peers:
     """All of one node's connections to other nodes.
@@ -198,8 +200,15 @@ class Peers:
         answers, self._answers = self._answers, []
         return answers
 
+    @hot
     def tick(self, now: Now) -> list[PeerEvent]:
         """Handle timeouts. Return the results of requests that timed out or failed immediately."""
+        if now.mono >= min(self._timeouts.earliest, self._alarms.not_before):
+            self._expire(now)
+        answers, self._answers = self._answers, []
+        return answers
+
+    def _expire(self, now: Now) -> None:
         for ticket in self._timeouts.pop_due(now.mono):
             token = Token(ticket)
             lane = self._asked.get(token)
@@ -211,8 +220,6 @@ class Peers:
                 continue
             assert isinstance(key, tuple)
             self._close(self.lanes[key], f"not ready within {self.limits.setup_ms_max} ms", now)
-        answers, self._answers = self._answers, []
-        return answers
 
     def drain(self) -> list[Effect]:
         """Remove and return the effects, with one Send per connection."""
@@ -226,6 +233,7 @@ class Peers:
         effects, self._effects = self._effects, []
         return effects
 
+    @hot
     def deadline(self) -> MonoNs | None:
         """Return when the next tick is due."""
         if self._answers:

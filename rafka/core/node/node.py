@@ -9,13 +9,17 @@ passes in events, and carries out the effects that come back, such as disk write
              woken fetches are retried once; every log with new batches is flushed with one write
     drain    returns the effects
 
+Most turns have only produces, fetches and the disk results of logs, and no deadline has passed. Such a turn is *short*:
+it delivers commits, retries fetches and flushes logs, and leaves the rest of the node alone.
+
 `routes.py` names the handler of each request, and `services.py` the optional parts. The node's state is only in
 memory: a restart reads everything from the logs again.
 """
 
 from collections import Counter
-from typing import TYPE_CHECKING, get_args
+from typing import TYPE_CHECKING, cast, get_args
 
+from rafka.core.api.fetch_response import FetchResponse
 from rafka.core.api_rules import FORWARDED, RULES
 from rafka.core.client_identity import ClientIdentity, identify
 from rafka.core.config.settings import Settings
@@ -38,7 +42,8 @@ from rafka.core.events import (
 from rafka.core.history.store import HistoryStore
 from rafka.core.log.journal.journal import Journal
 from rafka.core.log.log import Log
-from rafka.core.machine import Entropy, Outbox
+from rafka.core.log.write_behind import WriteBehind
+from rafka.core.machine import NEVER, Entropy, Outbox
 from rafka.core.metadata.api_versions import served_versions
 from rafka.core.metadata.configs.encryption import keyring_of
 from rafka.core.metadata.controller import Controller
@@ -82,7 +87,7 @@ from rafka.core.node.shutdown import Shutdown
 from rafka.core.node.startup import Stage, Startup
 from rafka.core.node.supervisor import ServiceSupervisor
 from rafka.core.node.transactions.routes import TransactionRoutes
-from rafka.core.plain_produce import PlainProduce
+from rafka.core.plain_produce import PRODUCE, PlainProduce
 from rafka.core.record.compression import Codecs
 from rafka.core.replication.fetch_session import FetchSessions
 from rafka.core.script import StartedScript
@@ -95,6 +100,7 @@ if TYPE_CHECKING:
     from rafka.core.node.cluster.membership import ClusterMembership
 
 _DISK_EVENTS = frozenset(get_args(DiskEvent))
+_FETCH = 1
 ALARMS_A_TURN = 100
 """The most alarms that fire in one turn. The others wait for the next turn: a thousand logs may be due at once."""
 
@@ -140,6 +146,8 @@ class Node:
         self.identity = identity
         self.entropy = entropy
         self._is_starting = True
+        self._needs_full_turn = True
+        """Whether something other than records has moved since the last full turn began."""
         self._signal = ""
         """The signal that asked the node to stop."""
         self.out = out = Outbox()
@@ -190,7 +198,7 @@ class Node:
         errors: Counter[int] = Counter()
         self.authorization = stage = authorization_stage(settings, stages, clients, self.quorum, errors)
         self.transactions = TransactionRoutes(self.coordinators, settings)
-        self.produces = ProduceHandler(
+        self.produces: ProduceHandler = ProduceHandler(
             out,
             partitions,
             purgatory,
@@ -205,7 +213,7 @@ class Node:
         )
         sessions = FetchSessions(self.entropy, settings.max_incremental_fetch_session_cache_slots)
         selector, access = replica_selector(settings, self.image), None if stage is None else stage.records
-        self.fetches = FetchHandler(
+        self.fetches: FetchHandler = FetchHandler(
             out, partitions, purgatory, sessions, settings.fetch_max_bytes, hints, selector, access
         )
         self.fetches.idle_followers.configure(settings)
@@ -222,7 +230,7 @@ class Node:
         )
         controller = self._controller(self.entropy)
         self.control = ControllerRuntime(out, controller, self.quorum, self.hooks, stage, self._reply_decided)
-        self.router = Router(
+        self.router: Router = Router(
             self.produces.handle_plain, stages, clients, settings, is_holding=self.quorum.has_peers
         )
         self.produces.waiters.on_plain_failed = self.router.translate_errors
@@ -265,12 +273,14 @@ class Node:
             self.image,
         )
         epochs, ends, has_failed = self.startup.epochs, self.startup.ends, self.startup.has_failed
-        self.shutdown = Shutdown(out, partitions, self.control, fetches, epochs, ends, self.hooks, has_failed)
+        self.shutdown: Shutdown = Shutdown(
+            out, partitions, self.control, fetches, epochs, ends, self.hooks, has_failed
+        )
         dynamic = DynamicConfig(settings, self.startup, self.log_manager, replicas, member)
         self.publisher = MetadataPublisher(
             out, self.image, partitions, replicas, self.coordinators, events, dynamic, self.services, member
         )
-        self.log_events = LogEvents(
+        self.log_events: LogEvents = LogEvents(
             partitions, self.quorum, replicas, produces, fetches, self.queries, self.hooks, ends, member
         )
         if member is None:
@@ -306,15 +316,27 @@ class Node:
         if isinstance(event, PlainProduce):
             if not self.shutdown.has_begun:
                 self.router.route_plain(event, now)
-        elif type(event) in _DISK_EVENTS:
-            self.disk_watchdog.pending.pop(event.token, None)  # type: ignore[union-attr]  # a DiskEvent
-            if not self.out.route(event, now) and isinstance(event, Failed):  # type: ignore[arg-type]  # a DiskEvent
-                self.out.note("error", "operation failed", op=event.op, file=event.file, text=event.text)
         elif isinstance(event, Requested):
+            self._needs_full_turn = self._needs_full_turn or event.api_key not in (PRODUCE, _FETCH)
             if not self.shutdown.has_begun:
                 self.router.route(event, now)
+        elif type(event) in _DISK_EVENTS:
+            self._handle_disk(cast("DiskEvent", event), now)
+        elif isinstance(event, Answered) and isinstance(event.body, FetchResponse):
+            self.out.answer(event, now)
         else:
+            self._needs_full_turn = True
             self._handle_other(event, now)
+
+    @hot
+    def _handle_disk(self, event: DiskEvent, now: Now) -> None:
+        token = event.token
+        self.disk_watchdog.pending.pop(token, None)
+        owner = self.out.owners.get(token)
+        if not isinstance(owner, Journal | WriteBehind | Log):
+            self._needs_full_turn = True
+        if not self.out.route(event, now) and isinstance(event, Failed):
+            self.out.note("error", "operation failed", op=event.op, file=event.file, text=event.text)
 
     def _handle_other(self, event: Event, now: Now) -> None:
         match event:
@@ -374,14 +396,31 @@ class Node:
     def tick(self, now: Now) -> None:
         """Deliver results, fire timeouts and alarms, and flush the logs.
 
-        This method runs twice for each request, so it must stay cheap. A new part should set an alarm or wait for a
-        commit, instead of being called from here.
+        A new part should set an alarm or wait for a commit, instead of being called from here.
         """
         now = now if self.member is None else self.member.clock.take(now)
         self.router.stages.now = now
-        out, quorum, changes = self.out, self.quorum, self.image.changes
-        if out.moved or quorum.is_due or changes.is_unseen:
-            self._settle(now)
+        self._settle(now)
+        if not self._is_turn_short(now):
+            self._tick_parts(now)
+        self.fetches.tick(now)
+        self.replicas.tick(now)
+        self.partitions.flush(now)
+        self.produces.end_turn()
+
+    @hot
+    def _is_turn_short(self, now: Now) -> bool:
+        if self._needs_full_turn or self._is_starting or self.shutdown.has_begun or self.brokers.is_busy:
+            return False
+        if self.out.moved or now.mono >= min(self.purgatory.deadline(), self.out.alarms.not_before):
+            return False
+        return self.member is None or not (self._signal or self.member.has_work)
+
+    @hot
+    def _tick_parts(self, now: Now) -> None:
+        """Do the work that a short turn leaves out."""
+        self._needs_full_turn = False
+        out = self.out
         self.purgatory.tick(now)
         if now.mono >= out.alarms.not_before:
             for alarm in out.alarms.pop_due(now.mono, ALARMS_A_TURN):
@@ -396,17 +435,13 @@ class Node:
             self._tick_startup(now)
         if self.shutdown.has_begun:
             self.shutdown.tick(now)
-        if out.moved or quorum.is_due or changes.is_unseen:
-            self._settle(now)
+        self._settle(now)
         # Serve the requests that this broker has sent to itself. Their handlers may send further ones.
         while self.brokers.is_busy and self.brokers.step(now):
+            self._needs_full_turn = True
             self._settle(now)
         if self.shutdown.has_begun:
             self.shutdown.tick(now)  # logs with nothing to write have closed without an event
-        self.fetches.tick(now)
-        self.replicas.tick(now)
-        self.partitions.flush(now)
-        self.produces.end_turn()
 
     @hot
     def drain(self) -> list[Effect]:
@@ -433,7 +468,7 @@ class Node:
         if self.out.moved:
             return MonoNs(0)  # a script ended without asking for anything
         request_timeout, next_alarm = self.purgatory.deadline(), self.out.alarms.next()
-        if request_timeout is None or (next_alarm is not None and next_alarm < request_timeout):
+        if request_timeout == NEVER or (next_alarm is not None and next_alarm < request_timeout):
             return next_alarm
         return request_timeout
 
@@ -500,6 +535,7 @@ class Node:
         quorum = self.quorum
         while out.moved or quorum.is_due:
             if quorum.is_due:
+                self._needs_full_turn = True
                 quorum.tick(now)
                 for hook in self.hooks.on_quorum:
                     hook(now)
@@ -511,10 +547,12 @@ class Node:
                     self.log_events.moved(log_or_script, now)
                 else:
                     assert isinstance(log_or_script, StartedScript)
+                    self._needs_full_turn = True
                     log_or_script.deliver(now)
         changes = self.image.changes
         if changes.is_unseen and self.startup.has_open_logs:  # until then start-up reads the whole image
             changes.is_unseen = False
+            self._needs_full_turn = True
             self.publisher.publish(now)
 
 

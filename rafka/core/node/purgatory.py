@@ -1,13 +1,18 @@
 """Keeps the requests that wait for a commit or for data, and runs their timeouts.
 
-Such a request is "parked", and is identified by a ticket, which is a serial number. Source: Kafka's purgatory.
+Such a request is "parked", and is identified by a ticket, which is a serial number. Nearly all requests are
+answered long before their timeouts. So a timer is started only when the first of the requests without one may be due.
+
+Source: Kafka's purgatory.
 """
 
 from collections.abc import Callable
+from itertools import takewhile
 from typing import Any, Protocol, TypeVar
 
-from rafka.core.machine import Timeouts
+from rafka.core.machine import NEVER, Timeouts
 from rafka.core.shape import field, mutable
+from rafka.core.time_units import MS
 from rafka.core.types import MonoNs, Now, Ticket
 from rafka.speedups import hot
 
@@ -25,14 +30,29 @@ R = TypeVar("R", bound=ParkedRequest)
 
 
 @hot
+@mutable(repr=False)
+class ParkedEntry:
+    """A parked request with its timeout."""
+
+    request: ParkedRequest
+    on_timeout: Callable[[Any, Now], None]
+    parked_at: MonoNs
+    timeout_ms: int
+
+
+@hot
 @mutable
 class Purgatory:
     """Every parked request of a node that has a deadline, by ticket."""
 
     _timeouts: Timeouts = field(factory=Timeouts)
-    _parked: dict[Ticket, tuple[ParkedRequest, Callable[[Any, Now], None]]] = field(factory=dict)
+    _parked: dict[Ticket, ParkedEntry] = field(factory=dict)
     _last: int = 0
     """The ticket that was issued last. Tickets begin at 1, so 0 can mean "not parked"."""
+    _last_timed: int = 0
+    """The requests with later tickets have no timers yet."""
+    _untimed_due_at: MonoNs = NEVER
+    """None of those requests is due before this time."""
 
     def __len__(self) -> int:
         return len(self._parked)
@@ -42,38 +62,47 @@ class Purgatory:
         """Keep a request until `finish`, or until `tick` hands it to `on_timeout`."""
         self._last += 1
         ticket = request.ticket = Ticket(self._last)
-        self._parked[ticket] = request, on_timeout
-        self._timeouts.start(ticket, now.mono, timeout_ms)
+        self._parked[ticket] = ParkedEntry(request, on_timeout, now.mono, timeout_ms)
+        self._untimed_due_at = min(self._untimed_due_at, MonoNs(now.mono + timeout_ms * MS))
         return ticket
 
     @hot
     def find(self, ticket: Ticket) -> ParkedRequest | None:
         """Return a request that is still parked."""
         entry = self._parked.get(ticket)
-        return None if entry is None else entry[0]
+        return None if entry is None else entry.request
 
     @hot
     def finish(self, ticket: Ticket) -> bool:
         """Remove a request that is answered or abandoned; False if it is no longer parked."""
         if self._parked.pop(ticket, None) is None:
             return False
-        self._timeouts.finish(ticket)
+        if ticket <= self._last_timed:
+            self._timeouts.finish(ticket)
+        if not self._parked:
+            self._untimed_due_at = NEVER
         return True
 
-    @hot
     def tick(self, now: Now) -> None:
         """Hand every request whose timeout has passed back to its owner."""
-        if now.mono >= self._timeouts.earliest:
-            for request, on_timeout in [
-                self._parked.pop(ticket) for ticket in self._timeouts.pop_due(now.mono)
-            ]:
-                on_timeout(request, now)
+        if now.mono < self.deadline():
+            return
+        self._start_timers()
+        for entry in [self._parked.pop(ticket) for ticket in self._timeouts.pop_due(now.mono)]:
+            entry.on_timeout(entry.request, now)
+
+    def _start_timers(self) -> None:
+        newest_first = list(takewhile(lambda ticket: ticket > self._last_timed, reversed(self._parked)))
+        for ticket in reversed(newest_first):
+            entry = self._parked[ticket]
+            self._timeouts.start(ticket, entry.parked_at, entry.timeout_ms)
+        self._last_timed, self._untimed_due_at = self._last, NEVER
 
     @hot
-    def deadline(self) -> MonoNs | None:
-        """Return the earliest timeout."""
-        return self._timeouts.earliest if self._parked else None
+    def deadline(self) -> MonoNs:
+        """Return a time before which no request is due; NEVER if none is parked."""
+        return min(self._timeouts.earliest, self._untimed_due_at)
 
     def all(self) -> list[ParkedRequest]:
         """Return everything that is parked, oldest first."""
-        return [request for request, _ in self._parked.values()]
+        return [entry.request for entry in self._parked.values()]

@@ -53,6 +53,7 @@ from rafka.core.node.coordinators.runtime import _Continuation, _Load, _StableRe
 from rafka.core.node.datapath.delayed_fetch import DelayedFetch
 from rafka.core.node.datapath.loaded_replies import SliceLoad
 from rafka.core.node.node import Node
+from rafka.core.node.purgatory import ParkedEntry
 from rafka.core.node.quota.stage import _QUOTA_KEYS, _OpenRequest
 from rafka.core.node.replicas.directory_assignments import DirectoryAssignments
 from rafka.core.node.replicas.fetcher import ReplicaFetcher
@@ -75,6 +76,7 @@ from rafka.core.replication.leader import LeaderState, RemoteReplica
 from rafka.core.replication.partition import Partition
 from rafka.core.script import StartedScript
 from rafka.core.security.sasl.client import SaslLogin
+from rafka.core.types import MonoNs
 from rafka.net.kafka.client_session import ClientSession
 from rafka.net.kafka.request_order import WRITES
 from rafka.net.kafka.session import KafkaSession
@@ -259,6 +261,14 @@ def _renew_journal(journal: Any, node: Node) -> None:
         log.journal_file_number = 0
 
 
+def _renew_purgatory(node: Node) -> None:
+    """Make entries of the pairs of a request and its method. The releases have started all their timers."""
+    purgatory: Any = node.purgatory
+    purgatory._last_timed = purgatory._last
+    for ticket, (request, on_timeout) in purgatory._parked.items():
+        purgatory._parked[ticket] = ParkedEntry(request, on_timeout, MonoNs(0), 0)
+
+
 def _pack_entries(producers: Any) -> None:
     """Pack the entries of producers, which the releases kept as tuples."""
     producers._states = {producer: packed(entry) for producer, entry in producers._states.items()}
@@ -331,6 +341,7 @@ def _migrate_third(server: StandIn, recorded: Settings | None) -> Machine:
     renew_senders(converter, node)
     _add_new_parts(converter, node)
     converter.complete(NativeCommand, PlainProduce)
+    _renew_purgatory(node)
     return machine
 
 
@@ -350,6 +361,7 @@ def _migrate_second(server: StandIn, recorded: Settings | None) -> Machine:
             new.key = CONSUMER_BYTE_RATE if is_fetch else _QUOTA_KEYS.get(new.api_key, REQUEST_PERCENTAGE)
     renew_senders(converter, node)
     converter.complete(NativeCommand, PlainProduce)
+    _renew_purgatory(node)
     return machine
 
 
@@ -369,6 +381,7 @@ def _migrate_first(server: StandIn) -> Machine:
     _bind_timeouts(node)
     _bind_reporters(node)
     converter.complete()
+    _renew_purgatory(node)
     return machine
 
 

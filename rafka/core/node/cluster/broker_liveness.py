@@ -65,7 +65,7 @@ class BrokerLiveness:
             self._probe(incarnation)
 
     def tick(self) -> None:
-        """Probe all brokers if this controller has just become active. Called once per turn."""
+        """Probe all brokers if this controller has just become active. Called in each full turn."""
         if self.controller.is_active and not self._was_active:
             for broker in self.controller.image.brokers.values():
                 if broker.node_id != self.controller.node_id:

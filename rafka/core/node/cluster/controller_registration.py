@@ -45,7 +45,7 @@ class ControllerRegistration:
         )
 
     def tick(self, now: Now) -> None:
-        """Register again if an operator has unregistered this running controller. Called once per turn."""
+        """Register again if an operator has unregistered this running controller. Called in each full turn."""
         if self._is_known and self.request.controller_id not in self.quorum.image.controllers:
             self._is_known = False
             self.register(now)

@@ -46,8 +46,10 @@ from rafka.core.node.replicas.offline_replicas import OfflineReplicas
 from rafka.core.shape import field, mutable
 from rafka.core.time_units import MS
 from rafka.core.types import ConnId, MonoNs, Now, Uuid
+from rafka.speedups import hot
 
 
+@hot
 @mutable(repr=False)
 class ClusterMembership:
     """The parts of one running node that only a member of a cluster needs."""
@@ -283,8 +285,16 @@ class ClusterMembership:
 
     # ---- the turn ------------------------------------------------------------------------------------
 
+    @property
+    @hot
+    def has_work(self) -> bool:
+        """Whether `tick` has something to do even after a turn in which only records have moved."""
+        return bool(
+            self.forwarder.granted or self.controller.wanted or self.barrier.held or self.clock.has_leapt
+        )
+
     def tick(self, now: Now) -> None:
-        """Pass on the broker's own controller requests and their responses, and tick the parts. Once per turn."""
+        """Pass on the broker's own controller requests and their responses, and tick the parts in a full turn."""
         forwarder, controller = self.forwarder, self.controller
         # `wanted` are requests for topics and producer ids that this node needs, and `granted` are their responses.
         if forwarder.granted:
