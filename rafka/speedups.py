@@ -114,7 +114,9 @@ def require_python_classes(purpose: str) -> None:
 
 def _completed(compiled: Any, source: type, field_names: list[str]) -> Any:
     """Give a compiled class, which has only fields, the name and all other attributes of its Python source."""
-    if lost_bases := set(source.__bases__) - {compiled.__base__, Generic}:
+    if MODULE is not None and compiled.__base__ is MODULE.WithPythonBase:
+        compiled.__bases__ = (compiled.__base__, *source.__bases__)
+    if lost_bases := set(source.__bases__) - {*compiled.__bases__, Generic}:
         raise TypeError(f"the hot class {source.__name__} cannot derive from {lost_bases.pop().__name__}")
     compiled.__name__, compiled.__qualname__ = source.__name__, source.__qualname__
     compiled.__field_names__ = (*getattr(compiled.__base__, "__field_names__", ()), *field_names)

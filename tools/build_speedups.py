@@ -54,6 +54,8 @@ REDIRECTED = {
     "__Pyx_PyObject_GetAttrStr": "get_attribute",
     "__Pyx_PyObject_SetAttrStr": "set_attribute",
     "__Pyx_PyObject_FastCallMethod": "call_method",
+    "__Pyx_PyObject_IsTrue": "is_true",
+    "PyObject_Length": "length_of",
     "__Pyx_TypeTest": "has_c_type",
     "__Pyx_PyList_Append": "append_item",
     "__Pyx_PyList_Pop": "pop_item",

@@ -7,9 +7,13 @@ from rafka.speedups import hot
 
 
 @hot
-def sizes_of(pieces: Iterable[Piece]) -> list[int]:
-    """Return the size of each piece in bytes."""
-    return [piece.length if isinstance(piece, FileSlice) else len(piece) for piece in pieces]
+def longest_slice(pieces: Iterable[Piece]) -> int:
+    """Return the size of the longest slice of a file; 0 if all pieces are buffers."""
+    size_bytes = 0
+    for piece in pieces:
+        if isinstance(piece, FileSlice):
+            size_bytes = max(size_bytes, piece.length)
+    return size_bytes
 
 
 @hot

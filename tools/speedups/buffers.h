@@ -49,6 +49,25 @@ OUTLINE PyObject *copied_slice(PyObject *data, Py_ssize_t start, Py_ssize_t stop
     return copy;
 }
 
+/* `first + second`, which would try the arithmetic slots first, and then acquire both buffers. */
+OUTLINE PyObject *concatenate(PyObject *first, PyObject *second) {
+    if (!PyBytes_CheckExact(first) || !PyBytes_CheckExact(second) || !Py_SIZE(first)) return PyNumber_Add(first, second);
+    PyObject *joined = PyBytes_FromStringAndSize(NULL, Py_SIZE(first) + Py_SIZE(second));
+    if (!joined) return NULL;
+    memcpy(PyBytes_AS_STRING(joined), PyBytes_AS_STRING(first), Py_SIZE(first));
+    memcpy(PyBytes_AS_STRING(joined) + Py_SIZE(first), PyBytes_AS_STRING(second), Py_SIZE(second));
+    return joined;
+}
+
+/* `data += more` */
+OUTLINE PyObject *extend_buffer(PyObject *data, PyObject *more) {
+    if (!PyByteArray_CheckExact(data) || !PyBytes_CheckExact(more)) return PyNumber_InPlaceAdd(data, more);
+    Py_ssize_t size = Py_SIZE(data);
+    if (PyByteArray_Resize(data, size + Py_SIZE(more)) < 0) return NULL;
+    memcpy(PyByteArray_AS_STRING(data) + size, PyBytes_AS_STRING(more), Py_SIZE(more));
+    return Py_NewRef(data);
+}
+
 #if PY_VERSION_HEX < 0x030E0000
 #define PyBytes_Join _PyBytes_Join
 #endif
@@ -154,8 +173,13 @@ OUTLINE int starts_with(PyObject *data, PyObject *word, wide position) {
 /* `copy` and `store_number` return whether they succeeded. They leave the exception to the module `struct`. */
 OUTLINE int copy(PyObject *data, wide position, unsigned char *raw, int size, int flags) {
     Py_buffer view, *plain = plain_view(data);
-    if (plain && flags == PyBUF_SIMPLE && 0 <= position && position <= plain->len - size) {
-        memcpy(raw, (char *)plain->buf + (size_t)position, size);
+    if (plain && 0 <= position && position <= plain->len - size && (flags == PyBUF_SIMPLE || !plain->readonly)) {
+        if (flags == PyBUF_SIMPLE) memcpy(raw, (char *)plain->buf + (size_t)position, size);
+        else memcpy((char *)plain->buf + (size_t)position, raw, size);
+        return 1;
+    }
+    if (flags == PyBUF_SIMPLE && PyBytes_CheckExact(data) && 0 <= position && position <= Py_SIZE(data) - size) {
+        memcpy(raw, PyBytes_AS_STRING(data) + (size_t)position, size);
         return 1;
     }
     if (PyObject_GetBuffer(data, &view, flags) < 0) {

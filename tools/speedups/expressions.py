@@ -261,6 +261,8 @@ class Expressions:
         return f"isinstance({self.text(value)}, {self.text(cls)})"
 
     def _arithmetic(self, node: ast.expr, left: ast.expr, sign: ast.operator, right: ast.expr) -> str:
+        if isinstance(sign, ast.Add) and BUFFER in (self.scope.type_of(left), self.scope.type_of(right)):
+            return f"concatenate({self.text(left)}, {self.text(right)})"
         if self.scope.type_of(node) != INT:
             return _unparsed(ast.BinOp(ast.Name(self.boxed(left)), sign, ast.Name(self.boxed(right))))
         first, second = self.typed(left), self.typed(right)
@@ -382,6 +384,10 @@ class Expressions:
                 return f"range({', '.join(map(self.text if len(bounds) == 3 else self.typed, bounds))})"
             case ast.Attribute(ast.Name("object"), "__new__"), [cls]:
                 return f"blank_instance({self.text(cls)})"
+            case ast.Attribute(ast.Name(), "__new__"), [cls] if type_of(call).is_hot:
+                return f"{self.text(cls)}.__new__({self.text(cls)})"
+            case ast.Name("bytes"), [data] if type_of(data) == BUFFER:
+                return f"copied_slice({self.text(data)}, 0, PY_SSIZE_T_MAX)"
             case ast.Attribute(data, "startswith"), [word, position] if type_of(position) == INT:
                 return f"starts_with({self.text(data)}, {self.text(word)}, {self.text(position)})"
             case ast.Attribute(number, "bit_length"), [] if type_of(number) == INT:

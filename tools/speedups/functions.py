@@ -173,6 +173,13 @@ class FunctionTranslator:
         has_call = any(isinstance(part, ast.Call) for part in ast.walk(current))
         if self._scope.type_of(current) == INT and not has_call:
             return self._assignment([node.target], result, INT)
+        if (
+            isinstance(current, ast.Name)
+            and self._scope.type_of(current) == BUFFER
+            and isinstance(node.op, ast.Add)
+        ):
+            name = self._expressions.text(current)
+            return f"{name} = extend_buffer({name}, {self._expressions.text(node.value)})"
         target, value = ast.Name(self._target(node.target)), ast.Name(self._expressions.boxed(node.value))
         return ast.unparse(ast.AugAssign(target, node.op, value))
 

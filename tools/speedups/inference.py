@@ -218,6 +218,8 @@ class Scope:
         match self.struct_member(call.func), self.resolve(call.func):
             case (layout, "unpack_from"), _:
                 return Type("tuple", (INT,) * layout.field_count)
+            case (_, "pack"), _:
+                return BUFFER
             case _, Function() as function:
                 return result_type(function)
             case _, Class() | Variable(value=ast.Call(ast.Name("NewType"))):
@@ -233,7 +235,7 @@ class Scope:
                 return join(self.type_of(first), self.type_of(second))
             case ast.Name("range"), _:
                 return Type("sequence", (INT,))
-            case ast.Name("memoryview"), _:
+            case ast.Name("memoryview" | "bytes"), _:
                 return BUFFER
             case ast.Name("reversed"), [items]:
                 return Type("sequence", (self.type_of(items).item,))
@@ -241,7 +243,7 @@ class Scope:
                 return Type("list", (self.type_of(items).item,))
             case ast.Name("enumerate"), [items]:
                 return Type("sequence", (Type("tuple", (INT, self.type_of(items).item)),))
-            case ast.Name("cast") | ast.Attribute(ast.Name("object"), "__new__"), [annotation, *_]:
+            case ast.Name("cast") | ast.Attribute(ast.Name(), "__new__"), [annotation, *_]:
                 return annotated(self.module, annotation)
             case ast.Attribute(receiver, name), arguments:
                 return self._method_type(receiver, name, arguments)

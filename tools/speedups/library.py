@@ -98,9 +98,11 @@ class Library:
         return field_type(cls, name).c_type if (cls, name) in self._needs.fields else "object"
 
     def _add_class(self, cls: Class) -> None:
-        if cls.base is not None and not cls.base.is_hot:
-            raise UnsupportedSource(f"{cls.module.path}: the base of {cls.node.name} must be hot, too")
         name, base = cls.c_name, f"({cls.base.c_name})" if cls.base else ""
+        if cls.base is not None and not cls.base.is_hot:
+            if cls.base.base is not None or set(cls.base.fields) - {"__slots__"}:
+                raise UnsupportedSource(f"{cls.module.path}: the base of {cls.node.name} must be hot, too")
+            base = "(WithPythonBase)"
         # C integers come first, so that their alignment wastes no space.
         fields = sorted(
             (f"cdef {self._c_type(cls, field)} f_{field}" for field in cls.fields), key=_alignment

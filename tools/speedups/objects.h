@@ -94,3 +94,20 @@ OUTLINE PyObject *blank_instance(PyObject *cls) {
         return ((PyTypeObject *)cls)->tp_alloc((PyTypeObject *)cls, 0);
     return PyObject_CallMethod(cls, "__new__", "O", cls);
 }
+
+/* The interpreter's own functions reach these sizes through two tables and a call, none of which is in a cache. */
+#define HAS_PLAIN_SIZE(object) \
+    (PyBytes_CheckExact(object) || PyTuple_CheckExact(object) || PyList_CheckExact(object) || \
+     (sample_of_longs && Py_TYPE(object) == Py_TYPE(sample_of_longs)))
+
+OUTLINE Py_ssize_t length_of(PyObject *object) {
+    if (HAS_PLAIN_SIZE(object)) return Py_SIZE(object);
+    Py_buffer *view = plain_view(object);
+    return view ? view->len : PyObject_Size(object);
+}
+
+OUTLINE int is_true(PyObject *object) {
+    if (object == Py_True || object == Py_False || object == Py_None) return object == Py_True;
+    if (HAS_PLAIN_SIZE(object)) return Py_SIZE(object) > 0;
+    return PyDict_CheckExact(object) ? PyDict_GET_SIZE(object) > 0 : PyObject_IsTrue(object);
+}

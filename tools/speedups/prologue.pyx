@@ -30,6 +30,8 @@ cdef extern from "support.h":
     object append_number(object, wide)
     object buffer_slice(object, Py_ssize_t, Py_ssize_t)
     object copied_slice(object, Py_ssize_t, Py_ssize_t)
+    object concatenate(object, object)
+    object extend_buffer(object, object)
     bint starts_with(object, object, wide) except -1
     bint copy_from(object, wide, unsigned char *, int)
     bint copy_into(object, wide, unsigned char *, int)
@@ -54,6 +56,10 @@ cdef extern from "unistd.h" nogil:
 # The names under which `expose_fields` finds the built-in types of fields.
 globals().update(list=list, dict=dict, object=object)
 keep_array_samples(array.array("q"), array.array("I"))
+
+
+cdef class WithPythonBase:
+    """The first base of a class whose source has a base without fields that is not hot. That becomes the second."""
 
 
 def link_module(bytes name, dict names):

@@ -6,6 +6,7 @@ from typing import ClassVar
 
 from rafka.core.message.base import Message, Schema
 from rafka.core.types import ZERO_UUID, Uuid
+from rafka.speedups import hot
 
 
 class ReplicaState(Message):
@@ -27,6 +28,7 @@ class ReplicaState(Message):
         self.replica_epoch: int = replica_epoch
 
 
+@hot
 class FetchPartition(Message):
     __slots__ = (
         "partition",

@@ -6,6 +6,7 @@ from typing import ClassVar
 
 from rafka.core.message.base import UNSET, Message, Records, Schema, Unset
 from rafka.core.types import ZERO_UUID, Uuid
+from rafka.speedups import hot
 
 
 class EpochEndOffset(Message):
@@ -84,6 +85,7 @@ class AbortedTransaction(Message):
         self.first_offset: int = first_offset
 
 
+@hot
 class PartitionData(Message):
     __slots__ = (
         "partition_index",

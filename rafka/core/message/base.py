@@ -95,7 +95,7 @@ class EncodedArray(list[M]):
 
 def replaced(message: M, **changes: object) -> M:
     """Return a shallow copy of a message with some fields changed."""
-    copy = object.__new__(message.__class__)
+    copy = message.__new__(message.__class__)
     for name in message.__slots__:
         setattr(copy, name, getattr(message, name))
     for name, changed in changes.items():

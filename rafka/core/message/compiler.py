@@ -231,7 +231,7 @@ class _DecodeSource(_Source):
         tagged = tagged_of(self.fields)
         if tagged:
             self.tags(tagged)
-        self.names["new"] = object.__new__
+        self.names["new"] = self.cls.__new__
         self.names["cls"] = self.cls
         self.indent = 0
         self.block("def decode(buf, pos):")

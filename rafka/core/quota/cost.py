@@ -10,7 +10,7 @@ from typing import Any, Final
 from rafka.core.api.describe_producers_response import DescribeProducersResponse
 from rafka.core.api.produce_request import ProduceRequest
 from rafka.core.message import Message
-from rafka.core.pieces import sizes_of
+from rafka.core.pieces import total_size
 
 REQUEST_S: Final = 200e-6
 ITEM_S: Final = 5e-6
@@ -53,5 +53,5 @@ def item_count(message: Message) -> int:
 
 def _size_of(records: Any) -> int:
     if isinstance(records, list | tuple):
-        return sum(sizes_of(records))
+        return total_size(records)
     return 0 if records is None else len(records)

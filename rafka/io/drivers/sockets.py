@@ -17,7 +17,7 @@ from collections import deque
 from collections.abc import Sequence
 from typing import TYPE_CHECKING
 
-from rafka.core.pieces import sizes_of, total_size
+from rafka.core.pieces import longest_slice, total_size
 from rafka.core.types import Buffer, ConnId, FileSlice, Piece
 from rafka.io.storage.files import OpenFile, OpenFiles, after
 from rafka.observe.tally import Tally
@@ -225,15 +225,14 @@ class SocketConnection:
 
         The queue must be empty. Raises OSError, SliceError.
         """
-        # A response with one slice has up to three pieces. One with several slices is gathered in any case.
-        size_max = GATHER_BYTES_MAX if self.stream is self.sock and len(pieces) > 3 else SENDFILE_MIN
+        size_max = GATHER_BYTES_MAX if self.stream is self.sock else SENDFILE_MIN
         if len(pieces) == 1 and not isinstance(only_piece := pieces[0], FileSlice):
             size, buffers = len(only_piece), [only_piece]
         else:
             size = total_size(pieces)
             is_short = 0 < size <= size_max and len(pieces) <= GATHER_MAX
             if is_short and size > SENDFILE_MIN:
-                is_short = max(sizes_of(pieces)) <= SENDFILE_MIN
+                is_short = longest_slice(pieces) < SENDFILE_MIN
             buffers = _loaded(pieces, size, files) if is_short else []
         if size > size_max or not buffers:
             return pieces

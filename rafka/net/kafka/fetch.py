@@ -14,7 +14,8 @@ and versions 9 to 11 start with the replica id, name the topic, and have fixed-w
 section. A compact length is the length plus 1, so 01 is an empty array or string, and 00 in its place is null.
 
 Every response is encoded here, as a list of *pieces* to send. A partition's `records` may be one buffer or a
-sequence of buffers and FileSlices; they appear unchanged in that list. `replica_fetch.py` is the follower's side.
+sequence of buffers and FileSlices; they appear unchanged in that list, unless they are a few bytes.
+`replica_fetch.py` is the follower's side.
 
 Sources: Kafka's FetchRequest.json, FetchResponse.json; KIP-74, KIP-227, KIP-516, KIP-903.
 """
@@ -51,6 +52,8 @@ _FLEXIBLE_FROM = 12
 _IDS_FROM = 13
 _REPLICA_STATE_FROM = 15
 _ENDPOINTS_FROM = 16
+COPIED_BYTES_MAX = 4 << 10
+"""Copying this many bytes of records costs less than sending two more pieces."""
 HIGH_WATERMARK_UNSUPPORTED = 0x7FFF_FFFF_FFFF_FFFF
 
 ID_HEAD = Struct(">iiibii")
@@ -275,6 +278,9 @@ def _put_partition(pieces: list[Piece], out: list[bytes], version: int, partitio
             out.append(_FIXED_RESULT.pack(index, error_code, end, stable_end, start, aborted_count, replica))
     if not records:
         out.append(length_bytes(-1 if records is None else 0, flexible=flexible))
+    elif isinstance(records, bytes) and len(records) <= COPIED_BYTES_MAX:
+        out.append(length_bytes(len(records), flexible=flexible))
+        out.append(records)
     else:
         record_pieces = [records] if isinstance(records, (bytes, bytearray, memoryview)) else records
         out.append(length_bytes(total_size(record_pieces), flexible=flexible))

@@ -135,7 +135,7 @@ def _usual_response(body: memoryview) -> FetchResponse | None:
 @hot
 def _read_partition(partitions: list[PartitionData], body: memoryview, position: int) -> int:
     """Add the partition at a position, and return its end; -1 if it is unusual."""
-    data = object.__new__(PartitionData)
+    data = PartitionData.__new__(PartitionData)
     (
         data.partition_index,
         data.error_code,

@@ -10,7 +10,7 @@ from typing import TYPE_CHECKING
 
 from rafka.core.message import Message, codec
 from rafka.core.message.wire import put_uvarint
-from rafka.core.pieces import sizes_of
+from rafka.core.pieces import total_size
 from rafka.core.types import Buffer, Piece
 
 if TYPE_CHECKING:
@@ -35,7 +35,7 @@ def encode_response(version: int, response: "ShareFetchResponse") -> list[Piece]
             records = (
                 [partition.records] if isinstance(partition.records, Buffer) else partition.records or ()
             )
-            size = sum(sizes_of(records))
+            size = total_size(records)
             put_uvarint(out, size + 1)
             if size:
                 pieces += [out, *records]

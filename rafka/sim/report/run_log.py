@@ -37,7 +37,7 @@ from rafka.core.errors import ErrorCode
 from rafka.core.events import Done, Event, Failed, Filled, Loaded, Received, Synced, Written
 from rafka.core.machine import Entropy
 from rafka.core.message import Message
-from rafka.core.pieces import sizes_of
+from rafka.core.pieces import total_size
 from rafka.core.types import ConnId, MonoNs, Now
 from rafka.sim.clients.scripted_client import ScriptDisconnected, ScriptedClient, Wait, WorkloadScript
 from rafka.sim.layout import CONTROLLER_GROUP, layout_in
@@ -389,7 +389,7 @@ class _HostLogger:
             exchange = self._exchange_of(effect.conn)
             if exchange is not None:
                 exchange.answered_ns = recorder.time_ns
-            recorder.sent((self.lane, effect.conn), sum(sizes_of(effect.pieces)))
+            recorder.sent((self.lane, effect.conn), total_size(effect.pieces))
         elif isinstance(effect, Fill):
             self._fills[effect.conn] = effect.buffer
         elif isinstance(effect, Note) and effect.level in ("warning", "error"):

@@ -118,10 +118,10 @@ def newest_slice(log: LogState, offset: int, end_offset: int, now: Now) -> FileS
         return None
     if now.mono >= log.trust_review_at:  # saves a call for each read
         review_trust(log, now)
-    segment, tail = log.segments[-1], log.tail
-    start = tail.position_of(offset)
-    end = log.written_position if end_offset == log.written_offset else tail.position_of(end_offset)
-    if start is None or end is None or offset < segment.base_offset or start < segment.trusted_from:
+    segment = log.segments[-1] if log.active is None else log.active
+    start = log.tail.position_of(offset)
+    end = log.written_position if end_offset == log.written_offset else log.tail.position_of(end_offset)
+    if end < 0 or offset < segment.base_offset or start < segment.trusted_from:
         return None
     return FileSlice(segment.file, start, end - start)
 
@@ -249,11 +249,7 @@ def _end_position(log: LogState, location: BatchLocation, end_offset: int) -> in
     if end_offset == log.written_offset:
         return log.written_position
     position = log.tail.position_of(end_offset)
-    if not position and log.transactions is not None:
+    if position <= 0 and log.transactions is not None:
         # A long transaction holds the last stable offset below the tail, or at the start of a segment.
         position = segment.size_bytes if end_offset == log.end_of(segment) else segment.near(end_offset)
-    return (
-        position
-        if position is not None and position > location.position
-        else location.position + location.size_bytes
-    )
+    return position if position > location.position else location.position + location.size_bytes

@@ -41,12 +41,12 @@ class Tail:
         return bisect_right(self.offsets, offset) - 1
 
     @hot
-    def position_of(self, base_offset: int) -> int | None:
-        """Return the position of the batch that begins exactly at `base_offset`."""
+    def position_of(self, base_offset: int) -> int:
+        """Return the position of the batch that begins exactly at `base_offset`; -1 if the tail has none."""
         if self.offsets and self.offsets[-1] == base_offset:
             return self.positions[-1]
         index = self.find(base_offset)
-        return self.positions[index] if index >= 0 and self.offsets[index] == base_offset else None
+        return self.positions[index] if index >= 0 and self.offsets[index] == base_offset else -1
 
     def advance(self, offset: int) -> None:
         """Forget every batch that begins before `offset`."""

@@ -1,6 +1,6 @@
 """Builds the parts of Fetch messages.
 
-The frequent messages are created with `object.__new__` and filled in field by field, which takes half as long as
+The frequent messages are created with `__new__` and filled in field by field, which takes half as long as
 their generated constructors.
 """
 
@@ -71,7 +71,7 @@ class PartitionRead:
 @hot
 def blank_fetch_partition() -> FetchPartition:
     """Return a partition of a request in which only the tagged fields are set. The caller sets the others."""
-    partition = object.__new__(FetchPartition)
+    partition = FetchPartition.__new__(FetchPartition)
     partition.replica_directory_id = ZERO_UUID
     partition.high_watermark = _DEFAULT_PARTITION.high_watermark
     partition.verify = False
@@ -94,7 +94,7 @@ def served_partition(
     index: int, high_watermark: int, last_stable_offset: int, log_start_offset: int
 ) -> PartitionData:
     """Build a partition's part of a response, without an error and so far without records."""
-    data = object.__new__(PartitionData)
+    data = PartitionData.__new__(PartitionData)
     data.partition_index = index
     data.error_code = 0
     data.high_watermark = high_watermark
