@@ -10,6 +10,8 @@ from functools import cache
 from importlib.machinery import BuiltinImporter, ModuleSpec
 from importlib.util import module_from_spec
 
+from rafka.speedups import hot
+
 _TIME = module_from_spec(ModuleSpec("time", BuiltinImporter()))
 _time_ns: Callable[[], int] = _TIME.time_ns
 monotonic_ns: Callable[[], int] = _TIME.monotonic_ns
@@ -17,6 +19,7 @@ monotonic_s: Callable[[], float] = _TIME.monotonic
 sleep: Callable[[float], None] = _TIME.sleep
 
 
+@hot
 def wall_ns() -> int:
     """Return the nanoseconds since the epoch."""
     return _c_wall_clock()() if "time_machine" in sys.modules else _time_ns()

@@ -47,6 +47,8 @@ C_FLAGS = (
     "-w",
 )
 """They come after CFLAGS, which may be meant for other packages. Only types that are made from specs can be changed."""
+LAYOUT_FLAGS = ("-freorder-blocks-algorithm=stc", "-freorder-blocks-and-partition", "-freorder-functions")
+"""The part of GCC's -O2 that keeps the usual paths together, and is quick. Other compilers may refuse them."""
 REDIRECTED = {
     "__Pyx_PyLong_From_wide": "box",
     "__Pyx_PyLong_As_wide": "unbox",
@@ -143,6 +145,9 @@ def compile_library(translation: Translation, folder: Path, extra_flags: Sequenc
     # A broken compiler is found at once, because `make run` tries again at every start.
     (folder / "probe.c").write_text("#include <Python.h>\n", "utf-8")
     _run(command[0], [*command, "probe.c", "-o", "probe.so"], folder)
+    with suppress(BuildError):
+        _run(command[0], [*command, *LAYOUT_FLAGS, "probe.c", "-o", "probe.so"], folder)
+        command += LAYOUT_FLAGS
     (folder / "_speedups.pyx").write_text(translation.cython, "utf-8")
     _run(
         "Cython",
@@ -191,7 +196,7 @@ def _check_loads(library: Path) -> None:
 def _cache_path(translation: Translation) -> Path:
     """Return the place in the cache that is named after all inputs of a compilation."""
     inputs = [translation.cython, translation.tables, REDIRECTED, _compiler_command(()), cython_version()]
-    inputs += [sys.version, *(header.read_bytes() for header in sorted(TRANSLATOR.glob("*.h")))]
+    inputs += [LAYOUT_FLAGS, sys.version, *(header.read_bytes() for header in sorted(TRANSLATOR.glob("*.h")))]
     return CACHE / f"{sha256(repr(inputs).encode()).hexdigest()[:32]}{LIBRARY_NAME}"
 
 

@@ -12,6 +12,7 @@ from rafka.core.config.settings import Settings
 from rafka.core.events import Connected
 from rafka.core.shape import evolve, value
 from rafka.core.tenant.names import prefix_of_principal
+from rafka.speedups import hot
 
 _SOFTWARE_LENGTH_MAX: Final = 100
 ANONYMOUS: Final = "User:ANONYMOUS"
@@ -39,6 +40,7 @@ class ClientListener:
     """Whether it speaks the native protocol, whose session needs fetched records in memory."""
 
 
+@hot
 @value
 class ClientIdentity:
     """The sender of a request."""
@@ -62,6 +64,7 @@ class ClientIdentity:
         return not self.listener.name
 
     @property
+    @hot
     def tenant(self) -> str:
         """The prefix of its tenant's stored names, or "". It is part of the principal, so an Envelope carries it."""
         return prefix_of_principal(self.principal)

@@ -8,11 +8,13 @@ import time
 from collections.abc import Iterable, Iterator
 from typing import TypeVar
 
+from rafka.clocks import monotonic_ns
 from rafka.core.record.compression import LZ4, ZSTD
 from rafka.core.types import Buffer
 from rafka.net.compression import SMALL_LZ4_BYTES, Compression, SmallLz4Frames, SmallZstdFrames
 from rafka.observe.tally import CodecCounters
 from rafka.observe.topic_labels import OTHER
+from rafka.speedups import hot
 
 COMPRESS, DECOMPRESS = "compress", "decompress"
 SMALL_FRAME_NS_MAX = 500_000
@@ -20,6 +22,7 @@ SMALL_FRAME_NS_MAX = 500_000
 T = TypeVar("T")
 
 
+@hot
 class MeasuredCodecs(Compression):
     """A `Compression` that measures its work."""
 
@@ -73,12 +76,14 @@ class MeasuredCodecs(Compression):
             input_ns = input_bytes = 0
             yield part
 
+    @hot
     def decompress_pieces(self, codec: int, data: Buffer, limit: int, topic: str = "") -> Iterator[bytes]:
         """Decompress in pieces, as `Compression` does."""
         if codec == ZSTD and (piece := self._small_zstd_frame(data, topic)) is not None:
             return iter((piece,))
         return self._measured_pieces(codec, data, limit, topic)
 
+    @hot
     def _small_zstd_frame(self, data: Buffer, topic: str) -> bytes | None:
         """Decompress and count a frame of one block; return None for any other data.
 
@@ -86,11 +91,11 @@ class MeasuredCodecs(Compression):
         as such a frame, and at each reading the kernel may hand the core to another process.
         """
         self._zstd = self._zstd or SmallZstdFrames()
-        began = time.perf_counter_ns()
+        began = monotonic_ns()
         piece = self._zstd.decompress(data)
         if piece is not None:
             self.decompressed += 1
-            cpu_ns = min(time.perf_counter_ns() - began, SMALL_FRAME_NS_MAX)
+            cpu_ns = min(monotonic_ns() - began, SMALL_FRAME_NS_MAX)
             self._account(topic, ZSTD, DECOMPRESS).add(cpu_ns, len(piece), len(data))
         return piece
 
@@ -102,6 +107,7 @@ class MeasuredCodecs(Compression):
             packed_bytes = 0
             yield piece
 
+    @hot
     def _account(self, topic: str, codec: int, operation: str) -> CodecCounters:
         """Return the counters for a topic, a codec and an operation. Topics beyond the limit share those of OTHER."""
         if topic not in self._topics:

@@ -57,7 +57,8 @@ TOO_SMALL = "failed to write whole buffer"
 GZIP_WINDOW = 31
 """zlib's `wbits` for the gzip format."""
 GZIP_INPUT_BYTES = 64 << 10
-ZSTD_MAGIC = b"\x28\xb5\x2f\xfd"
+_ZSTD_MAGIC_NUMBER = 0xFD2FB528
+ZSTD_MAGIC = _ZSTD_MAGIC_NUMBER.to_bytes(4, "little")
 ZSTD_SKIPPABLE = 0x184D2A5
 """The magic number of a skippable frame, without its lowest four bits."""
 ZSTD_RLE = 1
@@ -74,7 +75,7 @@ The header has the magic and that byte, the dictionary id, and the sizes of wind
 """
 
 _int32 = Struct(">i")
-_zstd_start = Struct("4sB").unpack_from
+_zstd_start = Struct("<IB").unpack_from
 
 
 class _Stream(Protocol):
@@ -94,6 +95,7 @@ class _Compressor(Protocol):
         """End the stream and return the remaining output."""
 
 
+@hot
 @mutable
 class Compression:
     """The `Codecs` of a real node. The libraries are imported at first use: they cost start-up time."""
@@ -208,7 +210,9 @@ class SmallZstdFrames:
         if len(data) < ZSTD_HEADER_BYTES_MAX + 3:
             return None
         magic, flags = _zstd_start(data)
-        if magic != ZSTD_MAGIC or not data[_ZSTD_HEADER_BYTES[flags]] & 1:  # the first block is not the last
+        if (
+            magic != _ZSTD_MAGIC_NUMBER or not data[_ZSTD_HEADER_BYTES[flags]] & 1
+        ):  # the first block is not the last
             return None
         frame = self._context.decompressobj()
         try:

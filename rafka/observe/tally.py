@@ -92,6 +92,7 @@ class Tally:
         """By the kind of request; empty without a store."""
 
 
+@hot
 class CodecCounters:
     """The counters of one codec, operation and topic. Plain bytes are uncompressed, and packed bytes compressed."""
 
@@ -100,6 +101,7 @@ class CodecCounters:
     def __init__(self) -> None:
         self.cpu_ns = self.plain_bytes = self.packed_bytes = 0
 
+    @hot
     def add(self, cpu_ns: int, plain_bytes: int, packed_bytes: int) -> None:
         """Count one call."""
         self.cpu_ns += cpu_ns

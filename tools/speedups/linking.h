@@ -31,7 +31,7 @@ INLINE PyObject *constant_of(int module, PyObject *name, PyObject **cache) {
 }
 
 /* Replaces Cython's entry in a traceback by one with the Python module, function and line. */
-OUTLINE __attribute__((cold)) void add_frame(const char *c_name, int c_line, int line, const char *file) {
+OUTLINE COLD void add_frame(const char *c_name, int c_line, int line, const char *file) {
     static int row_count;
     while (line_rows[row_count].line) row_count++;
     int index = line - line_rows[0].line; /* the rows are consecutive lines */

@@ -11,13 +11,18 @@
 #define OUTLINE static __attribute__((noinline))
 #define USUALLY(condition) __builtin_expect(!!(condition), 1)
 
-OUTLINE int fail(PyObject *type, const char *message) {
+/* The code that leads to such a call is moved out of its function, so that a turn needs fewer cache lines and pages. */
+#define COLD __attribute__((cold))
+COLD PyObject *PyErr_Format(PyObject *, const char *, ...);
+COLD void PyErr_SetString(PyObject *, const char *);
+
+OUTLINE COLD int fail(PyObject *type, const char *message) {
     PyErr_SetString(type, message);
     return -1;
 }
 
 /* Py_XDECREF for the paths of exceptions. Expanding it in thousands of places would only slow the compiler. */
-OUTLINE void release(void *object) { Py_XDECREF((PyObject *)object); }
+OUTLINE COLD void release(void *object) { Py_XDECREF((PyObject *)object); }
 
 #include "integers.h"
 #include "buffers.h"

@@ -41,6 +41,8 @@ if TYPE_CHECKING:
     from rafka.core.log.state import LogState
 
 PIECE_BYTES: Final = 64 << 10
+LONE_PIECE_BYTES: Final = 256 << 10
+"""The size of a piece while only one log is buffered, so that memory is plentiful."""
 BUDGET_BYTES: Final = 16 << 20
 HEADROOM_BYTES: Final = 2 << 20
 """The part of the budget that is kept free for the batches that arrive while the oldest buffers are being written."""
@@ -84,7 +86,7 @@ class WriteBehind:
                 self.out.alarms.set(self._write_aged, MonoNs(now.mono + AGE_NS))
             buffer = WriteBuffer(log, segment, position, position, now.mono + AGE_NS)
             log.buffer = self._buffers[segment.file] = buffer
-        elif position - buffer.start >= PIECE_BYTES:
+        elif position - buffer.start >= (PIECE_BYTES if len(self._buffers) > 1 else LONE_PIECE_BYTES):
             self._write(buffer, now)  # without the new batch, for which consumers are about to ask
         assert position == buffer.end
         buffer.batches.append(batch)

@@ -57,7 +57,8 @@ def may_write_behind(log: LogState, segment: Segment, size_bytes: int, now: Now)
     # After a direct write the next is likely to be large too, which shows only at the end of the turn.
     if log.direct_offset == log.written_offset > 0:
         return False
-    entry_bytes = size_bytes if log.journal_entry is None else size_bytes + log.journal_entry.size_bytes
+    entry = _entry_of_turn(log, now)
+    entry_bytes = size_bytes if entry is None else size_bytes + entry.size_bytes
     if _is_direct(log, segment.size_bytes, entry_bytes):
         return False
     return journal.behind.can_take(log, segment, size_bytes)
@@ -66,23 +67,32 @@ def may_write_behind(log: LogState, segment: Segment, size_bytes: int, now: Now)
 @hot
 def write_behind(log: LogState, segment: Segment, position: int, batch: bytes, now: Now) -> None:
     """Count the batch that has just been appended as written, and hand it to the write buffer and the journal."""
-    journal, entry = log.journal, log.journal_entry
+    journal, entry = log.journal, _entry_of_turn(log, now)
     assert journal is not None
     if now.mono >= log.trust_review_at:  # saves a call for each write
         review_trust(log, now)
     size_bytes = len(batch)
     segment.chain_later(batch)
     journal.behind.add(log, segment, position, batch, now)
-    if entry is not None and entry.end_offset == log.written_offset:
+    if entry is not None:
         entry.batches.append(batch)
         entry.size_bytes += size_bytes
         entry.end_offset = log.log_end_offset
     else:
-        journal.add(JournalEntry(log, segment, position, [batch], size_bytes, log.log_end_offset))
+        journal.add(JournalEntry(log, segment, position, [batch], size_bytes, log.log_end_offset, now.mono))
     log.written_offset = log.log_end_offset
     log.written_position = position + size_bytes
     if log.is_followed:
         log.out.moved.append(log)
+
+
+@hot
+def _entry_of_turn(log: LogState, now: Now) -> JournalEntry | None:
+    """Return the journal's entry with the log's last written batches, if they were written behind in this turn."""
+    entry = log.journal_entry
+    if entry is None or entry.appended_at != now.mono or entry.end_offset != log.written_offset:
+        return None
+    return entry
 
 
 @hot

@@ -14,6 +14,7 @@ cannot mistake it. The prefix "" stands for no tenant.
 from typing import Final
 
 from rafka.core.types import Uuid
+from rafka.speedups import hot
 
 MARK: Final = "_tenant."
 RESERVED_USER: Final = "the user's name has a form that is reserved for tenants"
@@ -60,6 +61,7 @@ def stored_principal(prefix: str, principal: str) -> str:
     return principal.replace(":", f":{prefix}", 1)
 
 
+@hot
 def prefix_of_principal(principal: str) -> str:
     """Return the prefix of the tenant that a principal is inside, or ""."""
     return prefix_of(principal.partition(":")[2]) if MARK in principal else ""

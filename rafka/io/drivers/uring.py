@@ -64,6 +64,8 @@ HUNG = True
 READ_MAX = 1 << 30
 AGAIN = (-errno.EINTR, -errno.EAGAIN)
 """Results after which the operation is resubmitted, because it was not performed."""
+TURNS_A_CALL = 32
+"""A return to the interpreter after every turn would push the turn's code out of the processor's caches."""
 COMPLETIONS_A_TURN = 32
 """The most disk completions that are handled before one turn.
 
@@ -90,6 +92,9 @@ class UringDriver:
         self._listeners: dict[int, socket.socket] = {}
         self._descriptors: dict[int, Callable[[], None]] = {}
         self._last_number = 0
+        self._write_memory: object = None
+        """The buffer at whose start every direct write begins, and below its address."""
+        self._write_address = 0
         self._soon: deque[Callable[[], None]] = deque()
         """The calls that other threads have asked for with `soon`."""
         self._signal_from, self._signal_to = socket.socketpair()
@@ -112,11 +117,21 @@ class UringDriver:
                 self._soon.popleft()()
 
     def _loop(self) -> int:
-        # The loop itself is interpreted, because only the interpreter runs signal handlers.
-        while (code := self._engine.turns()) is None:
-            self._wait()
+        # This loop is interpreted, because only the interpreter runs signal handlers and starts garbage collections.
+        code = None
+        while code is None:
+            code = self._run_turns()
         self._ring.enter(0)  # closed sockets are released once their polls are removed
         return code
+
+    @hot
+    def _run_turns(self) -> int | None:
+        """Run some turns; return the exit code after shutdown, otherwise None."""
+        for _ in range(TURNS_A_CALL):
+            if (code := self._engine.turns()) is not None:
+                return code
+            self._wait()
+        return None
 
     @hot
     def _wait(self) -> None:
@@ -280,12 +295,14 @@ class UringDriver:
     def write(self, operation: PendingDirectWrite) -> None:
         """Write blocks, which are durable when the operation ends."""
         blocks = operation.blocks
+        if blocks.obj is not self._write_memory:
+            self._write_memory, self._write_address = blocks.obj, address_of(blocks)
         user_data = self._remember(operation) * KINDS + OPERATION
         self._ring.push(
             WRITE,
             operation.fd,
             user_data,
-            address=address_of(blocks),
+            address=self._write_address,
             length=len(blocks),
             offset=operation.position,
         )

@@ -30,6 +30,8 @@ class JournalEntry:
     batches: list[Buffer]
     size_bytes: int
     end_offset: int
+    appended_at: int = -1
+    """The time of the turn in which the batches were written behind. Later ones of that turn join them."""
 
 
 @hot

@@ -8,8 +8,10 @@ from rafka.core.events import Requested
 from rafka.core.node.quorum.config import is_replica_fetch
 from rafka.core.node.quorum.raft_manager import RaftManager
 from rafka.core.types import ConnId, Now
+from rafka.speedups import hot
 
 
+@hot
 class QuorumHandler:
     """Passes requests to the metadata quorum.
 
@@ -31,6 +33,7 @@ class QuorumHandler:
 
         operate(self._quorum, event, now, client.listener)
 
+    @hot
     def take_metadata_fetch(self, event: Requested, _client: ClientIdentity, now: Now) -> bool:
         """Serve a Fetch if a replica of the metadata log sent it, and return whether it did (see `RequestCheck`)."""
         body: Any = event.body
