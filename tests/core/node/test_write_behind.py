@@ -1,17 +1,17 @@
-"""A node lets its driver postpone the writes that the journal syncs, but only while that cannot lose a record."""
+"""A node postpones the writes that the journal syncs, but only while that cannot lose a record."""
 
 import errno
 from random import Random
 
 import pytest
 
+from rafka.core.api.delete_topics_request import DeleteTopicsRequest
 from rafka.core.api.incremental_alter_configs_request import (
     AlterableConfig,
     AlterConfigsResource,
     IncrementalAlterConfigsRequest,
 )
-from rafka.core.effects import Read, Sync, Write
-from rafka.core.events import Failed
+from rafka.core.effects import Sync, Write
 from rafka.core.node.free_space import WRITE_BEHIND_BYTES
 from tests.core.node.datapath.test_plain import producing_to
 from tests.core.node.datapath.test_produce import batch, only, producing
@@ -22,7 +22,7 @@ TOPIC = 2
 
 
 class Watched(World):
-    """A broker with a journal and a topic whose partitions have a record. It can hold back the journal's syncs."""
+    """A broker with a journal and a topic whose partitions have two records. It can hold back the journal's syncs."""
 
     def __init__(self, partitions=1, **settings):
         self.effects, self.held = [], None
@@ -30,7 +30,8 @@ class Watched(World):
         self.create("t", partitions)
         self.client = self.connect()
         self.request = producing_to("t", [(index, batch(b"v")) for index in range(partitions)])
-        self.client.ask(self.request, 9)
+        for _ in range(2):  # neither the first write of a segment nor the next is written behind
+            self.client.ask(self.request, 9)
         self.effects.clear()
 
     def perform(self, effect):
@@ -39,6 +40,21 @@ class Watched(World):
             self.held.append(effect)
         else:
             super().perform(effect)
+
+    @property
+    def log(self):
+        return self.node.partitions.find("t", 0).log
+
+    def writes_behind(self):
+        """Produce, and return whether the batch was acknowledged without being in its segment."""
+        assert self.client.ask(self.request, 9).responses[0].partition_responses[0].error_code == 0
+        return len(self.disk.inode(self.log.active.file).data) < self.log.active.size_bytes
+
+    def set_flush(self, flush):
+        change = AlterConfigsResource(
+            resource_type=TOPIC, resource_name="t", configs=[AlterableConfig(name="flush", value=flush)]
+        )
+        self.connect().ask(IncrementalAlterConfigsRequest(resources=[change]))
 
     def segment_writes(self):
         return [one for one in self.effects if isinstance(one, Write) and one.file.endswith(".log")]
@@ -49,7 +65,7 @@ def test_a_turn_waits_for_one_frame_of_the_journal_however_many_partitions_it_ap
     world.client.send(world.request, 9)
     world.held = []
     world.turn()
-    assert [write.is_behind for write in world.segment_writes()] == [True] * 30
+    assert world.segment_writes() == []
     awaited = [effect for effect in world.effects if getattr(effect, "token", 0)]
     assert [(type(effect), effect.file[:8]) for effect in awaited] == [
         (Write, "journal/"),
@@ -61,7 +77,7 @@ def test_a_turn_waits_for_one_frame_of_the_journal_however_many_partitions_it_ap
     world.perform(sync)
     world.run()
     (answer,) = world.client.answers().values()
-    assert [result.base_offset for result in answer.responses[0].partition_responses] == [1] * 30
+    assert [result.base_offset for result in answer.responses[0].partition_responses] == [2] * 30
 
 
 @pytest.mark.parametrize(
@@ -71,9 +87,8 @@ def test_nothing_is_written_behind_near_a_full_disk(free_bytes, is_behind):
     world = Watched(log_min_free_bytes="0")
     world.disk.limit(free_bytes)
     world.wait(2000)
-    for _ in range(2):  # the first append measures the disk
-        assert only(world.client.ask(world.request, 9)).error_code == 0
-    assert world.segment_writes()[-1].is_behind == is_behind
+    world.client.ask(world.request, 9)  # the first append measures the disk
+    assert world.writes_behind() == is_behind
 
 
 def test_only_a_busy_node_writes_behind():
@@ -81,55 +96,82 @@ def test_only_a_busy_node_writes_behind():
     is_behind = []
     for pause_ms in (2000, 0, 0, 0, 0, 900, 2000):
         world.wait(pause_ms)
-        world.client.ask(world.request, 9)
-        is_behind.append(world.segment_writes()[-1].is_behind)
+        is_behind.append(world.writes_behind())
     assert is_behind == [False, False, False, False, True, True, False]
 
 
-def test_a_log_fails_as_soon_as_the_driver_reports_that_it_cannot_write_behind():
-    world = Watched()
-    world.disk.fail("write", errno.EDQUOT)
-    world.client.ask(world.request, 9)
-    assert ("error", "log failed") not in world.notes
-    world.server.handle(Failed(world.segment_writes()[0].file, 0, "write", errno.EDQUOT, "quota"), world.now)
-    world.run()
-    assert ("error", "log failed") in world.notes
-
-
 def test_the_setting_turns_it_off():
-    world = Watched(log_write_behind="false")
-    world.client.ask(world.request, 9)
-    assert [write.is_behind for write in world.segment_writes()] == [False]
+    assert not Watched(log_write_behind="false").writes_behind()
 
 
-@pytest.mark.parametrize("is_still_roomy", [True, False])
-def test_a_change_to_flush_os_has_unsynced_write_behinds_written_out(is_still_roomy):
+def test_a_large_batch_follows_the_buffered_ones_into_the_file():
+    world = Watched()
+    assert world.writes_behind()
+    assert only(world.client.ask(producing("t", batch(bytes(100_000))), 9)).base_offset == 3
+    assert len(world.disk.durable(world.log.active.file)) == world.log.active.size_bytes
+    assert [world.writes_behind(), world.writes_behind()] == [False, True]
+
+
+def test_the_chain_is_the_same_whether_batches_are_written_behind_or_not():
+    worlds = [Watched(), Watched(log_write_behind="false")]
+    for world in worlds:
+        for _ in range(3):
+            world.client.ask(world.request, 9)
+    assert worlds[0].log.buffer is not None
+    assert worlds[0].log.active.chain == worlds[1].log.active.chain
+
+
+def test_after_a_change_to_flush_os_a_buffered_batch_is_acknowledged_only_once_it_is_in_its_file():
     world = Watched()
     world.held = []
-    world.client.send(producing("t", batch(b"w")), 9)
+    world.client.send(world.request, 9)
     world.run()
-    (write,) = world.segment_writes()
-    world.node.partitions.find("t", 0).log.journal.writes_behind = is_still_roomy
-    change = AlterConfigsResource(
-        resource_type=TOPIC, resource_name="t", configs=[AlterableConfig(name="flush", value="os")]
-    )
-    world.connect().ask(IncrementalAlterConfigsRequest(resources=[change]))
-    assert not world.node.partitions.find("t", 0).log.config.flush_fsync
-    assert Read(write.file, 0, 1) in world.effects
+    world.client.send(world.request, 9)  # this one waits for the journal's next frame
+    world.set_flush("os")
+    World.perform(world, world.held.pop())
+    world.run()
+    assert len(world.client.answers()) == 1
+    world.wait(2000)
+    assert len(world.client.answers()) == 1
+    assert len(world.disk.inode(world.log.active.file).data) == world.log.active.size_bytes
+
+
+class Failing(Watched):
+    """A broker whose segments refuse all writes while `error` is set."""
+
+    error = 0
+
+    def perform(self, effect):
+        if self.error and isinstance(effect, Write) and effect.file.startswith("t-"):
+            self.disk.fail("write", self.error)
+        super().perform(effect)
 
 
 @pytest.mark.parametrize("error", [errno.ENOSPC, errno.EIO])
-def test_a_record_whose_write_behind_fails_is_restored_from_the_journal(error):
-    world = Watched()
-    world.disk.fail("write", error)
-    assert only(world.client.ask(producing("t", batch(b"kept")), 9)).base_offset == 1
-    assert world.segment_writes()[0].is_behind
-    world.disk.inode(world.segment_writes()[0].file).unsynced.clear()  # these bytes never reach the disk
-    world.wait(60_000)
+@pytest.mark.parametrize("loses_power", [True, False])
+def test_a_log_whose_buffer_cannot_be_written_fails_soon_and_loses_no_record(error, loses_power):
+    world = Failing()
+    world.error = error
+    assert world.writes_behind()
+    world.wait(2000)
     assert ("error", "log failed") in world.notes
-    world.disk.crash(Random(0), "everything")
-    world.boot()
-    assert world.node.partitions.find("t", 0).high_watermark == 2
+    world.error = 0
+    if loses_power:
+        world.disk.crash(Random(0), "everything")
+        world.boot()
+    else:
+        for _ in range(20):
+            world.wait(3000)
+    assert only(world.connect().ask(world.request, 9)).base_offset == 3
+
+
+def test_a_deleted_topic_frees_its_buffers_without_writing_them():
+    world = Watched(partitions=3)
+    assert world.writes_behind()
+    world.connect().ask(DeleteTopicsRequest(topic_names=["t"], timeout_ms=1000), 5)
+    world.wait(3000)
+    assert world.node.partitions.journal.queue.behind.size_bytes == 0
+    assert [write for write in world.segment_writes() if write.file.startswith("t-")] == []
 
 
 @pytest.mark.parametrize(("partitions", "syncs_at_once"), [(4, 1), (40, 4)])
@@ -234,14 +276,11 @@ def test_the_recovery_points_of_a_busy_node_do_not_come_all_at_once(is_busy):
         assert saved == [0, 40, 40, 40]
 
 
-def test_the_first_write_behind_after_a_change_to_fsync_has_the_earlier_writes_synced():
+def test_the_first_write_after_a_change_to_fsync_has_the_earlier_writes_synced():
     world = Watched()
     for flush in ("os", "fsync"):
-        change = AlterConfigsResource(
-            resource_type=TOPIC, resource_name="t", configs=[AlterableConfig(name="flush", value=flush)]
-        )
-        world.connect().ask(IncrementalAlterConfigsRequest(resources=[change]))
+        world.set_flush(flush)
         world.client.send(world.request, 9)
         world.run()
         assert len(world.client.answers()) == 1, flush
-    assert world.segment_writes()[-1].is_behind
+    assert world.writes_behind()
