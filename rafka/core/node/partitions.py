@@ -216,13 +216,15 @@ class Partitions:
             offset = header.base_offset
         else:
             offset = log.append_batch(view, header, partition.leader_epoch, now)
-        if log.written_offset < log.log_end_offset:
-            self._unflushed[log] = None
+        self.schedule_flush(partition)
         return offset
 
-    def copied(self, partition: Partition) -> None:
-        """Schedule the flush of a follower's append for the end of the turn."""
-        self._unflushed[partition.log] = None
+    @hot
+    def schedule_flush(self, partition: Partition) -> None:
+        """Schedule the flush of an append for the end of the turn, unless its batches are written behind."""
+        log = partition.log
+        if log.written_offset < log.log_end_offset:
+            self._unflushed[log] = None
 
     @hot
     def flush(self, now: Now) -> None:

@@ -227,7 +227,7 @@ class _ProducesInFlight:
         return portion
 
     def _hand_over_timers(self) -> None:
-        purgatory = self._node.purgatory
+        purgatory: Any = self._node.purgatory  # it still has the pairs of the releases
         waiters = self._node.produces.waiters
         for ticket, produces in self._timers.items():
             if ticket not in purgatory._parked:

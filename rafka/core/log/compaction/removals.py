@@ -33,6 +33,7 @@ from rafka.core.record.compression import Codecs
 from rafka.core.script import Script
 from rafka.core.shape import mutable, value
 from rafka.core.types import File
+from rafka.speedups import hot
 
 if TYPE_CHECKING:
     from rafka.core.config.security.erasures import Erasure, Erasures
@@ -59,6 +60,7 @@ class FollowerFetch:
         return is_same and self.offset >= earlier.offset
 
 
+@hot
 @mutable
 class Removals:
     """The removal offset of one log: every tombstone and marker from `offset` on is there, or was superseded."""
@@ -105,6 +107,7 @@ class Removals:
                 node_id: until for node_id, until in self._held_until.items() if node_id in kept
             }
 
+    @hot
     def appended(self, header: Header, log_end_offset: int) -> None:
         """Raise the offset if the next batch, from a leader or a file, lacks records or follows a gap."""
         if header.count <= header.last_offset_delta:

@@ -544,8 +544,9 @@ class _LogLoader:
         log.epochs.begin(header.leader_epoch, header.base_offset)
         if header.base_offset >= self._known_offset:
             # Producer expiration counts from the append, and record timestamps may be far older than that.
-            log.producers.update(header, header.base_offset, max(header.max_timestamp, segment.modified_ms))
-            log.producers.mark_written(header.last_offset + 1)
+            log.producers.update_written(
+                header, header.base_offset, max(header.max_timestamp, segment.modified_ms)
+            )
         if header.is_transactional and header.base_offset >= self._linked_offset:
             transactions = log.track_transactions()
             transactions.update(batch, header, header.base_offset)

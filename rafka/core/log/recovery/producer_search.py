@@ -71,8 +71,7 @@ def _states_in(
             first_epochs.clear()
         elif header.producer_id in wanted:
             first_epochs.setdefault(header.producer_id, header.producer_epoch)
-            producers.update(header, header.base_offset, wanted[header.producer_id])
-            producers.mark_written(end)
+            producers.update_written(header, header.base_offset, wanted[header.producer_id])
         return False
 
     yield from search.find_header(log, segment, position, take)

@@ -10,12 +10,14 @@ from collections.abc import Iterable
 from typing import Final
 
 from rafka.core.types import Now
+from rafka.speedups import hot
 
 APART_MS: Final = 60_000
 """The largest difference between agreeing clocks. A heartbeat may take seconds to arrive, and the limits that
 depend on wall time (future timestamps, retention) are measured in hours."""
 
 
+@hot
 def reading_of(clock_ms: int, now: Now) -> int:
     """Return the ms by which a wall clock is ahead of the local monotonic clock. `now` is when `clock_ms` arrived."""
     return clock_ms - now.mono // 1_000_000

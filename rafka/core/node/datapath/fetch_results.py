@@ -63,6 +63,7 @@ class PartitionRead:
         """The log's generation at that time. It changes when segments are truncated or replaced."""
 
     @property
+    @hot
     def has_changed(self) -> bool:
         """Whether the partition has changed since the read."""
         return self.partition is not None and self.partition.version != self.version

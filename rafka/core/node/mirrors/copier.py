@@ -349,7 +349,7 @@ class PartitionCopier:
         partition = self.partition
         partition.log.append_as_follower(batches, now, is_leader=True)
         partition.wake_readers()
-        self.node.partitions.copied(partition)
+        self.node.partitions.schedule_flush(partition)
         self._end = partition.log.log_end_offset
         self.appended_ns = now.mono
         partition.acks.wait(self._end, self)

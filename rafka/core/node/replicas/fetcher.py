@@ -538,7 +538,7 @@ class ReplicaFetcher:
             self._remainder = _Remainder(partition, following, rest, log.log_end_offset)
         if log.log_end_offset > end_before:
             self._busy[partition] = None
-            self.partitions.copied(partition)
+            self.partitions.schedule_flush(partition)
             self.partitions.space.spend(log, len(records), now)
             # Move the partition to the end, so that the others come first when a request lists them again.
             self.followed[partition] = self.followed.pop(partition)

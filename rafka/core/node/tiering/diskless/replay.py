@@ -251,7 +251,7 @@ class TailReplay:
             self.begin_anew("the disk has not taken the records", now)
             return 0, 0
         log.append_as_follower(batches, now)
-        self.node.partitions.copied(self.partition)
+        self.node.partitions.schedule_flush(self.partition)
         self._failures = 0
         self.problem = ""
         return size_bytes, len(batches)
