@@ -196,7 +196,7 @@ def compact(site, records):
     for one in records:
         site.world.pass_time(150)
         end = site.write("t", one, timestamp_ms=site.world.time_ns // 1_000_000)
-    site.until(lambda: all(one.first_dirty_offset >= end for one in site.logs("t")))
+    site.until(lambda: all(one.compaction.first_dirty_offset >= end for one in site.logs("t")))
 
 
 def test_a_compacted_topic_keeps_its_gaps():

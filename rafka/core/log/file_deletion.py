@@ -11,7 +11,8 @@ from operator import itemgetter
 from rafka.core.effects import SyncDir, Unlink
 from rafka.core.log.directory import ensure
 from rafka.core.log.segment import Segment
-from rafka.core.log.state import FileDeletions, LogState
+from rafka.core.log.state import LogState
+from rafka.core.log.upkeep import FileDeletions
 from rafka.core.script import Script
 from rafka.core.types import File, MonoNs, Now
 
@@ -38,7 +39,7 @@ def tick(log: LogState, now: Now) -> None:
     if deletions.unscheduled:
         schedule(log, deletions.unscheduled, now)
         deletions.unscheduled = []
-    if log.is_swapping:  # the swap may be renaming one of the files
+    if log.compaction.is_swapping:  # the swap may be renaming one of the files
         log.out.alarms.set(log.tick, MonoNs(now.mono + 1_000_000_000))
         return
     due = bisect_right(deletions.scheduled, now.mono, key=itemgetter(0))

@@ -54,11 +54,11 @@ def is_overdue(log: LogState, wall_ms: int) -> bool:
     if segment is None or not segment.size_bytes:
         return False
     # A compacted segment becomes the active one at a restart, if nothing was appended after it.
-    if log.first_dirty_offset > segment.base_offset and log.is_past_horizon(wall_ms):
+    if log.compaction.first_dirty_offset > segment.base_offset and log.is_past_horizon(wall_ms):
         return True
     if segment.begun_ms < 0:
         _estimate_start(segment, wall_ms)
-    is_dirty = log.first_dirty_offset < log.log_end_offset
+    is_dirty = log.compaction.first_dirty_offset < log.log_end_offset
     return is_dirty and wall_ms - segment.begun_ms > roll_ms(segment, log.config)
 
 

@@ -46,7 +46,7 @@ def close(log: LogState) -> Script[None]:
 def release(log: LogState) -> Script[None]:
     """Take the log offline and wait for its file operations, so that the directory can be opened again."""
     _retire(log)
-    while log.is_swapping or log.points.is_saving or log.start_checkpoint.updates:
+    while log.compaction.is_swapping or log.points.is_saving or log.start_checkpoint.updates:
         # The sync only passes time: a script can wait for nothing but a disk operation of its own.
         yield SyncDir(log.directory)
     for segment in log.segments:

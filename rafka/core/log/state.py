@@ -3,8 +3,8 @@
     earliest_offset <= log_start_offset <= durable_offset <= written_offset <= log_end_offset
 
 The modules that `log.py` lists are functions over this state. The fields that an append changes are in `head.py`;
-the others are grouped by the module that owns them. A node may have 100,000 logs, so their containers are those that
-are small when empty: no deques, no sets.
+`upkeep.py` groups others by the module that owns them. A node may have 100,000 logs, so their containers are those
+that are small when empty: no deques, no sets.
 
 These words are Rafka's own:
 
@@ -21,7 +21,6 @@ These words are Rafka's own:
 
 from abc import abstractmethod
 from bisect import bisect_right
-from collections.abc import Mapping
 from operator import attrgetter
 from typing import TYPE_CHECKING
 
@@ -31,19 +30,25 @@ from rafka.core.errors import ErrorCode
 from rafka.core.events import DiskEvent
 from rafka.core.log.compaction.removals import LogErasure, Removals
 from rafka.core.log.durable_ends import DurableEnds
-from rafka.core.log.formats.chain import NO_PRODUCERS, seed
-from rafka.core.log.formats.producer_snapshot import TransactionSnapshot
+from rafka.core.log.formats.chain import seed
 from rafka.core.log.formats.txn_index import TXN_INDEX
 from rafka.core.log.head import Head
 from rafka.core.log.producer_table import ProducerStateEntry
 from rafka.core.log.read.index_cache import IndexCache
 from rafka.core.log.segment import Segment, file_name
 from rafka.core.log.transactions import LogTransactions
+from rafka.core.log.upkeep import (
+    CompactionProgress,
+    DirectoryStage,
+    FileDeletions,
+    ReadChecks,
+    RecoveryPoints,
+    StartCheckpoint,
+)
 from rafka.core.machine import Outbox
 from rafka.core.record.batch import Batch
 from rafka.core.record.encryption import NO_KEYS
-from rafka.core.script import StartedScript
-from rafka.core.shape import mutable, value
+from rafka.core.shape import value
 from rafka.core.types import Buffer, File, Now, Uuid
 from rafka.speedups import hot
 
@@ -55,90 +60,12 @@ NEVER = 1 << 63
 _BASE_OFFSET = attrgetter("base_offset")
 
 
-@mutable
-class RecoveryPoint:
-    """The state of a segment when it reached `end_offset`. Once that is saved, a recovery reads only later batches."""
-
-    segment: Segment
-    end_offset: int
-    position: int
-    chain: int
-    links: int
-    """The number of links up to this point. The next two fields count the entries of the two indexes."""
-    index_entries: int
-    time_entries: int
-    max_timestamp: int
-    max_timestamp_offset: int
-    latest_time: int
-    epoch: tuple[int, int]
-    """The newest leader epoch and its start offset."""
-    producers: Mapping[int, ProducerStateEntry] | None
-    """None if the last producer snapshot is still up to date."""
-    is_end: bool
-    """Whether the segment was rolled here."""
-    is_newest: bool
-    """Whether this was the log end offset. If it was not, the producer state at this offset is unknown."""
-    transactions: TransactionSnapshot | None = None
-
-
 @value
 class SegmentSummary:
     """A segment at one moment. size_bytes includes batches that are not written yet."""
 
     base_offset: int
     size_bytes: int
-
-
-class RecoveryPoints:
-    """A log's recovery points on their way to the disk; the state of `recovery/recovery_point.py`."""
-
-    __slots__ = ("background", "due_at", "is_saving", "saved_epochs", "snapshot", "to_save", "unsynced")
-
-    def __init__(self) -> None:
-        self.unsynced: tuple[RecoveryPoint, ...] = ()
-        """Points whose batches are not durable yet."""
-        self.to_save: tuple[RecoveryPoint, ...] = ()
-        self.is_saving = False
-        self.background: StartedScript[None] | None = None
-        """The save in progress, unless it is a part of another script."""
-        self.due_at = -1
-        """When the next point is due by time; -1: nothing was appended since the last."""
-        self.snapshot = (NO_PRODUCERS, 0)
-        """The offset and CRC of the newest producer snapshot."""
-        self.saved_epochs: tuple[tuple[int, int], ...] = ()
-        """The content of `leader-epoch-checkpoint`."""
-
-    def on_saved(self, result: None, now: Now) -> None:
-        """Handle the end of the background save."""
-        del result, now
-        self.background = None
-
-
-class StartCheckpoint:
-    """What the disk says about the log start offset; the state of `log_start.py`."""
-
-    __slots__ = ("is_renaming", "offset", "snapshots", "updates")
-
-    def __init__(self) -> None:
-        self.offset = 0
-        """The log start offset that a restart would find."""
-        self.updates = 0
-        """The number of scripts that are raising the log start offset."""
-        self.is_renaming = False
-        self.snapshots: tuple[int, ...] = ()
-        """The offsets of producer snapshots that were written at a log start offset where no segment began."""
-
-
-class FileDeletions:
-    """The files of deleted segments that wait for file.delete.delay.ms; the state of `file_deletion.py`."""
-
-    __slots__ = ("scheduled", "unscheduled")
-
-    def __init__(self) -> None:
-        self.scheduled: list[tuple[int, list[File]]] = []
-        """Deadlines in ascending order, each with its files."""
-        self.unscheduled: list[File] = []
-        """Files that get their deadline at the next tick."""
 
 
 @hot
@@ -157,8 +84,7 @@ class LogState(Head):
         "log_start_offset": "Records below it are deleted from this replica.",
         "generation": "Grows when offsets are reused or files are replaced, which makes earlier lookups stale.",
         # ---- files -----------------------------------------------------------------------------------
-        "has_directory": "Whether the directory exists durably.",
-        "is_making_directory": "Whether its creation is in progress.",
+        "directory_stage": "Whether the directory exists.",
         "has_durable_names": "Whether the directory entries that the previous process left were synced.",
         "attempts": "The last number given to a temporary file.",
         "points": "Recovery points that are not saved yet.",
@@ -166,11 +92,9 @@ class LogState(Head):
         "start_checkpoint": "The log start offset on disk.",
         "deletions": "Files that wait for file.delete.delay.ms; None until the first.",
         # ---- compaction, and the work that excludes it -----------------------------------------------
-        "first_dirty_offset": "The offset at which the last compaction ended; -1: unknown.",
-        "delete_horizon_ms": "When the clean part next has tombstones or markers to remove; None: not read yet.",
+        "compaction": "How far the log is compacted.",
         "removals": "How far tombstones and markers are gone.",
         "erasure": "How far erased records are gone.",
-        "is_swapping": "Whether a compacted segment is replacing its sources on disk.",
         "is_truncating": "Whether a truncation is in progress.",
         "replays": "The number of scripts that are reading the whole log.",
         # ---- holds -----------------------------------------------------------------------------------
@@ -179,7 +103,6 @@ class LogState(Head):
         # ---- encryption ------------------------------------------------------------------------------
         "keyring": "Shared by the logs of a node.",
         "has_copied_encrypted": "Whether the leader has sent an encrypted batch, perhaps ahead of the metadata.",
-        "decryption_error": "The last one that was logged.",
         # ---- health ----------------------------------------------------------------------------------
         "failed": "The last write error, until a write succeeds.",
         "is_offline": "Whether appends are refused for good.",
@@ -187,11 +110,8 @@ class LogState(Head):
         "salvaged": "The offsets of the sound batches that recovery has cut off behind damage, and kept in a file.",
         "written_end": "The last leader epoch and the end offset of a log that cannot be opened; None: unknown.",
         "lacks_space": "Whether the log is offline only because the disk had no space to recover it.",
-        "failed_searches": "The number of consecutive searches that ended in a disk error.",
-        "failed_reads": "How often each read of a segment, by file, position and length, has failed in a row.",
-        "next_verification_at": "The earliest time for the next `verify`.",
+        "checks": "The failed reads, and the checks for corruption.",
         "trust_review_at": "The time from which `review_trust` is due.",
-        "reviewed_end": "Where the written batches ended at the last review: a segment's base offset and a position.",
     }
 
     def __init__(
@@ -212,37 +132,30 @@ class LogState(Head):
         self.remote_start = -1
         self.log_start_offset = 0
         self.generation = 0
-        self.has_directory = False
-        self.is_making_directory = False
+        self.directory_stage = DirectoryStage.ABSENT
         self.has_durable_names = False
         self.attempts = out.last_temporary
         self.points = RecoveryPoints()
         self.durable_ends: DurableEnds | None = None
         self.start_checkpoint = StartCheckpoint()
         self.deletions: FileDeletions | None = None
-        self.first_dirty_offset = -1
-        self.delete_horizon_ms: int | None = None
+        self.compaction = CompactionProgress()
         self.removals = Removals()
         self.erasure = LogErasure()
-        self.is_swapping = False
         self.is_truncating = False
         self.replays = 0
         self.holds: tuple[Hold, ...] = ()
         self.altered_offset = 0
         self.keyring = NO_KEYS
         self.has_copied_encrypted = False
-        self.decryption_error = ""
         self.failed: ErrorCode | None = None
         self.is_offline = False
         self.is_damaged = False
         self.salvaged: tuple[int, int] | None = None
         self.written_end: tuple[int, int] | None = None
         self.lacks_space = False
-        self.failed_searches = 0
-        self.failed_reads: dict[tuple[File, int, int], int] = {}
-        self.next_verification_at = 0
+        self.checks = ReadChecks()
         self.trust_review_at = 0
-        self.reviewed_end = (-1, 0)
 
     @abstractmethod
     def completed(self, event: DiskEvent, now: Now) -> None:
@@ -260,6 +173,11 @@ class LogState(Head):
         """The first offset that clients can read, in the object store or here; -1: not known yet."""
         start = self.log_start_offset
         return start if self.config.tiering is None or not start else min(self.remote_start, start)
+
+    @property
+    def has_directory(self) -> bool:
+        """Whether the directory exists durably."""
+        return self.directory_stage is DirectoryStage.DURABLE
 
     @property
     def awaits_remote(self) -> bool:
@@ -311,7 +229,7 @@ class LogState(Head):
     def dirty_bytes(self) -> int:
         """The size of the segments, including the active one, that have records which no cleaning has seen."""
         dirty_segments = (
-            segment for segment in self.segments if self.end_of(segment) > self.first_dirty_offset
+            segment for segment in self.segments if self.end_of(segment) > self.compaction.first_dirty_offset
         )
         return sum(segment.size_bytes for segment in dirty_segments)
 
@@ -357,7 +275,7 @@ class LogState(Head):
 
     def is_past_horizon(self, wall_ms: int) -> bool:
         """Return whether the clean part is known to have tombstones or markers to remove by this time."""
-        return self.delete_horizon_ms is not None and self.delete_horizon_ms <= wall_ms
+        return self.compaction.delete_horizon_ms is not None and self.compaction.delete_horizon_ms <= wall_ms
 
     def hold(self, initial: Hold) -> Hold:
         """Return the current state of a hold: as `move_hold` last left it, or `initial` if it has not moved yet."""
@@ -510,7 +428,7 @@ class LogState(Head):
 
     def mark_directory_created(self) -> None:
         """Record that the directory and its `partition.metadata` were created and synced."""
-        self.has_directory = True
+        self.directory_stage = DirectoryStage.DURABLE
 
     def mark_damaged(self) -> None:
         """Record that stored data is corrupt, and report it in `out.moved`."""

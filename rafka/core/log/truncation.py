@@ -89,7 +89,7 @@ def _truncate_to(
     # The lookup and the copy take several turns. Both are repeated if the segments have changed meanwhile.
     while (
         location is None
-        or log.is_swapping
+        or log.compaction.is_swapping
         or log.start_checkpoint.updates
         or not offsets.is_current(log, location)
     ):
@@ -137,7 +137,7 @@ def _truncate(log: LogState, location: BatchLocation, offset: int, copies: str |
         chain, before = yield from search.chain_before(log, log.segments[kept_count - 1], position)
         end = max(min(before, offset), log.log_start_offset)
     yield from _lower_durable_end(log, end)
-    if log.first_dirty_offset > end:
+    if log.compaction.first_dirty_offset > end:
         yield from _reset_cleaner_offset(log)
     yield from log.removals.truncate(log.directory, end, log.attempt)
     # If the cut files may have records of erased keys, erasure must start over, so that it rewrites them too.
@@ -201,7 +201,7 @@ def _restart(
     log.invalidate_lookups()
     log.mark_durable()
     log.points.snapshot = (NO_PRODUCERS, 0)
-    if log.first_dirty_offset >= 0:
+    if log.compaction.first_dirty_offset >= 0:
         yield from _reset_cleaner_offset(log)
     if not log.has_directory:
         failed = yield from make(log.directory, log.identity[0])
@@ -287,7 +287,7 @@ def _lower_durable_end(log: LogState, offset: int) -> Script[None]:
 
 def _reset_cleaner_offset(log: LogState) -> Script[None]:
     """Mark the whole log as dirty, durably: records that replace compacted ones are not compacted."""
-    log.first_dirty_offset = -1
+    log.compaction.first_dirty_offset = -1
     yield from file_deletion.remove(log, [CLEANED_UP_TO])
     ensure((yield SyncDir(log.directory)))
 

@@ -28,6 +28,7 @@ from rafka.core.log.read.trust import review_trust
 from rafka.core.log.recovery import recovery_point
 from rafka.core.log.segment import Segment
 from rafka.core.log.state import LogState
+from rafka.core.log.upkeep import DirectoryStage
 from rafka.core.script import run_inline
 from rafka.core.types import NO_ANSWER, Now, Token
 from rafka.speedups import hot
@@ -154,8 +155,8 @@ def _may_begin_segment(log: LogState, write: PendingWrite, now: Now) -> bool:
         # The journal may still have entries of a deleted log with this name, which a replay would put into this one.
         if log.journal is not None and not log.leave_journal():
             log.journal.blocked[log] = None
-        elif not log.is_making_directory:
-            log.is_making_directory = True
+        elif log.directory_stage is DirectoryStage.ABSENT:
+            log.directory_stage = DirectoryStage.BEING_CREATED
             run_inline(make(log.directory, log.identity[0]), log.out, partial(_on_directory, log), now)
         return False
     if log.unnamed is not None or log.segment_synced_offset() < write.segment.base_offset:
@@ -240,10 +241,10 @@ def _mark_written(log: LogState, write: PendingWrite) -> None:
 
 
 def _on_directory(log: LogState, failed: Failed | None, now: Now) -> None:
-    log.is_making_directory = False
     if failed is None:
         log.mark_directory_created()
     else:
+        log.directory_stage = DirectoryStage.ABSENT
         disk_errors.fail(log, failed, now, may_retry=True)
     flush(log, now)
 

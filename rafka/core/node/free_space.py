@@ -20,6 +20,7 @@ from rafka.core.events import DiskEvent, Measured
 from rafka.core.log.directory import measure_volume
 from rafka.core.log.journal.queue import WRITE_BYTES_MAX, JournalQueue
 from rafka.core.log.log import Log
+from rafka.core.log.upkeep import DirectoryStage
 from rafka.core.machine import Outbox
 from rafka.core.replication.partition import Partition
 from rafka.core.script import run
@@ -39,6 +40,7 @@ WATCHED_BYTES: Final = 16 << 20
 REMEMBERED_NS: Final = 10 * SECOND
 """How long a refused batch is expected to be sent again. It is also the least time between two handovers."""
 WARNING_INTERVAL_NS: Final = 60 * SECOND
+_ABSENT = DirectoryStage.ABSENT
 NEW_LOG_BYTES: Final = 16 << 10
 """The blocks of a new log's directory and first files."""
 WRITE_BEHIND_BYTES: Final = 512 << 20
@@ -179,7 +181,7 @@ def space_for(log: Log, size_bytes: int) -> int:
     """Estimate the disk space that an append takes: the journal keeps a second copy of small writes."""
     if log.journal is not None and log.journal.is_open and size_bytes <= WRITE_BYTES_MAX:
         size_bytes *= 2
-    return size_bytes if log.has_directory or log.is_making_directory else size_bytes + NEW_LOG_BYTES
+    return size_bytes + NEW_LOG_BYTES if log.directory_stage is _ABSENT else size_bytes
 
 
 def _unwritten_bytes(log: Log) -> int:

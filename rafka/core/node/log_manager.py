@@ -329,7 +329,7 @@ def _cancel(cleaning: "Cleaning | None") -> bool:
     if cleaning is None:
         return False
     log, script = cleaning
-    if script.finished or log.is_swapping:
+    if script.finished or log.compaction.is_swapping:
         return False
     script.cancel()
     return True

@@ -50,8 +50,11 @@ def _small(log: Log) -> Iterator[tuple[str, FileContent]]:
     """Yield the checkpoint files of a log, regenerated from its state."""
     if log.log_start_offset > 0:
         yield f"{log.directory}/{LOG_START}", log_start_text(log.directory, log.log_start_offset)
-    if log.first_dirty_offset >= 0:
-        yield f"{log.directory}/{CLEANED_UP_TO}", log_start_text(log.directory, log.first_dirty_offset)
+    if log.compaction.first_dirty_offset >= 0:
+        yield (
+            f"{log.directory}/{CLEANED_UP_TO}",
+            log_start_text(log.directory, log.compaction.first_dirty_offset),
+        )
     if log.epochs.entries:
         yield f"{log.directory}/{EPOCHS}", epochs_text(log.epochs.entries)
 

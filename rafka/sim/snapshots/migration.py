@@ -40,9 +40,9 @@ from rafka.core.log.log import Log
 from rafka.core.log.producer_table import packed
 from rafka.core.log.producers import Producers
 from rafka.core.log.segment import Segment
-from rafka.core.log.state import FileDeletions, RecoveryPoints, StartCheckpoint
 from rafka.core.log.tiered.chunk import RemoteChunk
 from rafka.core.log.traffic import Traffic
+from rafka.core.log.upkeep import DirectoryStage, FileDeletions, RecoveryPoints, StartCheckpoint
 from rafka.core.log.write_behind import WriteBehind
 from rafka.core.machine import Alarm, Entropy, Machine, OffsetWaiters, Timeouts, bind
 from rafka.core.node import channels
@@ -130,8 +130,6 @@ ADDED: AddedFields = {
         "transactions": None,
         "keyring": NO_KEYS,
         "has_copied_encrypted": False,
-        "decryption_error": "",
-        "failed_reads": {},
         "holds": (),
         "remote": None,
         "remote_start": -1,
@@ -226,8 +224,10 @@ def _add_new_parts(converter: Converter, node: Node) -> None:
     renew_produces(converter, node)
     connect_fetches(converter, node.fetches)
     node.log_manager.image = node.image
-    for new in converter.objects.values():
-        if isinstance(new, Partition):
+    for old, new in converter.objects.items():
+        if isinstance(new, Log):
+            new.directory_stage = _directory_stage(old)
+        elif isinstance(new, Partition):
             new.policy = node.partitions.policy_for(new.log.config)
         elif isinstance(new, LogConfig):
             new.__attrs_post_init__()  # derives its flags
@@ -244,6 +244,14 @@ def _add_new_parts(converter: Converter, node: Node) -> None:
         elif isinstance(new, GroupShard):
             new.out = node.out
             new.rebalancer.history = GroupHistory(node.out)
+
+
+def _directory_stage(log: StandIn) -> DirectoryStage:
+    renames = RENAMES["fields"].get(log.name, {})
+    flags = {renames.get(name, name): value for name, value in log.fields.items()}
+    if flags["has_directory"]:
+        return DirectoryStage.DURABLE
+    return DirectoryStage.BEING_CREATED if flags["is_making_directory"] else DirectoryStage.ABSENT
 
 
 def _renew_journal(journal: Any, node: Node) -> None:

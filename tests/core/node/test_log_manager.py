@@ -239,7 +239,7 @@ def test_committed_offsets_survive_compaction_and_crashes(seed):
     house.world.run(until=after(house.world, 300))
     log = house.nodes[-1].partitions.find("__consumer_offsets", 0).log
     assert house.cleanings > 0
-    assert log.first_dirty_offset > 0
+    assert log.compaction.first_dirty_offset > 0
     assert told == dict.fromkeys(("g0", "g1", "g2"), 59)
     house.world.crash(power=True)
     house.world.start()
@@ -360,7 +360,7 @@ def test_a_damaged_log_is_left_alone_and_the_others_are_cleaned():
     world.disk.files[damaged.segments[1].file].data[90] ^= 1
     world.run(until=after(world, 70_000))
     assert list(node.log_manager.uncleanable) == [damaged]
-    assert node.partitions.find("other", 0).log.first_dirty_offset > 0
+    assert node.partitions.find("other", 0).log.compaction.first_dirty_offset > 0
     assert not [name for name in world.disk.files if name.endswith((".cleaned", ".swap"))]
 
 

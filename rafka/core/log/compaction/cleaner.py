@@ -139,7 +139,7 @@ class Uncleanable:
 def survey(log: Log, last_stable_offset: int, wall_ms: int) -> LogToClean:
     """Find the cleanable range of a log."""
     closed = log.closed_segments()
-    start = log.first_dirty_offset
+    start = log.compaction.first_dirty_offset
     if not log.log_start_offset <= start <= log.log_end_offset:
         start = log.log_start_offset
     ends = _ends(log, closed)
@@ -263,10 +263,10 @@ class _Cleaner:
         slack_ms = 0 if self.early.markers else log.config.delete_retention_ms // HORIZON_SLACK
         yield from save_horizon(log, end, max(self._horizon_ms, self.wall_ms + slack_ms))
         self.check(())
-        log.first_dirty_offset = end
+        log.compaction.first_dirty_offset = end
         file, text = File(f"{log.directory}/{CLEANED_UP_TO}"), log_start_text(log.directory, end)
         yield from replace(file, text, log.attempt())
-        if log.first_dirty_offset != end:  # the log was truncated meanwhile
+        if log.compaction.first_dirty_offset != end:  # the log was truncated meanwhile
             ensure((yield Unlink(file)))
         return Cleaned(end, self._before, self._after)
 

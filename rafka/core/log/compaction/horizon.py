@@ -19,27 +19,31 @@ _FILE_BYTES_MAX = 64
 
 def save_horizon(log: LogState, first_dirty_offset: int, horizon_ms: int) -> Script[None]:
     """Record the horizon of the batches below `first_dirty_offset`. A disk error is ignored."""
-    log.delete_horizon_ms = horizon_ms
+    log.compaction.delete_horizon_ms = horizon_ms
     yield Unlink(_file(log))
     yield Write(_file(log), 0, [epochs_text([(first_dirty_offset, horizon_ms)])])
 
 
 def needs_horizon(log: LogState) -> bool:
     """Return whether a log has a clean part from before this start, whose horizon has not been read."""
-    return log.delete_horizon_ms is None and log.first_dirty_offset > log.log_start_offset
+    return (
+        log.compaction.delete_horizon_ms is None and log.compaction.first_dirty_offset > log.log_start_offset
+    )
 
 
 def load_horizon(log: LogState) -> Script[None]:
     """Return a script that reads the horizon from its file. Until it ends, the log counts as having none."""
-    log.delete_horizon_ms = NEVER
-    return _read(log, log.first_dirty_offset)
+    log.compaction.delete_horizon_ms = NEVER
+    return _read(log, log.compaction.first_dirty_offset)
 
 
 def _read(log: LogState, first_dirty_offset: int) -> Script[None]:
     loaded = yield Read(_file(log), 0, _FILE_BYTES_MAX)
     entries = None if isinstance(loaded, Failed) else epochs_in(bytes(data_of(loaded)))
-    if log.first_dirty_offset == first_dirty_offset:  # otherwise a cleaning has found a newer horizon
-        log.delete_horizon_ms = dict(entries or ()).get(first_dirty_offset, 0)
+    if (
+        log.compaction.first_dirty_offset == first_dirty_offset
+    ):  # otherwise a cleaning has found a newer horizon
+        log.compaction.delete_horizon_ms = dict(entries or ()).get(first_dirty_offset, 0)
 
 
 def _file(log: LogState) -> File:

@@ -66,7 +66,7 @@ def has_segments(log: LogState, segments: Sequence[Segment]) -> bool:
 
 def wait_for_swap(log: LogState) -> Script[None]:
     """Wait until no swap is in progress."""
-    while log.is_swapping:
+    while log.compaction.is_swapping:
         # A script can wait only for an effect of its own; the result does not matter.
         yield SyncDir(log.directory)
 
@@ -79,7 +79,7 @@ def swap(log: LogState, old: Sequence[Segment], new: Segment, check_sources: Sou
     ensure((yield Sync(new.file, NO_ANSWER)))
     check_sources(old)
     final = File(new.file.removesuffix(CLEANED))
-    log.is_swapping = True
+    log.compaction.is_swapping = True
     try:
         yield from _commit(log, old, new, check_sources)
         yield from _clear(log, old)
@@ -92,7 +92,7 @@ def swap(log: LogState, old: Sequence[Segment], new: Segment, check_sources: Sou
         ensure((yield SyncDir(log.directory)))
     finally:
         new.is_moving = False
-        log.is_swapping = False
+        log.compaction.is_swapping = False
 
 
 def _commit(log: LogState, old: Sequence[Segment], new: Segment, check_sources: SourceCheck) -> Script[None]:

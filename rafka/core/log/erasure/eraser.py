@@ -256,7 +256,7 @@ class Eraser:
         log = self.log
         if not self.is_current or log.is_truncating:
             return
-        log.is_swapping = True
+        log.compaction.is_swapping = True
         try:
             if log.has_directory:
                 ensure((yield SyncDir(log.directory)))
@@ -265,7 +265,7 @@ class Eraser:
                 yield from replace(file, progress_text(self.goal), log.attempt())
             log.erasure.progress = self.goal
         finally:
-            log.is_swapping = False
+            log.compaction.is_swapping = False
 
 
 def next_pass(log: Log, high_watermark: int) -> Eraser | None:

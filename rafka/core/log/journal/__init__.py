@@ -9,7 +9,7 @@ A write's way through the journal, in a log with flush=fsync:
           │
           ├── direct write ──▶ the log syncs its own segment ──▶ durable
           │                    (over WRITE_BYTES_MAX, the first of a segment, or the journal is not open)
-          ▼ the write has succeeded, or is a write-behind, which the driver may keep in memory for a while
+          ▼ the write has succeeded, or is a write-behind, which stays in memory for a while
     queue.py            collects the writes of all logs
           │
           ▼ at the end of the turn, unless a frame is in flight

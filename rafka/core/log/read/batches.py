@@ -229,11 +229,11 @@ def _stored_at(log: LogState, offset: int, size_bytes: int) -> Script[list[Batch
 
 def _hash_off_loop(log: LogState, piece: FileSlice) -> Script[list[HashedBatch]]:
     """Have the driver hash the batches of a slice. It returns each batch's header followed by its hash."""
-    if log.is_swapping:
+    if log.compaction.is_swapping:
         return []
     generation = log.generation
     loaded = yield HashBatches(piece.file, piece.position, piece.length)
-    if log.generation != generation or log.is_swapping:
+    if log.generation != generation or log.compaction.is_swapping:
         raise Moved
     data, step = data_of(loaded), HEADER_BYTES + _SHA256_BYTES
     return [

@@ -116,7 +116,7 @@ def _rebuild(log: LogState, segment: Segment) -> Script[None]:
 
     yield from segment_reader.each_batch(log, segment, 0, link.position, take)
     require_chain(rebuilt.chain, link.chain, 0)
-    while log.points.is_saving or log.is_swapping:
+    while log.points.is_saving or log.compaction.is_swapping:
         yield SyncDir(log.directory)  # only a wait; the result does not matter
     if not log.segments or log.segment_of(segment.base_offset) is not segment:
         raise Moved  # its file names belong to another segment now

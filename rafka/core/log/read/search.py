@@ -33,21 +33,21 @@ def with_retries(log: LogState, attempt: Callable[[], Script[T]]) -> Script[T | 
         except Moved:
             continue
         except StorageError:
-            log.failed_searches += 1
-            if log.failed_searches >= UNREADABLE:
+            log.checks.failed_searches += 1
+            if log.checks.failed_searches >= UNREADABLE:
                 log.mark_damaged()
             return ErrorCode.KAFKA_STORAGE_ERROR
         except CorruptRecord:
             log.mark_damaged()
             return ErrorCode.CORRUPT_MESSAGE
         except DecryptionError as error:
-            if log.decryption_error != str(error):
-                log.decryption_error = str(error)
+            if log.checks.decryption_error != str(error):
+                log.checks.decryption_error = str(error)
                 log.out.note("error", "cannot decrypt", log=log.directory, reason=str(error))
             return (
                 ErrorCode.KAFKA_STORAGE_ERROR if isinstance(error, MissingKey) else ErrorCode.CORRUPT_MESSAGE
             )
-        log.failed_searches = 0
+        log.checks.failed_searches = 0
         return result
     return ErrorCode.KAFKA_STORAGE_ERROR
 

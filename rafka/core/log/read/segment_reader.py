@@ -53,7 +53,7 @@ def data_of_read(log: LogState, file: File, position: int, length: int, loaded: 
 
     Each read has its own count, so that reads which succeed elsewhere in the log cannot hide an unreadable sector.
     """
-    failed_reads, key = log.failed_reads, (file, position, length)
+    failed_reads, key = log.checks.failed_reads, (file, position, length)
     failures = failed_reads.pop(key, 0)
     if isinstance(loaded, Failed):
         failed_reads[key] = failures + 1

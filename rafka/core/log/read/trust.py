@@ -21,7 +21,7 @@ def review_trust(log: LogState, now: Now) -> None:
     written_end = _written_end(log)
     # A write after the review became due would have caused it. So after a long delay, even the last write is old.
     is_all_old = now.mono >= log.trust_review_at + TRUST_NS
-    base_offset, position = written_end if is_all_old else min(log.reviewed_end, written_end)
+    base_offset, position = written_end if is_all_old else min(log.checks.reviewed_end, written_end)
     for segment in log.segments:
         if segment.base_offset < base_offset:
             segment.distrust_before(segment.size_bytes)
@@ -29,7 +29,7 @@ def review_trust(log: LogState, now: Now) -> None:
             segment.distrust_before(position)
         else:
             segment.distrust_before(0)
-    log.reviewed_end = written_end
+    log.checks.reviewed_end = written_end
     log.trust_review_at = now.mono + TRUST_NS
 
 

@@ -24,8 +24,8 @@ INTERVAL_NS = 1_000_000_000
 
 def verify(log: LogState, offset: int, size_bytes: int, now: Now) -> None:
     """Start a check of `size_bytes` from `offset` on, at most once per INTERVAL_NS. Corruption sets `is_damaged`."""
-    if now.mono >= log.next_verification_at and not log.is_damaged and offset >= log.log_start_offset:
-        log.next_verification_at = now.mono + INTERVAL_NS
+    if now.mono >= log.checks.next_verification_at and not log.is_damaged and offset >= log.log_start_offset:
+        log.checks.next_verification_at = now.mono + INTERVAL_NS
         script = search.with_retries(log, lambda: _check_batches(log, offset, size_bytes))
         run_inline(script, log.out, partial(_on_checked, log), now)
 

@@ -229,8 +229,10 @@ class _LogLoader:
         self._modified_ms = {entry.name: entry.modified_ms for entry in entries}
         start = yield from self._offset_in(LOG_START, sizes)
         cleaned_up_to = yield from self._offset_in(CLEANED_UP_TO, sizes)
-        log.first_dirty_offset = -1 if cleaned_up_to is None else cleaned_up_to
-        log.removals.load((yield from self._offset_in(REMOVED_UP_TO, sizes)), log.first_dirty_offset)
+        log.compaction.first_dirty_offset = -1 if cleaned_up_to is None else cleaned_up_to
+        log.removals.load(
+            (yield from self._offset_in(REMOVED_UP_TO, sizes)), log.compaction.first_dirty_offset
+        )
         if self._synced <= (start or 0):
             self._synced = 0  # deleted records may not have been synced
         yield from self._check_start(sizes, start)
@@ -580,7 +582,7 @@ class _LogLoader:
             log.producers.load(states)
             log.points.snapshot = (link.snapshot_offset, link.snapshot_crc)
         has_open = self._transactions is not None and bool(self._transactions.open)
-        is_compacted = log.config.cleanup_compact or log.first_dirty_offset > link.end_offset
+        is_compacted = log.config.cleanup_compact or log.compaction.first_dirty_offset > link.end_offset
         if has_open and is_compacted and link is not stored_segments[-1].link:
             raise _Untrusted("compaction may have removed the marker of a transaction in the last snapshot")
         bases = [stored.base_offset for stored in stored_segments]

@@ -31,7 +31,8 @@ from rafka.core.log.formats.index import (
 from rafka.core.log.formats.producer_snapshot import SNAPSHOT, crc_of, snapshot_steps
 from rafka.core.log.recovery import transaction_files
 from rafka.core.log.segment import Segment
-from rafka.core.log.state import LogState, RecoveryPoint
+from rafka.core.log.state import LogState
+from rafka.core.log.upkeep import RecoveryPoint
 from rafka.core.record.crc32c import crc32c_from
 from rafka.core.record.stream import CpuBudget
 from rafka.core.script import Script, run_inline, until

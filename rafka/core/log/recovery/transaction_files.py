@@ -11,7 +11,8 @@ from rafka.core.log.directory import content, ensure
 from rafka.core.log.formats.producer_snapshot import TransactionSnapshot
 from rafka.core.log.formats.txn_index import TXN_INDEX
 from rafka.core.log.segment import file_name
-from rafka.core.log.state import LogState, RecoveryPoint
+from rafka.core.log.state import LogState
+from rafka.core.log.upkeep import RecoveryPoint
 from rafka.core.record.crc32c import crc32c
 from rafka.core.script import Script
 from rafka.core.types import NO_ANSWER

@@ -81,7 +81,7 @@ class CoordinatorLogs:
                 continue  # the running cleaning would replace the horizon
             del self._clean_bytes_at_absence[key]
             if partition is not None:
-                partition.log.delete_horizon_ms = 0
+                partition.log.compaction.delete_horizon_ms = 0
 
     def roll_overgrown(self, now: Now) -> None:
         """Roll the overgrown logs, if a round is due.
@@ -93,7 +93,9 @@ class CoordinatorLogs:
         is_urgent = sum(log.dirty_bytes for log in logs) >= URGENT_BYTES
         is_round_due = is_urgent or now.mono >= self._next_roll_at
         for log in logs:
-            has_dirty_rolled = log.segment_count > 1 and log.first_dirty_offset < log.last_base_offset
+            has_dirty_rolled = (
+                log.segment_count > 1 and log.compaction.first_dirty_offset < log.last_base_offset
+            )
             if is_round_due and not has_dirty_rolled and roll.roll_if_possible(log, now):
                 self._next_roll_at = now.mono + ROLL_INTERVAL_NS
             roll.finish_roll(log, now)

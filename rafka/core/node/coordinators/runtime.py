@@ -447,4 +447,4 @@ def _can_retry_load(partition: Partition) -> bool:
     as damaged, because there may be no other replica to take over.
     """
     log = partition.log
-    return not log.is_offline and (not log.is_damaged or bool(log.failed_reads))
+    return not log.is_offline and (not log.is_damaged or bool(log.checks.failed_reads))

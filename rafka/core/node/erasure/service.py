@@ -200,7 +200,11 @@ class ErasureService:
         if isinstance(step, str):
             return step
         # Stop early if the log goes offline. A shutdown stops the step too, but not while files are being swapped.
-        return (yield from until(lambda: log.is_offline or not (self._is_serving or log.is_swapping), step))
+        return (
+            yield from until(
+                lambda: log.is_offline or not (self._is_serving or log.compaction.is_swapping), step
+            )
+        )
 
     def _stepped(
         self, stepped: tuple[Partition, ReplicaErasure], result: RafkaError | str | None, now: Now

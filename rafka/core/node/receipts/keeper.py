@@ -270,7 +270,7 @@ class TreeKeeper:
         log, tree = self.log, self.tree
         if self.start is None:
             is_due = log.config.receipts and self.proposal is None and self.partition.following is None
-            is_steady = not (log.is_swapping or log.start_checkpoint.updates)
+            is_steady = not (log.compaction.is_swapping or log.start_checkpoint.updates)
             # An empty tiered log may yet move to the end of the records in the object store, as a fork does.
             is_placed = log.config.tiering is None or log.remote is not None or log.log_end_offset > 0
             return self._propose() if is_due and is_steady and is_placed else None

@@ -38,7 +38,7 @@ def test_the_last_value_of_every_key_stays_where_it_was() -> None:
     assert len(clean) == len(last_per_key(clean)), "once for every key"
     world.crash()
     assert world.read() == after
-    assert world.log.first_dirty_offset == done.end_offset
+    assert world.log.compaction.first_dirty_offset == done.end_offset
 
 
 def cleaned_effect_by_effect(world):

@@ -145,7 +145,7 @@ def test_a_leader_that_never_had_the_tombstone_knows_of_the_gap(restarts):
         cluster[2].node.log_manager.end()
         cluster.wait(3_000)
     cluster.lose(1)
-    assert (cluster.image().leader, cluster[2].partition().log.first_dirty_offset) == (2, -1)
+    assert (cluster.image().leader, cluster[2].partition().log.compaction.first_dirty_offset) == (2, -1)
     cluster.bring_back(3)
     assert cluster.keys(3) == {b"kept"}
 
