@@ -26,7 +26,7 @@ def lead(log: LogState, epoch: int) -> None:
     """
     log.is_copying = False
     if epoch > log.epochs.latest and not log.config.is_mirrored:
-        _begin_epoch(log, epoch, log.log_end_offset)
+        _begin_epoch(log, epoch, log.head.log_end_offset)
 
 
 def append(log: LogState, batches: Sequence[Batch], leader_epoch: int, now: Now) -> int:
@@ -36,7 +36,7 @@ def append(log: LogState, batches: Sequence[Batch], leader_epoch: int, now: Now)
     caller has checked `refuses`, `lacks_key` and, for idempotence, `producers.check`.
     """
     assert log.refuses(now) is None
-    first_offset = log.log_end_offset
+    first_offset = log.head.log_end_offset
     for view, header in batches:
         append_batch(log, view, header, leader_epoch, now)
     return first_offset
@@ -46,7 +46,7 @@ def append(log: LogState, batches: Sequence[Batch], leader_epoch: int, now: Now)
 def append_batch(log: LogState, view: memoryview, header: Header, leader_epoch: int, now: Now) -> int:
     """Like `append`, for one batch."""
     log.is_copying = False
-    offset = log.log_end_offset
+    offset = log.head.log_end_offset
     if leader_epoch > log.epochs.latest:
         _begin_epoch(log, leader_epoch, offset)
     place(view, offset, leader_epoch)
@@ -73,7 +73,7 @@ def append_as_follower(log: LogState, batches: Sequence[Batch], now: Now, *, is_
         view, header = batch
         if is_leader and log.config.encryption_key_ids and header.count and not header.is_control:
             view, header = log.encrypt(view)
-        offset, log_end_offset = header.base_offset, log.log_end_offset
+        offset, log_end_offset = header.base_offset, log.head.log_end_offset
         assert offset >= log_end_offset, "an offset is not appended twice"
         assert header.leader_epoch >= log.epochs.latest, "epochs do not go back"
         if header.leader_epoch > log.epochs.latest:
@@ -98,7 +98,7 @@ def _store(log: LogState, segment: Segment, view: memoryview, header: Header, of
     size_bytes = len(view)
     is_behind = writer.may_write_behind(log, segment, size_bytes, now)
     last_offset = offset + header.last_offset_delta
-    log.log_end_offset = last_offset + 1
+    log.head.log_end_offset = last_offset + 1
     index_interval_bytes = log.config.index_interval_bytes
     position = segment.add(last_offset, size_bytes, header.max_timestamp, index_interval_bytes)
     log.tail.add(offset, position)
@@ -115,7 +115,7 @@ def _store(log: LogState, segment: Segment, view: memoryview, header: Header, of
         _queue_write(log, segment, position, view)
         log.producers.update(header, offset, now.wall)
     if segment.size_bytes >= segment.link_at:
-        segment.link(log.log_end_offset)
+        segment.link(log.head.log_end_offset)
     if header.attributes & TRANSACTIONAL:
         log.track_transactions().update(view, header, offset)
 
@@ -123,9 +123,10 @@ def _store(log: LogState, segment: Segment, view: memoryview, header: Header, of
 @hot
 def _queue_write(log: LogState, segment: Segment, position: int, view: memoryview) -> None:
     """Add the batch that has just been appended to the Write that `writer.flush` issues at the end of the turn."""
-    queue, size_bytes, end_offset = log.queue, len(view), log.log_end_offset
-    if not queue and not log.in_flight:
-        log.written_chain = segment.chain
+    head = log.head
+    queue, size_bytes, end_offset = head.queue, len(view), head.log_end_offset
+    if not queue and not head.in_flight:
+        head.written_chain = segment.chain
     chain = segment.add_to_chain(view)
     if queue and (write := queue[-1]).segment is segment:
         write.buffers.append(view)

@@ -22,7 +22,7 @@ RETRY_NS = 1_000_000_000
 
 def on_failed(log: LogState, event: Failed, now: Now) -> None:
     """Handle a failed effect of the writer or of a rollback."""
-    is_in_flight = any(chunk.token == event.token for chunk in log.in_flight)
+    is_in_flight = any(chunk.token == event.token for chunk in log.head.in_flight)
     if event.op == "write" and not is_in_flight:
         return  # the rollback of an earlier write covered it
     if event.errno == ENOENT and event.op in ("sync", "truncate") and _is_unwritten(log, event.file):
@@ -49,50 +49,53 @@ def fail(log: LogState, event: Failed, now: Now, *, may_retry: bool) -> None:
 
 def _roll_back(log: LogState, now: Now) -> None:
     """Return to the last written batch, in memory and in the file. No later batch was acknowledged."""
+    head = log.head
     if log.journal is not None:
         log.journal.is_disk_full = True
-    end = log.written_offset
+    end = head.written_offset
     log.rewind(end)
     log.retry_at = now.mono + RETRY_NS
-    log.queue.clear()
+    head.queue.clear()
     log.producers.roll_back(end)
     recovery_point.discard_above(log, end)
-    if not log.in_flight:  # the creation of the directory failed
+    if not head.in_flight:  # the creation of the directory failed
         log.keep_segments(0)
         return
-    failed_segment = log.in_flight[0].segment
+    failed_segment = head.in_flight[0].segment
     if not log.is_copying:
-        log.traffic.discarded(sum(write.size_bytes for write in log.in_flight))
-    log.in_flight.clear()
+        log.traffic.discarded(sum(write.size_bytes for write in head.in_flight))
+    head.in_flight.clear()
     log.keep_segments(log.segments.index(failed_segment) + 1)
-    position = 0 if failed_segment.base_offset == end else log.written_position
-    failed_segment.truncate(position, end, log.written_chain)
+    position = 0 if failed_segment.base_offset == end else head.written_position
+    failed_segment.truncate(position, end, head.written_chain)
     # `unnamed` is a segment whose directory entry is not synced yet.
-    if failed_segment is log.unnamed and failed_segment.size_bytes == 0:
-        log.unnamed = None
-    log.rollback_token = log.out.token(log)
-    log.out.effects.append(Truncate(failed_segment.file, failed_segment.size_bytes, log.rollback_token))
+    if failed_segment is head.unnamed and failed_segment.size_bytes == 0:
+        head.unnamed = None
+    head.rollback_token = log.out.token(log)
+    log.out.effects.append(Truncate(failed_segment.file, failed_segment.size_bytes, head.rollback_token))
 
 
 def continue_rollback(log: LogState, event: DiskEvent) -> None:
     """Sync the truncation before the next write: a later segment could survive a crash that undoes it."""
+    head = log.head
     if isinstance(event, Synced):
-        log.rollback_token = NO_ANSWER
+        head.rollback_token = NO_ANSWER
     else:
-        log.rollback_token = log.out.token(log)
-        log.out.effects.append(Sync(event.file, log.rollback_token))
+        head.rollback_token = log.out.token(log)
+        log.out.effects.append(Sync(event.file, head.rollback_token))
 
 
 def _is_unwritten(log: LogState, file: File) -> bool:
     """Return whether no write to `file` is known to have succeeded, so that it may not exist."""
     newest = log.segments[-1] if log.segments else None
-    return newest is not None and newest.file == file and newest.base_offset >= log.written_offset
+    return newest is not None and newest.file == file and newest.base_offset >= log.head.written_offset
 
 
 def _forget_absent(log: LogState, token: Token) -> None:
     """Stop waiting for the Sync or Truncate of a file that was never created. Its Write reports the cause."""
-    if token == log.rollback_token:
-        log.rollback_token = NO_ANSWER
-    elif token == log.sync_token:
-        log.sync_token = NO_ANSWER
-        log.syncing_offset = min(log.syncing_offset, max(log.synced_offset, log.written_offset))
+    head = log.head
+    if token == head.rollback_token:
+        head.rollback_token = NO_ANSWER
+    elif token == head.sync_token:
+        head.sync_token = NO_ANSWER
+        head.syncing_offset = min(head.syncing_offset, max(head.synced_offset, head.written_offset))

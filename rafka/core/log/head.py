@@ -1,26 +1,17 @@
-"""The growing end of a log: all that changes when a batch is appended, written and synced.
+"""The growing end of a log: the batches on their way to the disk.
 
 A batch is first *appended* (`appender.py`), then *written*, so that it can be read, and then *durable*, so that it
 may be acknowledged (`writer.py`). `state.py` explains the words outbox, token, chain and journal.
 """
 
-from typing import TYPE_CHECKING
+from typing import Any
 
-from rafka.core.config import LogConfig
-from rafka.core.log.epochs import Epochs
-from rafka.core.log.producers import Producers
-from rafka.core.log.read.tail import Tail
+from rafka.core.log.journal.queue import FrameEntry
 from rafka.core.log.segment import Segment
-from rafka.core.log.traffic import Traffic
-from rafka.core.log.transactions import LogTransactions
 from rafka.core.log.write_buffer import WriteBuffer
-from rafka.core.machine import Outbox
 from rafka.core.shape import mutable, value
 from rafka.core.types import NO_ANSWER, Buffer, File, Token
 from rafka.speedups import hot
-
-if TYPE_CHECKING:
-    from rafka.core.log.journal.queue import JournalEntry, JournalQueue
 
 
 @hot
@@ -54,21 +45,11 @@ class KeptWrite:
 
 @hot
 class Head:
-    """The growing end of a log. It is the base of `LogState`, so that an append finds its fields close together."""
+    """How far a log is appended, written and durable, and the disk operations that move these offsets."""
 
     __slots__ = {  # noqa: RUF023  # grouped by subject
-        "out": "The node's outbox.",
-        "config": "The topic's current settings.",
         # ---- appended --------------------------------------------------------------------------------
         "log_end_offset": "The offset of the next record.",
-        "active": "The segment that takes the next batch if it fits; None: the next batch starts a segment.",
-        "tail": "The locations of the newest batches.",
-        "epochs": "The start offset of each leader epoch.",
-        "producers": "The state of idempotent producers.",
-        "transactions": "None until the first transactional batch.",
-        "traffic": "Shared by the logs of one topic.",
-        "retry_at": "Appends are refused until this time.",
-        "is_copying": "Whether the appended batches come from a leader, which has counted them as traffic.",
         "queue": "Writes that are not issued yet.",
         "in_flight": "Issued Writes, oldest first.",
         "rollback_token": "The Truncate, and then the Sync, that remove a failed write from the file.",
@@ -77,7 +58,6 @@ class Head:
         "written_position": "The file position at written_offset.",
         "written_chain": "The chain at written_offset, while that is below log_end_offset or there is no segment.",
         "buffer": "The newest batches, while the file does not have them (`write_behind.py`).",
-        "is_followed": "Whether followers fetch written batches, so that `out.moved` must report every write.",
         "is_awaited": "Whether a reader that needs its batches in memory has come to the end since the last write.",
         "kept_write": "The last write, if it was awaited and small.",
         # ---- durable ---------------------------------------------------------------------------------
@@ -87,7 +67,6 @@ class Head:
         "sync_token": "The Sync in flight.",
         "unnamed": "The new segment whose directory entry is not durable yet.",
         "name_token": "The SyncDir that makes that entry durable.",
-        "journal": "The node's; None: every write is synced in its segment.",
         "journal_entry": "The log's last entry for the journal's next frame, if it has one.",
         "journal_file_number": "The number of the last journal file that has got an entry of this log.",
         "direct_offset": "The end of the last write that the journal does not have.",
@@ -95,19 +74,9 @@ class Head:
         "journalled_offset": "Every batch below it is synced, in its segment or in the journal.",
     }
 
-    def __init__(self, out: Outbox, config: LogConfig, chain: int) -> None:
-        self.out = out
-        self.config = config
+    def __init__(self, chain: int) -> None:
 
         self.log_end_offset = 0
-        self.active: Segment | None = None
-        self.tail = Tail()
-        self.epochs = Epochs()
-        self.producers = Producers()
-        self.transactions: LogTransactions | None = None
-        self.traffic = Traffic()
-        self.retry_at = 0
-        self.is_copying = False
         self.queue: list[PendingWrite] = []
         self.in_flight: list[PendingWrite] = []
         self.rollback_token = NO_ANSWER
@@ -115,7 +84,6 @@ class Head:
         self.written_offset = self.written_position = 0
         self.written_chain = chain
         self.buffer: WriteBuffer | None = None
-        self.is_followed = False
         self.is_awaited = False
         self.kept_write: KeptWrite | None = None
 
@@ -123,14 +91,9 @@ class Head:
         self.sync_token = NO_ANSWER
         self.unnamed: Segment | None = None
         self.name_token = NO_ANSWER
-        self.journal: JournalQueue | None = None
-        self.journal_entry: JournalEntry | None = None
+        self.journal_entry: FrameEntry[Any] | None = None
         self.journal_file_number = -1
         self.direct_offset = self.framed_offset = self.journalled_offset = 0
-
-    def recoverable_offset(self) -> int:
-        """Return the offset up to which the batches survive any crash."""
-        return max(self.segment_synced_offset(), self.journalled_offset)
 
     @hot
     def segment_synced_offset(self) -> int:

@@ -196,7 +196,7 @@ def drop_segments(log: LogState, now: Now) -> None:
         # Deleted records count as synced. With the journal (the shared write-ahead log) that holds only for whole
         # segments: after a crash, recovery stops at a hole in a segment, even among its deleted batches.
         only_whole_segments = log.journal is not None and bool(log.segments)
-        log.mark_synced(log.segments[0].base_offset if only_whole_segments else log.log_start_offset)
+        log.head.mark_synced(log.segments[0].base_offset if only_whole_segments else log.log_start_offset)
     _drop_snapshots(log)
 
 

@@ -41,7 +41,7 @@ def retain(log: LogState, high_watermark: int, now: Now) -> Script[int]:
         return 0  # a crash left only an empty segment, which is the active one
     note = _deletion_note(log, log.segments[:count], expiry_ms)
     if count == len(log.segments):
-        assert not log.queue, "below the high watermark everything is written"
+        assert not log.head.queue, "below the high watermark everything is written"
         log.active = None
     refused = yield from log_start.delete_before(log, end, now)
     if refused is not None:

@@ -99,7 +99,7 @@ def _begin_segment(log: LogState, offset: int) -> Segment:
     previous = log.segments[-1] if log.segments else None
     if previous is not None:
         log.points.unsynced += (recovery_point.take(log, previous, offset, is_end=True),)
-    segment = Segment(log.directory, offset, log.written_chain if previous is None else previous.chain)
+    segment = Segment(log.directory, offset, log.head.written_chain if previous is None else previous.chain)
     segment.flags = TIMES_VALIDATED
     if previous is None and offset > 0:
         # No earlier segment leads up to this one, so recovery has no chain to compare with its start.

@@ -21,16 +21,16 @@ def close(log: LogState) -> Script[None]:
 
     Under flush=os they are synced now. A failure only makes the next recovery slower.
     """
-    if log.is_offline or log.rollback_token:
+    if log.is_offline or log.head.rollback_token:
         return
     log.hold_appends(is_held=True)
     yield from swap.wait_for_swap(log)
     active = log.active
     try:
-        if active is not None and log.synced_offset < log.log_end_offset:
+        if active is not None and log.head.synced_offset < log.log_end_offset:
             ensure((yield Sync(log.segment_before(log.log_end_offset).file, NO_ANSWER)))
             ensure((yield SyncDir(log.directory)))
-            log.mark_synced(log.log_end_offset)
+            log.head.mark_synced(log.log_end_offset)
     except StorageError as error:
         log.out.note("warning", "log not synced", log=log.directory, reason=str(error))
         return
@@ -80,7 +80,7 @@ def destroy(log: LogState, *, keeps_copies: bool = False) -> Script[None]:
 
 
 def _is_buffer_being_written(log: LogState, segment: Segment) -> bool:
-    return log.buffer is not None and log.buffer.segment is segment and bool(log.buffer.token)
+    return log.head.buffer is not None and log.head.buffer.segment is segment and bool(log.head.buffer.token)
 
 
 def _has_unsaved_state(log: LogState, active: Segment) -> bool:
@@ -96,9 +96,9 @@ def _retire(log: LogState) -> None:
     """Stop serving and saving: the files are about to belong to another log."""
     log.go_offline()
     log.invalidate_lookups()
-    if log.journal is not None and log.buffer is not None:
+    if log.journal is not None and log.head.buffer is not None:
         # A log is released only after a checkpoint, so no acknowledged batch is left in its buffer.
-        log.journal.behind.discard(log.buffer)
+        log.journal.behind.discard(log.head.buffer)
     # The next log in this directory must not reuse the names of this one's temporary files.
     log.out.last_temporary = max(log.out.last_temporary, log.attempts)
     recovery_point.abandon(log, 0)

@@ -2,7 +2,7 @@
 
     earliest_offset <= log_start_offset <= durable_offset <= written_offset <= log_end_offset
 
-The modules that `log.py` lists are functions over this state. The fields that an append changes are in `head.py`;
+The modules that `log.py` lists are functions over this state. The fields of the growing end are in `head.py`;
 `upkeep.py` groups others by the module that owns them. A node may have 100,000 logs, so their containers are those
 that are small when empty: no deques, no sets.
 
@@ -30,12 +30,17 @@ from rafka.core.errors import ErrorCode
 from rafka.core.events import DiskEvent
 from rafka.core.log.compaction.removals import LogErasure, Removals
 from rafka.core.log.durable_ends import DurableEnds
+from rafka.core.log.epochs import Epochs
 from rafka.core.log.formats.chain import seed
 from rafka.core.log.formats.txn_index import TXN_INDEX
 from rafka.core.log.head import Head
+from rafka.core.log.journal.queue import JournalQueue
 from rafka.core.log.producer_table import ProducerStateEntry
+from rafka.core.log.producers import Producers
 from rafka.core.log.read.index_cache import IndexCache
+from rafka.core.log.read.tail import Tail
 from rafka.core.log.segment import Segment, file_name
+from rafka.core.log.traffic import Traffic
 from rafka.core.log.transactions import LogTransactions
 from rafka.core.log.upkeep import (
     CompactionProgress,
@@ -69,11 +74,13 @@ class SegmentSummary:
 
 
 @hot
-class LogState(Head):
-    """The fields of a log: those of its growing end, and those of its older records. `Log` adds the operations."""
+class LogState:
+    """The fields of a log. `Log` adds the operations."""
 
     __slots__ = {  # noqa: RUF023  # grouped by subject
         "directory": "Relative to the data directory: `orders-0`.",
+        "out": "The node's outbox.",
+        "config": "The topic's current settings.",
         "identity": "The topic id and the partition.",
         "index_cache": "Shared by the logs of a node.",
         # ---- content ---------------------------------------------------------------------------------
@@ -83,6 +90,18 @@ class LogState(Head):
         "remote_start": "Records below it are deleted from the object store too; -1: unknown.",
         "log_start_offset": "Records below it are deleted from this replica.",
         "generation": "Grows when offsets are reused or files are replaced, which makes earlier lookups stale.",
+        # ---- appends ---------------------------------------------------------------------------------
+        "head": "The end offsets, and the writes and syncs.",
+        "active": "The segment that takes the next batch if it fits; None: the next batch starts a segment.",
+        "tail": "The locations of the newest batches.",
+        "epochs": "The start offset of each leader epoch.",
+        "producers": "The state of idempotent producers.",
+        "transactions": "None until the first transactional batch.",
+        "traffic": "Shared by the logs of one topic.",
+        "retry_at": "Appends are refused until this time.",
+        "is_copying": "Whether the appended batches come from a leader, which has counted them as traffic.",
+        "is_followed": "Whether followers fetch written batches, so that `out.moved` must report every write.",
+        "journal": "The node's; None: every write is synced in its segment.",
         # ---- files -----------------------------------------------------------------------------------
         "directory_stage": "Whether the directory exists.",
         "has_durable_names": "Whether the directory entries that the previous process left were synced.",
@@ -122,16 +141,29 @@ class LogState(Head):
         identity: tuple[Uuid, int],
         index_cache: IndexCache | None = None,
     ) -> None:
-        self.seed = seed(*identity)
-        super().__init__(out, config, self.seed)
         self.directory = directory
+        self.out = out
+        self.config = config
         self.identity = identity
         self.index_cache = IndexCache() if index_cache is None else index_cache
+        self.seed = seed(*identity)
         self.segments: list[Segment] = []
         self.remote: RemoteLog | None = None
         self.remote_start = -1
         self.log_start_offset = 0
         self.generation = 0
+        self.head = Head(self.seed)
+        self.active: Segment | None = None
+        self.tail = Tail()
+        self.epochs = Epochs()
+        self.producers = Producers()
+        self.transactions: LogTransactions | None = None
+        self.traffic = Traffic()
+        self.retry_at = 0
+        self.is_copying = False
+        self.is_followed = False
+        self.journal: JournalQueue[LogState] | None = None
+
         self.directory_stage = DirectoryStage.ABSENT
         self.has_durable_names = False
         self.attempts = out.last_temporary
@@ -166,6 +198,24 @@ class LogState(Head):
         """Delete the files that are due; declared here because it is the log's alarm."""
 
     # ---- queries -------------------------------------------------------------------------------------
+
+    @property
+    @hot
+    def log_end_offset(self) -> int:
+        """The offset of the next record."""
+        return self.head.log_end_offset
+
+    @property
+    @hot
+    def written_offset(self) -> int:
+        """Records below it can be read."""
+        return self.head.written_offset
+
+    @property
+    @hot
+    def durable_offset(self) -> int:
+        """Records below it may be acknowledged."""
+        return self.head.durable_offset
 
     @property
     @hot
@@ -262,7 +312,7 @@ class LogState(Head):
     @property
     def is_synced(self) -> bool:
         """Whether the log is online and all its batches are synced."""
-        return not self.is_offline and self.synced_offset == self.log_end_offset
+        return not self.is_offline and self.head.synced_offset == self.log_end_offset
 
     @property
     def is_all_deleted(self) -> bool:
@@ -327,7 +377,7 @@ class LogState(Head):
         """Return an error if appends must be refused: the log is offline, `hold_appends` is on, or the disk was
         full.
         """
-        if self.is_offline or self.rollback_token or now.mono < self.retry_at:
+        if self.is_offline or self.head.rollback_token or now.mono < self.retry_at:
             return ErrorCode.KAFKA_STORAGE_ERROR
         # An empty log whose start offset is being raised (`skip_to`) does not know its first offset yet.
         if not self.log_end_offset and self.start_checkpoint.updates:
@@ -338,6 +388,10 @@ class LogState(Head):
     def epoch_end(self, epoch: int) -> tuple[int, int]:
         """Return (the largest epoch <= `epoch`, its end offset); (-1, -1) when unknown. Source: KIP-101."""
         return self.epochs.end(epoch, self.log_end_offset)
+
+    def recoverable_offset(self) -> int:
+        """Return the offset up to which the batches survive any crash."""
+        return max(self.head.segment_synced_offset(), self.head.journalled_offset)
 
     def segment_of(self, offset: int) -> Segment:
         """Return the segment that holds `offset`."""
@@ -422,6 +476,10 @@ class LogState(Head):
         """
         return self.journal is None or self.journal.release(self.directory)
 
+    def forget_buffer(self) -> None:
+        """See `BufferOwner`."""
+        self.head.buffer = None
+
     def mark_altered(self, offset: int) -> None:
         """Record from which offset on every batch is as its leader appended it; NEVER if that is unknown."""
         self.altered_offset = offset
@@ -460,7 +518,7 @@ class LogState(Head):
         """Lower the offsets, the tail, the leader epochs and the transactions to `end`, which is written."""
         self.invalidate_lookups()
         self.out.cuts += 1
-        self.lower_offsets(end)
+        self.head.lower_offsets(end)
         if self.altered_offset != NEVER:
             self.altered_offset = min(self.altered_offset, end)
         self.tail.truncate(end)
@@ -478,18 +536,18 @@ class LogState(Head):
         self.producers.is_changed = True
         self.epochs.truncate(0)
         self.out.cuts += 1
-        self.log_start_offset = self.log_end_offset = self.altered_offset = offset
+        self.log_start_offset = self.head.log_end_offset = self.altered_offset = offset
 
     def mark_written(self) -> None:
         """Record that the segment files hold all batches up to the log end offset."""
-        end = self.written_offset = self.log_end_offset
+        end = self.head.written_offset = self.log_end_offset
         has_batches = bool(self.segments) and self.segments[0].base_offset < end
-        self.written_position = self.segment_before(end).size_bytes if has_batches else 0
-        self.written_chain = self.segments[-1].chain if self.segments else self.seed
+        self.head.written_position = self.segment_before(end).size_bytes if has_batches else 0
+        self.head.written_chain = self.segments[-1].chain if self.segments else self.seed
 
     def mark_durable(self) -> None:
         """Record that all batches are written and synced, and continue in the last segment."""
         self.keep_segments(len(self.segments))
         self.mark_written()
-        self.durable_offset = self.synced_offset = self.syncing_offset = self.log_end_offset
-        self.direct_offset = self.framed_offset = self.journalled_offset = 0
+        self.head.durable_offset = self.head.synced_offset = self.head.syncing_offset = self.log_end_offset
+        self.head.direct_offset = self.head.framed_offset = self.head.journalled_offset = 0

@@ -47,8 +47,8 @@ def truncate_to(
     """
     assert log.leave_journal()
     assert offset >= log.log_start_offset
-    assert not log.queue
-    assert not log.in_flight
+    assert not log.head.queue
+    assert not log.head.in_flight
     log.is_truncating = True  # set before the first read, so that no other removal starts
     try:
         return (yield from _while_online(log, _truncate_to(log, offset, copies, needs_copy=needs_copy)))
@@ -67,8 +67,8 @@ def restart_at(
     leaves the old log, a prefix of it, or an empty log at `offset`.
     """
     assert log.leave_journal()
-    assert not log.queue
-    assert not log.in_flight
+    assert not log.head.queue
+    assert not log.head.in_flight
     log.is_truncating = True
     # Appends are refused until `retry_at`.
     retry_at, log.retry_at = log.retry_at, NEVER
@@ -160,7 +160,7 @@ def _truncate(log: LogState, location: BatchLocation, offset: int, copies: str |
     log.rewind(end)
     log.mark_written()
     if not kept_count:  # under flush=os the next segment would wait for the sync of one that is gone
-        log.mark_synced(end)
+        log.head.mark_synced(end)
     yield from cut_files.remove_segments(log, removed_segments, copies)
     if log.active is not None:  # links and indexes first, because they cover the truncated batches
         derived = [file_name(log.active.base_offset, suffix) for suffix in DERIVED_SUFFIXES]

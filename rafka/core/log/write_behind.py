@@ -16,7 +16,7 @@ the segment soon, which tries again and takes the log offline if the error persi
 """
 
 from itertools import islice
-from typing import TYPE_CHECKING, Final, cast, get_args
+from typing import Final, cast, get_args
 
 from rafka.core.effects import (
     Effect,
@@ -30,15 +30,12 @@ from rafka.core.effects import (
 )
 from rafka.core.events import DiskEvent, Failed, Loaded
 from rafka.core.log.segment import Segment
-from rafka.core.log.write_buffer import FileOperation, WriteBuffer
+from rafka.core.log.write_buffer import BufferOwner, FileOperation, WriteBuffer
 from rafka.core.machine import Outbox
 from rafka.core.shape import evolve, field, mutable, value
 from rafka.core.time_units import MS, SECOND
 from rafka.core.types import NO_ANSWER, File, FileSlice, MonoNs, Now, Token
 from rafka.speedups import hot
-
-if TYPE_CHECKING:
-    from rafka.core.log.state import LogState
 
 PIECE_BYTES: Final = 64 << 10
 LONE_PIECE_BYTES: Final = 256 << 10
@@ -70,23 +67,26 @@ class WriteBehind:
     # ---- batches -------------------------------------------------------------------------------------
 
     @hot
-    def can_take(self, log: "LogState", segment: Segment, size_bytes: int) -> bool:
-        """Return whether a batch for the end of a segment may be buffered."""
-        buffer = log.buffer
+    def can_take(self, buffer: WriteBuffer | None, segment: Segment, size_bytes: int) -> bool:
+        """Return whether a batch for the end of a segment may be buffered, given its log's present buffer."""
         if buffer is not None and (buffer.has_failed or buffer.segment is not segment):
             return False
         return self.size_bytes + size_bytes <= BUDGET_BYTES
 
     @hot
-    def add(self, log: "LogState", segment: Segment, position: int, batch: bytes, now: Now) -> None:
-        """Buffer a batch. All earlier bytes of its segment are in the file or in the buffer."""
-        buffer = log.buffer
-        if buffer is None:
-            if not self._buffers:
-                self.out.alarms.set(self._write_aged, MonoNs(now.mono + AGE_NS))
-            buffer = WriteBuffer(log, segment, position, position, now.mono + AGE_NS)
-            log.buffer = self._buffers[segment.file] = buffer
-        elif position - buffer.start >= (PIECE_BYTES if len(self._buffers) > 1 else LONE_PIECE_BYTES):
+    def begin(self, log: BufferOwner, segment: Segment, position: int, now: Now) -> WriteBuffer:
+        """Return a new buffer for a segment whose file has all bytes before `position`."""
+        if not self._buffers:
+            self.out.alarms.set(self._write_aged, MonoNs(now.mono + AGE_NS))
+        buffer = self._buffers[segment.file] = WriteBuffer(
+            log, segment, position, position, now.mono + AGE_NS
+        )
+        return buffer
+
+    @hot
+    def add(self, buffer: WriteBuffer, position: int, batch: bytes, now: Now) -> None:
+        """Add a batch at the end of a buffer."""
+        if position - buffer.start >= (PIECE_BYTES if len(self._buffers) > 1 else LONE_PIECE_BYTES):
             self._write(buffer, now)  # without the new batch, for which consumers are about to ask
         assert position == buffer.end
         buffer.batches.append(batch)
@@ -100,7 +100,7 @@ class WriteBehind:
         self._end_write(buffer)
         self.size_bytes -= buffer.end - buffer.start
         del self._buffers[buffer.segment.file]
-        buffer.log.buffer = None
+        buffer.log.forget_buffer()
         self._ready += [effect for _, effect in buffer.waiting]
         buffer.waiting.clear()
 
@@ -232,7 +232,6 @@ class WriteBehind:
         buffers = self._buffers.values()
         assert self.size_bytes == sum(buffer.end - buffer.start for buffer in buffers) <= BUDGET_BYTES
         assert self._writing_bytes == sum(buffer.writing_bytes for buffer in buffers)
-        assert all(buffer.log.buffer is buffer for buffer in buffers)
         assert all(buffer.token for buffer in buffers if buffer.waiting), "an operation waits for a Write"
 
 

@@ -1,18 +1,26 @@
 """The newest batches of a segment, while they are only in memory and in the journal (`write_behind.py`)."""
 
-from typing import TYPE_CHECKING
+from typing import Protocol
 
 from rafka.core.effects import HashBatches, PutObject, Read, ReadDirect, Rename, Sync, Truncate, Unlink, Write
 from rafka.core.log.segment import Segment
+from rafka.core.machine import Owner
 from rafka.core.shape import field, mutable
 from rafka.core.types import NO_ANSWER, Token
 from rafka.speedups import hot
 
-if TYPE_CHECKING:
-    from rafka.core.log.state import LogState
-
 FileOperation = Write | Sync | Truncate | Read | ReadDirect | HashBatches | Rename | Unlink | PutObject
 """The effects that may use the bytes of a segment."""
+
+
+class BufferOwner(Owner, Protocol):
+    """A log, as its buffer knows it. It is told of each completed Write."""
+
+    def forget_buffer(self) -> None:
+        """Handle the end of the buffer."""
+
+    def leave_journal(self) -> bool:
+        """Ask for a checkpoint."""
 
 
 @hot
@@ -20,7 +28,7 @@ FileOperation = Write | Sync | Truncate | Read | ReadDirect | HashBatches | Rena
 class WriteBuffer:
     """The batches of a segment from file position `start` to `end`. The file is known to have all earlier ones."""
 
-    log: "LogState"
+    log: BufferOwner
     segment: Segment
     start: int
     end: int

@@ -23,7 +23,7 @@ from rafka.core.events import DiskEvent, Failed, Synced, Written
 from rafka.core.log import disk_errors
 from rafka.core.log.directory import make
 from rafka.core.log.head import KeptWrite, PendingWrite
-from rafka.core.log.journal.queue import WRITE_BYTES_MAX, JournalEntry
+from rafka.core.log.journal.queue import WRITE_BYTES_MAX, FrameEntry, JournalQueue
 from rafka.core.log.read.trust import review_trust
 from rafka.core.log.recovery import recovery_point
 from rafka.core.log.segment import Segment
@@ -40,7 +40,7 @@ KEPT_BYTES_MAX = 8 << 10
 @hot
 def flush(log: LogState, now: Now) -> None:
     """Issue the Write and, under flush=fsync, the Sync for the appended batches; once a turn."""
-    if not log.is_offline and not log.rollback_token:
+    if not log.is_offline and not log.head.rollback_token:
         if now.mono >= log.trust_review_at:  # saves a call for each write
             review_trust(log, now)
         _write(log, now)
@@ -50,48 +50,65 @@ def flush(log: LogState, now: Now) -> None:
 @hot
 def may_write_behind(log: LogState, segment: Segment, size_bytes: int, now: Now) -> bool:
     """Return whether the batch that is about to be added to a segment is to be written behind."""
+    head = log.head
     journal = log.journal
     if journal is None or not journal.is_busy(now):
         return False
-    if log.written_offset < log.log_end_offset or log.failed is not None:
+    if head.written_offset < head.log_end_offset or log.failed is not None:
         return False
     # After a direct write the next is likely to be large too, which shows only at the end of the turn.
-    if log.direct_offset == log.written_offset > 0:
+    if head.direct_offset == head.written_offset > 0:
         return False
     entry = _entry_of_turn(log, now)
     entry_bytes = size_bytes if entry is None else size_bytes + entry.size_bytes
     if _is_direct(log, segment.size_bytes, entry_bytes):
         return False
-    return journal.behind.can_take(log, segment, size_bytes)
+    return journal.behind.can_take(head.buffer, segment, size_bytes)
 
 
 @hot
 def write_behind(log: LogState, segment: Segment, position: int, batch: bytes, now: Now) -> None:
     """Count the batch that has just been appended as written, and hand it to the write buffer and the journal."""
+    head = log.head
     journal, entry = log.journal, _entry_of_turn(log, now)
     assert journal is not None
     if now.mono >= log.trust_review_at:  # saves a call for each write
         review_trust(log, now)
     size_bytes = len(batch)
     segment.chain_later(batch)
-    journal.behind.add(log, segment, position, batch, now)
+    if head.buffer is None:
+        head.buffer = journal.behind.begin(log, segment, position, now)
+    journal.behind.add(head.buffer, position, batch, now)
     if entry is not None:
         entry.batches.append(batch)
         entry.size_bytes += size_bytes
-        entry.end_offset = log.log_end_offset
+        entry.end_offset = head.log_end_offset
     else:
-        journal.add(JournalEntry(log, segment, position, [batch], size_bytes, log.log_end_offset, now.mono))
-    log.written_offset = log.log_end_offset
-    log.written_position = position + size_bytes
+        _add_entry(
+            log,
+            journal,
+            FrameEntry(log, segment, position, [batch], size_bytes, head.log_end_offset, now.mono),
+        )
+    head.written_offset = head.log_end_offset
+    head.written_position = position + size_bytes
     if log.is_followed:
         log.out.moved.append(log)
 
 
 @hot
-def _entry_of_turn(log: LogState, now: Now) -> JournalEntry | None:
+def _add_entry(log: LogState, journal: JournalQueue[LogState], entry: FrameEntry[LogState]) -> None:
+    """Queue an entry for the journal's next frame."""
+    log.head.journal_entry = entry
+    journal.entries.append(entry)
+    if log.head.journal_file_number != journal.file_number:  # otherwise the open file holds the log already
+        journal.held.setdefault(log.directory, entry.segment.base_offset)
+
+
+@hot
+def _entry_of_turn(log: LogState, now: Now) -> FrameEntry[LogState] | None:
     """Return the journal's entry with the log's last written batches, if they were written behind in this turn."""
-    entry = log.journal_entry
-    if entry is None or entry.appended_at != now.mono or entry.end_offset != log.written_offset:
+    entry = log.head.journal_entry
+    if entry is None or entry.appended_at != now.mono or entry.end_offset != log.head.written_offset:
         return None
     return entry
 
@@ -99,46 +116,48 @@ def _entry_of_turn(log: LogState, now: Now) -> JournalEntry | None:
 @hot
 def completed(log: LogState, event: DiskEvent, now: Now) -> None:
     """Handle the completion of an effect. `out.moved` reports a new durable offset or a failure."""
+    head = log.head
     if isinstance(event, Failed):
         disk_errors.on_failed(log, event, now)
     elif log.is_offline:
         return
-    elif event.token == log.rollback_token:
+    elif event.token == head.rollback_token:
         disk_errors.continue_rollback(log, event)
     elif isinstance(event, Written):
         _on_written(log, event.token)
     elif isinstance(event, Synced):
-        log.synced_offset = log.syncing_offset
-        log.sync_token = NO_ANSWER
-    elif event.token == log.name_token:
-        log.name_token = NO_ANSWER
-        log.unnamed = None
+        head.synced_offset = head.syncing_offset
+        head.sync_token = NO_ANSWER
+    elif event.token == head.name_token:
+        head.name_token = NO_ANSWER
+        head.unnamed = None
     _advance_durable_offset(log)
     if log.points.unsynced:
-        recovery_point.save_synced(log, log.segment_synced_offset(), now)
+        recovery_point.save_synced(log, head.segment_synced_offset(), now)
     flush(log, now)
 
 
 @hot
 def on_journalled(log: LogState, end_offset: int) -> None:
     """Handle the journal's sync of the write that ends at `end_offset`."""
-    log.framed_offset = end_offset
+    log.head.framed_offset = end_offset
     _advance_durable_offset(log)
 
 
 @hot
 def _write(log: LogState, now: Now) -> None:
-    queue, journal = log.queue, log.journal
+    head = log.head
+    queue, journal = head.queue, log.journal
     while queue and (queue[0].position > 0 or _may_begin_segment(log, queue[0], now)):
         write = queue.pop(0)
         if not log.is_copying:
             log.traffic.appended(write.buffers, write.size_bytes, write.end_offset)
         if journal is None or not journal.is_open or _is_direct(log, write.position, write.size_bytes):
-            log.direct_offset = write.end_offset
+            head.direct_offset = write.end_offset
         else:
             write.is_journalled = True
         write.token = log.out.token(log)
-        log.in_flight.append(write)
+        head.in_flight.append(write)
         log.out.effects.append(Write(write.segment.file, write.position, write.buffers, write.token))
 
 
@@ -151,6 +170,7 @@ def _is_direct(log: LogState, position: int, size_bytes: int) -> bool:
 
 def _may_begin_segment(log: LogState, write: PendingWrite, now: Now) -> bool:
     """Return whether the barriers allow a segment's first write. If the directory is missing, start to create it."""
+    head = log.head
     if not log.has_directory:
         # The journal may still have entries of a deleted log with this name, which a replay would put into this one.
         if log.journal is not None and not log.leave_journal():
@@ -159,28 +179,29 @@ def _may_begin_segment(log: LogState, write: PendingWrite, now: Now) -> bool:
             log.directory_stage = DirectoryStage.BEING_CREATED
             run_inline(make(log.directory, log.identity[0]), log.out, partial(_on_directory, log), now)
         return False
-    if log.unnamed is not None or log.segment_synced_offset() < write.segment.base_offset:
+    if head.unnamed is not None or head.segment_synced_offset() < write.segment.base_offset:
         return False
     if log.config.cleanup_compact:
         log.leave_journal()  # so that the cleaner may have the rolled segment
-    log.unnamed = write.segment
+    head.unnamed = write.segment
     return True
 
 
 @hot
 def _sync(log: LogState, now: Now) -> None:
     """Sync the segment if a direct write or a roll waits for that; under flush=os only for a roll."""
+    head = log.head
     # Writes that are still queued here wait at a barrier, usually for the Sync of the previous segment.
-    if log.sync_token or not (log.config.flush_fsync or log.queue):
+    if head.sync_token or not (log.config.flush_fsync or head.queue):
         return
-    if log.journal is None or log.queue or _awaits_own_sync(log):
+    if log.journal is None or head.queue or _awaits_own_sync(log):
         sync_segment(log, now)
 
 
 @hot
 def _awaits_own_sync(log: LogState) -> bool:
     """Whether a direct write waits for a Sync of the segment, or the segment has grown enough for a recovery point."""
-    if log.direct_offset > log.syncing_offset:
+    if log.head.direct_offset > log.head.syncing_offset:
         return True
     active = log.active
     if active is None or active.size_bytes - active.saved_position < recovery_point.SAVE_BYTES:
@@ -190,52 +211,55 @@ def _awaits_own_sync(log: LogState) -> bool:
 
 def sync_segment(log: LogState, now: Now) -> None:
     """Issue a Sync that covers all issued Writes, unless one is in flight."""
-    if log.sync_token or log.rollback_token:
+    head = log.head
+    if head.sync_token or head.rollback_token:
         return
-    newest = log.in_flight[-1] if log.in_flight else None
-    end_offset = newest.end_offset if newest is not None else log.written_offset
-    if end_offset > log.syncing_offset:
-        log.syncing_offset = end_offset
-        log.sync_token = log.out.token(log)
+    newest = head.in_flight[-1] if head.in_flight else None
+    end_offset = newest.end_offset if newest is not None else head.written_offset
+    if end_offset > head.syncing_offset:
+        head.syncing_offset = end_offset
+        head.sync_token = log.out.token(log)
         segment = log.segment_before(end_offset)
-        log.out.effects.append(Sync(segment.file, log.sync_token))
-        if not log.queue and segment is log.segments[-1] and recovery_point.is_due(log, segment, now):
-            assert end_offset == log.log_end_offset, "the Sync covers all appended batches"
+        log.out.effects.append(Sync(segment.file, head.sync_token))
+        if not head.queue and segment is log.segments[-1] and recovery_point.is_due(log, segment, now):
+            assert end_offset == head.log_end_offset, "the Sync covers all appended batches"
             log.points.unsynced += (recovery_point.take(log, segment, end_offset, is_end=False),)
 
 
 @hot
 def _on_written(log: LogState, token: Token) -> None:
     """Handle a completed Write. Writes may complete in any order, but `written_offset` advances only in theirs."""
-    for write in log.in_flight:
+    head = log.head
+    for write in head.in_flight:
         if write.token == token:
             write.token = NO_ANSWER
-    while log.in_flight and not log.in_flight[0].token:
-        _mark_written(log, log.in_flight.pop(0))
+    while head.in_flight and not head.in_flight[0].token:
+        _mark_written(log, head.in_flight.pop(0))
 
 
 @hot
 def _mark_written(log: LogState, write: PendingWrite) -> None:
     """Advance the written offset over a write, and hand the write to the journal if that is to sync it."""
-    log.written_offset = write.end_offset
-    log.written_position = write.position + write.size_bytes
-    log.written_chain = write.chain
-    log.failed = log.kept_write = None
+    head = log.head
+    head.written_offset = write.end_offset
+    head.written_position = write.position + write.size_bytes
+    head.written_chain = write.chain
+    log.failed = head.kept_write = None
     log.producers.mark_written(write.end_offset)
     if write.is_journalled and log.journal is not None:
-        log.journal.add(
-            JournalEntry(
-                log, write.segment, write.position, write.buffers, write.size_bytes, write.end_offset
-            )
+        _add_entry(
+            log,
+            log.journal,
+            FrameEntry(log, write.segment, write.position, write.buffers, write.size_bytes, write.end_offset),
         )
-    if log.is_awaited:
-        log.is_awaited = False
+    if head.is_awaited:
+        head.is_awaited = False
         if write.size_bytes <= KEPT_BYTES_MAX:
             data = b"".join(write.buffers)
-            log.kept_write = KeptWrite(log.generation, write.segment.file, write.position, data)
-    if write.segment is log.unnamed and not log.name_token:
-        log.name_token = log.out.token(log)
-        log.out.effects.append(SyncDir(log.directory, log.name_token))
+            head.kept_write = KeptWrite(log.generation, write.segment.file, write.position, data)
+    if write.segment is head.unnamed and not head.name_token:
+        head.name_token = log.out.token(log)
+        log.out.effects.append(SyncDir(log.directory, head.name_token))
     if log.is_followed:
         log.out.moved.append(log)
 
@@ -251,14 +275,15 @@ def _on_directory(log: LogState, failed: Failed | None, now: Now) -> None:
 
 @hot
 def _advance_durable_offset(log: LogState) -> None:
+    head = log.head
     # A write that the journal has synced counts only when the direct writes are synced too.
-    synced_offset = log.segment_synced_offset()
-    if log.framed_offset > log.journalled_offset and synced_offset >= log.direct_offset:
-        log.journalled_offset = log.framed_offset
-    offset = log.written_offset
+    synced_offset = head.segment_synced_offset()
+    if head.framed_offset > head.journalled_offset and synced_offset >= head.direct_offset:
+        head.journalled_offset = head.framed_offset
+    offset = head.written_offset
     # After a change to flush=os, the batches that are still buffered would not survive the death of the process.
-    if log.config.flush_fsync or log.buffer is not None:
-        offset = max(synced_offset, log.journalled_offset)
-    if offset > log.durable_offset and not log.is_offline:
-        log.durable_offset = offset
+    if log.config.flush_fsync or head.buffer is not None:
+        offset = max(synced_offset, head.journalled_offset)
+    if offset > head.durable_offset and not log.is_offline:
+        head.durable_offset = offset
         log.out.moved.append(log)

@@ -20,6 +20,7 @@ from rafka.core.events import DiskEvent, Measured
 from rafka.core.log.directory import measure_volume
 from rafka.core.log.journal.queue import WRITE_BYTES_MAX, JournalQueue
 from rafka.core.log.log import Log
+from rafka.core.log.state import LogState
 from rafka.core.log.upkeep import DirectoryStage
 from rafka.core.machine import Outbox
 from rafka.core.replication.partition import Partition
@@ -64,7 +65,7 @@ class FreeSpaceGuard:
     """The open logs of the node."""
     hand_over: Callable[[Partition, Now], None] | None = None
     """Makes another replica the leader of a partition; None on a single node."""
-    behind_journal: JournalQueue | None = None
+    behind_journal: JournalQueue[LogState] | None = None
     """The journal whose logs may write behind while there is plenty of space; None if they never may."""
     setting: int = AUTOMATIC
     """The value of log.min.free.bytes."""
@@ -137,7 +138,9 @@ class FreeSpaceGuard:
         if self._is_measuring:
             return
         self._is_measuring = True
-        self._unmeasured_bytes = sum(_unwritten_bytes(log) for log in self.logs if log.queue or log.in_flight)
+        self._unmeasured_bytes = sum(
+            _unwritten_bytes(log) for log in self.logs if log.head.queue or log.head.in_flight
+        )
         run(measure_volume(), self.out, self._on_measured)
 
     def _on_measured(self, event: DiskEvent, now: Now) -> None:
@@ -185,4 +188,4 @@ def space_for(log: Log, size_bytes: int) -> int:
 
 
 def _unwritten_bytes(log: Log) -> int:
-    return space_for(log, sum(write.size_bytes for write in (*log.queue, *log.in_flight)))
+    return space_for(log, sum(write.size_bytes for write in (*log.head.queue, *log.head.in_flight)))

@@ -12,7 +12,7 @@ Epoch n is followed by n + 1, and the largest int32 by 1. The broker rejects a w
 client starts again with a full fetch. Partitions that returned records move to the end of the session, so that full
 responses do not starve the other partitions.
 
-`session_entry.py` explains how a fetch skips the partitions that have not changed.
+`fetch_context.py` explains how a fetch skips the partitions that have not changed.
 
 Sessions cost memory, so the cache holds at most `slots_max`. A full cache evicts the least recently used session if
 it has been unused for `eviction_ms`, or else a session of the *party* that has the most: the parties are the
@@ -24,17 +24,14 @@ Source: KIP-227; Kafka's FetchSession, FetchManager (without the eviction of sma
 """
 
 from collections import Counter
-from collections.abc import Callable, Iterable
-from operator import attrgetter
 
 from rafka.core.api.fetch_request import FetchRequest
 from rafka.core.errors import ErrorCode
 from rafka.core.machine import Entropy
-from rafka.core.replication.partition import Partition
-from rafka.core.replication.session_entry import SessionEntry, SessionKey
+from rafka.core.replication.fetch_context import FetchContext, FetchSession, SessionEntry, SessionKey
 from rafka.core.shape import field, mutable
 from rafka.core.time_units import MS
-from rafka.core.types import ZERO_UUID, MonoNs, Now, Ticket
+from rafka.core.types import ZERO_UUID, Now
 from rafka.speedups import hot
 
 INT32_MAX = (1 << 31) - 1
@@ -45,230 +42,6 @@ UNKNOWN_PARTITIONS_MAX = 100
 """How many more partitions than the broker a session may have."""
 _TOPIC_LENGTH_MAX = 249
 _FOLLOWERS = "followers"
-_KEY = attrgetter("key")
-
-
-@hot
-@mutable(repr=False)
-class FetchSession:
-    """One cached fetch session."""
-
-    session_id: int
-    uses_topic_ids: bool
-    partitions: dict[SessionKey, SessionEntry]
-    used: MonoNs
-    epoch: int = 1
-    """The epoch that the next request must carry."""
-    tenant: str = ""
-    party: str = ""
-    woken: list[SessionEntry] = field(factory=list)
-    """The entries that are awake, and those that have become idle or were removed since the last call of `awake`."""
-    current: "FetchContext | None" = None
-    """The fetch that has no response yet."""
-    last_rank: int = 0
-    cuts: int = 0
-    """The node's count of log truncations (`Outbox.cuts`) when the idle entries were last polled."""
-    topics: list[str | bytes] | None = None
-    """The topics of all entries, for the authorizer; None if they must be listed again."""
-
-    def add(self, entry: SessionEntry) -> None:
-        """Add an entry, which is read after all others."""
-        self.topics = None
-        self.last_rank += 1
-        entry.rank, entry.session, entry.is_listed = self.last_rank, self, True
-        self.partitions[entry.key] = entry
-        self.woken.append(entry)
-
-    def remove(self, key: SessionKey) -> None:
-        """Remove an entry, if it exists."""
-        self.topics = None
-        entry = self.partitions.pop(key, None)
-        if entry is not None:
-            entry.session, entry.is_idle = None, False
-            entry.leave()
-
-    @hot
-    def awake(self) -> list[SessionEntry]:
-        """Return the entries that are awake, in order."""
-        entries: list[SessionEntry] = []
-        is_sorted, previous_rank = True, 0
-        for entry in self.woken:
-            entry.is_listed = not entry.is_idle and entry.session is self
-            if entry.is_listed:
-                is_sorted = is_sorted and entry.rank > previous_rank
-                previous_rank = entry.rank
-                entries.append(entry)
-        if not is_sorted:
-            entries.sort(key=_rank_of)
-        self.woken = entries[:]
-        return entries
-
-    def release(self) -> list[SessionEntry]:
-        """Let go of all entries, and return them in order. A fetch without a response keeps them."""
-        entries, fetch = sorted(self.partitions.values(), key=_rank_of), self.current
-        for entry in entries:
-            entry.wake()
-            entry.session = None
-            if fetch is not None and fetch.ticket:
-                entry.own_fetch = fetch
-            else:
-                entry.leave()
-        self.woken.clear()
-        if fetch is not None:
-            fetch.own = entries
-            self.current = None
-        return entries
-
-    def overtake(self) -> None:
-        """Continue with copies of the entries, because a pipelined fetch must not change those of the one before."""
-        for old in self.release():
-            self.add(SessionEntry(old.key, old.wanted, old.high_watermark, old.log_start_offset))
-
-
-@hot
-@mutable(repr=False)
-class FetchContext:
-    """One fetch: the partitions to read, its wait, and the filter for the response."""
-
-    own: list[SessionEntry]
-    """Its entries, unless it is the current fetch of a session."""
-    session_id: int
-    """For the response; 0: no session."""
-    _session: FetchSession | None = None
-    _is_incremental: bool = False
-    ticket: Ticket = Ticket(0)
-    """Identifies the fetch while it waits for data; 0 otherwise."""
-    is_follower: bool = False
-    on_change: Callable[[Ticket], None] | None = None
-    """If set, it is called when an idle entry wakes during the present wait."""
-    is_woken: bool = False
-    """Whether a partition has ended the present wait, so that further changes need not."""
-
-    @hot
-    def _shared(self) -> FetchSession | None:
-        """Return the session if this is its current fetch, which uses the session's entries in place of its own."""
-        session = self._session
-        return session if session is not None and session.current is self else None
-
-    @property
-    @hot
-    def is_current_increment(self) -> bool:
-        """Whether this is an incremental fetch, and no later one of its session has overtaken it."""
-        return self._is_incremental and self._session is not None and self._session.current is self
-
-    @property
-    def is_idle(self) -> bool:
-        """Whether this is the current fetch of a session whose entries are all idle."""
-        session = self._shared()
-        return session is not None and not session.awake()
-
-    @hot
-    def __len__(self) -> int:
-        session = self._shared()
-        return len(self.own) if session is None else len(session.partitions)
-
-    def topics(self) -> list[str | bytes]:
-        """Return the topics of all entries. A session keeps the list, so that its idle entries cost a fetch nothing."""
-        session = self._shared()
-        if session is None:
-            return list(dict(map(_KEY, self.own)))
-        if session.topics is None:
-            session.topics = list(dict(session.partitions.keys()))
-        return session.topics
-
-    def entries(self) -> Iterable[SessionEntry]:
-        """Return all entries, in no particular order."""
-        session = self._shared()
-        return self.own if session is None else session.partitions.values()
-
-    @hot
-    def awake(self) -> list[SessionEntry]:
-        """Return the entries to read, in order."""
-        session = self._shared()
-        return self.own if session is None else session.awake()
-
-    @hot
-    def poll(self, cuts: int, broker_epoch: int, now: Now | None) -> None:
-        """Poll the idle entries if a log has been truncated, which `cuts` counts.
-
-        A follower's entries are always polled, because each of its fetches shows that it is still in sync.
-        """
-        session = self._shared()
-        if session is not None and (self.is_follower or session.cuts != cuts):
-            session.cuts = cuts
-            for entry in session.partitions.values():
-                entry.poll(broker_epoch, now)
-
-    @hot
-    def wait_in(self, entry: SessionEntry, partition: Partition) -> None:
-        """Wait until an entry's partition has news."""
-        if entry.session is None:
-            entry.join(partition)
-            entry.own_fetch = self
-        entry.note_offsets(partition, is_follower=self.is_follower)
-
-    @hot
-    def stop_waiting(self) -> None:
-        """End the wait in all partitions."""
-        for entry in self.own:
-            entry.leave()
-        self.is_woken = False
-        self.on_change = None
-        self.ticket = Ticket(0)
-
-    @hot
-    def end(self) -> None:
-        """Leave the session to the next fetch: this one is answered or abandoned."""
-        session = self._shared()
-        if session is not None:
-            session.current = None
-
-    @hot
-    def _cached(self, entry: SessionEntry) -> SessionEntry | None:
-        """Return the session's entry for the same partition. A later, pipelined fetch may have removed it."""
-        if entry.session is not None:
-            return entry
-        return None if self._session is None else self._session.partitions.get(entry.key)
-
-    def is_told(self, entry: SessionEntry, high_watermark: int) -> bool:
-        """Whether the session has sent this high watermark to the client. True if there is no session."""
-        cached = self._cached(entry)
-        return cached is None or cached.high_watermark == high_watermark
-
-    @hot
-    def is_answered(
-        self,
-        entry: SessionEntry,
-        *,
-        error_code: int,
-        records_size: int,
-        high_watermark: int,
-        log_start_offset: int,
-        has_parted: bool = False,
-    ) -> bool:
-        """Return whether a partition's result belongs in the response, and record it as sent.
-
-        Call it once for each entry that was read. A full fetch includes every result. An incremental fetch
-        includes results with records, an error, a diverging epoch, or a changed high watermark or log start offset.
-        """
-        session, cached = self._session, self._cached(entry)
-        if session is None or cached is None:
-            return True
-        if cached is not entry:
-            cached.wake()  # this older response may differ from what the later fetch has told the client
-        is_new = (
-            records_size > 0
-            or error_code != 0
-            or has_parted
-            or cached.high_watermark != high_watermark
-            or cached.log_start_offset != log_start_offset
-        )
-        # An error resets the cached offsets, so the next successful result is always sent.
-        cached.high_watermark = -1 if error_code else high_watermark
-        cached.log_start_offset = -1 if error_code else log_start_offset
-        if records_size > 0:
-            cached.rank = session.last_rank = session.last_rank + 1
-        return is_new or not self._is_incremental
 
 
 @hot
@@ -415,11 +188,6 @@ class FetchSessions:
         self._sessions[session.session_id] = session  # at the end: the most recently used
         context = session.current = FetchContext([], session.session_id, session, _is_incremental=True)
         return context
-
-
-@hot
-def _rank_of(entry: SessionEntry) -> int:
-    return entry.rank
 
 
 @hot

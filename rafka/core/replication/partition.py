@@ -12,7 +12,7 @@ Sources: KIP-101, KIP-320; Kafka's `Partition`.
 """
 
 from collections.abc import Sequence
-from typing import TYPE_CHECKING
+from typing import Protocol
 
 from rafka.core.errors import ErrorCode
 from rafka.core.log.log import Log
@@ -27,9 +27,6 @@ from rafka.core.script import Script
 from rafka.core.shape import value
 from rafka.core.types import Now, Uuid
 from rafka.speedups import hot
-
-if TYPE_CHECKING:
-    from rafka.core.replication.session_entry import SessionEntry
 
 NO_NODE = -1
 
@@ -52,6 +49,16 @@ class LostRecords:
         later_epoch_starts = [first for epoch, first in log.epochs.entries if epoch > self.last_epoch]
         start = max(self.start, later_epoch_starts[0] if later_epoch_starts else log.log_end_offset)
         return (start, self.end) if start < self.end else (0, 0)
+
+
+class RegisteredReader(Protocol):
+    """A `SessionEntry`, as its partition knows it."""
+
+    reader_index: int
+    """Its place in the partition's `readers`."""
+
+    def wake(self) -> None:
+        """Handle a change of the partition."""
 
 
 @hot
@@ -110,7 +117,7 @@ class Partition:
         self.acks: OffsetWaiters[CommitWaiter] = OffsetWaiters()
         self.kept = self.acks
         self.lines = (self.acks, self.kept, self.acks)
-        self.readers: list[SessionEntry] = []
+        self.readers: list[RegisteredReader] = []
         self.is_closed = False
         """Whether the node has stopped serving this object. Another may have taken its place."""
         self.purges: tuple[object, ...] = ()

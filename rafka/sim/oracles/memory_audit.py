@@ -12,6 +12,7 @@ of the broker's event loop, and a parked request waits in the purgatory.
 """
 
 from collections.abc import Sequence
+from typing import cast
 
 from rafka.core.log.formats.log_ends import LOG_ENDS
 from rafka.core.log.log import Log
@@ -21,8 +22,8 @@ from rafka.core.log.segment import base_offset_of
 from rafka.core.node.datapath.delayed_fetch import DelayedFetch
 from rafka.core.node.node import Node
 from rafka.core.record.batch import HEADER_BYTES, Header
+from rafka.core.replication.fetch_context import SessionEntry
 from rafka.core.replication.partition import Partition
-from rafka.core.replication.session_entry import SessionEntry
 from rafka.core.types import Uuid
 from rafka.sim.oracles.allowances import UNSYNCED_WRITES
 from rafka.sim.oracles.journals import written_bytes
@@ -164,7 +165,8 @@ def check_stable_offset(partition: Partition) -> None:
 
 def check_readers(node: Node, partition: Partition) -> None:
     """Assert that no fetch stays parked once its data is available, and that no session skips such data."""
-    for index, reader in enumerate(partition.readers):
+    readers = cast("list[SessionEntry]", partition.readers)
+    for index, reader in enumerate(readers):
         assert (reader.partition, reader.reader_index) == (partition, index)
         if reader.is_idle:
             assert reader.wanted.fetch_offset >= partition.high_watermark, "an idle entry has data available"
@@ -173,7 +175,7 @@ def check_readers(node: Node, partition: Partition) -> None:
     for fetch in node.purgatory.all():
         if not isinstance(fetch, DelayedFetch) or fetch.request.min_bytes > 1:
             continue
-        if fetch.replica_id >= 0 or all(reader.fetch is not fetch.context for reader in partition.readers):
+        if fetch.replica_id >= 0 or all(reader.fetch is not fetch.context for reader in readers):
             continue
         if node.fetches.is_marked(fetch.ticket):
             continue  # it is queued for a retry, and one turn retries only a limited number of fetches

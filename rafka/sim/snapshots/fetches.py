@@ -4,9 +4,8 @@ from typing import Any
 
 from rafka.core.node.datapath.delayed_fetch import DelayedFetch
 from rafka.core.node.datapath.fetch import FetchHandler
-from rafka.core.replication.fetch_session import FetchSession
+from rafka.core.replication.fetch_context import FetchSession, SessionEntry
 from rafka.core.replication.partition import Partition
-from rafka.core.replication.session_entry import SessionEntry
 from rafka.sim.snapshots.converter import Converter
 
 

@@ -34,8 +34,9 @@ from rafka.core.coordinator.group.shard import GroupShard
 from rafka.core.coordinator.shard import ShardDecision
 from rafka.core.counters import Histogram
 from rafka.core.log.compaction.removals import LogErasure, Removals
+from rafka.core.log.head import Head
 from rafka.core.log.journal.journal import Journal
-from rafka.core.log.journal.queue import JournalEntry
+from rafka.core.log.journal.queue import FrameEntry
 from rafka.core.log.log import Log
 from rafka.core.log.producer_table import packed
 from rafka.core.log.producers import Producers
@@ -127,18 +128,14 @@ ADDED: AddedFields = {
     IsrProposal: lambda: {"confirms": True},  # the releases confirmed no ISR anew
     KafkaSession: lambda: {"authenticator": None},
     Log: lambda: {
+        "head": Head(0),
         "transactions": None,
         "keyring": NO_KEYS,
         "has_copied_encrypted": False,
         "holds": (),
         "remote": None,
         "remote_start": -1,
-        "is_awaited": False,
-        "kept_write": None,
         "journal": None,
-        "direct_offset": 0,
-        "framed_offset": 0,
-        "journalled_offset": 0,
         "altered_offset": 0,
         "removals": Removals(),
         "erasure": LogErasure(),
@@ -260,13 +257,11 @@ def _renew_journal(journal: Any, node: Node) -> None:
     queue.behind, queue.file_number = WriteBehind(node.out), 0
     for pairs in (queue.entries, journal._frame):
         pairs[:] = [
-            JournalEntry(
-                log, write.segment, write.position, write.buffers, write.size_bytes, write.end_offset
-            )
+            FrameEntry(log, write.segment, write.position, write.buffers, write.size_bytes, write.end_offset)
             for log, write in pairs
         ]
     for log in journal._open.logs if journal._open else ():
-        log.journal_file_number = 0
+        log.head.journal_file_number = 0
 
 
 def _renew_purgatory(node: Node) -> None:
@@ -289,7 +284,7 @@ def _renew_containers(new: object) -> None:
     """Replace the deques and sets that the releases had in every partition."""
     match new:
         case Log():
-            new.queue, new.in_flight = list(new.queue), list(new.in_flight)
+            new.head.queue, new.head.in_flight = list(new.head.queue), list(new.head.in_flight)
             new.start_checkpoint.snapshots = tuple(new.start_checkpoint.snapshots)
             assert new.deletions is not None
             new.deletions.scheduled = list(new.deletions.scheduled)

@@ -46,7 +46,9 @@ def renew_produces(converter: Converter, node: Node) -> None:
     """Translate all that the converter has met."""
     node.produces.waiters.errors = node.produces.errors
     # Earlier releases listed the partitions that were to be flushed, and not their logs.
-    node.partitions._unflushed = {partition.log: None for partition in node.partitions if partition.log.queue}
+    node.partitions._unflushed = {
+        partition.log: None for partition in node.partitions if partition.log.head.queue
+    }
     handler = next(old.fields for old, new in converter.objects.items() if new is node.produces)
     for old, new in list(converter.objects.items()):
         match new:

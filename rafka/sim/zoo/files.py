@@ -265,7 +265,7 @@ def _retains_too_little(plant: Plant) -> None:
     def retain(original: Any, log: Any, high_watermark: int, now: Now) -> Any:
         if log.log_end_offset > high_watermark:
             plant.hit()
-            log.durable_offset = log.log_end_offset
+            log.head.durable_offset = log.log_end_offset
         return original(log, log.log_end_offset, now)
 
     plant.patch(Log, "retain", retain)
@@ -315,10 +315,12 @@ def _removes_first(plant: Plant) -> None:
     journal_bytes=0,
 )
 def _vouches_early(plant: Plant) -> None:
-    def segment_synced_offset(original: Any, log: Any) -> Any:
-        correct = original(log)
+    def segment_synced_offset(original: Any, head: Any) -> Any:
+        correct = original(head)
         # `unnamed` is a new segment whose directory entry is not synced yet.
-        synced = log.synced_offset if log.unnamed is None else min(log.synced_offset, log.unnamed.base_offset)
+        synced = (
+            head.synced_offset if head.unnamed is None else min(head.synced_offset, head.unnamed.base_offset)
+        )
         if synced > correct:
             plant.hit()
         return synced

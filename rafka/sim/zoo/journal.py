@@ -86,9 +86,9 @@ def _ignores_full_disk(plant: Plant) -> None:
 )
 def _overtakes_direct_write(plant: Plant) -> None:
     def on_journalled(original: Any, log: Any, end_offset: int) -> None:
-        if log.segment_synced_offset() < log.direct_offset:
+        if log.head.segment_synced_offset() < log.head.direct_offset:
             plant.hit()
-            log.journalled_offset = end_offset
+            log.head.journalled_offset = end_offset
         original(log, end_offset)
 
     plant.patch(writer, "on_journalled", on_journalled)
@@ -107,8 +107,8 @@ def _acks_write_behind(plant: Plant) -> None:
     def skip_journal(original: Any, log: Any, *batch: Any) -> None:
         original(log, *batch)
         plant.hit()
-        log.journal.entries.remove(log.journal_entry)
-        log.journal_entry = None
+        log.journal.entries.remove(log.head.journal_entry)
+        log.head.journal_entry = None
         writer.on_journalled(log, log.written_offset)
 
     plant.patch(writer, "write_behind", skip_journal)
@@ -139,7 +139,7 @@ def _syncs_before_buffer(plant: Plant) -> None:
 @bug("J05", "here", "a file of the journal goes before the segments are synced", "LO1", faults=POWER)
 def _skips_checkpoint(plant: Plant) -> None:
     def is_done(original: Any, journal: Any, log: Any, end: int, now: Now) -> bool:
-        if log.segment_synced_offset() < end:
+        if log.head.segment_synced_offset() < end:
             plant.hit()
             return True
         return bool(original(journal, log, end, now))

@@ -38,7 +38,7 @@ def _acks_before_sync(plant: Plant) -> None:
         original(log)
         if log.durable_offset < log.written_offset and not log.is_offline:
             plant.hit()
-            log.durable_offset = log.written_offset
+            log.head.durable_offset = log.written_offset
             log.out.moved.append(log)
 
     plant.patch(writer, "_advance_durable_offset", advance_durable_offset)
@@ -47,11 +47,11 @@ def _acks_before_sync(plant: Plant) -> None:
 @bug("L11", "ALICE", "a record in a new segment is acknowledged before the directory is synced", "LO1")
 def _name_not_waited_for(plant: Plant) -> None:
     def advance_durable_offset(original: Any, log: Any) -> None:
-        unnamed, log.unnamed = log.unnamed, None
+        unnamed, log.head.unnamed = log.head.unnamed, None
         if unnamed is not None:
             plant.hit()
         original(log)
-        log.unnamed = unnamed
+        log.head.unnamed = unnamed
 
     plant.patch(writer, "_advance_durable_offset", advance_durable_offset)
 
@@ -70,12 +70,12 @@ def _name_not_waited_for(plant: Plant) -> None:
 )
 def _retries_sync(plant: Plant) -> None:
     def on_failed(original: Any, log: Any, event: Any, now: Now) -> None:
-        if event.op != "sync" or event.token != log.sync_token:
+        if event.op != "sync" or event.token != log.head.sync_token:
             original(log, event, now)
             return
         plant.hit()
-        log.sync_token = NO_ANSWER
-        log.syncing_offset = log.synced_offset
+        log.head.sync_token = NO_ANSWER
+        log.head.syncing_offset = log.head.synced_offset
 
     plant.patch(disk_errors, "on_failed", on_failed)
 
@@ -126,7 +126,7 @@ def _short_write(plant: Plant) -> None:
 def _links_too_early(plant: Plant) -> None:
     def flush(original: Any, log: Any, now: Now) -> None:
         original(log, now)
-        if log.points.unsynced and log.points.unsynced[-1].end_offset > log.synced_offset:
+        if log.points.unsynced and log.points.unsynced[-1].end_offset > log.head.synced_offset:
             plant.hit()
             recovery_point.save_synced(log, log.log_end_offset, now)
 
@@ -149,11 +149,11 @@ def _links_too_early(plant: Plant) -> None:
 )
 def _keeps_synced_offset(plant: Plant) -> None:
     def roll_back(original: Any, log: Any, now: Now) -> None:
-        synced, syncing = log.synced_offset, log.syncing_offset
+        synced, syncing = log.head.synced_offset, log.head.syncing_offset
         original(log, now)
-        if syncing > log.syncing_offset:
+        if syncing > log.head.syncing_offset:
             plant.hit()
-        log.synced_offset, log.syncing_offset = synced, syncing
+        log.head.synced_offset, log.head.syncing_offset = synced, syncing
 
     plant.patch(disk_errors, "_roll_back", roll_back)
 
@@ -163,9 +163,9 @@ def _rolls_early(plant: Plant) -> None:
     def may_write(original: Any, log: Any, chunk: Any, now: Now) -> bool:
         if original(log, chunk, now):
             return True
-        if log.has_directory and log.unnamed is None:
+        if log.has_directory and log.head.unnamed is None:
             plant.hit()
-            log.unnamed = chunk.segment
+            log.head.unnamed = chunk.segment
             return True
         return False
 
@@ -194,7 +194,7 @@ def _end_goes_back(plant: Plant) -> None:
         yield from original(log, offset)
         if log.log_end_offset != end:
             plant.hit()
-            log.log_end_offset = end
+            log.head.log_end_offset = end
 
     plant.patch(log_start, "_raise_start", raise_start)
 

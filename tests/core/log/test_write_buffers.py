@@ -51,9 +51,13 @@ class Directory:
             self.logs[index], self.contents[index] = (log, Segment(log.directory, 0)), b""
             self.disk.perform(MakeDir(log.directory))
             self.disk.perform(Write(self.logs[index][1].file, 0, [b""]))
-        is_taken = self.behind.can_take(*self.logs[index], len(data))
+        log, segment = self.logs[index]
+        is_taken = self.behind.can_take(log.head.buffer, segment, len(data))
         if is_taken:
-            self.behind.add(*self.logs[index], len(self.contents[index]), data, self.now)
+            log.head.buffer = log.head.buffer or self.behind.begin(
+                log, segment, len(self.contents[index]), self.now
+            )
+            self.behind.add(log.head.buffer, len(self.contents[index]), data, self.now)
             self.contents[index] += data
         return is_taken
 
@@ -241,7 +245,7 @@ def test_a_segment_whose_bytes_cannot_be_written_can_be_deleted(directory, effec
 
 def test_the_answer_for_a_discarded_buffer_does_not_count_for_its_successor(directory):
     directory.issue(Sync(FILE, 0))
-    directory.behind.discard(directory.logs[0][0].buffer)
+    directory.behind.discard(directory.logs[0][0].head.buffer)
     directory.append(b"ef")
     directory.issue(Sync(FILE, 0))
     directory.step()

@@ -117,7 +117,7 @@ def test_the_chain_is_the_same_whether_batches_are_written_behind_or_not():
     for world in worlds:
         for _ in range(3):
             world.client.ask(world.request, 9)
-    assert worlds[0].log.buffer is not None
+    assert worlds[0].log.head.buffer is not None
     assert worlds[0].log.active.chain == worlds[1].log.active.chain
 
 

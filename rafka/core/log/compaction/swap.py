@@ -118,7 +118,7 @@ def _replace(log: LogState, old: Sequence[Segment], new: Segment) -> None:
     log.tail.advance(log.end_of(old[-1]))
     log.segments[first : first + len(old)] = [new]
     if log.end_of(new) == log.written_offset:  # it was rolled without an append, and none has followed
-        log.written_position = new.size_bytes
+        log.head.written_position = new.size_bytes
     log.invalidate_lookups()
 
 

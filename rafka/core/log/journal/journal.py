@@ -28,7 +28,7 @@ from rafka.core.log import writer
 from rafka.core.log.directory import ROOT, ensure
 from rafka.core.log.formats.journal import ENTRY, ID_BYTES, JOURNAL, frame, path_of
 from rafka.core.log.journal import replay
-from rafka.core.log.journal.queue import JournalEntry, JournalQueue
+from rafka.core.log.journal.queue import FrameEntry, JournalQueue
 from rafka.core.log.state import NEVER, LogState
 from rafka.core.machine import Entropy, Outbox
 from rafka.core.script import Script, run
@@ -91,7 +91,7 @@ class Journal:
         self.out = out
         self.entropy = entropy
         self.file_bytes = file_bytes
-        self.queue = JournalQueue(out)
+        self.queue: JournalQueue[LogState] = JournalQueue(out)
         self.queue.busy_until = 0 if busy_rate else NEVER
         self._busy_rate = busy_rate
         self._second_end = 0
@@ -120,7 +120,7 @@ class Journal:
         """Whether writes were queued at the last `purge`, so that the file which receives them must be purged too."""
         self._paused_until = 0
         self._retry_at = 0
-        self._frame: list[JournalEntry] = []
+        self._frame: list[FrameEntry[LogState]] = []
         """The entries of the frame that is being synced."""
         self._frame_file: JournalFile | None = None
         """The file of that frame; None if no frame is in flight."""
@@ -182,7 +182,10 @@ class Journal:
     @hot
     def _write_frame(self, now: Now) -> None:
         queue, file, out = self.queue, self._open, self.out
-        entries = queue.take_entries()
+        entries, queue.entries = queue.entries, []
+        for entry in entries:
+            log: LogState = entry.log
+            log.head.journal_entry = None
         is_purged, self._purges_next_frame = self._purges_next_frame, False
         if file is None or not queue.is_open:
             self._give_back(entries, now)
@@ -196,7 +199,8 @@ class Journal:
             parts.append(ENTRY.pack(entry.position, entry.size_bytes, len(path)))
             parts.append(path)
             parts += entry.batches
-            if entry.log.journal_file_number != queue.file_number:
+            log = entry.log
+            if log.head.journal_file_number != queue.file_number:
                 self._add_log(file, entry)
         buffers = frame(file.id, parts)
         out.effects.append(Write(file.path, file.size_bytes, buffers, out.token(self), precedes_sync=True))
@@ -207,12 +211,12 @@ class Journal:
         file.size_bytes += len(buffers[0]) + len(buffers[1])
         queue.is_open = file.size_bytes < 2 * self.file_bytes
 
-    def _add_log(self, file: JournalFile, entry: JournalEntry) -> None:
+    def _add_log(self, file: JournalFile, entry: FrameEntry[LogState]) -> None:
         """Note a log's first entry in the open file."""
         log = entry.log
-        log.journal_file_number = self.queue.file_number
+        log.head.journal_file_number = self.queue.file_number
         file.logs[log] = entry.segment.base_offset
-        has_rolled = entry.segment is not log.active and log.direct_offset > entry.end_offset
+        has_rolled = entry.segment is not log.active and log.head.direct_offset > entry.end_offset
         if has_rolled and log.config.cleanup_compact:
             # The checkpoint that the roll asked for, for the cleaner, may have begun before this write.
             self.queue.is_checkpoint_due = True
@@ -242,11 +246,11 @@ class Journal:
                 writer.on_journalled(entry.log, entry.end_offset)
             self._frame, self._frame_file = [], None
 
-    def _give_back(self, entries: list[JournalEntry], now: Now) -> None:
+    def _give_back(self, entries: list[FrameEntry[LogState]], now: Now) -> None:
         """Let the logs sync these writes in their own segments, because the journal cannot."""
         for entry in entries:
             log = entry.log
-            log.direct_offset = max(log.direct_offset, entry.end_offset)
+            log.head.direct_offset = max(log.head.direct_offset, entry.end_offset)
             writer.flush(log, now)
         self.update_held(now)
 
@@ -357,7 +361,7 @@ class Journal:
 
     def _is_done(self, log: LogState, end: int, now: Now) -> bool:
         """Return whether a log is synced up to `end`, or has failed. If neither is so, ask it to sync."""
-        if log.segment_synced_offset() >= end:
+        if log.head.segment_synced_offset() >= end:
             return True
         if log.is_offline:
             self._failed.append(log)

@@ -3,7 +3,7 @@
 `journal.py` explains the journal, and acts on the queue at the end of each turn of the event loop.
 """
 
-from typing import TYPE_CHECKING, Final
+from typing import Final, Generic, TypeVar
 
 from rafka.core.log.segment import Segment
 from rafka.core.log.write_behind import WriteBehind
@@ -12,19 +12,18 @@ from rafka.core.shape import mutable
 from rafka.core.types import Buffer, File, Now
 from rafka.speedups import hot
 
-if TYPE_CHECKING:
-    from rafka.core.log.state import LogState
-
+L = TypeVar("L")
+"""The type of a log. It is a parameter because the log's module imports this one."""
 WRITE_BYTES_MAX: Final = 64 << 10
 """A larger write is synced in its segment: a second copy would cost more than that sync."""
 
 
 @hot
 @mutable(repr=False)
-class JournalEntry:
+class FrameEntry(Generic[L]):
     """Consecutive written batches of one segment, which the journal is to make durable."""
 
-    log: "LogState"
+    log: L
     segment: Segment
     position: int
     batches: list[Buffer]
@@ -35,7 +34,7 @@ class JournalEntry:
 
 
 @hot
-class JournalQueue:
+class JournalQueue(Generic[L]):
     """The entries that wait for the journal's next sync, and the logs' requests."""
 
     __slots__ = (
@@ -62,14 +61,14 @@ class JournalQueue:
         """Whether logs may postpone the writes to their segments (`write_behind.py`)."""
         self.busy_until = 0
         """They do so only before this time. On a quiet node it would save little, and delay the news of an error."""
-        self.entries: list[JournalEntry] = []
+        self.entries: list[FrameEntry[L]] = []
         self.held: dict[File, int] = {}
         """The log directories that have entries in the journal, each with the base offset of its oldest such
         segment.
         """
         self.unreplayed: set[File] = set()
         """The log directories that still lack entries of the last process's journal (`postponed.py`)."""
-        self.blocked: dict[LogState, None] = {}
+        self.blocked: dict[L, None] = {}
         """The logs to flush after the next checkpoint."""
         self.is_checkpoint_due = False
         self.is_disk_full = False
@@ -79,23 +78,6 @@ class JournalQueue:
     def is_busy(self, now: Now) -> bool:
         """Return whether logs write behind at present. Checkpoints and recovery points are then spread over time."""
         return self.is_open and self.writes_behind and now.mono < self.busy_until
-
-    @hot
-    def add(self, entry: JournalEntry) -> None:
-        """Queue an entry for the next frame."""
-        log = entry.log
-        log.journal_entry = entry
-        self.entries.append(entry)
-        if log.journal_file_number != self.file_number:  # otherwise the open file holds the log already
-            self.held.setdefault(log.directory, entry.segment.base_offset)
-
-    @hot
-    def take_entries(self) -> list[JournalEntry]:
-        """Remove and return the queued entries, to which their logs then add no more batches."""
-        entries, self.entries = self.entries, []
-        for entry in entries:
-            entry.log.journal_entry = None
-        return entries
 
     def release(self, directory: File) -> bool:
         """Return whether the journal has no entries for a directory. If it has, ask for a checkpoint."""

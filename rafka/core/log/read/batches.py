@@ -84,12 +84,12 @@ def recall(log: LogState, generation: int, slices: Sequence[FileSlice]) -> bytes
 
     If the slice reaches the end of the log, the log is asked to keep its next write in memory for this reader.
     """
-    piece, kept_write = slices[0], log.kept_write
+    piece, kept_write = slices[0], log.head.kept_write
     if log.config.encryption_key_ids or len(slices) > 1 or offsets.has_erased_records(log):
         return None
     if generation == log.generation and isinstance(buffered := offsets.sendable(log, [piece]), bytes):
         return buffered
-    log.is_awaited = log.is_awaited or piece.position + piece.length == log.written_position
+    log.head.is_awaited = log.head.is_awaited or piece.position + piece.length == log.head.written_position
     if kept_write is None or kept_write.generation != generation or kept_write.file != piece.file:
         return None
     return (

@@ -120,7 +120,7 @@ def newest_slice(log: LogState, offset: int, end_offset: int, now: Now) -> FileS
         review_trust(log, now)
     segment = log.segments[-1] if log.active is None else log.active
     start = log.tail.position_of(offset)
-    end = log.written_position if end_offset == log.written_offset else log.tail.position_of(end_offset)
+    end = log.head.written_position if end_offset == log.written_offset else log.tail.position_of(end_offset)
     if end < 0 or offset < segment.base_offset or start < segment.trusted_from:
         return None
     return FileSlice(segment.file, start, end - start)
@@ -129,7 +129,7 @@ def newest_slice(log: LogState, offset: int, end_offset: int, now: Now) -> FileS
 @hot
 def sendable(log: LogState, pieces: list[Piece]) -> bytes | list[Piece]:
     """Return slices in the form for a response: what their file does not have yet comes from memory."""
-    buffer = log.buffer
+    buffer = log.head.buffer
     if buffer is None:
         return pieces
     result: list[Piece] = []
@@ -222,7 +222,7 @@ def reaches(log: LogState, piece: FileSlice, end_offset: int) -> bool:
     """Return whether a result of `slices` reaches `end_offset`. If it does not, more data is available."""
     end_offset = min(end_offset, log.written_offset)
     end_position = (
-        log.written_position if end_offset == log.written_offset else log.tail.position_of(end_offset)
+        log.head.written_position if end_offset == log.written_offset else log.tail.position_of(end_offset)
     )
     return piece.file == log.segment_before(end_offset).file and piece.position + piece.length == end_position
 
@@ -242,12 +242,12 @@ def aborted_in(log: LogState, offset: int, piece: FileSlice, end_offset: int) ->
 def _end_position(log: LogState, location: BatchLocation, end_offset: int) -> int:
     """Return where `end_offset` lies in location's file, or the file's end if that comes first."""
     if end_offset == log.written_offset and location.base_offset >= log.segments[-1].base_offset:
-        return log.written_position
+        return log.head.written_position
     segment = log.segment_of(location.base_offset)
     if segment is not log.segment_before(end_offset):
         return segment.size_bytes
     if end_offset == log.written_offset:
-        return log.written_position
+        return log.head.written_position
     position = log.tail.position_of(end_offset)
     if position <= 0 and log.transactions is not None:
         # A long transaction holds the last stable offset below the tail, or at the start of a segment.

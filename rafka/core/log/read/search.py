@@ -133,7 +133,7 @@ def range_end(log: LogState, segment: Segment, index: int) -> tuple[int, int]:
     end = segment_reader.written_end(log, segment)
     if index < len(segment.link_positions) and segment.link_positions[index] <= end:
         return segment.link_positions[index], segment.link_chains[index]
-    return end, segment.chain if end == segment.size_bytes else log.written_chain
+    return end, segment.chain if end == segment.size_bytes else log.head.written_chain
 
 
 def _range_start(segment: Segment, index: int) -> tuple[int, int]:

@@ -71,7 +71,7 @@ def written_end(log: LogState, segment: Segment) -> int:
     if segment.base_offset >= log.written_offset:
         return 0
     is_newest = segment is log.segment_before(log.written_offset)
-    return log.written_position if is_newest else segment.size_bytes
+    return log.head.written_position if is_newest else segment.size_bytes
 
 
 def read_batch(log: LogState, segment: Segment, position: int, header: Header) -> Script[Batch]:

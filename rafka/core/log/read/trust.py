@@ -37,4 +37,4 @@ def _written_end(log: LogState) -> tuple[int, int]:
     """Return the base offset of the last segment with written batches, and the position at which they end."""
     if not log.segments or log.written_offset <= log.segments[0].base_offset:
         return -1, 0
-    return log.segment_before(log.written_offset).base_offset, log.written_position
+    return log.segment_before(log.written_offset).base_offset, log.head.written_position

@@ -386,9 +386,9 @@ class _LogLoader:
             for stored in stored_segments:
                 stored.links = 0
             yield from self._start_without_link(stored_segments, sizes, start)
-        log.log_start_offset = log.log_end_offset = bases[0] if bases else start
+        log.log_start_offset = log.head.log_end_offset = bases[0] if bases else start
         # A running node sees the log during its recovery, so the offsets stay in order.
-        log.durable_offset = log.written_offset = log.log_start_offset
+        log.head.durable_offset = log.head.written_offset = log.log_start_offset
         # Pair each segment with the next. The lengths differ if the log has no segment.
         for stored, following in zip(stored_segments, [*stored_segments[1:], None], strict=False):
             yield from self._read_one(stored, following)
@@ -453,7 +453,7 @@ class _LogLoader:
             # A rolled segment with a trusted link has all its files on disk, so nothing remains to be saved for it.
             segment.is_kept = following is not None
             log.tail.truncate(0)
-            log.log_end_offset = stored.link.end_offset
+            log.head.log_end_offset = stored.link.end_offset
         elif stored.has_files:
             yield from file_deletion.remove(
                 log, [file_name(stored.base_offset, suffix) for suffix in DERIVED_SUFFIXES]
@@ -555,7 +555,7 @@ class _LogLoader:
             log.producers.is_changed = True
             if len(transactions.ended) > ENDED_MAX:
                 transactions.settle(transactions.ended[1][0])
-        log.log_end_offset = header.last_offset + 1
+        log.head.log_end_offset = header.last_offset + 1
 
     # ---- producer state and leader epochs ------------------------------------------------------------
 

@@ -120,7 +120,7 @@ def save_end(log: LogState, segment: Segment, now: Now) -> None:
     """Save a rolled segment's last point soon. If a truncation or a failure has discarded that point, take it
     again.
     """
-    points, end, synced = log.points, log.end_of(segment), log.segment_synced_offset()
+    points, end, synced = log.points, log.end_of(segment), log.head.segment_synced_offset()
     is_taken = any(point.segment is segment and point.is_end for point in (*points.to_save, *points.unsynced))
     if end <= synced and not is_taken:
         points.to_save += (take(log, segment, end, is_end=True, is_newest=False),)

@@ -21,10 +21,9 @@ from rafka.core.node.datapath.fetch_results import (
     with_diverging_epoch,
 )
 from rafka.core.node.datapath.loaded_replies import SliceLoad
-from rafka.core.replication.fetch_session import FetchContext
+from rafka.core.replication.fetch_context import FetchContext, SessionEntry, SessionKey
 from rafka.core.replication.leader import SILENCE_NS
 from rafka.core.replication.partition import Partition
-from rafka.core.replication.session_entry import SessionEntry, SessionKey
 from rafka.core.shape import field, mutable
 from rafka.core.types import ConnId, Now, Ticket
 from rafka.speedups import hot

@@ -23,7 +23,7 @@ Sources: KIP-74, KIP-227, KIP-516, KIP-951; Kafka's `DelayedFetch`.
 from collections import Counter
 from collections.abc import Iterable
 from itertools import islice
-from typing import TYPE_CHECKING
+from typing import TYPE_CHECKING, cast
 
 from rafka.core.api.fetch_request import FetchRequest
 from rafka.core.api.fetch_response import (
@@ -55,9 +55,9 @@ from rafka.core.node.datapath.wide_fetches import WideFetchQueue
 from rafka.core.node.partitions import Partitions
 from rafka.core.node.purgatory import Purgatory
 from rafka.core.node.requests.leader_hints import LeaderHints
+from rafka.core.replication.fetch_context import SessionEntry, SessionKey
 from rafka.core.replication.fetch_session import FetchSessions
 from rafka.core.replication.partition import Partition
-from rafka.core.replication.session_entry import SessionEntry, SessionKey
 from rafka.core.shape import field, mutable
 from rafka.core.types import ConnId, MonoNs, Now, Ticket
 from rafka.speedups import hot
@@ -163,7 +163,7 @@ class FetchHandler:
         index = len(partition.readers)
         while index:  # backwards, because the last reader takes the place of one that leaves
             index -= 1
-            entry = partition.readers[index]
+            entry = cast("SessionEntry", partition.readers[index])
             fetch = entry.fetch
             if (
                 fetch is not None

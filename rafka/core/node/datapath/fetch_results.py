@@ -18,8 +18,8 @@ from rafka.core.api.fetch_response import (
 from rafka.core.errors import ErrorCode
 from rafka.core.log.log import Log
 from rafka.core.pieces import total_size
+from rafka.core.replication.fetch_context import SessionEntry, SessionKey
 from rafka.core.replication.partition import Partition
-from rafka.core.replication.session_entry import SessionEntry, SessionKey
 from rafka.core.types import ZERO_UUID, FileSlice, Uuid
 from rafka.speedups import hot
 

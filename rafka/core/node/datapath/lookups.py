@@ -18,7 +18,7 @@ from rafka.core.log.segment import CHECK_BYTES, BatchLocation
 from rafka.core.machine import Outbox, bind
 from rafka.core.node.datapath.delayed_fetch import DelayedFetch, Lookup
 from rafka.core.node.partitions import Partitions
-from rafka.core.replication.session_entry import SessionKey
+from rafka.core.replication.fetch_context import SessionKey
 from rafka.core.script import Script, run
 from rafka.core.shape import field, mutable
 from rafka.core.time_units import MS

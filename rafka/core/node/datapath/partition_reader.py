@@ -40,9 +40,9 @@ from rafka.core.node.datapath.idle_followers import IdleFollowers
 from rafka.core.node.datapath.loaded_replies import LOADED_BYTES_MAX
 from rafka.core.node.datapath.lookups import LookupScheduler
 from rafka.core.node.partitions import Partitions
+from rafka.core.replication.fetch_context import SessionEntry, SessionKey
 from rafka.core.replication.leader import LeaderState
 from rafka.core.replication.partition import NO_NODE, Partition
-from rafka.core.replication.session_entry import SessionEntry, SessionKey
 from rafka.core.replication.throttle import Throttle
 from rafka.core.shape import field, mutable
 from rafka.core.types import FileSlice, Now

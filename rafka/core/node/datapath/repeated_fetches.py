@@ -2,7 +2,7 @@
 
 from typing import Final
 
-from rafka.core.replication.session_entry import SessionKey
+from rafka.core.replication.fetch_context import SessionKey
 from rafka.core.shape import field, mutable
 from rafka.core.types import SLICE_FAILED, ConnId
 from rafka.speedups import hot

@@ -239,7 +239,7 @@ class TreeKeeper:
         if not self._is_writing and now.mono >= self._write_at and (script := self._next_change(now)):
             self._is_writing = True
             self._writing = run(guarded(log, script), self.out, self._written)
-        if log.syncing_offset < log.written_offset:
+        if log.head.syncing_offset < log.written_offset:
             log.flush(now)  # these batches were written under flush=os
         if not self._is_reading and now.mono >= self._read_at and (script := self._next_reading(may_grow)):
             self._is_reading = True

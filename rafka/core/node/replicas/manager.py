@@ -266,7 +266,12 @@ class ReplicaManager:
         self._led.pop(partition, None)
         self._assign_fetcher(partition)
         # Writes are still in progress, or the journal still has batches of this log: try again shortly.
-        if log.durable_offset < log.log_end_offset or log.queue or log.in_flight or not log.leave_journal():
+        if (
+            log.durable_offset < log.log_end_offset
+            or log.head.queue
+            or log.head.in_flight
+            or not log.leave_journal()
+        ):
             self._failed[partition] = None
             self.out.alarms.set(self._retry_failed, MonoNs(now.mono + CHECKPOINT_NS))
         else:

@@ -116,7 +116,7 @@ class UsageMeter:
         """Whether a tenant's log has batches whose write has not completed, so that its totals may still change."""
         partitions = self.coordinators.partitions
         logs = (partition.log for partition in partitions if prefix_of(partition.topic))
-        return any(log.queue or log.in_flight for log in logs)
+        return any(log.head.queue or log.head.in_flight for log in logs)
 
     def usage(self) -> dict[str, Counter[str]]:
         """Return each tenant's usage of this broker at this moment, and change nothing."""

@@ -14,7 +14,7 @@ from rafka.core.api.list_groups_request import ListGroupsRequest
 from rafka.core.errors import ErrorCode
 from rafka.core.record.batch import Header
 from rafka.core.record.builder import Record, build_batch, records_of
-from rafka.core.replication.fetch_session import FetchContext
+from rafka.core.replication.fetch_context import FetchContext
 from rafka.core.types import Uuid
 from rafka.net.compression import Compression
 from tests.core.node.datapath.test_produce import producing

@@ -214,7 +214,7 @@ class TailReplay:
         """
         log = self.partition.log
         start = self.pieces[0].start_offset if self.pieces else tail.end_offset
-        if log.queue or log.in_flight or log.is_truncating or not log.leave_journal():
+        if log.head.queue or log.head.in_flight or log.is_truncating or not log.leave_journal():
             self._wake_at(now.mono + SETTLE_NS)
             return
         self.is_busy = True

@@ -88,7 +88,7 @@ def transcript(name):
             if partition.topic.removeprefix(site.prefix) in ("t", "u"):
                 log = partition.log
                 segments = [(segment.base_offset, segment.size_bytes) for segment in log.segments]
-                yield f"broker {node_id} has {partition.topic}-{partition.index}: {segments} {log.written_chain} {log.traffic.fetched_bytes}"
+                yield f"broker {node_id} has {partition.topic}-{partition.index}: {segments} {log.head.written_chain} {log.traffic.fetched_bytes}"
 
 
 def _responses(site, clients):
