@@ -11,6 +11,7 @@ from collections.abc import Callable
 from contextlib import suppress
 from decimal import Decimal
 from functools import partial
+from types import NoneType
 from typing import Any
 
 from rafka.connect.connectors.sql.database import ColumnCells
@@ -75,8 +76,9 @@ def places_of(number: Decimal) -> int:
     return -int(exponent) - zeros if number else 0
 
 
-def _decimal(scale: int, content: Any) -> str:
-    text, number = text_of_field(content), None
+def _decimal_cell(scale: int, content: Any) -> str:
+    text = text_of_field(content)
+    number = None
     with suppress(ValueError):
         number = number_of(text)
     if number and places_of(number) > scale:
@@ -84,11 +86,11 @@ def _decimal(scale: int, content: Any) -> str:
     return text
 
 
-def _nearest_single(number: float) -> float:
+def _nearest_float32(number: float) -> float:
     return float(struct.unpack("<f", struct.pack("<f", number))[0])
 
 
-def _single(content: Any) -> str:
+def _float32_cell(content: Any) -> str:
     """Convert a field for a 32-bit float column. Raises ValueError if reading it back would give other digits.
 
     A value that is no number, or is out of range, is passed on for the server to judge.
@@ -96,25 +98,28 @@ def _single(content: Any) -> str:
     text = text_of_field(content)
     try:
         number = number_of(text)
-        stored = _nearest_single(float(number))
+        stored = _nearest_float32(float(number))
         if stored == float(number):
             return text
         # The stored float, printed with as many significant digits as the field has.
         shown = Decimal(f"{stored:.{number.adjusted() + places_of(number)}e}")
         # At a power of two, the shortest digits that name a float need not be the nearest.
-        if shown == number or _nearest_single(float(shown)) != stored:
+        if shown == number or _nearest_float32(float(shown)) != stored:
             return text
     except (ValueError, OverflowError):
         return text
     raise ValueError(f"that is a float of 32 bits, with about 7 digits; {ROUNDING}")
 
 
-def _moment(column: DataType, may_round: bool, content: Any) -> str:
+def _temporal_cell(column: DataType, may_round: bool, content: Any) -> str:
     """Convert a field for a date or time column. Values without an offset, and columns without a zone, are UTC."""
-    if not (match := MOMENT.fullmatch(text := text_of_field(content))):
+    text = text_of_field(content)
+    match = MOMENT.fullmatch(text)
+    if match is None:
         return text
     digits = 6 if column.precision is None else column.precision
-    if not may_round and (match["places"] or "")[digits:].strip("0"):
+    excess_digits = (match["places"] or "")[digits:]
+    if not may_round and excess_digits.strip("0"):
         raise ValueError(f"that has {digits} digits after the second; {ROUNDING}")
     if column.has_zone:
         return text if match["zone"] else f"{text}Z"
@@ -122,7 +127,8 @@ def _moment(column: DataType, may_round: bool, content: Any) -> str:
         text = timestamp_text(timestamp_ticks(text, DIGITS_MAX), DIGITS_MAX, has_zone=False)
     elif match["zone"]:
         text = time_text(time_ticks(text, DIGITS_MAX) % (DAY_S * 10**DIGITS_MAX), DIGITS_MAX)
-    if not may_round and column.kind == "date" and text[11:].strip("0:."):
+    time_of_day = text[len("YYYY-MM-DDT") :]
+    if not may_round and column.kind == "date" and time_of_day.strip("0:."):
         raise ValueError(f"that has no time of day; {ROUNDING}")
     return text
 
@@ -135,11 +141,11 @@ def cell_converter(column: DataType, *, may_round: bool) -> Callable[[Any], Any]
     if column.kind in INTEGER_BITS:
         return whole_cell
     if column.kind in ("date", "time", "timestamp"):
-        return partial(_moment, column, may_round)
+        return partial(_temporal_cell, column, may_round)
     if column.kind == "float32" and not may_round:
-        return _single
+        return _float32_cell
     if column.scale is not None and not may_round:
-        return partial(_decimal, column.scale)
+        return partial(_decimal_cell, column.scale)
     return bytes_cell if column.kind == "bytes" else text_of_field
 
 
@@ -157,6 +163,11 @@ def _usual_text(column: DataType) -> re.Pattern[str] | None:
     return None
 
 
+def _all_match(pattern: re.Pattern[str], texts: ColumnCells) -> bool:
+    """Return whether all texts but the nulls match. `filter` also skips empty texts, which never match."""
+    return "" not in texts and all(map(pattern.fullmatch, filter(None, texts)))
+
+
 def column_converter(column: DataType, convert: Callable[[Any], Any]) -> Callable[[ColumnCells], ColumnCells]:
     """Return a function that applies `convert` to the non-null cells of a column.
 
@@ -165,22 +176,22 @@ def column_converter(column: DataType, convert: Callable[[Any], Any]) -> Callabl
     """
     if column.kind == "json":
         return lambda cells: [None if cell is None else json_cell(cell) for cell in cells]
-    usual, unchanged_classes = _usual_text(column), set[type]([type(None)])
+    usual = _usual_text(column)
+    unchanged_classes: set[type] = {NoneType}
     if column.kind in INTEGER_BITS:
         unchanged_classes.add(int)
     elif usual is None and column.kind not in ("bytes", "float32"):
-        unchanged_classes |= {"boolean": {str, bool}, "float64": {str, float}}.get(column.kind, {str})
+        unchanged_classes.add(str)
+        if column.kind == "boolean":
+            unchanged_classes.add(bool)
+        elif column.kind == "float64":
+            unchanged_classes.add(float)
 
     def converted(cells: ColumnCells) -> ColumnCells:
         classes = set(map(type, cells))
         if classes <= unchanged_classes:
             return cells
-        if (
-            usual
-            and classes <= {str, type(None)}
-            and "" not in cells
-            and all(map(usual.fullmatch, filter(None, cells)))
-        ):
+        if usual and classes <= {str, NoneType} and _all_match(usual, cells):
             return cells
         if classes & {JsonText, UnionValue}:
             cells = list(map(opened if column.kind == "array" else scalar_cell, cells))

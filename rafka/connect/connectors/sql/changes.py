@@ -22,7 +22,8 @@ ChangeOp = Literal["r", "c", "u", "d"]
 """Debezium's letter for a row that a snapshot has read, or one created, updated or deleted."""
 TableRow: TypeAlias = dict[str, Any]
 OUTBOX_COLUMNS = ("aggregatetype", "aggregateid", "payload")
-TEXT, NUMBER = DataType("string"), DataType("int64")
+TEXT = DataType("string")
+NUMBER = DataType("int64")
 TIMES = {"ts_ms": NUMBER, "ts_us": NUMBER, "ts_ns": NUMBER}
 
 
@@ -70,7 +71,10 @@ class TableRecords:
         form: ChangeFormat,
         source_type: DataType,
     ) -> None:
-        self._table, self._topic, self.key, self._form = table, topic_of_table(table), key, form
+        self._table = table
+        self._topic = topic_of_table(table)
+        self.key = key
+        self._form = form
         required = {name: attrs.evolve(columns[name], is_optional=False) for name in key}
         self._key_type = (
             struct_type({name: _key_type(column_type) for name, column_type in required.items()})

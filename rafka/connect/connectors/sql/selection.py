@@ -80,7 +80,8 @@ def check_topics(labels: Iterable[str], already_read: Container[str] = ()) -> li
     owners: dict[str, str] = {}
     warnings = []
     for label in labels:
-        if (topic := topic_of_table(label)) in owners:
+        topic = topic_of_table(label)
+        if topic in owners:
             problem = (
                 f"the tables {owners[topic]!r} and {label!r} would share the topic {topic}:"
                 " read one of them by another pipeline, into other topics"

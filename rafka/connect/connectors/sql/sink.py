@@ -13,7 +13,7 @@ from typing import Any
 from rafka.client.offsets import TopicPartition
 from rafka.connect.connector import SinkConnector
 from rafka.connect.connectors.sql.database import OFFSETS_TABLE, NewColumn, SqlDatabase
-from rafka.connect.connectors.sql.statements import apply_changes, planned
+from rafka.connect.connectors.sql.statements import apply_changes, plan_changes
 from rafka.connect.errors import FatalError, RetriableError
 from rafka.connect.positions import SinkOffset
 from rafka.connect.records import SinkBatch
@@ -35,7 +35,8 @@ class UpsertSink(SinkConnector, ABC):
     errors: type[Exception]
     """The base class of the database library's errors."""
     takes_types = takes_table_headers = True
-    batch_records, batch_bytes = 5000, 4 << 20
+    batch_records = 5000
+    batch_bytes = 4 << 20
     _database: SqlDatabase | None = None
 
     @abstractmethod
@@ -101,7 +102,7 @@ class UpsertSink(SinkConnector, ABC):
 
     def write(self, batch: SinkBatch) -> None:
         with self._connection() as database:
-            changes = planned(database, self.settings, batch, self.context.pipeline)
+            changes = plan_changes(database, self.settings, batch, self.context.pipeline)
             database.begin()
             self._claim(database, batch)
             apply_changes(database, changes, batch)

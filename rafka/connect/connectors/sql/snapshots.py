@@ -127,7 +127,8 @@ class ChunkedSnapshots(ABC, Generic[Entry, Progress, Watermark]):
         if gone_rows and self.gone_rows.get(label := self._label(entry)) is not GoneRows.DELETE_FIRST:
             self.gone_rows[label] = gone_rows
         if is_altered or gone_rows:
-            self._is_behind, self._barrier = True, None
+            self._is_behind = True
+            self._barrier = None
 
     def cancel(self, entry: Entry) -> None:
         del self.due[entry]
@@ -180,7 +181,8 @@ class ChunkedSnapshots(ABC, Generic[Entry, Progress, Watermark]):
 
     def supersede(self, table_id: Hashable, row: TableRow) -> TableRow:
         """Remove a changed row from the open window's chunk, and return it; an empty dict if it is not there."""
-        if (window := self._window) is None or window.chunk.table_id != table_id:
+        window = self._window
+        if window is None or window.chunk.table_id != table_id:
             return {}
         rows = window.rows.get(_identity(window.chunk.records.key, row))
         return rows.pop() if rows else {}
@@ -194,7 +196,8 @@ class ChunkedSnapshots(ABC, Generic[Entry, Progress, Watermark]):
     ) -> RowChunk[Progress] | None:
         """If the log has reached the window's watermark, return what is left of its chunk, to be added to `batch`."""
         if self._barrier is not None and is_reached(self._barrier):
-            self._is_behind, self._barrier = False, None
+            self._is_behind = False
+            self._barrier = None
         window = self._window
         if window is None or not is_reached(window.watermark):
             return None

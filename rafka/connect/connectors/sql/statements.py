@@ -24,18 +24,19 @@ from rafka.connect.records import SinkBatch
 _Round: TypeAlias = dict[RowAction, list[Sequence[Any]]]
 
 
-def planned(
-    database: SqlDatabase, settings: UpsertSettings, batch: SinkBatch, fallback: str
+def plan_changes(
+    database: SqlDatabase, settings: UpsertSettings, batch: SinkBatch, default_topic: str
 ) -> list[RowChange]:
     """Create or extend the tables to fit the records, and return the changes to write.
 
-    `fallback` stands in for the topic of a record that has none.
+    `default_topic` stands in for the topic of a record that has none.
     """
     writers: dict[str, TableWriter] = {}
     readable = []
     for record in batch.records:
-        name = settings.table.replace("{topic}", record.topic or fallback)
-        if (writer := writers.get(name)) is None:
+        name = settings.table.replace("{topic}", record.topic or default_topic)
+        writer = writers.get(name)
+        if writer is None:
             if not database.is_table_name(name) or name.casefold() == OFFSETS_TABLE:
                 batch.reject(record, f"{name[:80]!r} cannot be the name of its table")
                 continue
@@ -47,7 +48,7 @@ def planned(
     for writer in writers.values():
         writer.check()
     for writer in writers.values():
-        writer.follow()
+        writer.evolve_table()
     changes = []
     for writer, record, fields in readable:
         try:
@@ -60,17 +61,23 @@ def planned(
 
 def apply_changes(database: SqlDatabase, changes: Sequence[RowChange], batch: SinkBatch) -> None:
     """Write changes within a transaction, and reject the records that cannot be written."""
-    if not changes or not (reason := _attempt(database, changes, updates_first=False)):
+    if not changes:
+        return
+    refusal = _attempt(database, changes, updates_first=False)
+    if not refusal:
         return
     if len(changes) > 1:
-        apply_changes(database, changes[: len(changes) // 2], batch)
-        apply_changes(database, changes[len(changes) // 2 :], batch)
+        middle = len(changes) // 2
+        apply_changes(database, changes[:middle], batch)
+        apply_changes(database, changes[middle:], batch)
         return
     action, _, _, record = changes[0]
     # A CHECK constraint judges the row that an upsert would insert, even if only some columns of an existing row
     # are to be updated. So a refused record that lacks columns is tried once more, as an UPDATE.
-    if not action.lacking or (reason := _attempt(database, changes, updates_first=True)):
-        batch.reject(record, reason)
+    if action.lacking:
+        refusal = _attempt(database, changes, updates_first=True)
+    if refusal:
+        batch.reject(record, refusal)
 
 
 def _attempt(database: SqlDatabase, changes: Sequence[RowChange], *, updates_first: bool) -> str:
@@ -85,9 +92,11 @@ def _attempt(database: SqlDatabase, changes: Sequence[RowChange], *, updates_fir
     except RejectedRecord as error:
         reason = str(error)
     except Exception as error:
-        if not (refusal := database.refusal(error)):
+        refusal = database.refusal(error)
+        if not refusal:
             raise
-        reason = f"the table {changes[0][0].table} refuses it: {refusal}"
+        first_action, *_ = changes[0]
+        reason = f"the table {first_action.table} refuses it: {refusal}"
     if reason:
         database.execute("ROLLBACK TO SAVEPOINT rafka")
     database.execute("RELEASE SAVEPOINT rafka")
@@ -103,15 +112,19 @@ def _rounds(changes: Sequence[RowChange]) -> Iterator[_Round]:
     seen: dict[Hashable, RowAction] = {}
     admits_no_other_action = False
     for action, identity, cells, _ in changes:
-        rows, earlier = this_round.get(action), seen.get(identity)
-        is_repeated = earlier is not None and (earlier is not action or bool(action.key))
-        if is_repeated or (rows is None and this_round and (admits_no_other_action or action.is_ordered)):
+        earlier_action = seen.get(identity)
+        # One statement may insert many rows without a key, but may change a row with a key only once.
+        is_repeated = earlier_action is not None and (earlier_action is not action or bool(action.key))
+        is_further_action = action not in this_round and bool(this_round)
+        breaks_order = is_further_action and (admits_no_other_action or action.is_ordered)
+        if is_repeated or breaks_order:
             yield this_round
-            this_round, seen, rows = {}, {}, None
-        if rows is None:
-            rows = this_round[action] = []
+            this_round = {}
+            seen = {}
+        if action not in this_round:
+            this_round[action] = []
             admits_no_other_action = action.is_ordered
-        rows.append(cells)
+        this_round[action].append(cells)
         seen[identity] = action
     yield this_round
 
@@ -119,9 +132,10 @@ def _rounds(changes: Sequence[RowChange]) -> Iterator[_Round]:
 def _in_order(database: SqlDatabase, this_round: _Round) -> list[RowAction]:
     """Deletions go first, since they free unique values; then parents go before their children."""
     ranks: dict[str, int] = {}
-    parents = {
-        (table := database.table(action.table)): action.shape.parents - {table} for action in this_round
-    }
+    parents = {}
+    for action in this_round:
+        table = database.table(action.table)
+        parents[table] = action.shape.parents - {table}
     if len(parents) > 1:
         with suppress(CycleError):
             ranks = {table: rank for rank, table in enumerate(TopologicalSorter(parents).static_order())}
@@ -151,13 +165,19 @@ def _write(
 
 
 def update_each(database: SqlDatabase, action: RowAction, columns: Sequence[ColumnCells]) -> list[int]:
-    """Do `SqlDatabase.update` by a statement for each row."""
-    table, by_name = database.table(action.table), dict(zip(action.columns, columns, strict=True))
+    """Update rows with one statement for each, and return the indices of the rows that the table lacks."""
+    table = database.table(action.table)
+    by_name = dict(zip(action.columns, columns, strict=True))
     updated = action.updated or action.key[:1]
     assignments = ", ".join(f"{database.quoted(name)} = %s" for name in updated)
     statement = f"UPDATE {table} SET {assignments} WHERE {key_condition(database, action)}"
     rows = zip(*(by_name[name] for name in (*updated, *action.key)), strict=True)
-    return [number for number, row in enumerate(rows) if not database.execute(statement, row).rowcount]
+    absent = []
+    for number, row in enumerate(rows):
+        cursor = database.execute(statement, row)
+        if not cursor.rowcount:
+            absent.append(number)
+    return absent
 
 
 def key_condition(database: SqlDatabase, action: RowAction) -> str:

@@ -34,7 +34,10 @@ class WideKeyCheck:
     def __init__(
         self, database: SqlDatabase, table: str, shape: TableShape, other_columns: Sequence[str]
     ) -> None:
-        self._database, self._table, self._shape, self._other_columns = database, table, shape, other_columns
+        self._database = database
+        self._table = table
+        self._shape = shape
+        self._other_columns = other_columns
 
     def has_collision(self, keys: Sequence[WideKey]) -> bool:
         """Return whether one of the keys, applied in order, meets a row that has other values in `other_columns`."""
@@ -52,7 +55,8 @@ class WideKeyCheck:
 
     def _stored(self, keys: Sequence[WideKey]) -> dict[tuple[str, ...], tuple[str, ...]]:
         """Return the other columns of the rows that exist for these keys, by primary key."""
-        database, primary = self._database, self._shape.key
+        database = self._database
+        primary = self._shape.key
         columns = ", ".join(map(database.quoted, chain(primary, self._other_columns)))
         condition = " AND ".join(f"{database.quoted(column)} = %s" for column in primary)
         conditions = " OR ".join([f"({condition})"] * len(keys))

@@ -38,7 +38,8 @@ class _Capacity(NamedTuple):
 
 def _capacity(sql_type: str) -> _Capacity | None:
     """Return None for a type that is never widened."""
-    if not (match := _SQL_TYPE.fullmatch(sql_type.lower())):
+    match = _SQL_TYPE.fullmatch(sql_type.lower())
+    if not match:
         return None
     name, size, scale, rest = match.groups()
     if name in _INTEGER_BITS:
@@ -61,7 +62,8 @@ def _capacity(sql_type: str) -> _Capacity | None:
 
 def wider_type(current: str, needed: str) -> str | None:
     """Return a type for the values of both types; None if `current` is such a type already, or if there is none."""
-    old, new = _capacity(current), _capacity(needed)
+    old = _capacity(current)
+    new = _capacity(needed)
     if old is None or new is None or old.family != new.family or old.holds(new):
         return None
     if current.endswith("[]") or needed.endswith("[]"):

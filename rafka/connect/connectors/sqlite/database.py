@@ -110,7 +110,8 @@ class SqliteDatabase:
 
     def describe(self, name: str) -> TableShape | None:
         query = 'SELECT name, upper(type), pk, hidden, "notnull", dflt_value FROM pragma_table_xinfo(%s)'
-        if not (rows := self.execute(query, [name]).fetchall()):
+        rows = self.execute(query, [name]).fetchall()
+        if not rows:
             return None
         return TableShape(
             {

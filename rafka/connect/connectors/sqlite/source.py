@@ -76,9 +76,11 @@ class SqliteSource(SourceConnector):
         return 0
 
     def check(self) -> None:
-        table, cursor = self.settings.table, self.settings.cursor
+        table = self.settings.table
+        cursor = self.settings.cursor
         with self._connection() as database:
-            if (shape := database.describe(table)) is None:
+            shape = database.describe(table)
+            if shape is None:
                 names = [
                     name
                     for (name,) in database.execute("SELECT name FROM sqlite_schema WHERE type = 'table'")
@@ -114,7 +116,8 @@ class SqliteSource(SourceConnector):
             raise RetriableError(f"{self.settings.path} was replaced")
         batch = SourceBatch()
         with self._connection() as database:
-            if (version := database.execute("PRAGMA data_version").fetchone()[0]) != self._read_version:
+            version = database.execute("PRAGMA data_version").fetchone()[0]
+            if version != self._read_version:
                 database.execute("BEGIN")
                 batch = self._read(database)
                 database.execute("COMMIT")
@@ -128,23 +131,19 @@ class SqliteSource(SourceConnector):
     def _read(self, database: SqliteDatabase) -> SourceBatch:
         if database.describe(self.settings.table) is None:
             raise UnexplainedError(f"the table {self.settings.table} was dropped")
-        before, width = (self._identity, self._after), len(self._order)
+        position_before = (self._identity, self._after)
         if self._identity is not None:
             self._after = self._table.follow(self._identity, self._after, self.context.report_gap)
-        rows: list[tuple[Any, ...]] = []
-        size_bytes = 0
+        # Each row begins with the values by which it is ordered. The table's columns follow.
+        order_width = len(self._order)
         with closing(self._table.rows("t.*", ">", self._after, self.settings.batch_rows)) as cursor:
-            names = [column[0] for column in cursor.description[width:]]
-            while size_bytes < BATCH_BYTES and (fetched := cursor.fetchmany(min(STEP_ROWS, len(rows) + 1))):
-                rows += fetched
-                size_bytes += sum(
-                    [len(value) for row in fetched for value in row if type(value) in (str, bytes)]
-                )
+            names = [column[0] for column in cursor.description[order_width:]]
+            rows = _fetch_batch(cursor)
         if rows:
-            self._after = place_of(rows[-1][:width])
+            self._after = place_of(rows[-1][:order_width])
         self._identity = self._table.identity(self._after)
-        batch = SourceBatch([self._record(names, row[width:]) for row in rows])
-        if (self._identity, self._after) != before:
+        batch = SourceBatch([self._record(names, row[order_width:]) for row in rows])
+        if (self._identity, self._after) != position_before:
             batch.positions[self._stream] = position_in(self._identity, self._after)
         return batch
 
@@ -160,3 +159,16 @@ class SqliteSource(SourceConnector):
     def close(self) -> None:
         if self._database is not None:
             self._database.close()
+
+
+def _fetch_batch(cursor: sqlite3.Cursor) -> list[tuple[Any, ...]]:
+    """Fetch rows until they reach BATCH_BYTES. The steps begin with one row and double, in case the rows are huge."""
+    rows: list[tuple[Any, ...]] = []
+    size_bytes = 0
+    while size_bytes < BATCH_BYTES:
+        fetched = cursor.fetchmany(min(STEP_ROWS, len(rows) + 1))
+        if not fetched:
+            break
+        rows += fetched
+        size_bytes += sum([len(value) for row in fetched for value in row if type(value) in (str, bytes)])
+    return rows

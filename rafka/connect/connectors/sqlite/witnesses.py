@@ -14,7 +14,6 @@ from hashlib import sha256
 from typing import Any, NamedTuple, TypeAlias
 
 from rafka.connect.connectors.sqlite.database import SqliteDatabase
-from rafka.connect.positions import position_in, resumed
 
 WITNESSES_MAX = 16
 RowPlace: TypeAlias = list[Any]
@@ -47,7 +46,10 @@ class OrderedTable:
     """A table in the order of some expressions. The methods are called within one transaction."""
 
     def __init__(self, database: SqliteDatabase, name: str, order: Sequence[str], inode: int) -> None:
-        self._database, self._name, self._order, self._inode = database, name, order, inode
+        self._database = database
+        self._name = name
+        self._order = order
+        self._inode = inode
 
     def rows(self, columns: str, comparison: str, place: RowPlace, limit: int, direction: str = "") -> Any:
         """Return a cursor over the rows whose place satisfies `comparison` (such as ">") with `place`.
@@ -55,7 +57,8 @@ class OrderedTable:
         If `place` is empty, all rows are selected. Each result row begins with its own place, followed by
         `columns`.
         """
-        order, marks = ", ".join(self._order), ", ".join(["%s"] * len(place))
+        order = ", ".join(self._order)
+        marks = ", ".join(["%s"] * len(place))
         condition = f"({order}) {comparison} ({marks})" if place else f"{self._order[0]} IS NOT NULL"
         return self._database.execute(
             f"SELECT {order}, {columns} FROM {self._database.table(self._name)} t WHERE {condition}"
@@ -65,7 +68,8 @@ class OrderedTable:
 
     def identity(self, place: RowPlace) -> TableIdentity:
         """Return the identity to store with a position whose last row is at `place`."""
-        columns, witnesses = self._columns(), []
+        columns = self._columns()
+        witnesses = []
         if place:
             witnesses = self._digests(columns, "<=", place, WITNESSES_MAX, "DESC")
         if len(witnesses) == WITNESSES_MAX:
@@ -86,7 +90,8 @@ class OrderedTable:
             a witness is unchanged                           continue after the most recently read such witness
             no witness is unchanged                          start at the beginning
         """
-        is_same_schema, name = known.epoch == self._epoch(), f"the table {self._name}"
+        is_same_schema = known.epoch == self._epoch()
+        name = f"the table {self._name}"
         if not self._exists("<=", place) or not place:
             if place and not is_same_schema:
                 report_gap(f"{name} has none of the rows that were read, and is read from its beginning")
@@ -94,12 +99,7 @@ class OrderedTable:
         if not set(known.columns) <= set(self._columns()):
             report_gap(f"{name} has lost columns: if it was made anew, its first rows are being skipped")
             return place
-        unchanged = (
-            candidate
-            for candidate in known.witnesses
-            if self._digests(known.columns, "=", candidate[0], 1) == [candidate]
-        )
-        witness = next(unchanged, None)
+        witness = self._unchanged_witness(known)
         # The table still reaches the position. Updated rows cannot be told from a refill, so only warn.
         if is_same_schema and self._exists(">=", place):
             if witness is None and len(known.witnesses) > 1 and self._exists("=", place):
@@ -109,19 +109,28 @@ class OrderedTable:
             return place
         # The only unchanged witness is the extra one for the table's first row: the table's end was deleted.
         if is_same_schema and witness is not None and known.witnesses.index(witness) == WITNESSES_MAX:
-            # This is the place of the table's last row.
-            end: RowPlace = self._digests(known.columns, "", [], 1, "DESC")[0][0]
             report_gap(f"{name} has lost its last rows: any that have taken their places since are skipped")
-            return end
-        # `resumed` returns the witness's place. Without a witness it warns that the table was made anew, and
-        # returns None.
-        resume_place: RowPlace | None = resumed(
-            position_in(known, witness and witness[0]), lambda _: witness is not None, name, report_gap
-        )
-        # Warn if there are rows between the witness and `place`, because they are read a second time.
-        if resume_place and self._digests(known.columns, "<=", place, 1, "DESC")[0][0] != resume_place:
+            return self._last_place(up_to=[])
+        if witness is None:
+            report_gap(f"{name} was made anew, and is read from its beginning")
+            return []
+        witness_place: RowPlace = witness[0]
+        if self._last_place(up_to=place) != witness_place:
             report_gap(f"the last rows that were read of {name} have changed, and are read again")
-        return resume_place or []
+        return witness_place
+
+    def _unchanged_witness(self, known: TableIdentity) -> list[Any] | None:
+        """Return the most recently read witness whose row still has the same digest."""
+        for witness in known.witnesses:
+            witness_place, _ = witness
+            if self._digests(known.columns, "=", witness_place, 1) == [witness]:
+                return witness
+        return None
+
+    def _last_place(self, up_to: RowPlace) -> RowPlace:
+        """Return the place of the last row at or before `up_to`, or of the table's last row if that is empty."""
+        (row,) = self.rows("1", "<=", up_to, 1, "DESC")
+        return place_of(row[: len(self._order)])
 
     def _exists(self, comparison: str, place: RowPlace) -> bool:
         return self.rows("1", comparison, place, 1).fetchone() is not None
@@ -137,7 +146,8 @@ class OrderedTable:
         self, columns: Sequence[str], comparison: str, place: RowPlace, limit: int, direction: str = ""
     ) -> list[list[Any]]:
         """Return the place and the content digest of each row that `rows` selects with these arguments."""
-        names, width = ", ".join(f"t.{self._database.quoted(column)}" for column in columns), len(self._order)
+        names = ", ".join(f"t.{self._database.quoted(column)}" for column in columns)
+        width = len(self._order)
         return [
             [place_of(row[:width]), sha256(ascii(row[width:]).encode()).hexdigest()[:12]]
             for row in self.rows(names, comparison, place, limit, direction)
