@@ -198,9 +198,9 @@ def test_an_added_table_and_a_requested_snapshot_never_take_a_key_back_in_time(d
 
 
 def test_a_change_between_a_chunk_and_its_watermark_wins(database, monkeypatch):
-    from rafka.connect.connectors.postgres.snapshots import _TableScan
+    from rafka.connect.connectors.postgres.scans import PostgresScan
 
-    table, name, chunk = database.table(count=3), unique(), _TableScan.chunk
+    table, name, chunk = database.table(count=3), unique(), PostgresScan.chunk
     harness = started(database.source(table, pipeline=name, snapshot=False))
 
     def overtaken(*arguments):
@@ -208,7 +208,7 @@ def test_a_change_between_a_chunk_and_its_watermark_wins(database, monkeypatch):
         database.run(f"UPDATE {table} SET n = 1 WHERE id = 1; DELETE FROM {table} WHERE id = 2")
         return found
 
-    monkeypatch.setattr(_TableScan, "chunk", overtaken)
+    monkeypatch.setattr(PostgresScan, "chunk", overtaken)
     database.run(f"SELECT pg_logical_emit_message(true, 'rafka.{name}', 'snapshot public.{table}')")
     assert pairs(harness.read(3)) == [(1, {"id": 1, "n": 1}), (2, None), (3, {"id": 3, "n": 0})]
 

@@ -192,7 +192,7 @@ def unseen_commit(database, statements, standbys="absent"):
 
 @pytest.fixture
 def documents(database, monkeypatch):
-    monkeypatch.setattr("rafka.connect.connectors.postgres.decoding.PATIENCE_S", 0)
+    monkeypatch.setattr("rafka.connect.connectors.postgres.large_values.PATIENCE_S", 0)
     table = database.table("id int PRIMARY KEY, n int, body text")
     database.run(f"INSERT INTO {table} VALUES (1, 1, 'old' || {BIG})")
     return table
@@ -351,7 +351,7 @@ def test_patterns_find_new_tables_while_running_and_an_unfit_one_stops_nothing(d
 
 
 def test_a_table_without_a_key_is_read_by_place_and_named_by_whole_rows(database, monkeypatch):
-    monkeypatch.setattr("rafka.connect.connectors.postgres.snapshots.CHUNK_PAGES", 2)
+    monkeypatch.setattr("rafka.connect.connectors.postgres.scans.CHUNK_PAGES", 2)
     table = database.table("id int, n int", 1200)
     database.run(FULL.format(t=table) + f"INSERT INTO {table} VALUES (1, 0)")
     wrapped, plain = (

@@ -49,7 +49,8 @@ def _names_ever(traces: Mapping[str, Any]) -> set[str]:
 
 def alteration(table: CapturedTable, columns: Sequence[CatalogueColumn], earlier: Mapping[str, Any]) -> str:
     """Return why existing rows may now differ from their last records, or "" if they do not."""
-    names, used = earlier["names"].split(), _names_ever(earlier)
+    names = earlier["names"].split()
+    used = _names_ever(earlier)
     filled = {column.name for leaf in table.leaves for column in leaf.columns if column.has_missing_value}
     for column in columns:
         name = f"the column {column.name} of {table.label}"

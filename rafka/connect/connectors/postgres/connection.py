@@ -100,7 +100,8 @@ def reading_options() -> str:
 
 def sorted_error(error: psycopg.Error) -> RetriableError | FatalError:
     """Translate an error of psycopg into one that the worker acts on."""
-    text, state = " ".join(str(error).split()), error.sqlstate or ""
+    text = " ".join(str(error).split())
+    state = error.sqlstate or ""
     if state.startswith(DOUBTFUL):
         return UnexplainedError(text)
     if state.startswith(TEMPORARY_STATES):

@@ -58,36 +58,36 @@ class TableLayout:
 
         A large value is never null, so a null in the old row means that the replica identity lacks that column.
         """
-        old, new = change.old, change.new
+        old = change.old
+        new = change.new
         assert new is not None
-        missing: tuple[int, ...] = ()
+        missing = []
         if Toasted.UNCHANGED in new:
-            pairs = zip(new, old or new, strict=True)
-            new = [
-                earlier if value is Toasted.UNCHANGED and earlier is not None else value
-                for value, earlier in pairs
-            ]
-            missing = tuple(
-                index
-                for index, value in enumerate(new)
-                if value is Toasted.UNCHANGED and self.reader.names[index] in self.reader.types
-            )
-            new = [None if value is Toasted.UNCHANGED else value for value in new]
-        return UpdatedRow(
-            new, missing, old is not None and any(old[index] != new[index] for index in self.key)
-        )
+            new = list(new)
+            for index, value in enumerate(new):
+                if value is not Toasted.UNCHANGED:
+                    continue
+                if old and isinstance(old[index], str):
+                    new[index] = old[index]
+                    continue
+                new[index] = None
+                is_in_records = self.reader.names[index] in self.reader.types
+                if is_in_records:
+                    missing.append(index)
+        is_moved = old is not None and any(old[index] != new[index] for index in self.key)
+        return UpdatedRow(new, tuple(missing), is_moved)
 
-    def present(
-        self, catalogue: TableCatalogue, places: Sequence[int], rows: Sequence[WalTuple], bytes_max: int
+    def read_current_values(
+        self, catalogue: TableCatalogue, indices: Sequence[int], rows: Sequence[WalTuple], bytes_max: int
     ) -> CopiedRows:
         """Read the current values of some columns for these rows, in order, up to `bytes_max`.
 
-        `places` has the indices of those columns. A value is None if its row or its column is gone, or if the
+        `indices` has the indices of those columns. A value is None if its row or its column is gone, or if the
         column now has another type.
         """
         table = catalogue.describe([self.relation.oid]).get(self.relation.oid)
         types = {column.name: column.type_oid for column in table.columns} if table else {}
-        same = {
+        same_type = {
             index
             for index, column in enumerate(self.relation.columns)
             if types.get(column.name) == column.type_oid
@@ -95,11 +95,13 @@ class TableLayout:
         names = self.reader.names
         key = [names[index] for index in self.key]
         if table is None or not key or not types.keys() >= set(key):
-            return CopiedRows([[None] * len(places)] * len(rows), 0, is_cut=False)
+            return CopiedRows([[None] * len(indices)] * len(rows), 0, is_cut=False)
         values, condition = matching(
             catalogue, table, key, [[str(row[index]) for index in self.key] for row in rows]
         )
-        columns = ", ".join(listed([names[index]], "t.") if index in same else "NULL" for index in places)
+        columns = ", ".join(
+            listed([names[index]], "t.") if index in same_type else "NULL" for index in indices
+        )
         row = f"SELECT {columns} FROM {table.target} t WHERE {condition} LIMIT 1"
         query = f"SELECT r.* FROM {values} LEFT JOIN LATERAL ({row}) r ON true ORDER BY v.column1"
         return copy_rows(catalogue, query, bytes_max)
@@ -122,24 +124,24 @@ def layout_of(
         # The table is new or left out. The snapshot with which its reading begins will include this change.
         return None
     # With REPLICA IDENTITY FULL ("f") on the table and all its partitions, the log has each whole old row.
-    is_whole = relation.identity == "f" and all(
-        leaf.identity == "f" for leaf in (table.leaves if table else ())
-    )
-    key = _key(relation, [*([current.key] if current else []), *capture.keys.get(relation.oid, ())])
+    leaves = table.leaves if table else []
+    has_whole_old_rows = relation.identity == "f" and all(leaf.identity == "f" for leaf in leaves)
+    candidate_keys = list(capture.keys.get(relation.oid, ()))
+    if current is not None:
+        candidate_keys.insert(0, current.key)
+    key = _key(relation, candidate_keys)
     if key is None:
         raise FatalError(f"changes of {label} in the log lack its key: rename the pipeline to begin anew")
-    shown = {column.name for column in capture.publication.columns(current)} if current else set()
-    hidden = [
-        column.name
-        for column in (current.columns if current else ())
-        if column.generated and column.name not in {*shown, *key}
-    ]
     columns = {column.name: readers[column.type_oid, column.modifier] for column in relation.columns}
-    reader = RowReader(columns, [column_name for column_name in hidden if column_name in columns])
+    hidden = []
+    if current is not None:  # the log may have generated columns that the settings leave out of the records
+        shown = {column.name for column in capture.publication.columns(current)} | set(key)
+        generated = {column.name for column in current.columns if column.generated}
+        hidden = sorted(columns.keys() & (generated - shown))
+    reader = RowReader(columns, hidden)
+    key_indices = tuple(map(reader.names.index, key))
     records = TableRecords(label, reader.types, key, settings.format, SOURCE_TYPE)
-    return TableLayout(
-        relation, schema, name, label, reader, records, tuple(map(reader.names.index, key)), is_whole
-    )
+    return TableLayout(relation, schema, name, label, reader, records, key_indices, has_whole_old_rows)
 
 
 def _key(relation: WalRelation, keys: Sequence[tuple[str, ...]]) -> tuple[str, ...] | None:
@@ -150,9 +152,14 @@ def _key(relation: WalRelation, keys: Sequence[tuple[str, ...]]) -> tuple[str, .
     names = {column.name for column in relation.columns}
     identity_columns = tuple(column.name for column in relation.columns if column.is_identity)
     if identity_columns and relation.identity != "f":
-        # An identity index ("i") may have more columns than the key. The default identity is exactly the key.
-        fits_identity = (
-            set(identity_columns).issuperset if relation.identity == "i" else set(identity_columns).__eq__
-        )
-        return next((key for key in keys if key and fits_identity(set(key))), identity_columns)
-    return next((key for key in keys if key and names.issuperset(key)), None if keys and all(keys) else ())
+        for key in filter(None, keys):
+            # An identity index ("i") may have more columns than the key. The default identity is exactly the key.
+            is_within_index = relation.identity == "i" and set(key) <= set(identity_columns)
+            if is_within_index or set(key) == set(identity_columns):
+                return key
+        return identity_columns
+    for key in filter(None, keys):
+        if names.issuperset(key):
+            return key
+    always_had_key = bool(keys) and all(keys)
+    return None if always_had_key else ()

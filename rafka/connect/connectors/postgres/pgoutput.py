@@ -90,9 +90,15 @@ class WalKeepalive(NamedTuple):
 
 WalMessage: TypeAlias = WalBegin | WalCommit | WalRelation | WalChange | WalTruncate | WalNote | WalKeepalive
 OPS: dict[int, Literal["c", "u", "d"]] = {ord("I"): "c", ord("U"): "u", ord("D"): "d"}
-KEEPALIVE, BEGIN, COMMIT, AS_TEXT, AS_UNCHANGED = b"kBCtu"
-"""The bytes that begin a keepalive, a Begin and a Commit; and those that mark a value as text or as unchanged."""
-_begin, _commit = Struct("!xQqI").unpack_from, Struct("!10xQ").unpack_from
+# The first byte of a message.
+KEEPALIVE = ord("k")
+BEGIN = ord("B")
+COMMIT = ord("C")
+# The first byte of a value in a row.
+AS_TEXT = ord("t")
+AS_UNCHANGED = ord("u")
+_begin = Struct("!xQqI").unpack_from
+_commit = Struct("!10xQ").unpack_from
 _change_head = Struct("!xQ17xI").unpack_from
 """Reads the LSN from the streaming header, and the table's oid after the message's type byte."""
 _length = Struct("!xI").unpack_from
@@ -104,10 +110,12 @@ def _string(data: bytes, position: int) -> tuple[bytes, int]:
 
 
 def _tuple(data: bytes, position: int) -> tuple[WalTuple, int]:
-    count, position = data[position] << 8 | data[position + 1], position + 2
+    count = data[position] << 8 | data[position + 1]
+    position = position + 2
     values: WalTuple = []
     for _ in range(count):
-        if (kind := data[position]) == AS_TEXT:
+        kind = data[position]
+        if kind == AS_TEXT:
             start = position + 5
             position = start + _length(data, position)[0]
             values.append(data[start:position].decode())
@@ -120,7 +128,8 @@ def _tuple(data: bytes, position: int) -> tuple[WalTuple, int]:
 def _relation(data: bytes) -> WalRelation:
     schema, position = _string(data, 5)
     name, position = _string(data, position)
-    (identity, count), position = unpack_from("!cH", data, position), position + 3
+    identity, count = unpack_from("!cH", data, position)
+    position = position + 3
     columns = []
     for _ in range(count):
         flags = data[position]
@@ -131,15 +140,24 @@ def _relation(data: bytes) -> WalRelation:
     return WalRelation(int.from_bytes(data[1:5]), schema.decode(), name.decode(), identity.decode(), columns)
 
 
+def _change(op: Literal["c", "u", "d"], data: bytes) -> WalChange:
+    lsn, oid = _change_head(data)
+    position = HEADER + 5  # after the type byte and the oid
+    old = new = None
+    if data[position] in b"KO":  # the old row's key, or the whole old row
+        old, position = _tuple(data, position + 1)
+    if op != "d":
+        new, _ = _tuple(data, position + 1)
+    return WalChange(op, oid, old, new, lsn)
+
+
 def parse_message(data: bytes) -> WalMessage | None:
     """Return a message of the replication stream; None for one that says nothing about rows."""
     if data[0] == KEEPALIVE:
         return WalKeepalive(*unpack_from("!Q8x?", data, 1))
-    if (op := OPS.get(letter := data[HEADER])) is not None:
-        (lsn, oid), position = _change_head(data), HEADER + 5
-        # The old row is present only after a "K" (its key) or an "O" (the whole row).
-        old, position = _tuple(data, position + 1) if data[position] in b"KO" else (None, position)
-        return WalChange(op, oid, old, None if op == "d" else _tuple(data, position + 1)[0], lsn)
+    letter = data[HEADER]
+    if letter in OPS:
+        return _change(OPS[letter], data)
     if letter == BEGIN:
         lsn, time_us, xid = _begin(data, HEADER)
         return WalBegin(lsn, EPOCH_US + time_us, xid)

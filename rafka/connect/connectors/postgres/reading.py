@@ -52,7 +52,8 @@ def copy_rows(catalogue: TableCatalogue, query: str, bytes_max: int = BATCH_BYTE
     while wire.is_busy():
         receive(wire, 1)
     rows: list[RowTexts] = []
-    size_bytes, is_cut = 0, False
+    size_bytes = 0
+    is_cut = False
     results = [first] if (first := wire.get_result()) else []
     while first and first.status == pq.ExecStatus.COPY_OUT:
         size, data = wire.get_copy_data(1)
@@ -65,7 +66,8 @@ def copy_rows(catalogue: TableCatalogue, query: str, bytes_max: int = BATCH_BYTE
         else:
             line = str(data[:-1], "utf-8")
             del data  # a row may be huge
-            has_escapes, texts = "\\" in line, line.split("\t")
+            has_escapes = "\\" in line
+            texts = line.split("\t")
             del line
             size_bytes += size + CELL_BYTES * len(texts)
             rows.append(

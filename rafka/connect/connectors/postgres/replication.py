@@ -39,7 +39,8 @@ class WalStream:
     """A connection that was opened with replication=database."""
 
     def __init__(self, connection: psycopg.Connection[Any]) -> None:
-        self._connection, self._wire = connection, connection.pgconn
+        self._connection = connection
+        self._wire = connection.pgconn
         self._confirmed = 0
         self._asked_at = self._heard_at = 0.0
         self.is_started = False
@@ -112,14 +113,17 @@ class WalStream:
         """Return the messages that have arrived, as many as a batch holds. It waits only for the first."""
         self.keep_alive()
         messages: list[WalMessage] = []
-        size_bytes, deadline, next_message = 0, time.monotonic() + timeout_s, self._wire.get_copy_data
+        size_bytes = 0
+        deadline = time.monotonic() + timeout_s
+        next_message = self._wire.get_copy_data
         while len(messages) < BATCH_MESSAGES and size_bytes < BATCH_BYTES:
             size, data = next_message(1)
             if size > 0:
                 size_bytes += size
                 copy = bytes(data)
                 del data  # a row may be huge
-                if (message := parse_message(copy)) is not None:
+                message = parse_message(copy)
+                if message is not None:
                     messages.append(message)
             elif size < 0:
                 raise self._error(self._wire.get_result())

@@ -67,7 +67,8 @@ def find_slot(
 ) -> ReplicationSlot | None:
     """Return the slot if it exists and is usable, or None if it can be created. Raises FatalError otherwise."""
     slots = dict(catalogue.rows(SLOTS))
-    if (slot := slots.get(name)) is None:
+    slot = slots.get(name)
+    if slot is None:
         if len(slots) >= int(catalogue.setting("max_replication_slots")):
             raise FatalError("all replication slots are in use: drop one, or raise max_replication_slots")
         return None

@@ -8,13 +8,15 @@ import re
 from collections.abc import Callable, Sequence
 from contextlib import suppress
 from functools import partial
-from typing import Any
+from typing import Any, NamedTuple
 
 import attrs
 import psycopg
 
 from rafka.connect.connectors.postgres.connection import PostgresAccess, quoted, sorted_error
-from rafka.connect.connectors.sql.cells import cell_converter, column_converter, json_cell, scalar_cell
+from rafka.connect.connectors.postgres.literals import array_literal, as_texts, field_converter
+from rafka.connect.connectors.postgres.values import numeric_scale
+from rafka.connect.connectors.sql.cells import column_converter
 from rafka.connect.connectors.sql.database import (
     OFFSETS_TABLE,
     OWN_TABLE_COMMENT,
@@ -29,11 +31,8 @@ from rafka.connect.connectors.sql.sink import UpsertSink
 from rafka.connect.connectors.sql.statements import insertion
 from rafka.connect.errors import FatalError, RetriableError
 from rafka.formats.datatypes import DataType, NativeType, TypeKind
-from rafka.formats.strict_json import JsonText
 
 NAME_BYTES_MAX = 63
-NULL, BETWEEN = "\ud800", "\0"
-"""Markers for nulls and separators while a whole column is escaped at once. No valid text contains either."""
 TYPES: dict[TypeKind, str] = {
     "boolean": "boolean",
     "int8": "smallint",
@@ -90,6 +89,20 @@ FROM pg_type WHERE oid = %s
 """
 
 
+class _ColumnRow(NamedTuple):
+    """A row of the query COLUMNS."""
+
+    name: str
+    type_oid: int
+    modifier: int
+    key_position: int | None
+    is_required: bool
+    has_default: bool
+    is_generated: bool
+    is_always_identity: bool
+    sql_type: str
+
+
 @attrs.frozen(kw_only=True, slots=False)
 class PostgresSinkSettings(PostgresAccess, UpsertSettings):
     """The settings of the sink `postgres`."""
@@ -98,61 +111,6 @@ class PostgresSinkSettings(PostgresAccess, UpsertSettings):
     """The schema of the tables, and of rafka_offsets."""
     schemas: tuple[str, ...] = ()
     """Further schemas. A name such as shop.orders is a table of shop, if that is the schema or one of these."""
-
-
-def _array(texts: Sequence[str | None], delimiter: str = ",") -> str:
-    """Return the literal of an array of one dimension. Raises psycopg.DataError."""
-    nulls = texts.count(None)
-    joined = BETWEEN.join([NULL if cell is None else cell for cell in texts] if nulls else texts)  # type: ignore[arg-type]
-    if joined.count(BETWEEN) > max(0, len(texts) - 1) or joined.count(NULL) > nulls:
-        raise psycopg.DataError("its text has a NUL character, or is not valid Unicode")
-    joined = joined.replace("\\", "\\\\").replace('"', '\\"').replace(BETWEEN, f'"{delimiter}"')
-    return f'{{"{joined}"}}'.replace(f'"{NULL}"', "NULL") if texts else "{}"
-
-
-def _text(cell: object) -> str:
-    return f"\\x{cell.hex()}" if isinstance(cell, bytes) else str(cell)
-
-
-def _texts(cells: ColumnCells) -> ColumnCells:
-    classes = set(map(type, cells))
-    if classes <= {str, type(None)}:
-        return cells
-    text = _text if bytes in classes else str
-    return [None if cell is None else text(cell) for cell in cells]
-
-
-def _has_dimensions(item: DataType, cells: list[Any]) -> bool:
-    """Whether lists in a list are a further dimension, and not elements that are lists themselves."""
-    if not cells or not all(isinstance(element, list) for element in cells):
-        return False
-    if item.kind == "json":
-        return any(isinstance(element, JsonText) for row in cells for element in row) or any(
-            _has_dimensions(item, row) for row in cells
-        )
-    return item.kind != "array"
-
-
-def _cell(column: DataType, may_round: bool) -> Callable[[Any], Any]:
-    """Return the function that converts a field for a column. For an array column, it gives an array literal."""
-    if column.item is None:
-        return cell_converter(column, may_round=may_round)
-    item, convert = column.item, _cell(column.item, may_round)
-    delimiter = ";" if item.native == NativeType("postgres", "box") else ","
-
-    def element(content: Any) -> str | None:
-        if item.kind == "json":
-            return None if content is None else json_cell(content)
-        return None if (content := scalar_cell(content)) is None else _text(convert(content))
-
-    def literal(content: Any) -> str:
-        if not isinstance(content, list):
-            return content if isinstance(content, str) else json_cell(content)
-        if _has_dimensions(item, content):
-            return f"{{{delimiter.join(map(literal, content))}}}"
-        return _array(list(map(element, content)), delimiter)
-
-    return literal
 
 
 def _declared(column: DataType) -> str:
@@ -177,7 +135,8 @@ class PostgresDatabase:
     """The SqlDatabase for PostgreSQL."""
 
     def __init__(self, connection: psycopg.Connection[Any], settings: PostgresSinkSettings) -> None:
-        self._connection, self._settings = connection, settings
+        self._connection = connection
+        self._settings = settings
         self._tables: dict[str, str] = {}
         self._types: dict[tuple[int, int], DataType] = {}
         self._takes_copy: dict[str, bool] = {}
@@ -201,14 +160,23 @@ class PostgresDatabase:
         "a.b" means the table b in the schema a, unless the default schema has a table that is itself called "a.b".
         """
         if name not in self._tables:
-            settings, (schema, _, rest) = self._settings, name.partition(".")
-            table = f"{quoted(settings.schema)}.{quoted(name)}"
-            is_split = self._is_schema(schema) and rest not in ("", OFFSETS_TABLE)
-            is_free = "SELECT to_regclass(%s) IS NULL"
-            if is_split and (not self.is_name(name) or self.execute(is_free, [table]).fetchone()[0]):
-                table = f"{quoted(schema)}.{quoted(rest)}"
-            self._tables[name] = table
+            schema, _, rest = name.partition(".")
+            if (
+                self._is_schema(schema)
+                and rest not in ("", OFFSETS_TABLE)
+                and not self._is_in_default_schema(name)
+            ):
+                self._tables[name] = f"{quoted(schema)}.{quoted(rest)}"
+            else:
+                self._tables[name] = f"{quoted(self._settings.schema)}.{quoted(name)}"
         return self._tables[name]
+
+    def _is_in_default_schema(self, name: str) -> bool:
+        if not self.is_name(name):
+            return False
+        table = f"{quoted(self._settings.schema)}.{quoted(name)}"
+        (exists,) = self.execute("SELECT to_regclass(%s) IS NOT NULL", [table]).fetchone()
+        return bool(exists)
 
     def is_name(self, name: str) -> bool:
         is_system = name in ("tableoid", "xmin", "cmin", "xmax", "cmax", "ctid")
@@ -226,29 +194,36 @@ class PostgresDatabase:
 
     def describe(self, name: str) -> TableShape | None:
         table = self._qualified(name)
-        if not (rows := self.execute(COLUMNS, [table]).fetchall()):
+        rows = self.execute(COLUMNS, [table]).fetchall()
+        if not rows:
             return None
         properties = self.execute(TABLE_PROPERTIES, [table]).fetchone()
         is_plain, has_heirs, has_triggers, is_referenced, parents, comment = properties
         self._takes_copy[name] = is_plain
         excludes_heirs = has_heirs and is_plain and not has_triggers
         self._targets[name] = ("ONLY " if excludes_heirs else "") + self.table(name)
-        # In a row of COLUMNS, 3 is the position in the primary key, 5 says that the column has a default, 6 that it
-        # is generated, and 7 that it is GENERATED ALWAYS AS IDENTITY. 8 is its type.
+        columns = [_ColumnRow(*row) for row in rows]
+        types = {}
+        for column in columns:
+            is_optional = column.has_default or not column.is_required
+            types[column.name] = attrs.evolve(
+                self._type(column.type_oid, column.modifier), is_optional=is_optional
+            )
+        key_by_position = {column.key_position: column.name for column in columns if column.key_position}
+        widenable = {}
+        if comment == OWN_TABLE_COMMENT:
+            widenable = {column.name: column.sql_type for column in columns if not column.has_default}
         return TableShape(
-            {
-                column: attrs.evolve(self._type(oid, modifier), is_optional=has_default or not is_required)
-                for column, oid, modifier, _, is_required, has_default, *_ in rows
-            },
-            tuple(row[0] for row in sorted((row for row in rows if row[3]), key=lambda row: row[3])),
+            types,
+            tuple(key_by_position[position] for position in sorted(key_by_position)),
             # A view hides the defaults of its table, so any of its columns may have one.
-            defaulted=frozenset(row[0] for row in rows if row[5] or not is_plain),
-            generated=frozenset(row[0] for row in rows if row[6]),
-            fixed=frozenset(row[0] for row in rows if row[7]),
+            defaulted=frozenset(column.name for column in columns if column.has_default or not is_plain),
+            generated=frozenset(column.name for column in columns if column.is_generated),
+            fixed=frozenset(column.name for column in columns if column.is_always_identity),
             is_ordered=has_triggers or not is_plain,
             is_referenced=is_referenced,
             parents=frozenset(".".join(map(self.quoted, parent)) for parent in parents),
-            widenable={row[0]: row[8] for row in rows if comment == OWN_TABLE_COMMENT and not row[5]},
+            widenable=widenable,
         )
 
     def _type(self, oid: int, modifier: int) -> DataType:
@@ -262,8 +237,8 @@ class PostgresDatabase:
                 data_type = self._type(base, base_modifier)
             elif item:
                 data_type = attrs.evolve(data_type, kind="array", item=self._type(item, modifier))
-            elif modifier >= 0 and data_type.kind == "decimal":  # the scale is eleven bits with a sign
-                data_type = attrs.evolve(data_type, scale=((modifier - 4) & 0x7FF ^ 0x400) - 0x400)
+            elif modifier >= 0 and data_type.kind == "decimal":
+                data_type = attrs.evolve(data_type, scale=numeric_scale(modifier))
             elif modifier >= 0 and data_type.kind in ("time", "timestamp"):
                 data_type = attrs.evolve(data_type, precision=modifier)
             self._types[oid, modifier] = data_type
@@ -275,14 +250,13 @@ class PostgresDatabase:
 
     def _native(self, column: DataType) -> str:
         """Return the source's own type, if this database has it. The name comes from a record, so it is checked."""
-        if (
-            column.native
-            and column.native.system == "postgres"
-            and TYPE_NAME.fullmatch(name := column.native.name)
-        ):
-            with suppress(psycopg.ProgrammingError, psycopg.DataError, psycopg.NotSupportedError):
-                query = "SELECT FROM pg_type WHERE oid = to_regtype(%s) AND typtype <> 'p'"
-                return name if self.execute(query, [name]).rowcount else ""
+        native = column.native
+        if native is None or native.system != "postgres" or not TYPE_NAME.fullmatch(native.name):
+            return ""
+        with suppress(psycopg.ProgrammingError, psycopg.DataError, psycopg.NotSupportedError):
+            query = "SELECT FROM pg_type WHERE oid = to_regtype(%s) AND typtype <> 'p'"
+            if self.execute(query, [native.name]).rowcount:
+                return native.name
         return ""
 
     def create_table(self, name: str, definitions: str) -> None:
@@ -296,7 +270,8 @@ class PostgresDatabase:
 
     def on_conflict(self, key: Sequence[str], others: Sequence[str]) -> str:
         updates = ", ".join(f"{name} = excluded.{name}" for name in map(self.quoted, others))
-        return f"ON CONFLICT ({', '.join(map(self.quoted, key))}) DO {f'UPDATE SET {updates}' if others else 'NOTHING'}"
+        action = f"UPDATE SET {updates}" if others else "NOTHING"
+        return f"ON CONFLICT ({', '.join(map(self.quoted, key))}) DO {action}"
 
     def begin(self) -> None:
         """Begin a transaction, with an idle timeout so that a frozen worker cannot lock the offsets forever."""
@@ -314,14 +289,14 @@ class PostgresDatabase:
                 ) from error
 
     def converter(self, column: DataType) -> Callable[[ColumnCells], ColumnCells]:
-        convert = column_converter(column, _cell(column, self._settings.rounding == "allow"))
-        return lambda cells: _texts(convert(cells))
+        convert = column_converter(column, field_converter(column, self._settings.rounding == "allow"))
+        return lambda cells: as_texts(convert(cells))
 
     def _over_rows(self, template: str, columns: Sequence[ColumnCells], **parts: str) -> Any:
         """Run a statement in which {rows} is a table `v` of the columns, and their number n from 1."""
         names = ", ".join(f"c{number}" for number in range(len(columns)))
         rows = f"unnest({', '.join(['%s::text[]'] * len(columns))}) WITH ORDINALITY v({names}, n)"
-        return self.execute(template.format(rows=rows, **parts), list(map(_array, columns)))
+        return self.execute(template.format(rows=rows, **parts), list(map(array_literal, columns)))
 
     def _equated(self, action: RowAction, names: Sequence[str], form: str) -> list[str]:
         """Return `form` filled in for each of these columns, with the column's name and its new value."""
@@ -349,10 +324,12 @@ class PostgresDatabase:
                     copy.write_row(row)
 
     def update(self, action: RowAction, columns: Sequence[ColumnCells]) -> list[int]:
+        if action.updated:
+            template = "UPDATE {table} t SET {changes} FROM {rows} WHERE {same} RETURNING v.n"
+        else:
+            template = "SELECT v.n FROM {table} t, {rows} WHERE {same}"
         cursor = self._over_rows(
-            "UPDATE {table} t SET {changes} FROM {rows} WHERE {same} RETURNING v.n"
-            if action.updated
-            else "SELECT v.n FROM {table} t, {rows} WHERE {same}",
+            template,
             columns,
             table=self._targets[action.table],
             changes=", ".join(self._equated(action, action.updated, "{} = {}")),

@@ -6,7 +6,7 @@ with every batch:
 
 - "wal" says how far the log and the snapshots have been read.
 - "server" identifies the server whose log that is.
-- "catalogue" describes the tables, so that `capture.py` can detect changes to them.
+- "catalogue" describes the tables, so that `comparison.py` can detect changes to them.
 - "default_truncate" has the pipeline's default for the setting `truncate`.
 """
 
@@ -20,7 +20,8 @@ import psycopg
 from psycopg import sql
 
 from rafka.connect.connector import SourceConnector
-from rafka.connect.connectors.postgres.capture import SnapshotOrder, TableCapture
+from rafka.connect.connectors.postgres.capture import TableCapture
+from rafka.connect.connectors.postgres.comparison import SnapshotOrder
 from rafka.connect.connectors.postgres.connection import NO_TRANSACTION_LIMIT, reading_options, sorted_error
 from rafka.connect.connectors.postgres.decoding import WalDecoder
 from rafka.connect.connectors.postgres.lock_guard import PostgresLockGuard
@@ -41,7 +42,9 @@ from rafka.connect.older_releases import capture_defaults, snapshot_entries
 from rafka.connect.records import SourceBatch, SourcePositions
 from rafka.core.backoff import Backoff
 
-WAL, SERVER, CATALOGUE = "wal", "server", "catalogue"
+WAL = "wal"
+SERVER = "server"
+CATALOGUE = "catalogue"
 UNSEEN_S = 0.001
 """The first pause while a change waits for queries to see its transaction."""
 
@@ -52,6 +55,16 @@ def _sorted_errors() -> Iterator[None]:
         yield
     except psycopg.Error as error:
         raise sorted_error(error) from error
+
+
+def _known_tables(positions: SourcePositions) -> Mapping[str, Any]:
+    """Return the stored description of the tables. Without the stream "catalogue", only their oids are known."""
+    if positions.get(CATALOGUE):
+        return dict(positions[CATALOGUE])
+    oids = positions.get(WAL, {}).get("tables")
+    if not oids:
+        return {}
+    return {"tables": {label: {"oid": oid} for label, oid in oids.items()}}
 
 
 class PostgresSource(SourceConnector):
@@ -68,7 +81,8 @@ class PostgresSource(SourceConnector):
         return self.settings.deletes_gone_rows
 
     def _connect(self, known: Mapping[str, Any]) -> None:
-        settings, pipeline = self.settings, self.context.pipeline
+        settings = self.settings
+        pipeline = self.context.pipeline
         self._connections = ExitStack()
         plain = self._connections.enter_context(
             closing(settings.connect(pipeline, options=reading_options()))
@@ -99,15 +113,16 @@ class PostgresSource(SourceConnector):
         self.settings = attrs.evolve(
             self.settings, truncate=self.settings.truncate or self._defaults.truncate
         )
-        settings, self._stored = self.settings, dict(positions)
+        settings = self.settings
+        self._stored = dict(positions)
         wal = positions.get(WAL, {})
-        oids = {label: {"oid": oid} for label, oid in wal.get("tables", {}).items()}
-        self._connect(positions.get(CATALOGUE) or ({"tables": oids} if oids else {}))
-        partial = wal.get("partial") and tuple(wal["partial"])
-        reached = partial[0] if partial else lsn_of(wal.get("lsn", "0/0"))
-        self._server = identify(self._catalogue, self._stream, positions.get(SERVER, {}), reached)
+        self._connect(_known_tables(positions))
+        # An unfinished transaction: its commit LSN, and the number of its messages that were delivered.
+        partial = tuple(wal["partial"]) if wal.get("partial") else None
+        reached_lsn = partial[0] if partial else self._stored_lsn()
+        self._server = identify(self._catalogue, self._stream, positions.get(SERVER, {}), reached_lsn)
         self._snapshots = TableSnapshots(self._capture, settings, self.context.pipeline, wal)
-        self._is_direct = self.context.is_dry_run
+        self._is_in_first_snapshot = self.context.is_dry_run
         """Whether snapshots are read without watermarks, which is possible before any changes are read."""
         self._heartbeat_at = 0.0
         self._pause_s = UNSEEN_S
@@ -115,25 +130,21 @@ class PostgresSource(SourceConnector):
             self._capture.check()
             for table in self._capture.tables.values():
                 self._snapshots.request(SnapshotOrder(table))
-        lsn = self._first_lsn = 0 if self.context.is_dry_run else self._attach(wal)
+            lsn = 0
+        else:
+            lsn = self._attach(wal)
+        self._first_lsn = lsn
         if partial and partial[0] < lsn:  # the rest of that transaction was lost with the slot
             partial = None
         self._decoder = WalDecoder(settings, self.context, self._snapshots, lsn, partial, wal.get("commit"))
 
     def _attach(self, wal: Mapping[str, Any]) -> int:
         """Create or verify the publication and the slot, and return the LSN from which to read."""
-        name, failover = self._slot, self.settings.failover
-        if (slot := find_slot(self._catalogue, self.settings, name)) is None:
-            if wal:
-                self._report_lost_log(f"the replication slot {name} is gone", ANEW)
-            self._follow(is_read=False)
-            self._awaited = ""
-            lsn, snapshot = self._stream.create_slot(name, self._await_slot, failover=failover)
-            if wal:
-                self._snapshots.request_repairs()
-            else:
-                self._read_as_of(snapshot)
-            return lsn
+        name = self._slot
+        failover = self.settings.failover
+        slot = find_slot(self._catalogue, self.settings, name)
+        if slot is None:
+            return self._create_slot(has_position=bool(wal))
         lsn = lsn_of(wal["lsn"]) if wal else slot.confirmed_lsn
         if lsn < slot.confirmed_lsn:
             self._report_lost_log(
@@ -143,10 +154,25 @@ class PostgresSource(SourceConnector):
             )
         if failover and not slot.allows_failover:
             self._stream.allow_failover(name)
-        self._follow(is_read=True)
+        self._follow_tables(has_slot=True)
         if lsn < slot.confirmed_lsn:
             self._snapshots.request_repairs()
         return max(lsn, slot.confirmed_lsn)
+
+    def _create_slot(self, *, has_position: bool) -> int:
+        """Create the slot, and return its first LSN. With a stored position, the slot replaces one that was lost."""
+        if has_position:
+            self._report_lost_log(f"the replication slot {self._slot} is gone", ANEW)
+        self._follow_tables(has_slot=False)
+        self._logged_blockers = ""
+        lsn, snapshot = self._stream.create_slot(
+            self._slot, self._await_slot, failover=self.settings.failover
+        )
+        if has_position:
+            self._snapshots.request_repairs()
+        else:
+            self._read_as_of(snapshot)
+        return lsn
 
     def _report_lost_log(self, event: str, advice: str) -> None:
         """Report that the slot lacks the stored position. Raises FatalError unless `gaps` is "snapshot"."""
@@ -157,18 +183,17 @@ class PostgresSource(SourceConnector):
     def _await_slot(self) -> None:
         if self.context.stopping.is_set():
             raise RetriableError("stopped while the replication slot was being created")
-        if (awaited := blockers(self._catalogue, self._stream.pid)) and awaited != self._awaited:
-            self._awaited = awaited
+        awaited = blockers(self._catalogue, self._stream.pid)
+        if awaited and awaited != self._logged_blockers:
+            self._logged_blockers = awaited
             self.context.log(f"creating the replication slot waits for a transaction to end: {awaited}")
 
-    def _follow(self, *, is_read: bool) -> bool:
+    def _follow_tables(self, *, has_slot: bool) -> bool:
         """Compare the tables with the catalogue, and begin the needed snapshots. Return whether any differed."""
         capture = self._capture
-        earlier, keys = (
-            capture.known,
-            {oid: table_keys[0] for oid, table_keys in capture.keys.items() if table_keys},
-        )
-        orders = capture.follow(is_read=is_read)
+        earlier = capture.known
+        keys = {oid: table_keys[0] for oid, table_keys in capture.keys.items() if table_keys}
+        orders = capture.follow(has_slot=has_slot)
         self._snapshots.fit(keys)
         for order in orders:
             if earlier:
@@ -194,52 +219,64 @@ class PostgresSource(SourceConnector):
             self._guard.start()
         for table in self._capture.tables.values():
             connection.execute(f"SELECT FROM {table.target} LIMIT 0")
-        self._is_direct = True
+        self._is_in_first_snapshot = True
 
     @_sorted_errors()
     def poll(self, timeout_s: float) -> SourceBatch | None:
-        decoder, snapshots, batch = self._decoder, self._snapshots, SourceBatch()
-        if self._is_direct and snapshots.due:
+        decoder = self._decoder
+        snapshots = self._snapshots
+        batch = SourceBatch()
+        if self._is_in_first_snapshot and snapshots.due:
             batch.records.extend(decoder.snapshot_records(snapshots.read_directly(batch)))
-            return self._positioned(batch)
+            return self._with_positions(batch)
         if self.context.is_dry_run:
             return SourceBatch(is_last=True)
-        if self._is_direct:
+        if self._is_in_first_snapshot:
             self._catalogue.connection.execute("COMMIT")
-            self._is_direct = False
+            self._is_in_first_snapshot = False
             self._close_guard()
         if not self._stream.is_started:
             self._stream.start(self._slot, self._capture.publication.name, decoder.lsn)
             self.acknowledge(SourceBatch())
         snapshots.open_window(batch)
         if batch.renewed_tables:
-            return self._positioned(batch)
+            return self._with_positions(batch)
+        must_commit = self._read_log(batch, timeout_s)
+        must_commit |= self._stored.get(CATALOGUE) != self._capture.known
+        if time.monotonic() >= self._heartbeat_at:
+            must_commit = True
+            if self._follow_tables(has_slot=True):
+                decoder.forget_layouts()
+        has_news = batch.records or batch.rejected or batch.swept_tables or self._has_unsaved_snapshots()
+        return self._with_positions(batch) if has_news or must_commit else None
+
+    def _read_log(self, batch: SourceBatch, timeout_s: float) -> bool:
+        """Add the next changes to a batch. Return whether the server waits for the position to be confirmed."""
+        decoder = self._decoder
         if decoder.waiting:
             self._stream.keep_alive()
         else:
             decoder.waiting.extend(self._stream.read(timeout_s))
-        is_due = decoder.take(batch) or self._stored.get(CATALOGUE) != self._capture.known
-        snapshots.forget_seen()
-        if decoder.waiting and not batch.records:
-            is_due |= decoder.lsn != lsn_of(
-                self._stored.get(WAL, {}).get("lsn", "0/0")
-            )  # a commit may wait for that
-            self.context.stopping.wait(self._pause_s)
-            self._pause_s = Backoff(UNSEEN_S, timeout_s).after(self._pause_s)
-        else:
+        wants_reply = decoder.take(batch)
+        self._snapshots.forget_seen()
+        is_stalled = bool(decoder.waiting) and not batch.records
+        if not is_stalled:
             self._pause_s = UNSEEN_S
-        if time.monotonic() >= self._heartbeat_at:
-            is_due = True
-            if self._follow(is_read=True):
-                decoder.forget_layouts()
-        has_news = batch.records or batch.rejected or batch.swept_tables or self._has_unsaved_snapshots()
-        return self._positioned(batch) if has_news or is_due else None
+            return wants_reply
+        # The next change waits until queries see its transaction, whose commit may wait for our confirmation.
+        self.context.stopping.wait(self._pause_s)
+        self._pause_s = Backoff(UNSEEN_S, timeout_s).after(self._pause_s)
+        return wants_reply or decoder.lsn != self._stored_lsn()
+
+    def _stored_lsn(self) -> int:
+        return lsn_of(self._stored.get(WAL, {}).get("lsn", "0/0"))
 
     def _has_unsaved_snapshots(self) -> bool:
-        wal, snapshots = self._stored.get(WAL, {}), self._snapshots
+        wal = self._stored.get(WAL, {})
+        snapshots = self._snapshots
         return (snapshots.due, snapshots.gone_rows) != (wal.get("snapshot"), wal.get("gone_rows"))
 
-    def _positioned(self, batch: SourceBatch) -> SourceBatch:
+    def _with_positions(self, batch: SourceBatch) -> SourceBatch:
         wal = {
             "lsn": lsn_text(self._decoder.lsn),
             "partial": self._decoder.partial and list(self._decoder.partial),
@@ -264,7 +301,7 @@ class PostgresSource(SourceConnector):
     def acknowledge(self, batch: SourceBatch) -> None:
         del batch
         # After a gap the stored position is behind the slot's. Confirming it could set the slot back, and hide the gap.
-        self._stream.confirm(max(self._first_lsn, lsn_of(self._stored.get(WAL, {}).get("lsn", "0/0"))))
+        self._stream.confirm(max(self._first_lsn, self._stored_lsn()))
 
     @_sorted_errors()
     def lag(self) -> Mapping[str, int]:

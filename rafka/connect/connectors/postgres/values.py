@@ -20,6 +20,8 @@ ARRAY_PART = re.compile(r'[{}]|"(?:[^"\\]|\\.)*+"|[^{},]+', re.DOTALL)
 ESCAPE = re.compile(r"\\(.)", re.DOTALL)
 NUMERIC, INTERVAL, CHARACTERS = 1700, 1186, (1042, 1043)
 """The oids of numeric, of interval, and of char and varchar."""
+MODIFIER_OFFSET = 4
+"""What PostgreSQL adds to the modifiers of numeric, char and varchar."""
 TYPE = """
 SELECT format_type(oid, %s), typbasetype, typtypmod,
        CASE WHEN typoutput = 'array_out'::regproc AND typdelim = ',' THEN typelem END
@@ -90,16 +92,23 @@ BY_OID = {
 AS_TEXT = ColumnReader(DataType("string"))
 
 
+def numeric_scale(modifier: int) -> int:
+    """Return the scale of a numeric, which is a signed number in the low 11 bits of its modifier."""
+    unsigned = (modifier - MODIFIER_OFFSET) % 2048
+    return unsigned - 2048 if unsigned >= 1024 else unsigned
+
+
 def _modified(plain: DataType, oid: int, modifier: int) -> DataType:
     """Apply what stands in brackets after a type's name."""
     if modifier < 0:
         return plain
     if oid == NUMERIC:
-        # After subtracting 4, the modifier has the precision in its high 16 bits, and a signed scale in its low 11.
-        precision, scale = (modifier - 4) >> 16, ((modifier - 4) & 0x7FF ^ 1024) - 1024
+        precision = (modifier - MODIFIER_OFFSET) >> 16
+        scale = numeric_scale(modifier)
+        # PostgreSQL allows a scale below 0 or above the precision. The result holds such values with an ordinary scale.
         return attrs.evolve(plain, precision=max(precision, scale, precision - scale), scale=max(0, scale))
     if oid in CHARACTERS:
-        return attrs.evolve(plain, precision=modifier - 4)
+        return attrs.evolve(plain, precision=modifier - MODIFIER_OFFSET)
     return plain if plain.precision is None else attrs.evolve(plain, precision=min(6, modifier & 0xFFFF))
 
 
@@ -119,7 +128,8 @@ class ColumnReaders:
         return self._known[declared]
 
     def _look_up(self, oid: int, modifier: int) -> ColumnReader:
-        if (row := self._connection.execute(TYPE, [modifier, oid]).fetchone()) is None:
+        row = self._connection.execute(TYPE, [modifier, oid]).fetchone()
+        if row is None:
             return AS_TEXT  # it was dropped after the change
         name, base, base_modifier, element = row
         if base:
@@ -136,7 +146,8 @@ class RowReader:
     """Turns the texts of a row's columns into a dict of values. The columns in `hidden` are left out."""
 
     def __init__(self, columns: Mapping[str, ColumnReader], hidden: Sequence[str] = ()) -> None:
-        self.names, self._hidden = tuple(columns), hidden
+        self.names = tuple(columns)
+        self._hidden = hidden
         self.types = {name: column.type for name, column in columns.items() if name not in hidden}
         self._readers = [
             (name, column.read) for name, column in columns.items() if column.read and name not in hidden
@@ -145,7 +156,8 @@ class RowReader:
     def row(self, texts: Sequence[Any]) -> TableRow:
         row = dict(zip(self.names, texts, strict=True))
         for name, read in self._readers:
-            if (text := row[name]) is not None:
+            text = row[name]
+            if text is not None:
                 row[name] = read(text)
         for name in self._hidden:
             del row[name]
