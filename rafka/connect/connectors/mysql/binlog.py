@@ -11,6 +11,7 @@ import time
 import zlib
 from collections.abc import Iterator
 from contextlib import suppress
+from itertools import islice
 from typing import Any, NamedTuple, cast
 from uuid import UUID
 
@@ -23,9 +24,21 @@ from rafka.connect.connectors.mysql.gtids import Gtid, GtidSet, MysqlGtids
 from rafka.connect.errors import ConnectionBroken, UnexplainedError
 
 # The type codes of events. A GTID is a global transaction id, and its event begins a transaction.
-QUERY, ROTATE, FORMAT, XID, LOAD_QUERY, TABLE_MAP, INCIDENT = 2, 4, 15, 16, 18, 19, 26
-GTID, ANONYMOUS_GTID, XA_PREPARE, PARTIAL_UPDATE, PAYLOAD, TAGGED_GTID = 33, 34, 38, 39, 40, 42
-MARIADB_GTID, COMPRESSED_QUERY = 162, 165
+QUERY = 2
+ROTATE = 4
+FORMAT = 15
+XID = 16
+LOAD_QUERY = 18
+TABLE_MAP = 19
+INCIDENT = 26
+GTID = 33
+ANONYMOUS_GTID = 34
+XA_PREPARE = 38
+PARTIAL_UPDATE = 39
+PAYLOAD = 40
+TAGGED_GTID = 42
+MARIADB_GTID = 162
+COMPRESSED_QUERY = 165
 GTIDS = (GTID, TAGGED_GTID, MARIADB_GTID)
 HEARTBEATS = (27, 41)
 WITHOUT_CHANGES = frozenset((3, ROTATE, 5, 9, 11, 13, 14, FORMAT, 17, 28, 29, 35, 36, 37, 160, 161, 163, 164))
@@ -38,8 +51,11 @@ UNAVAILABLE = 1236
 """The server's error for a log that it cannot send."""
 HEADER = struct.Struct("<IBIIIH")
 """An event's header: time, type, server id, size, the offset at which the event ends, and flags."""
-PACKET_BYTES_MAX, READ_BYTES, FIRST_OFFSET = 0xFFFFFF, 1 << 18, 4
-HEARTBEAT_S, SILENCE_S = 5, 120
+PACKET_BYTES_MAX = 0xFFFFFF
+READ_BYTES = 1 << 18
+FIRST_OFFSET = 4
+HEARTBEAT_S = 5
+SILENCE_S = 120
 PREPARE = f"""
 SET @master_binlog_checksum = 'NONE', @source_binlog_checksum = 'NONE', net_write_timeout = 3600,
     @master_heartbeat_period = {HEARTBEAT_S * 10**9}, @source_heartbeat_period = {HEARTBEAT_S * 10**9},
@@ -74,7 +90,8 @@ class BinlogEvent(NamedTuple):
 
 def packed_integer(data: bytes, at: int) -> tuple[int, int]:
     """Read a length-encoded integer of the client protocol at offset `at`. Return it and the offset after it."""
-    if (first := data[at]) < 251:
+    first = data[at]
+    if first < 251:
         return first, at + 1
     end = at + {252: 3, 253: 4, 254: 9}[first]
     return int.from_bytes(data[at + 1 : end], "little"), end
@@ -93,9 +110,12 @@ def _serialized_integers(data: bytes) -> Iterator[tuple[int, int]]:
     """
     position = 0
     while True:
-        size = (data[position] ^ data[position] + 1).bit_length()
+        size = 1
+        while (data[position] >> (size - 1)) & 1:
+            size += 1
         number = int.from_bytes(data[position : position + size], "little") >> min(size, 8)
-        yield number, (position := position + size)
+        position += size
+        yield number, position
 
 
 def gtid_of(event: BinlogEvent) -> Gtid:
@@ -109,11 +129,13 @@ def gtid_of(event: BinlogEvent) -> Gtid:
     # A tagged GTID is a series of integers: three of a header, and then each field after its field number. So 6 to
     # 21 are the bytes of the UUID, 23 is the transaction number shifted by a sign bit, and 25 is the length of the
     # tag, whose text follows.
-    numbers, ends = zip(
-        *(integer for _, integer in zip(range(26), _serialized_integers(body), strict=False)), strict=True
-    )
-    tag = body[ends[25] : ends[25] + numbers[25]].decode()
-    return Gtid(f"{UUID(bytes=bytes(numbers[6:22]))}:{tag}", numbers[23] >> 1)
+    numbers, ends = zip(*islice(_serialized_integers(body), 26), strict=True)
+    server_uuid = UUID(bytes=bytes(numbers[6:22]))
+    transaction_number = numbers[23] >> 1
+    tag_length = numbers[25]
+    tag_start = ends[25]
+    tag = body[tag_start : tag_start + tag_length].decode()
+    return Gtid(f"{server_uuid}:{tag}", transaction_number)
 
 
 def server_version_of(event: BinlogEvent) -> tuple[int, ...]:
@@ -140,7 +162,8 @@ def statement_of(event: BinlogEvent) -> tuple[str, str]:
 
 def _unpacked(payload: BinlogEvent) -> Iterator[BinlogEvent]:
     """Yield the events of a transaction that MySQL has compressed, without holding them all."""
-    body, position = payload.body, 0
+    body = payload.body
+    position = 0
     # Skip the header's fields. Each is a type, a size and a value, and the type 0 ends them.
     while body[position]:
         size, position = packed_integer(body, position + 1)
@@ -165,7 +188,8 @@ class BinlogStream:
         self._unpacking: Iterator[BinlogEvent] = iter(())
         self._has_checksums = False
         self._silent_s = 0.0
-        self.file, self.offset = "", 0
+        self.file = ""
+        self.offset = 0
         self.has_begun = False
 
     def start_after(self, done: GtidSet, server_id: int) -> None:
@@ -187,7 +211,10 @@ class BinlogStream:
         with suppress(EOFError):
             while True:
                 event = self.read(HEARTBEAT_S)
-                if event and event.kind != ROTATE and (event.kind != FORMAT or offset == FIRST_OFFSET):
+                # The server begins every dump with a ROTATE event, and with the FORMAT event from the file's start.
+                if event is None or event.kind == ROTATE:
+                    continue
+                if event.kind != FORMAT or offset == FIRST_OFFSET:
                     return event
         return None
 
@@ -197,15 +224,21 @@ class BinlogStream:
 
     def read(self, timeout_s: float) -> BinlogEvent | None:
         """Return the next event; None if none came in time. Raises EOFError if the server has ended the log."""
-        if (event := next(self._unpacking, None)) is not None:
+        event = next(self._unpacking, None)
+        if event is not None:
             return event
-        if (packet := self._packet(timeout_s)) is None:
+        packet = self._packet(timeout_s)
+        if packet is None:
             return None
         # A packet's first byte is 0xFF for an error, 0xFE for the end of the log, and otherwise precedes an event.
         if packet[0] == 0xFF:
             raise_mysql_exception(packet)
         if packet[0] == 0xFE:
             raise EOFError
+        return self._parse_event(packet)
+
+    def _parse_event(self, packet: bytes) -> BinlogEvent | None:
+        """Verify a packet's event, and advance `file` and `offset`. Return None for a heartbeat."""
         time_s, kind, server_id, size, end, flags = HEADER.unpack_from(packet, 1)
         if kind in HEARTBEATS:
             return None
@@ -218,7 +251,8 @@ class BinlogStream:
             if zlib.crc32(packet[1:-4]) != int.from_bytes(packet[-4:], "little"):
                 raise UnexplainedError(f"the event before offset {end} of {self.file} has a wrong checksum")
         if kind == ROTATE:
-            self.file, self.offset = body[8:].decode(), FIRST_OFFSET
+            self.file = body[8:].decode()
+            self.offset = FIRST_OFFSET
         elif end and not flags & ARTIFICIAL:
             self.offset = end
         event = BinlogEvent(kind, time_s, server_id, end - size, flags, body)
@@ -244,7 +278,8 @@ class BinlogStream:
             self._pieces.append(bytes(buffer[4:end]))
             del buffer[:end]
             if end - 4 < PACKET_BYTES_MAX:
-                packet, self._pieces = b"".join(self._pieces), []
+                packet = b"".join(self._pieces)
+                self._pieces = []
                 return packet
 
     def _receive(self, timeout_s: float) -> bool:

@@ -44,7 +44,10 @@ class MysqlCapture:
         context: ConnectorContext,
         snapshots: MysqlSnapshots,
     ) -> None:
-        self.server, self.settings, self.context, self.snapshots = server, settings, context, snapshots
+        self.server = server
+        self.settings = settings
+        self.context = context
+        self.snapshots = snapshots
         self.selection = settings.selection
         self.logged_keys: dict[TableName, KeyForm] = {}
         """The key of each table's last change in the log, since the last ALTER TABLE."""
@@ -86,13 +89,12 @@ class MysqlCapture:
         names.sort(key=lambda table_name: self.selection.rank(*table_name) or 0)
         check_topics(map(self.label, names))
         tables = {}
-        for name in [table_name for table_name in names if table_name in among] if among else names:
-            if (kind_and_engine := existing[name]) != ("BASE TABLE", "InnoDB"):
-                what = (
-                    f"uses {kind_and_engine[1]}"
-                    if kind_and_engine[0] == "BASE TABLE"
-                    else f"is of the type {kind_and_engine[0]}"
-                )
+        for name in names:
+            if among and name not in among:
+                continue
+            kind, engine = existing[name]
+            if kind != "BASE TABLE" or engine != "InnoDB":
+                what = f"uses {engine}" if kind == "BASE TABLE" else f"is of the type {kind}"
                 raise FatalError(
                     f"{self.label(name)} {what}, and only plain InnoDB tables can be read: exclude it"
                 )
@@ -105,7 +107,8 @@ class MysqlCapture:
         return {name: tables[name] for name in ordered}
 
     def _check(self, name: TableName, table: MysqlTable) -> None:
-        settings, label = self.settings, self.label(name)
+        settings = self.settings
+        label = self.label(name)
         for column in table.columns:
             if column.type not in READABLE:
                 raise FatalError(
@@ -139,13 +142,13 @@ class MysqlCapture:
 
     def changed_definitions(self) -> dict[str, Any]:
         """Return the definitions that have to be committed, as positions."""
-        unsaved, self._unsaved = self._unsaved, set()
-        return {
-            DEFINITION_PREFIX + ".".join(name): [*name, self._definitions[name]]
-            if name in self._definitions
-            else None
-            for name in sorted(unsaved)
-        }
+        positions = {}
+        for name in sorted(self._unsaved):
+            stream = DEFINITION_PREFIX + ".".join(name)
+            definition = self._definitions.get(name)
+            positions[stream] = None if definition is None else [*name, definition]
+        self._unsaved.clear()
+        return positions
 
     def _remember(self, name: TableName, table: MysqlTable) -> TableDefinition:
         definition = self._definitions[name] = definition_of(table, self._definitions.get(name))
@@ -163,7 +166,8 @@ class MysqlCapture:
 
         The log is asked too, because the stored definition may have been read ahead of it.
         """
-        earlier, key = self._definitions.get(name), definition_of(table, None).key
+        earlier = self._definitions.get(name)
+        key = definition_of(table, None).key
         return any(
             form is not None and not is_same_key(form, key, has_schema=self.context.keys_have_schema)
             for form in (earlier.key if earlier else None, self.logged_keys.get(name))

@@ -55,10 +55,12 @@ NATIVE = re.compile(
 """The source's type names that a new column may adopt. They come from records, so nothing else may reach SQL."""
 DIGITS_MAX, PLACES_MAX = 65, 30
 """The most digits of a DECIMAL, in total and after the point."""
-INDEX_BYTES_MAX, FIXED_BYTES_MAX, KEY_CHARACTERS = 3072, 36, 255
-"""InnoDB's limit for an index key; the bytes reserved in it for each key column of a fixed size; and the length of
-a text key column whose source declares none.
-"""
+INDEX_BYTES_MAX = 3072
+"""InnoDB's limit for an index key."""
+FIXED_BYTES_MAX = 36
+"""The bytes of an index key that are reserved for each column of a fixed size."""
+KEY_CHARACTERS = 255
+"""The length of a text key column whose source declares none."""
 
 
 def described_type(
@@ -80,23 +82,29 @@ def _decimal_type(column: NewColumn) -> str:
 
     A decimal without declared limits gets MySQL's maximum precision, split so that the first values fit.
     """
-    precision, scale = column.type.precision, column.type.scale
+    precision = column.type.precision
+    scale = column.type.scale
     if precision and scale is not None:
-        whole, places = max(0, precision - scale), max(0, scale)
+        whole = max(0, precision - scale)
+        places = max(0, scale)
     else:
-        numbers: list[Decimal] = []
-        for cell in column.cells:
-            with suppress(ValueError):
-                numbers.append(number_of(cell))
-        whole = max((number.adjusted() + 1 for number in numbers), default=0)
-        places = max([0, *map(places_of, numbers)])
-        places = max(places, PLACES_MAX) if whole <= DIGITS_MAX - PLACES_MAX else places
-        whole = max(whole, DIGITS_MAX - places)
-    return (
-        f"DECIMAL({whole + places:d}, {places:d})"
-        if whole + places <= DIGITS_MAX and places <= PLACES_MAX
-        else TEXT
-    )
+        whole, places = _digits_for_values(column.cells)
+    if whole + places > DIGITS_MAX or places > PLACES_MAX:
+        return TEXT
+    return f"DECIMAL({whole + places:d}, {places:d})"
+
+
+def _digits_for_values(cells: ColumnCells) -> tuple[int, int]:
+    """Return how many digits to have before and after the point. Spare digits are kept for later values."""
+    numbers: list[Decimal] = []
+    for cell in cells:
+        with suppress(ValueError):
+            numbers.append(number_of(cell))
+    whole = max((number.adjusted() + 1 for number in numbers), default=0)
+    places = max([0, *map(places_of, numbers)])
+    if whole <= DIGITS_MAX - PLACES_MAX:
+        places = max(places, PLACES_MAX)
+    return max(whole, DIGITS_MAX - places), places
 
 
 def _declared(column: NewColumn) -> str:
@@ -121,15 +129,21 @@ def declared_types(columns: Sequence[NewColumn], key: Sequence[str], collation: 
         if column.name in key and types[column.name] in (TEXT, "JSON", "LONGBLOB")
     ]
     wanted = {column.name: column.type.precision or KEY_CHARACTERS for column in unbounded}
-    # The characters that the unbounded columns share, at 4 bytes each. The shortest column is served first, so that
-    # the longer ones get what it does not need.
-    room = (INDEX_BYTES_MAX - FIXED_BYTES_MAX * (len(key) - len(unbounded))) // 4
-    for done, name in enumerate(sorted(wanted, key=wanted.__getitem__)):
-        length = max(1, min(wanted[name], room // (len(wanted) - done)))
-        room -= length
+    for name, length in _key_lengths(wanted, fixed_columns=len(key) - len(unbounded)).items():
         is_binary = types[name] == "LONGBLOB"
         types[name] = f"VARBINARY({length:d})" if is_binary else f"VARCHAR({length:d}) COLLATE {collation}"
     return list(types.values())
+
+
+def _key_lengths(wanted: dict[str, int], fixed_columns: int) -> dict[str, int]:
+    """Share an index among its text columns. The shortest is served first, so that the others get what it leaves."""
+    free_characters = (INDEX_BYTES_MAX - FIXED_BYTES_MAX * fixed_columns) // 4  # utf8mb4
+    lengths: dict[str, int] = {}
+    for name in sorted(wanted, key=lambda name: wanted[name]):
+        equal_share = free_characters // (len(wanted) - len(lengths))
+        lengths[name] = max(1, min(wanted[name], equal_share))
+        free_characters -= lengths[name]
+    return lengths
 
 
 def _integer(content: Any) -> int:
@@ -142,7 +156,8 @@ def _integer(content: Any) -> int:
 def _bits(width: int, content: Any) -> int:
     if isinstance(content, bytes):
         return int.from_bytes(content)
-    if not isinstance(content, str) or len(content) < 2 or content.strip("01"):
+    is_bit_string = isinstance(content, str) and len(content) > 1 and set(content) <= {"0", "1"}
+    if not is_bit_string:
         return _integer(content)
     if len(content) != width:
         raise ValueError(f"that has {width} bits, and this text is neither so many nor clearly a number")
@@ -156,24 +171,27 @@ def _year(content: Any) -> int:
 
 
 def _symbol(symbols: set[str], content: Any) -> str:
-    if (text := text_of_field(content)) not in symbols and text.strip().removeprefix("+").isdigit():
+    text = text_of_field(content)
+    if text not in symbols and text.strip().removeprefix("+").isdigit():
         raise ValueError("that has no such value, and the server would take the number for a position")
     return text
 
 
 def cells_converter(column: DataType, *, may_round: bool) -> Callable[[ColumnCells], ColumnCells]:
     """Implement `SqlDatabase.converter` for MySQL."""
-    name, _, rest = column.native.name.partition("(") if column.native else ("", "", "")
+    declared = column.native.name if column.native else ""
+    name, _, parameters = declared.partition("(")
+    convert: Callable[[Any], Any]
     if name in ("enum", "set"):
-        convert: Callable[[Any], Any] = partial(
-            _symbol, {symbol.replace("''", "'") for symbol in SYMBOL.findall(rest)}
-        )
-    elif name in ("bit", "year"):
-        convert = partial(_bits, int(rest.removesuffix(")"))) if name == "bit" else _year
+        symbols = {symbol.replace("''", "'") for symbol in SYMBOL.findall(parameters)}
+        convert = partial(_symbol, symbols)
+    elif name == "bit":
+        convert = partial(_bits, int(parameters.removesuffix(")")))
+    elif name == "year":
+        convert = _year
+    elif column.kind in INTEGER_BITS:
+        return column_converter(column, _integer)
     else:
-        is_integer = column.kind in INTEGER_BITS
-        return column_converter(
-            column, _integer if is_integer else cell_converter(column, may_round=may_round)
-        )
+        return column_converter(column, cell_converter(column, may_round=may_round))
     # The type "bytes" disables the fast path that lets cells pass unconverted.
     return column_converter(DataType("bytes"), convert)

@@ -89,7 +89,8 @@ def error_code(error: Exception) -> int:
 
 def sorted_error(error: pymysql.Error) -> RetriableError | FatalError:
     """Translate an error of PyMySQL into one that the worker acts on."""
-    text, code = " ".join(str(error).split()), error_code(error)
+    text = " ".join(str(error).split())
+    code = error_code(error)
     if code in BROKEN or isinstance(error, pymysql.InterfaceError):
         return ConnectionBroken(text)
     if code in DOUBTFUL:

@@ -5,38 +5,33 @@ row events after it refer to it by a table id. An XA transaction is logged in tw
 prepared, and its outcome later, under the same XID.
 """
 
-from base64 import b64decode, b64encode
 from collections import deque
-from collections.abc import Iterator, Mapping
-from typing import Any, NamedTuple
+from collections.abc import Mapping
+from typing import Any
 
 import attrs
 
 from rafka.connect.connectors.mysql import binlog
 from rafka.connect.connectors.mysql.binlog import BinlogEvent
 from rafka.connect.connectors.mysql.capture import MysqlCapture
-from rafka.connect.connectors.mysql.envelopes import SOURCE_TYPE, envelope_source
+from rafka.connect.connectors.mysql.envelopes import envelope_source
 from rafka.connect.connectors.mysql.gtids import Gtid, GtidSet
 from rafka.connect.connectors.mysql.rollbacks import RollbackFilter
+from rafka.connect.connectors.mysql.row_events import MappedTable, MappedTables, RowPair
 from rafka.connect.connectors.mysql.server import LogAnchor
-from rafka.connect.connectors.mysql.statements import TableName, effects_of
+from rafka.connect.connectors.mysql.statements import StatementEffects, TableName, effects_of
 from rafka.connect.connectors.mysql.table_maps import (
     ID_BYTES,
     ROW_EVENTS,
-    TableMap,
     UnreadableRows,
     mapped_name,
 )
-from rafka.connect.connectors.mysql.values import RowFinisher
+from rafka.connect.connectors.mysql.xa import PREPARED_BYTES_MAX, HeldEvents, StoredEvents, restored_events
 from rafka.connect.connectors.sql.changes import (
-    ChangeOp,
-    TableRecords,
-    TableRow,
     times_of,
 )
 from rafka.connect.connectors.sql.chunks import BATCH_BYTES, CELL_BYTES
 from rafka.connect.connectors.sql.gaps import gap_id
-from rafka.connect.connectors.sql.keys import key_form
 from rafka.connect.errors import FatalError, RejectedRecord
 from rafka.connect.older_releases import unfiltered_transactions
 from rafka.connect.records import ConnectRecord, SourceBatch
@@ -47,19 +42,8 @@ STANDALONE, PREPARED_XA = 1, 64
 """Flags of MariaDB's GTID event."""
 USES_TEMPORARY_TABLE = 4
 """A flag of a statement's event."""
-PREPARED_BYTES_MAX = 256 << 10
-LAYOUTS_MAX = 1000
-"""The most table layouts that are cached. The cache is cleared when it is full."""
 SEQUENCE_COLUMN = "next_not_cached_value"
 """MariaDB logs a sequence as a table that begins with it."""
-
-
-class _MappedTable(NamedTuple):
-    """A table as one TABLE_MAP event describes it, with everything needed to make records of its rows."""
-
-    map: TableMap
-    finisher: RowFinisher
-    records: TableRecords
 
 
 @attrs.define
@@ -69,12 +53,15 @@ class _Group:
     gtid: Gtid
     has_end: bool
     """Whether a COMMIT or a similar event will end it. Otherwise it consists of a single statement."""
-    held: list[BinlogEvent] | None
+    held: HeldEvents | None
     """For an XA transaction, the selected tables' events, held back until the outcome is known. Otherwise None."""
     xid: str = ""
-    held_bytes: int = 0
     seen: dict[str, int] = attrs.field(factory=dict)
     """The number of its changes so far, by table."""
+
+    @property
+    def has_changes(self) -> bool:
+        return bool(self.seen or (self.held and self.held.events))
 
 
 class BinlogDecoder:
@@ -94,21 +81,21 @@ class BinlogDecoder:
     def __init__(
         self, capture: MysqlCapture, done: GtidSet, anchor: LogAnchor, saved: Mapping[str, Any]
     ) -> None:
-        self._capture, self.done, self.anchor = capture, done, anchor
+        self._capture = capture
+        self.done = done
+        self.anchor = anchor
         self._partial = {gtid: dict(counts) for gtid, counts in saved.get("partial", {}).items()}
         self.unfiltered = unfiltered_transactions(saved)
-        self._prepared: dict[str, list[Any] | None] = dict(saved.get("prepared", {}))
+        self._prepared: dict[str, StoredEvents | None] = dict(saved.get("prepared", {}))
         self._ops = {OPERATIONS[operation] for operation in capture.settings.wanted}
         self._group: _Group | None = None
         self._waiting: deque[BinlogEvent] = deque()
         """The events of a committed XA transaction, which are processed before any more from the stream."""
         self._maps: dict[bytes, tuple[TableName, bytes] | None] = {}
         """The current transaction's TABLE_MAP events by table id; None for a table that is not selected."""
-        self._layouts: dict[bytes, _MappedTable] = {}
+        self._layouts = MappedTables(capture)
         self._file = ""
-        self._logged_by: tuple[int, ...] = ()
-        """The version of the server that wrote the current file. After an upgrade, that is not the running one."""
-        self._room = 0
+        self._remaining_bytes = 0
         """The bytes that the current batch may still take."""
 
     @property
@@ -130,14 +117,15 @@ class BinlogDecoder:
 
     def take(self, events: RollbackFilter, batch: SourceBatch, timeout_s: float) -> None:
         """Add records until the batch is full or deletes a table's rows, or the log is quiet or at a view's point."""
-        self._room, snapshots = BATCH_BYTES, self._capture.snapshots
-        while self._room > 0 and not batch.swept_tables:
+        self._remaining_bytes, snapshots = BATCH_BYTES, self._capture.snapshots
+        while self._remaining_bytes > 0 and not batch.swept_tables:
             event = self._waiting.popleft() if self._waiting else events.read(timeout_s)
             if event is None:
                 return
-            timeout_s, self._file = 0, events.stream.file
-            self._room -= len(event.body) + CELL_BYTES
-            self._take(event, batch)
+            timeout_s = 0
+            self._file = events.stream.file
+            self._remaining_bytes -= len(event.body) + CELL_BYTES
+            self._dispatch(event, batch)
             if self._group is None and snapshots.view and self.done.covers(snapshots.view.point):
                 return
 
@@ -145,41 +133,39 @@ class BinlogDecoder:
         """Handle a gap in the current transaction. All gaps of one transaction have the same id."""
         self._capture.gap(what, gap_id(*self.anchor), tables)
 
-    def _take(self, event: BinlogEvent, batch: SourceBatch) -> None:
+    def _dispatch(self, event: BinlogEvent, batch: SourceBatch) -> None:
         event_type = event.kind
         if event_type in ROW_EVENTS or event_type == binlog.PARTIAL_UPDATE:
             if mapped := self._maps[event.body[:ID_BYTES]]:
-                self._rows(event, *mapped, batch)
+                self._on_rows(event, *mapped, batch)
         elif event_type == binlog.TABLE_MAP:
-            self._map(event)
+            self._on_table_map(event)
         elif event_type in binlog.GTIDS:
             self._begin(event)
         elif event_type == binlog.XID:
             self._end()
         elif event_type in (binlog.QUERY, binlog.COMPRESSED_QUERY, binlog.LOAD_QUERY):
-            self._statement(event, batch)
+            self._on_statement(event, batch)
         elif event_type == binlog.XA_PREPARE:
-            self._prepare(event)
+            self._prepare_xa(event)
         elif event_type == binlog.FORMAT:
-            self._logged_by = binlog.server_version_of(event)
-            self._layouts.clear()
+            self._layouts.begin_file(event)
         elif event_type == binlog.ANONYMOUS_GTID:
             raise FatalError(
                 f"{self._file} has a transaction without a GTID: the server needs gtid_mode = 'ON'"
             )
         elif event_type not in binlog.WITHOUT_CHANGES and not event.flags & binlog.IGNORABLE:
-            what = "an incident, by which the server says that changes are missing"
-            self._gap(
-                f"{self._file} has {what if event_type == binlog.INCIDENT else f'an unknown event ({event_type})'}"
-            )
+            if event_type == binlog.INCIDENT:
+                self._gap(f"{self._file} has an incident, by which the server says that changes are missing")
+            else:
+                self._gap(f"{self._file} has an unknown event ({event_type})")
             if self._group and not self._group.has_end:
                 self._end()
 
     def _begin(self, event: BinlogEvent) -> None:
         flags = event.body[12] if event.kind == binlog.MARIADB_GTID else STANDALONE
-        self._group = _Group(
-            binlog.gtid_of(event), not flags & STANDALONE, [] if flags & PREPARED_XA else None
-        )
+        held = HeldEvents() if flags & PREPARED_XA else None
+        self._group = _Group(binlog.gtid_of(event), has_end=not flags & STANDALONE, held=held)
         self.anchor = LogAnchor(self._file, event.offset, event.fingerprint)
         self._maps.clear()
 
@@ -191,60 +177,64 @@ class BinlogDecoder:
             self._prepared.pop(self._group.xid, None)
         self._group = None
 
-    def _statement(self, event: BinlogEvent, batch: SourceBatch) -> None:
-        group, (database, text) = self._group, binlog.statement_of(event)
+    def _on_statement(self, event: BinlogEvent, batch: SourceBatch) -> None:
+        group = self._group
+        database, text = binlog.statement_of(event)
         assert group is not None
         if text == "BEGIN":
             group.has_end = True
         elif text.startswith("XA START"):
-            group.has_end, group.held = True, []
+            group.has_end = True
+            group.held = HeldEvents()
         elif text.startswith("XA END"):
             group.xid = text.split()[2]
         elif text.startswith(("XA COMMIT", "XA ROLLBACK")):
-            self._resolve(event, text.split()[2], is_committed=text.startswith("XA COMMIT"))
+            self._resolve_xa(event, text.split()[2], is_committed=text.startswith("XA COMMIT"))
         else:
-            if text.startswith("ROLLBACK") and (group.seen or group.held):
+            if text.startswith("ROLLBACK") and group.has_changes:
                 self._gap(
                     f"the transaction {group.gtid} has logged changes and then undone some,"
                     " as one does that also writes to a table without transactions"
                 )
             elif text != "COMMIT" and not text.startswith("SAVEPOINT"):
                 effects = effects_of(database, text, folds_case=self._capture.server.folds_case)
-                if event.flags & USES_TEMPORARY_TABLE and effects.cleared and not effects.is_creation:
-                    # The truncated table may be a temporary one of the same name, so only a snapshot can tell.
-                    effects = effects._replace(cleared=(), filled=effects.cleared)
-                statement = f"the transaction {group.gtid}"
-                if self._capture.may_write_selected(effects):
-                    self._gap(
-                        f"a session with another binlog_format than ROW has logged {statement} as a statement"
-                    )
-                # CREATE TABLE … SELECT is followed by its rows. If some were delivered, it has been handled before.
-                if not (effects.is_creation and str(group.gtid) in self._partial):
-                    self._capture.follow(effects, statement, batch)
-                self._layouts.clear()
+                self._follow_statement(event, effects, batch)
             if text in ("COMMIT", "ROLLBACK") or not group.has_end:
                 self._end()
 
-    def _prepare(self, event: BinlogEvent) -> None:
+    def _follow_statement(self, event: BinlogEvent, effects: StatementEffects, batch: SourceBatch) -> None:
+        """Handle a statement such as TRUNCATE or ALTER TABLE, which may change rows without logging them."""
+        group = self._group
+        assert group is not None
+        if event.flags & USES_TEMPORARY_TABLE and effects.cleared and not effects.is_creation:
+            # The truncated table may be a temporary one of the same name, so only a snapshot can tell.
+            effects = effects._replace(cleared=(), filled=effects.cleared)
+        statement = f"the transaction {group.gtid}"
+        if self._capture.may_write_selected(effects):
+            self._gap(f"a session with another binlog_format than ROW has logged {statement} as a statement")
+        # CREATE TABLE … SELECT is followed by its rows. If some were delivered, it has been handled before.
+        if not (effects.is_creation and str(group.gtid) in self._partial):
+            self._capture.follow(effects, statement, batch)
+        self._layouts.clear()
+
+    def _prepare_xa(self, event: BinlogEvent) -> None:
         group = self._group
         assert group is not None
         assert group.held is not None
-        # Each event is stored as JSON: the five fields of its header, and its body in base64.
-        events = [[*held_event[:5], b64encode(held_event.body).decode()] for held_event in group.held]
-        held = None if group.held_bytes > PREPARED_BYTES_MAX else events
+        held = group.held.stored()
         if event.body[0]:  # XA COMMIT … ONE PHASE
             group.held = None
-            self._commit(event, held)
+            self._replay_xa(event, held)
         else:
             self._prepared[group.xid] = held
             self._end()
 
-    def _resolve(self, event: BinlogEvent, xid: str, *, is_committed: bool) -> None:
+    def _resolve_xa(self, event: BinlogEvent, xid: str, *, is_committed: bool) -> None:
         assert self._group is not None
         self._group.xid = xid
-        self._commit(event, self._prepared.get(xid) if is_committed else [])
+        self._replay_xa(event, self._prepared.get(xid) if is_committed else [])
 
-    def _commit(self, event: BinlogEvent, held: list[Any] | None) -> None:
+    def _replay_xa(self, event: BinlogEvent, held: StoredEvents | None) -> None:
         """Replay a committed XA transaction's events at this point of the log. None means that they are unknown."""
         assert self._group is not None
         if held is None:
@@ -252,51 +242,39 @@ class BinlogDecoder:
                 f"the XA transaction that {self._group.gtid} commits was prepared before the source's position,"
                 f" or has more than {PREPARED_BYTES_MAX >> 10} KiB of changes"
             )
-        self._waiting.extend(
-            BinlogEvent._make([*held_event[:5], b64decode(held_event[5])]) for held_event in held or ()
-        )
+        else:
+            self._waiting.extend(restored_events(held))
         # A made-up XID (commit) event ends the transaction after the replayed events.
         self._waiting.append(event._replace(kind=binlog.XID))
 
-    def _hold(self, event: BinlogEvent) -> bool:
+    def _hold_if_xa(self, event: BinlogEvent) -> bool:
         """Keep an event if it belongs to an XA transaction; return whether it does."""
         group = self._group
         assert group is not None
         if group.held is not None:
-            group.held_bytes += len(event.body)
-            if group.held_bytes <= PREPARED_BYTES_MAX:
-                group.held.append(event)
+            group.held.add(event)
         return group.held is not None
 
-    def _map(self, event: BinlogEvent) -> None:
-        table, number = mapped_name(event.body)[:2], event.body[:ID_BYTES]
+    def _on_table_map(self, event: BinlogEvent) -> None:
+        table = mapped_name(event.body)[:2]
+        number = event.body[:ID_BYTES]
         self._maps[number] = None
         if event.body in self._layouts or self._capture.selects(table):
             self._maps[number] = (table, event.body)
-            self._hold(event)
+            self._hold_if_xa(event)
 
-    def _layout(self, table: TableName, body: bytes) -> _MappedTable:
-        if body not in self._layouts:
-            if len(self._layouts) >= LAYOUTS_MAX:
-                self._layouts.clear()
-            server, settings = self._capture.server, self._capture.settings
-            mapped = TableMap(body, server.dialect, server.hints(table), self._logged_by)
-            finisher = RowFinisher(mapped.columns, server.dialect.charsets, settings)
-            records = TableRecords(
-                self._capture.label(table), finisher.types, mapped.key, settings.format, SOURCE_TYPE
-            )
-            self._capture.logged_keys[table] = key_form(finisher.types, mapped.key)
-            self._layouts[body] = _MappedTable(mapped, finisher, records)
-        return self._layouts[body]
-
-    def _rows(self, event: BinlogEvent, table: TableName, body: bytes, batch: SourceBatch) -> None:
-        capture, group, op = self._capture, self._group, ROW_EVENTS.get(event.kind, "u")
+    def _on_rows(self, event: BinlogEvent, table: TableName, body: bytes, batch: SourceBatch) -> None:
+        capture = self._capture
+        group = self._group
+        op = ROW_EVENTS.get(event.kind, "u")
         assert group is not None
         due = capture.snapshots.due
-        if self._hold(event) or (op not in self._ops and table not in due):
+        if self._hold_if_xa(event):
+            return
+        if op not in self._ops and table not in due:
             return
         try:
-            layout = self._layout(table, body)
+            layout = self._layouts.get(table, body)
             images = list(layout.map.images(event))
         except UnreadableRows as error:
             self._gap(
@@ -305,49 +283,59 @@ class BinlogDecoder:
             return
         if layout.map.columns[0].name == SEQUENCE_COLUMN:
             return
-        if table in due and not layout.map.key and due[table].rows:
+        is_in_keyless_snapshot = table in due and not layout.map.key
+        if is_in_keyless_snapshot and due[table].rows:
             capture.snapshots.restart(table, "it has no key, and has changed meanwhile")
-        if op not in self._ops or (
-            table in due and not layout.map.key and capture.settings.format != "outbox"
-        ):
+        if op not in self._ops:
+            return
+        if is_in_keyless_snapshot and capture.settings.format != "outbox":
             return  # without a key, nothing would tell this change from the snapshot's row
-        self._room -= CELL_BYTES * len(images) * len(layout.map.columns)
-        self._changes(event, table, layout, list(_pairs(op, map(layout.finisher.row, images))), batch)
+        self._remaining_bytes -= CELL_BYTES * len(images) * len(layout.map.columns)
+        self._add_changes(event, table, layout, layout.row_pairs(op, images), batch)
 
-    def _changes(
+    def _add_changes(
         self,
         event: BinlogEvent,
         table: TableName,
-        layout: _MappedTable,
-        pairs: list[tuple[TableRow | None, TableRow | None]],
+        layout: MappedTable,
+        pairs: list[RowPair],
         batch: SourceBatch,
     ) -> None:
-        group, label, records = self._group, self._capture.label(table), layout.records
-        assert group is not None
-        delivered_counts, seen = self._partial.setdefault(str(group.gtid), {}), group.seen.get(label, 0)
-        # Skip the changes of this transaction that were committed before a restart.
-        first_new = max(0, delivered_counts.get(label, 0) - seen)
-        group.seen[label] = seen + len(pairs)
-        delivered_counts[label] = max(delivered_counts.get(label, 0), group.seen[label])
-        op, source = ROW_EVENTS[event.kind], {}
-        if self._capture.settings.format == "debezium":
-            source = envelope_source(self._capture.context.pipeline, table) | times_of(event.time_s * 10**9)
-            source |= {"snapshot": "false", "server_id": event.server_id, "gtid": str(group.gtid)}
-            source |= {"file": self._file, "pos": event.offset}
+        label = self._capture.label(table)
+        op = ROW_EVENTS[event.kind]
+        source = self._envelope_source(event, table)
+        first_new = self._count_changes(label, len(pairs))
         for number, (before, after) in enumerate(pairs[first_new:], first_new):
             for row in filter(None, (before, after)):
                 self._capture.snapshots.supersede(table, row)
-            row_source = source and source | {"row": number}
+            row_source = source | {"row": number} if source else {}
             try:
-                if before and after and records.key_of(before) != records.key_of(after):
-                    batch.records += records.of_change("d", before, None, row_source)
-                    batch.records += records.of_change("c", None, after, row_source)
-                else:
-                    batch.records += records.of_change(op, before, after, row_source)
+                batch.records += layout.records_of(op, before, after, row_source)
             except RejectedRecord as error:
                 batch.reject(ConnectRecord({"before": before, "after": after}, topic=label), str(error))
 
+    def _count_changes(self, label: str, count: int) -> int:
+        """Count an event's changes in the position. Return how many to skip, since they were delivered before."""
+        group = self._group
+        assert group is not None
+        delivered_by_table = self._partial.setdefault(str(group.gtid), {})
+        delivered = delivered_by_table.get(label, 0)
+        seen_before = group.seen.get(label, 0)
+        group.seen[label] = seen_before + count
+        delivered_by_table[label] = max(delivered, seen_before + count)
+        return max(0, delivered - seen_before)
 
-def _pairs(op: ChangeOp, rows: Iterator[TableRow]) -> Iterator[tuple[TableRow | None, TableRow | None]]:
-    for row in rows:
-        yield (None, row) if op == "c" else (row, next(rows) if op == "u" else None)
+    def _envelope_source(self, event: BinlogEvent, table: TableName) -> dict[str, Any]:
+        """Return the field `source` of Debezium's envelope, or nothing in the other formats."""
+        if self._capture.settings.format != "debezium":
+            return {}
+        assert self._group is not None
+        return {
+            **envelope_source(self._capture.context.pipeline, table),
+            **times_of(event.time_s * 10**9),
+            "snapshot": "false",
+            "server_id": event.server_id,
+            "gtid": str(self._group.gtid),
+            "file": self._file,
+            "pos": event.offset,
+        }

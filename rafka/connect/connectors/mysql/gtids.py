@@ -51,7 +51,8 @@ class MysqlGtids:
         first = last = gtid.number
         start = stop = bisect_left(ranges, first - 1, key=lambda interval: interval[1])
         while stop < len(ranges) and ranges[stop][0] <= gtid.number + 1:
-            first, last = min(first, ranges[stop][0]), max(last, ranges[stop][1])
+            first = min(first, ranges[stop][0])
+            last = max(last, ranges[stop][1])
             stop += 1
         ranges[start:stop] = [(first, last)]
 
@@ -64,7 +65,8 @@ class MysqlGtids:
 
     def packed(self) -> bytes:
         """Encode the set for COM_BINLOG_DUMP_GTID. The tagged format is used only if needed: older servers lack it."""
-        count, has_tags = len(self.ranges), any(":" in origin for origin in self.ranges)
+        count = len(self.ranges)
+        has_tags = any(":" in origin for origin in self.ranges)
         data = struct.pack("<Q", count << 8 | TAGGED_FORMAT if has_tags else count)
         for origin, ranges in sorted(self.ranges.items()):
             uuid, _, tag = origin.partition(":")

@@ -38,7 +38,8 @@ class MysqlLockGuard(LockGuard):
         )
 
     def _end_if_blocking(self) -> bool:
-        if (table := self.table) is None:
+        table = self.table
+        if table is None:
             return False
         try:
             self._connection.query(f"SELECT 1 FROM {quoted(*table)} LIMIT 0")

@@ -29,7 +29,8 @@ class RollbackFilter:
     """
 
     def __init__(self, stream: BinlogStream, unfiltered: Collection[str]) -> None:
-        self.stream, self._unfiltered = stream, unfiltered
+        self.stream = stream
+        self._unfiltered = unfiltered
         self._held = SpooledTemporaryFile(2 * BATCH_BYTES)  # noqa: SIM115 – `close` closes it
         self._savepoints: dict[str, int] = {}
         """The size that `_held` had at each savepoint of the current transaction."""

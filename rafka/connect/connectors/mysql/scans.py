@@ -37,7 +37,9 @@ SET time_zone = '+00:00', sql_mode = 'ALLOW_INVALID_DATES', character_set_result
 """
 LOCK_WAIT_S = 0.5
 """The longest that the application's writes queue behind a lock which itself waits."""
-LOCK_TIMEOUT, INTERRUPTED, DEFINITION_CHANGED = 1205, 1317, 1412
+LOCK_TIMEOUT = 1205
+INTERRUPTED = 1317
+DEFINITION_CHANGED = 1412
 ALL_ROWS = 2**63 - 1
 
 
@@ -56,9 +58,10 @@ class ScanPlace:
 MysqlChunk: TypeAlias = RowChunk[ScanPlace]
 
 
-def _selected(column: MysqlColumn) -> tuple[str, Callable[[bytes], Any] | None]:
+def _select_expression(column: MysqlColumn) -> tuple[str, Callable[[bytes], Any] | None]:
     """Return the SQL expression that selects a column losslessly, and the function that makes its raw form."""
-    name, kind = quoted(column.name), column.type
+    name = quoted(column.name)
+    kind = column.type
     if kind in INTEGER_BYTES or kind == "year":
         return name, int
     if kind == "bit":
@@ -74,11 +77,11 @@ def _selected(column: MysqlColumn) -> tuple[str, Callable[[bytes], Any] | None]:
     return name, bytes.decode if kind in ("date", "time", "datetime", "timestamp") else None
 
 
-def _ordered(column: MysqlColumn) -> str:
+def _key_expression(column: MysqlColumn) -> str:
     """Return the expression for a key's column that compares as the index does."""
     if column.type in ("enum", "set"):
         return f"CAST({quoted(column.name)} AS UNSIGNED)"
-    return quoted(column.name) if column.type in PACKED_BYTES else _selected(column)[0]
+    return quoted(column.name) if column.type in PACKED_BYTES else _select_expression(column)[0]
 
 
 def _literal(column: MysqlColumn, data: bytes) -> str:
@@ -92,10 +95,10 @@ def _literal(column: MysqlColumn, data: bytes) -> str:
     return data.decode() + ("e0" if needs_exponent else "")
 
 
-def _following(key: Sequence[MysqlColumn], after: Sequence[str]) -> str:
+def _after_key_condition(key: Sequence[MysqlColumn], after: Sequence[str]) -> str:
     """Return the condition for the rows after a key. It is spelled out, since a row comparison uses no index."""
-    name = _ordered(key[0]) if key[0].type == "set" else quoted(key[0].name)
-    rest = f" OR {name} = {after[0]} AND ({_following(key[1:], after[1:])})" if key[1:] else ""
+    name = _key_expression(key[0]) if key[0].type == "set" else quoted(key[0].name)
+    rest = f" OR {name} = {after[0]} AND ({_after_key_condition(key[1:], after[1:])})" if key[1:] else ""
     return f"{name} > {after[0]}{rest}"
 
 
@@ -106,11 +109,11 @@ def _query(
 
     A table without a key is read in storage order, which stays the same as long as the table does not change.
     """
-    columns = [_selected(column)[0] for column in table.columns] + list(map(_ordered, key))
+    columns = [_select_expression(column)[0] for column in table.columns] + list(map(_key_expression, key))
     query = f"SELECT {', '.join(columns)} FROM {quoted(*name)}"
     if not key:
         return f"{query} USE INDEX () LIMIT {progress.rows}, {limit}"
-    condition = _following(key, progress.after) if progress.after else "TRUE"
+    condition = _after_key_condition(key, progress.after) if progress.after else "TRUE"
     return (
         f"{query} WHERE {condition} ORDER BY {', '.join(quoted(column.name) for column in key)} LIMIT {limit}"
     )
@@ -136,7 +139,9 @@ class TableScanner:
     """A connection that reads tables, and the guard that ends it if the application has to wait for it."""
 
     def __init__(self, server: MysqlServer, settings: MysqlSourceSettings, context: ConnectorContext) -> None:
-        self._server, self._settings, self._context = server, settings, context
+        self._server = server
+        self._settings = settings
+        self._context = context
         self._bounds: dict[TableName, ChunkBounds] = {}
         self._connection = settings.connect(init_command=SESSION, use_unicode=False, conv={})
         self._run(f"SET {'max_statement_time' if server.is_mariadb else 'max_execution_time'} = 0")
@@ -175,7 +180,8 @@ class TableScanner:
         if self._server.is_mariadb:
             self._begin()
             status = {name.lower(): content for name, content in self._run(SNAPSHOT_STATUS)}
-            file, offset = status[b"binlog_snapshot_file"], status[b"binlog_snapshot_position"]
+            file = status[b"binlog_snapshot_file"]
+            offset = status[b"binlog_snapshot_position"]
             return self._server.gtids_before(file.decode(), int(offset))
         self._close_guard()
         with closing(self._settings.connect()) as locking:
@@ -235,11 +241,11 @@ class TableScanner:
 
     def _start_query(self, name: TableName, progress: ScanPlace, limit: int) -> "_RowQuery":
         guard = self._started_guard()
-        self._run(
-            f"SELECT 1 FROM {quoted(*name)} LIMIT 0"
-        )  # takes the metadata lock, which blocks ALTER TABLE
+        # This takes the metadata lock, which blocks ALTER TABLE.
+        self._run(f"SELECT 1 FROM {quoted(*name)} LIMIT 0")
         guard.table = name
-        table, label = self._server.describe(name), self._settings.selection.label(*name)
+        table = self._server.describe(name)
+        label = self._settings.selection.label(*name)
         if table is None:
             raise RetriableError(f"the table {label} has gone during its snapshot")
         if progress.rows and list(progress.key) != table.key:
@@ -269,11 +275,16 @@ class _RowQuery:
         finisher: RowFinisher,
         records: TableRecords,
     ) -> None:
-        self._cursor, self._name, self._table = cursor, name, table
-        self._finisher, self._records = finisher, records
+        self._cursor = cursor
+        self._name = name
+        self._table = table
+        self._finisher = finisher
+        self._records = records
         self._key = [column for key_name in table.key for column in table.columns if column.name == key_name]
         self._converters = [
-            (index, step) for index, column in enumerate(table.columns) if (step := _selected(column)[1])
+            (index, convert)
+            for index, column in enumerate(table.columns)
+            if (convert := _select_expression(column)[1])
         ]
         self._rows_read = 0
         self.size_bytes = 0
@@ -286,13 +297,14 @@ class _RowQuery:
     def next_chunk(self, rows_max: int) -> MysqlChunk:
         """Return the next rows. The table counts as complete if the result ends before the chunk is full."""
         rows: list[TableRow] = []
-        width, size_bytes = len(self._table.columns), 0
+        width = len(self._table.columns)
+        size_bytes = 0
         while size_bytes < BATCH_BYTES and len(rows) < rows_max and (texts := self._cursor.fetchone()):
             size_bytes += sum(map(len, filter(None, texts))) + CELL_BYTES * width
             raw = list(texts[:width])
-            for index, step in self._converters:
+            for index, convert in self._converters:
                 if raw[index] is not None:
-                    raw[index] = step(raw[index])
+                    raw[index] = convert(raw[index])
             rows.append(self._finisher.row(raw))
         self._rows_read, self.size_bytes = self._rows_read + len(rows), size_bytes
         after = None

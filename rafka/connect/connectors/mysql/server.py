@@ -121,9 +121,10 @@ class MysqlServer:
             raise FatalError(
                 f"the source needs MySQL 8.0.17 or MariaDB 10.5, not {self.variables['version']}"
             )
-        if misconfigured := [
+        misconfigured = [
             name for name, needed in NEEDED.items() if self.variables.get(name, needed) != needed
-        ]:
+        ]
+        if misconfigured:
             raise FatalError(
                 "the server needs " + ", ".join(f"{name} = '{NEEDED[name]}'" for name in misconfigured)
             )
@@ -187,7 +188,8 @@ class MysqlServer:
 
     def anchor(self) -> LogAnchor:
         """Return the beginning of the newest file, which also proves the right to read the log."""
-        if (anchor := self._anchor_at(file := max(self.files()), FIRST_OFFSET)) is None:
+        anchor = self._anchor_at(file := max(self.files()), FIRST_OFFSET)
+        if anchor is None:
             raise UnexplainedError(f"the server sends nothing of {file}")
         return anchor
 
@@ -300,7 +302,8 @@ class MysqlServer:
             if error_code(error) in NO_SUCH_TABLE:
                 return None
             raise
-        rows, documents = self.rows(COLUMNS, *table), set(map(_unquoted, JSON_CHECK.findall(definition)))
+        rows = self.rows(COLUMNS, *table)
+        documents = set(map(_unquoted, JSON_CHECK.findall(definition)))
         indexes: dict[str, list[str]] = {}
         for _, _, index, _, column, *_ in self.rows(f"SHOW INDEX FROM {quoted(*table)}"):
             indexes.setdefault(index, []).append(column)

@@ -100,7 +100,8 @@ def _joined(rows: Iterator[str], separator: str) -> Iterator[str]:
     for row in rows:
         if piece and size + len(row) > STATEMENT_CHARACTERS:
             yield separator.join(piece)
-            piece, size = [], 0
+            piece = []
+            size = 0
         piece.append(row)
         size += len(row) + len(separator)
     yield separator.join(piece)
@@ -145,7 +146,8 @@ class MysqlDatabase:
 
     def describe(self, name: str) -> TableShape | None:
         query = f"SELECT engine, table_comment FROM information_schema.tables {WHERE}"
-        if not (table := self.execute(query, [name]).fetchone()):
+        table = self.execute(query, [name]).fetchone()
+        if not table:
             return None
         engine, comment = table
         if engine in ("MyISAM", "MEMORY", "Aria", "CSV", "ARCHIVE"):
@@ -225,10 +227,8 @@ class MysqlDatabase:
     def write(self, action: RowAction, columns: Sequence[ColumnCells]) -> None:
         rows = zip(*map(self._literals, columns), strict=True)
         if action.is_deletion:
-            head, ending = (
-                f"DELETE FROM {quoted(action.table)} WHERE ({', '.join(map(quoted, action.key))}) IN (",
-                ")",
-            )
+            head = f"DELETE FROM {quoted(action.table)} WHERE ({', '.join(map(quoted, action.key))}) IN ("
+            ending = ")"
         else:
             head, ending = insertion(self, action)
             head += " VALUES"

@@ -44,7 +44,9 @@ class MysqlSnapshots(ChunkedSnapshots[TableName, ScanPlace, GtidSet]):
         saved: Sequence[Any],
         gone_rows: Mapping[str, str],
     ) -> None:
-        self._server, self._settings, self._context = server, settings, context
+        self._server = server
+        self._settings = settings
+        self._context = context
         super().__init__(
             {(schema, name): ScanPlace(*progress) for schema, name, *progress in saved}, gone_rows
         )
@@ -91,7 +93,8 @@ class MysqlSnapshots(ChunkedSnapshots[TableName, ScanPlace, GtidSet]):
     def _read_chunk(self, entry: TableName) -> MysqlChunk | None:
         if entry in self._keyless:
             return None
-        if (table := self._server.describe(entry)) is None:
+        table = self._server.describe(entry)
+        if table is None:
             self.cancel(entry)
         elif not table.key:
             self._keyless.add(entry)
@@ -115,9 +118,11 @@ class MysqlSnapshots(ChunkedSnapshots[TableName, ScanPlace, GtidSet]):
 
     def read_view(self, batch: SourceBatch) -> MysqlChunk:
         """Return the view's next chunk for a batch. The log must have been read exactly up to the view's point."""
-        view, table = self.view, next(iter(self.due))
+        view = self.view
+        table = next(iter(self.due))
         assert view is not None
-        if (chunk := next(view.chunks, None)) is None:
+        chunk = next(view.chunks, None)
+        if chunk is None:
             view.chunks = self._connected().scan(table, self.due[table])
             chunk = next(view.chunks)
         self.advance(table, chunk, batch)

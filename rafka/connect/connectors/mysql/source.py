@@ -9,6 +9,9 @@ written with every batch:
 - "table/…" has the definition of one table.
 - "selection" has the settings that chose the tables, by which newly selected tables are recognised.
 - "default_truncate" has the pipeline's default for the setting `truncate`.
+
+A "view" is a transaction that sees the tables as of a known point in the log. A snapshot is read from a view, or in
+chunks between the changes (`snapshots.py`). An "anchor" is one event of the log, by which that log is recognised.
 """
 
 import ssl
@@ -40,8 +43,11 @@ from rafka.connect.positions import position_in, split_position
 from rafka.connect.records import SourceBatch, SourcePositions
 from rafka.connect.settings import suggestion
 
-BINLOG, SNAPSHOTS, SELECTION = "binlog", "snapshots", "selection"
-GONE_ROWS, REQUESTS = "gone_rows", "requests"
+BINLOG = "binlog"
+SNAPSHOTS = "snapshots"
+SELECTION = "selection"
+GONE_ROWS = "gone_rows"
+REQUESTS = "requests"
 
 
 @contextmanager
@@ -108,7 +114,24 @@ class MysqlSource(SourceConnector):
         self._stored = dict(positions)
         self._heartbeat_at = 0.0
         earlier = TableSelection(*positions[SELECTION]) if SELECTION in positions else None
-        tables, capture, snapshots = self._connect(positions, earlier), self._capture, self._snapshots
+        tables = self._connect(positions, earlier)
+        self._schedule_snapshots(positions, tables, earlier)
+        has_position = BINLOG in positions
+        if has_position:
+            identity, saved = split_position(positions[BINLOG])
+            if self._resume(identity, saved):
+                return
+        self._start_at_present(is_first_start=not has_position)
+
+    def _schedule_snapshots(
+        self,
+        positions: SourcePositions,
+        tables: Mapping[TableName, MysqlTable],
+        earlier: TableSelection | None,
+    ) -> None:
+        """Request snapshots of the tables that the `earlier` selection lacks, and of those that the user asks for."""
+        capture = self._capture
+        snapshots = self._snapshots
         for name in [name for name in snapshots.due if not capture.selects(name)]:
             snapshots.cancel(name)
         capture.restore_definitions(positions, tables)
@@ -122,15 +145,16 @@ class MysqlSource(SourceConnector):
                 capture.read_again(name, tables[name])
             else:
                 snapshots.request(name)
-        if BINLOG in positions and self._resume(*split_position(positions[BINLOG])):
-            return
+
+    def _start_at_present(self, *, is_first_start: bool) -> None:
+        snapshots = self._snapshots
         self._check_retention()
         anchor = self._server.anchor()
-        if snapshots.due and BINLOG not in positions:
+        if snapshots.due and is_first_start:
             point = snapshots.open_view(list(snapshots.due)).point
         else:
             point = self._server.visible()
-        self._decoder = BinlogDecoder(capture, point, anchor, {})
+        self._decoder = BinlogDecoder(self._capture, point, anchor, {})
 
     def _requested_tables(
         self, tables: Mapping[TableName, MysqlTable], followed: Mapping[str, str]
@@ -149,13 +173,15 @@ class MysqlSource(SourceConnector):
 
     def _resume(self, identity: Mapping[str, Any], saved: Mapping[str, Any]) -> bool:
         """Resume from a stored position. Return False if there is a gap, so that the source starts at the present."""
-        server, capture, snapshots = self._server, self._capture, self._snapshots
-        is_same_server, anchor = identity["server"] == server.identity, LogAnchor(*identity["anchor"])
+        server = self._server
+        capture = self._capture
+        snapshots = self._snapshots
+        is_same_server = identity["server"] == server.identity
+        anchor = LogAnchor(*identity["anchor"])
         if not is_same_server:
-            for table in [
-                table for table, progress in snapshots.due.items() if progress.rows and not progress.key
-            ]:
-                snapshots.restart(table, "it has no key, and this is another server")
+            for table, progress in list(snapshots.due.items()):
+                if progress.rows and not progress.key:
+                    snapshots.restart(table, "it has no key, and this is another server")
         if reason := self._gap(identity, saved, anchor if is_same_server else None):
             capture.gap(reason, gap_id(saved["gtids"], *anchor))
             for table in list(snapshots.due):
@@ -169,7 +195,8 @@ class MysqlSource(SourceConnector):
 
     def _gap(self, identity: Mapping[str, Any], saved: Mapping[str, Any], anchor: LogAnchor | None) -> str:
         """Return why the log does not continue after the saved transactions, or "" if it does."""
-        server, gtids = self._server, saved["gtids"]
+        server = self._server
+        gtids = saved["gtids"]
         if identity["mariadb"] != server.is_mariadb or not all(
             server.executed().covers(server.gtids(gtid_text)) for gtid_text in (gtids, *saved["partial"])
         ):
@@ -196,7 +223,8 @@ class MysqlSource(SourceConnector):
 
     def _is_at_view(self) -> bool:
         """Open a view if the next snapshot needs one. Return whether the log is read exactly up to a view's point."""
-        decoder, snapshots = self._decoder, self._snapshots
+        decoder = self._decoder
+        snapshots = self._snapshots
         if snapshots.needs_view and decoder.is_between_transactions:
             view = snapshots.open_view([next(iter(snapshots.due))])
             if not view.point.covers(decoder.done):
@@ -224,7 +252,8 @@ class MysqlSource(SourceConnector):
 
     def _read_log_and_chunk(self, batch: SourceBatch, timeout_s: float) -> None:
         """Add the next changes to a batch, and the next chunk of a snapshot if the log has caught up with it."""
-        decoder, snapshots = self._decoder, self._snapshots
+        decoder = self._decoder
+        snapshots = self._snapshots
         if self._events is None:
             self._events = RollbackFilter(BinlogStream(self.settings), decoder.unfiltered)
             self._events.stream.start_after(decoder.done, self._server_id)
@@ -248,7 +277,9 @@ class MysqlSource(SourceConnector):
 
         If only the log position has moved, it is committed at most once per heartbeat.
         """
-        settings, server, anchor = self.settings, self._server, self._decoder.anchor
+        settings = self.settings
+        server = self._server
+        anchor = self._decoder.anchor
         identity = {"server": server.identity, "mariadb": server.is_mariadb, "anchor": list(anchor)}
         positions = {
             BINLOG: position_in(identity, self._decoder.saved()),
@@ -262,10 +293,10 @@ class MysqlSource(SourceConnector):
             name: position for name, position in positions.items() if position != self._stored.get(name)
         }
         batch.positions |= self._capture.changed_definitions()
-        is_due = batch.positions and (
-            batch.positions.keys() != {BINLOG} or time.monotonic() >= self._heartbeat_at
-        )
-        if not (batch.records or batch.rejected or batch.swept_tables or is_due):
+        has_changes = batch.records or batch.rejected or batch.swept_tables
+        has_other_positions = any(name != BINLOG for name in batch.positions)
+        is_heartbeat_due = BINLOG in batch.positions and time.monotonic() >= self._heartbeat_at
+        if not (has_changes or has_other_positions or is_heartbeat_due):
             return None
         self._stored |= batch.positions
         self._heartbeat_at = time.monotonic() + settings.heartbeat.total_seconds()
@@ -273,7 +304,8 @@ class MysqlSource(SourceConnector):
 
     @_translated_errors()
     def lag(self) -> Mapping[str, int]:
-        files, stream = self._server.files(), self._events.stream if self._events else None
+        files = self._server.files()
+        stream = self._events.stream if self._events else None
         if stream is None or stream.file not in files:
             return {}
         return {

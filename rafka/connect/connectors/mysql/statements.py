@@ -80,11 +80,9 @@ class _Words:
 
     def table(self, at: int) -> TableName:
         at = self.name_at(at)
-        return (
-            (self.names[at], self.names[at + 2])
-            if self.words[at + 1] == "."
-            else (self.database, self.names[at])
-        )
+        if self.words[at + 1] == ".":
+            return self.names[at], self.names[at + 2]
+        return self.database, self.names[at]
 
     def tables_after(self, *markers: str) -> list[TableName]:
         return [self.table(index + 1) for index, word in enumerate(self.words) if word in markers]
@@ -119,7 +117,9 @@ def effects_of(database: str, text: str, *, folds_case: bool) -> StatementEffect
     if verb == "DROP" and rest[0] in TABLE:
         return StatementEffects(emptied=statement.tables_after(*TABLE, ","))
     if verb == "RENAME" and rest[0] in TABLE:
-        return StatementEffects(statement.tables_after(*TABLE, ","), statement.tables_after("TO"))
+        return StatementEffects(
+            emptied=statement.tables_after(*TABLE, ","), filled=statement.tables_after("TO")
+        )
     if verb in ("CREATE", "DROP") and "INDEX" in rest[:4] and "ON" in rest and "TABLE" not in rest[:3]:
         # A unique index can be the key of a table that has no primary key.
         return StatementEffects(altered=statement.tables_after("ON")[:1])
@@ -145,7 +145,8 @@ def _written_databases(statement: _Words) -> frozenset[str]:
     word, as also if the statement may call a stored function, which can write anywhere.
     """
     words = statement.words
-    verb, start = words[0], 1
+    verb = words[0]
+    start = 1
     while words[start] in MODIFIERS or (verb, words[start]) == ("DELETE", "FROM"):
         start += 1
     end = start + (3 if words[start + 1] == "." else 1)
@@ -154,14 +155,20 @@ def _written_databases(statement: _Words) -> frozenset[str]:
         or (verb, words[end]) == ("UPDATE", "SET")
         or (verb == "DELETE" and words[end] in ("WHERE", "ORDER", "LIMIT", ""))
     )
-    may_call = any(
-        words[index + 1] == "(" and (words[index] not in NO_FUNCTIONS or words[index - 1] == ".")
-        for index in range(end, len(words) - 1)
-        if not words[index].startswith("'")
-    )
-    if has_one_target and not may_call:
+    if has_one_target and not _may_call_stored_function(words, end):
         return frozenset([statement.table(start)[0]])
     return frozenset([statement.database, *statement.names])
+
+
+def _may_call_stored_function(words: list[str], start: int) -> bool:
+    for index in range(start, len(words) - 1):
+        is_string = words[index].startswith("'")
+        if is_string or words[index + 1] != "(":
+            continue
+        is_qualified = words[index - 1] == "."
+        if is_qualified or words[index] not in NO_FUNCTIONS:
+            return True
+    return False
 
 
 def _altered(statement: _Words, table: TableName, others: list[TableName]) -> StatementEffects:
@@ -171,11 +178,11 @@ def _altered(statement: _Words, table: TableName, others: list[TableName]) -> St
             name_index = index + 2 if words[index + 1] in ("TO", "AS") else index + 1
             return StatementEffects(emptied=[table], filled=[statement.table(name_index)])
     if statement.has(["EXCHANGE"], "PARTITION"):
-        return StatementEffects([table, *others], [table, *others])
+        return StatementEffects(emptied=[table, *others], filled=[table, *others])
     if statement.has(["CONVERT"], "PARTITION"):
-        return StatementEffects([table], others, [table])
+        return StatementEffects(emptied=[table], filled=others, altered=[table])
     if statement.has(["CONVERT"], "TABLE"):
-        return StatementEffects(others, [table])
+        return StatementEffects(emptied=others, filled=[table])
     is_emptied = statement.has(["DROP", "TRUNCATE", "DISCARD"], "PARTITION") or statement.has(
         ["DISCARD"], "TABLESPACE"
     )
@@ -191,7 +198,8 @@ def _altered(statement: _Words, table: TableName, others: list[TableName]) -> St
 
 def _removed_columns(statement: _Words) -> frozenset[str]:
     """Return the names after DROP and RENAME COLUMN, and those that CHANGE replaces by others."""
-    words, names = statement.words, [name.lower() for name in statement.names]
+    words = statement.words
+    names = [name.lower() for name in statement.names]
     removed = set()
     for index, word in enumerate(words):
         if word not in ("DROP", "RENAME", "CHANGE"):

@@ -14,6 +14,7 @@ from functools import partial
 from typing import Any, NamedTuple
 
 from rafka.connect.connectors.mysql import cells
+from rafka.connect.connectors.mysql.binary_json import document
 from rafka.connect.connectors.mysql.binlog import PARTIAL_UPDATE, BinlogEvent, inflated, packed_integer
 from rafka.connect.connectors.mysql.values import (
     INTEGER_BYTES,
@@ -37,17 +38,26 @@ BINARY = {"char": "binary", "varchar": "varbinary", "text": "blob"}
 NUMERIC = {*INTEGER_BYTES, "float", "double", "decimal"}
 YEAR_HAS_SIGN_SINCE = (8, 0, 22)
 """The first version of MySQL that logs a sign bit for a YEAR column. MariaDB (10 and up) always logs one."""
-SIGNS, CHARSETS, NAMES, SETS, ENUMS, KEY, PREFIXED_KEY, SYMBOL_CHARSETS = 1, 2, 4, 5, 6, 8, 9, 10
-"""The type numbers of the optional metadata fields at the end of a TABLE_MAP event."""
+# The type numbers of the optional metadata fields at the end of a TABLE_MAP event.
+SIGNS = 1
+CHARSETS = 2
+NAMES = 4
+SETS = 5
+ENUMS = 6
+KEY = 8
+PREFIXED_KEY = 9
+SYMBOL_CHARSETS = 10
 OPS: tuple[ChangeOp, ...] = ("c", "u", "d")
 ROW_EVENTS = {first + index: op for first in (23, 30, 166, 169) for index, op in enumerate(OPS)}
 """The operation of each row event type. There are four families of three types: versions 1 and 2, and MariaDB's
 compressed form of each.
 """
-WITH_EXTRAS, FIRST_COMPRESSED = (30, 31, 32, 169, 170, 171), 166
-"""The row events of version 2, which have an extra data block; and the first type code of the compressed ones."""
-ID_BYTES, NAMES_OFFSET = 6, 8
-"""The size of the table id that begins an event, and of that id together with the flags after it."""
+WITH_EXTRAS = (30, 31, 32, 169, 170, 171)
+"""The row events of version 2, which have an extra data block."""
+FIRST_COMPRESSED = 166
+ID_BYTES = 6
+"""The size of the table id that begins an event. Two bytes of flags follow it."""
+NAMES_OFFSET = ID_BYTES + 2
 
 
 class UnreadableRows(Exception):
@@ -71,7 +81,8 @@ def mapped_name(body: bytes) -> tuple[str, str, int]:
 
 
 def _integers(data: bytes) -> list[int]:
-    numbers, position = [], 0
+    numbers = []
+    position = 0
     while position < len(data):
         number, position = packed_integer(data, position)
         numbers.append(number)
@@ -117,8 +128,70 @@ def _types(numbers: bytes, parameters: bytes) -> Iterator[tuple[str, bytes]]:
         if number not in TYPES:
             raise UnreadableRows(f"a column is compressed, or has an old or unknown type ({number})")
         name, size = TYPES[number]
-        type_parameters, parameters = parameters[:size], parameters[size:]
-        yield SYMBOLIC.get(type_parameters[0], name) if name == "char" else name, type_parameters
+        type_parameters = parameters[:size]
+        parameters = parameters[size:]
+        if name == "char":
+            name = SYMBOLIC.get(type_parameters[0], name)
+        yield name, type_parameters
+
+
+def _metadata_fields(body: bytes, position: int) -> dict[int, bytes]:
+    """Return the optional metadata at the end of a TABLE_MAP event, by the type number of each field."""
+    fields = {}
+    while position < len(body):
+        field_type = body[position]
+        fields[field_type], position = _string(body, position + 1)
+    return fields
+
+
+def _key_indices(fields: Mapping[int, bytes]) -> list[int]:
+    if fields.get(KEY):
+        return _integers(fields[KEY])
+    indices_and_prefix_lengths = _integers(fields.get(PREFIXED_KEY, b""))
+    return indices_and_prefix_lengths[::2]
+
+
+def _bits_highest_first(data: bytes) -> Iterator[bool]:
+    for byte in data:
+        for bit in reversed(range(8)):
+            yield bool(byte & (1 << bit))
+
+
+class _ColumnMetadata:
+    """Hands the optional metadata to the columns in order. A field has entries only for certain column types."""
+
+    def __init__(
+        self,
+        fields: Mapping[int, bytes],
+        column_count: int,
+        dialect: ServerDialect,
+        logged_by: tuple[int, ...],
+    ) -> None:
+        self._dialect = dialect
+        self._types_with_sign = NUMERIC | {"year"} if logged_by >= YEAR_HAS_SIGN_SINCE else NUMERIC
+        self._unsigned_flags = _bits_highest_first(fields.get(SIGNS, b""))
+        self._text_collations = _collations(fields, CHARSETS, column_count)
+        self._symbol_collations = _collations(fields, SYMBOL_CHARSETS, column_count)
+        self._symbols = {
+            "enum": _symbol_lists(fields.get(ENUMS, b"")),
+            "set": _symbol_lists(fields.get(SETS, b"")),
+        }
+
+    def next_column(
+        self, name: str, kind: str, parameters: bytes, hint: str
+    ) -> tuple[MysqlColumn, cells.CellReader]:
+        """Return the full description of the next column, and the reader of its values."""
+        dialect = self._dialect
+        if kind in self._symbols:
+            column = MysqlColumn(name, kind, charset=dialect.collations[next(self._symbol_collations)])
+            return _symbolic(column, parameters[1], next(self._symbols[kind]), dialect.charsets)
+        has_collation = kind in (*BINARY, "vector") or (kind == "geometry" and dialect.is_mariadb)
+        if has_collation:
+            column = MysqlColumn(name, kind, charset=dialect.collations[next(self._text_collations)])
+            return _counted(column, parameters, dialect.charsets, hint)
+        if kind in self._types_with_sign:
+            return _plain(MysqlColumn(name, kind, is_unsigned=next(self._unsigned_flags)), parameters)
+        return _plain(MysqlColumn(name, kind), parameters)
 
 
 class TableMap:
@@ -131,38 +204,21 @@ class TableMap:
     def __init__(
         self, body: bytes, dialect: ServerDialect, hints: Mapping[str, str], logged_by: tuple[int, ...]
     ) -> None:
-        numbers, position = _string(body, mapped_name(body)[2])
+        _, _, position = mapped_name(body)
+        type_codes, position = _string(body, position)
         parameters, position = _string(body, position)
-        # Skip the bitmap of nullable columns.
-        position += (len(numbers) + 7) // 8
-        fields = {}
-        while position < len(body):
-            fields[body[position]], end = _string(body, position + 1)
-            position = end
+        position += (len(type_codes) + 7) // 8  # the bitmap of nullable columns
+        fields = _metadata_fields(body, position)
         if NAMES not in fields:
             raise UnreadableRows("it was logged without binlog_row_metadata = FULL")
-        names = [name.decode() for name in _strings(fields[NAMES], 0, len(numbers))[0]]
-        key = _integers(fields.get(KEY, b"")) or _integers(fields.get(PREFIXED_KEY, b""))[::2]
-        self.key = [names[position] for position in key]
+        encoded_names, _ = _strings(fields[NAMES], 0, len(type_codes))
+        names = [name.decode() for name in encoded_names]
+        self.key = [names[index] for index in _key_indices(fields)]
         self.columns: list[MysqlColumn] = []
         self._readers: list[cells.CellReader] = []
-        # One bit for each numeric column, the highest bit first. A set bit means unsigned.
-        unsigned_flags = (bool(byte << bit & 128) for byte in fields.get(SIGNS, b"") for bit in range(8))
-        types_with_sign = NUMERIC | {"year"} if logged_by >= YEAR_HAS_SIGN_SINCE else NUMERIC
-        text_collations, symbol_collations = (
-            _collations(fields, field, len(names)) for field in (CHARSETS, SYMBOL_CHARSETS)
-        )
-        symbols = {"enum": _symbol_lists(fields.get(ENUMS, b"")), "set": _symbol_lists(fields.get(SETS, b""))}
-        for name, (kind, type_parameters) in zip(names, _types(numbers, parameters), strict=True):
-            column = MysqlColumn(name, kind, is_unsigned=kind in types_with_sign and next(unsigned_flags))
-            if kind in symbols:
-                column = column._replace(charset=dialect.collations[next(symbol_collations)])
-                column, reader = _symbolic(column, type_parameters[1], next(symbols[kind]), dialect.charsets)
-            elif kind in (*BINARY, "vector") or (kind == "geometry" and dialect.is_mariadb):
-                column = column._replace(charset=dialect.collations[next(text_collations)])
-                column, reader = _counted(column, type_parameters, dialect.charsets, hints.get(name, ""))
-            else:
-                column, reader = _plain(column, type_parameters)
+        metadata = _ColumnMetadata(fields, len(names), dialect, logged_by)
+        for name, (kind, type_parameters) in zip(names, _types(type_codes, parameters), strict=True):
+            column, reader = metadata.next_column(name, kind, type_parameters, hints.get(name, ""))
             self.columns.append(column)
             self._readers.append(reader)
 
@@ -170,18 +226,22 @@ class TableMap:
         """Yield an event's rows in raw form; for an update, each before and after. Raises UnreadableRows."""
         if event.kind == PARTIAL_UPDATE:
             raise UnreadableRows("it was logged with binlog_row_value_options = PARTIAL_JSON")
-        data, position, readers = event.body, NAMES_OFFSET, self._readers
+        data = event.body
+        position = NAMES_OFFSET
+        readers = self._readers
         if event.kind in WITH_EXTRAS:
             position += int.from_bytes(data[position : position + 2], "little")
         count, position = packed_integer(data, position)
-        bitmap_bytes, all_columns = (count + 7) // 8, (1 << len(readers)) - 1
+        bitmap_bytes = (count + 7) // 8
+        all_columns = (1 << len(readers)) - 1
         images_per_row = 2 if ROW_EVENTS[event.kind] == "u" else 1
         for _ in range(images_per_row):
             present, position = cells.integer(bitmap_bytes, False, data, position)
             if present & all_columns != all_columns:
                 raise UnreadableRows("it was logged without binlog_row_image = FULL")
         if event.kind >= FIRST_COMPRESSED:
-            data, position = inflated(data[position:]), 0
+            data = inflated(data[position:])
+            position = 0
         while position < len(data):
             nulls, position = cells.integer(bitmap_bytes, False, data, position)
             row = []
@@ -211,7 +271,8 @@ def _counted(
     """Return a text or binary column with its exact type and size, and the reader of its length-prefixed values."""
     kind = BINARY.get(column.type, column.type) if column.charset == "binary" else column.type
     if column.type not in ("char", "varchar"):
-        kind = hint if (kind, hint) == ("text", "json") else kind
+        if kind == "text" and hint == "json":
+            kind = "json"
         return column._replace(type=kind), partial(cells.counted, parameters[0])
     size = int.from_bytes(parameters, "little")
     if column.type == "char":
@@ -237,7 +298,7 @@ def _plain(column: MysqlColumn, parameters: bytes) -> tuple[MysqlColumn, cells.C
         case "float" | "double":
             return column, partial(cells.floating, struct.Struct("<" + column.type[0]))
         case "json" | "geometry":
-            return column, partial(cells.document if column.type == "json" else cells.counted, parameters[0])
+            return column, partial(document if column.type == "json" else cells.counted, parameters[0])
         case "date" | "year":
             return column, cells.date if column.type == "date" else cells.year
         case _:

@@ -43,7 +43,8 @@ KINDS: dict[str, TypeKind] = {
     "uuid": "uuid",
 }
 READABLE = {*KINDS, *INTEGER_BYTES, "bit", "decimal", "time", "datetime", "timestamp"}
-FLOAT, FLOAT_MAX = struct.Struct("<f"), 3.4028234663852886e38
+FLOAT = struct.Struct("<f")
+FLOAT_MAX = 3.4028234663852886e38
 Finish: TypeAlias = Callable[[Any], Any]
 
 
@@ -71,7 +72,8 @@ def _integer_type(bits: int) -> DataType:
 
 def data_type(column: MysqlColumn) -> DataType:
     """Return a column's type, which is the same from the catalogue and from the log."""
-    name, size = column.type, column.size
+    name = column.type
+    size = column.size
     declared = f"{name}({size})"
     if name in INTEGER_BYTES:
         bits = 8 * INTEGER_BYTES[name]
@@ -102,7 +104,8 @@ class CharacterSets:
     """
 
     def __init__(self, convert: Callable[[str, bytes], str], widths: Mapping[str, int]) -> None:
-        self._convert, self.widths = convert, widths
+        self._convert = convert
+        self.widths = widths
         self._tables: dict[str, str] = {}
 
     def decoder(self, charset: str) -> Callable[[bytes], str]:
@@ -184,7 +187,8 @@ class RowFinisher:
     def row(self, raw: Sequence[Any]) -> TableRow:
         row = dict(zip(self._names, raw, strict=True))
         for name, step in self._steps:
-            if (content := row[name]) is not None:
+            content = row[name]
+            if content is not None:
                 row[name] = step(content)
         for name in self._hidden:
             del row[name]
