@@ -119,5 +119,6 @@ class PublicationCheck:
             )
         if not publication.marks(table) and not (table.is_own and publication.is_own):
             raise FatalError(
-                f"permission denied to publish {table.label}: let its owner add it to the publication {publication.name}"
+                f"permission denied to publish {table.label}:"
+                f" let its owner add it to the publication {publication.name}"
             )
