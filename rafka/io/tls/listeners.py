@@ -23,7 +23,8 @@ from rafka.core.effects import Note
 from rafka.core.errors import ConfigError, RafkaError
 from rafka.core.tenant.names import RESERVED_USER, prefix_of
 from rafka.io.log_output import LogOutput
-from rafka.io.tls.stores import ListenerContexts, ListenerStores, watch
+from rafka.io.tls.listener_contexts import ListenerContexts
+from rafka.io.tls.stores import ListenerStores, watch
 from rafka.tls.names import subject_of
 from rafka.tls.stores import listener_properties
 
@@ -59,9 +60,9 @@ class TlsListener(ListenerStores):
             raise RafkaError(RESERVED_USER)
         return f"User:{name}"
 
-    def _loss(self, old: ListenerContexts, new: ListenerContexts) -> str:
+    def _refusal_to_replace(self, old: ListenerContexts, new: ListenerContexts) -> str:
         """Return why the reloaded certificates must not replace the old ones; "" if they may."""
-        if why := super()._loss(old, new):
+        if why := super()._refusal_to_replace(old, new):
             return why
         if (
             self._own_principal(old) in self._super_users
@@ -70,8 +71,8 @@ class TlsListener(ListenerStores):
             return "its principal is not in super.users, as that of the old certificate is"
         return ""
 
-    def _changes(self, old: ListenerContexts, new: ListenerContexts) -> Iterator[Note]:
-        yield from super()._changes(old, new)
+    def _change_warnings(self, old: ListenerContexts, new: ListenerContexts) -> Iterator[Note]:
+        yield from super()._change_warnings(old, new)
         if self._has_authorizer and (principal := self._own_principal(new)) != self._own_principal(old):
             yield self._note("warning", "certificate has another principal", principal=principal)
 

@@ -14,54 +14,23 @@ import math
 import ssl
 import threading
 from collections.abc import Callable, Iterable, Iterator, Sequence
-from typing import Final, NamedTuple
+from typing import Final
 
 from rafka.clocks import wall_s
-from rafka.core.config.security.tls import ALLOW_NAME_CHANGES, CLIENT_AUTH, CRL_LOCATION, HOST_CHECK
+from rafka.core.config.security.tls import CRL_LOCATION
 from rafka.core.effects import Note
 from rafka.core.errors import ConfigError
 from rafka.io.log_output import LogOutput
-from rafka.io.tls.server_name import keep_server_names
+from rafka.io.tls.listener_contexts import ContextBuilder, ListenerContexts, short_list
 from rafka.observe.tally import TlsCounters
-from rafka.tls.certificates import Certificate, hosts_in
-from rafka.tls.contexts import client_context, server_context
-from rafka.tls.failures import explain
+from rafka.tls.certificates import hosts_in
 from rafka.tls.names import name_text
 from rafka.tls.revocation import PeerChain, RevocationLists, id_of, peer_chain_of
-from rafka.tls.stores import StoreContent, Stores, authorities_of, read_store, read_stores
-from rafka.tls.trials import EXPIRED, CertificateTrial, failure_between, verify_code_of
-from rafka.tls.validity import Validity, validity_of
+from rafka.tls.stores import StoreContent, Stores, read_store, read_stores
 
 DAY_S: Final = 86_400
 CLOCK_SKEW_S: Final = 3600
 WARNING_DAYS: Final = 30
-SHOWN_MAX: Final = 5
-"""The most names in one line of the log."""
-
-
-class ListenerContexts(NamedTuple):
-    """The TLS contexts that were built from one reading of the stores."""
-
-    stores: Stores
-    server: ssl.SSLContext | None
-    client: ssl.SSLContext | None
-    validity: Validity | None
-    """The certificate's path and expiry; None if there is no certificate."""
-    trusted: list[Certificate]
-
-    @property
-    def path(self) -> list[Certificate]:
-        """The listener's own certificate and its issuers."""
-        return [] if self.validity is None else self.validity.path
-
-    @property
-    def authorities(self) -> list[Certificate]:
-        """The certificates that may have signed a revocation list."""
-        return [*self.trusted, *self.path[1:]]
-
-    def trusts(self, chain: PeerChain) -> bool:
-        """Whether the trust store has a certificate of a chain, or an issuer of one."""
-        return any(map(chain.relies_on, self.trusted))
 
 
 class ListenerStores:
@@ -78,10 +47,10 @@ class ListenerStores:
         self.name = name
         self.counters = TlsCounters()
         self.lists: RevocationLists | None = None
-        self._properties, self._hosts = properties, hosts
-        self._accepts, self._dials = accepts, dials
-        self._asks = properties.get(CLIENT_AUTH, "none").lower() != "none"
-        """Whether the listener asks clients for a certificate."""
+        self._properties = properties
+        self._accepts = accepts
+        self._dials = dials
+        self._builder = ContextBuilder(name, properties, hosts, accepts=accepts, dials=dials)
         self._seen: Stores | None = None
         """The contents of the stores at the previous check."""
         self._seen_lists: StoreContent | None = None
@@ -89,15 +58,15 @@ class ListenerStores:
         self._warn_at = self._warn_of_lists_at = 0.0
         self._once_trusted: set[str] = set()
         """The names of the authorities, and of their issuers, that an earlier version of the trust store had."""
-        self._first_end = math.inf
+        self._earliest_peer_expiry = math.inf
         """The earliest expiry among the chains that `refusal_of` has accepted since the last `recheck`."""
         self._must_recheck = False
-        self._use(self._contexts_of(read_stores(properties)))
-        self._findings = list(self._doubts_about_certificate())
+        self._use(self._builder.build(read_stores(properties)))
+        self._findings = list(self._certificate_warnings())
         """The warnings that were found at the start, which the first `check` logs."""
-        if properties.get(CRL_LOCATION) and (dials or self._asks):
+        if properties.get(CRL_LOCATION) and (dials or self._builder.asks_for_certificate):
             self._use_lists(self._lists_of(read_store(CRL_LOCATION, properties[CRL_LOCATION])))
-            self._findings += self._doubts_about_lists()
+            self._findings += self._list_warnings()
 
     def chain_of(self, session: ssl.SSLObject) -> PeerChain | None:
         """Return what `refusal_of` needs of a complete handshake. Raises RafkaError."""
@@ -112,19 +81,20 @@ class ListenerStores:
             return ""
         if why := self.lists.refusal_of(chain.ids):
             return why
-        issuers, serial = {certificate_id.issuer for certificate_id in chain.ids}, chain.ids[0].serial
+        issuers = {certificate_id.issuer for certificate_id in chain.ids}
+        serial = chain.ids[0].serial
         if chain.end < wall_s():
             return f"the certificate with serial {serial:X}, or its issuer, has expired"
         if issuers & self._once_trusted and not self.contexts.trusts(chain):
             return f"the authority of the certificate with serial {serial:X} is no longer trusted"
-        self._first_end = min(self._first_end, chain.end)
+        self._earliest_peer_expiry = min(self._earliest_peer_expiry, chain.end)
         return ""
 
     def recheck(self, now: float) -> bool:
         """Return whether `refusal_of` must be asked again for each open connection."""
-        if not self._must_recheck and now <= self._first_end:
+        if not self._must_recheck and now <= self._earliest_peer_expiry:
             return False
-        self._must_recheck, self._first_end = False, math.inf
+        self._must_recheck, self._earliest_peer_expiry = False, math.inf
         return True
 
     def check(self, now: float) -> Iterator[Note]:
@@ -162,7 +132,10 @@ class ListenerStores:
             else:
                 self._warn_at = now + DAY_S
                 yield self._note("error", "certificate has expired", **fields)
-        if self.lists is not None and now >= max(self._warn_of_lists_at, (first := self.lists.first_due).due):
+        if self.lists is None:
+            return
+        first = self.lists.first_due
+        if now >= max(self._warn_of_lists_at, first.due):
             self._warn_of_lists_at = now + DAY_S
             why = f"it still applies, but later revocations are unknown: renew {self.lists.store.shown}"
             yield self._note("error", "revocation list is overdue", authority=first.authority, why=why)
@@ -170,13 +143,17 @@ class ListenerStores:
     # ---- key and trust stores -----------------------------------------------------------------------
 
     def _reload_stores(self, now: float) -> Iterator[Note]:
-        stores, before, old = read_stores(self._properties), self._seen, self.contexts
+        stores = read_stores(self._properties)
+        before = self._seen
+        old = self.contexts
         self._seen = stores
         if stores == old.stores or stores != before:  # its writer may not have finished
             return
-        new = self._contexts_of(stores, valid_at=now)
-        if stores.chain is not None and new.path != old.path and (why := self._loss(old, new)):
-            raise stores.chain.error(why)
+        new = self._builder.build(stores, old, now)
+        if stores.chain is not None and new.path != old.path:
+            why = self._refusal_to_replace(old, new)
+            if why:
+                raise stores.chain.error(why)
         self._use(new)
         if self.lists is not None and new.trusted != old.trusted:
             self._once_trusted = self._once_trusted | {
@@ -184,96 +161,45 @@ class ListenerStores:
             }
             self._must_recheck = True
         yield self._note("info", "certificates reloaded")
-        yield from self._doubts_about_certificate()
-        yield from self._changes(old, new)
+        yield from self._certificate_warnings()
+        yield from self._change_warnings(old, new)
 
-    def _changes(self, old: ListenerContexts, new: ListenerContexts) -> Iterator[Note]:
+    def _change_warnings(self, old: ListenerContexts, new: ListenerContexts) -> Iterator[Note]:
         """Yield a warning if the new certificate lacks host names that the old one had."""
         if self._accepts and (lost := sorted(hosts_in(old.path[0]) - hosts_in(new.path[0]))):
-            yield self._note("warning", "certificate has lost names", names=_some(lost))
+            yield self._note("warning", "certificate has lost names", names=short_list(lost))
 
     def _use(self, contexts: ListenerContexts) -> None:
         self.contexts = contexts
         self.counters.expires_at = None if contexts.validity is None else contexts.validity.end
         self._warn_at = 0.0
 
-    def _contexts_of(self, stores: Stores, valid_at: float | None = None) -> ListenerContexts:
-        server = server_context(self._properties, stores) if self._accepts else None
-        client = client_context(self._properties, stores) if self._dials else None
-        validity = validity_of(stores, self._properties)
-        if server is not None:
-            keep_server_names(server)
-        if validity is not None and stores.chain is not None:
-            certificate = validity.path[0]
-            if (
-                valid_at is not None
-                and certificate != self.contexts.path[0]
-                and not certificate.start <= valid_at < certificate.end
-            ):
-                state = "has expired" if valid_at >= certificate.end else "is not valid yet"
-                raise stores.chain.error(f"the certificate {name_text(certificate.subject)} {state}")
-            if server is not None and client is not None and (failure := failure_between(client, server)):
-                why = f"nodes with these settings cannot connect to each other on {self.name}: {explain(failure)}"
-                raise stores.chain.error(why)
-        return ListenerContexts(stores, server, client, validity, authorities_of(stores, self._properties))
-
-    def _loss(self, old: ListenerContexts, new: ListenerContexts) -> str:
-        """Return why a peer that accepts the old certificate would reject the new one, or ""."""
-        if why := self._revocation_of(new):
-            return why
-        if not self._accepts:
-            failure = self._as_client(new) if self._asks and not self._as_client(old) else None
-            return f"other nodes would reject it on {self.name}: {explain(failure)}" if failure else ""
-        # Try the old and the new certificate in test handshakes. Only a failure that is new counts.
-        before, after = self._trial(old), self._trial(new)
-        if (failure := after.by_itself()) and not before.by_itself():
-            return f"clients would reject it: {explain(failure)}"
-        if verify_code_of(after.by_trust_store()) == EXPIRED and not before.by_trust_store():
-            return f"its issuer {name_text(min(new.path, key=lambda certificate: certificate.end).subject)} has expired"
-        needed = (
-            self._hosts if self._checks_host and self._properties.get(ALLOW_NAME_CHANGES) != "true" else ()
-        )
-        lost = [host for host in needed if before.names(host) and not after.names(host)]
-        return f"is not valid for {_some(lost)}, as the old certificate is" if lost else ""
+    def _refusal_to_replace(self, old: ListenerContexts, new: ListenerContexts) -> str:
+        """Return why the new certificate must not replace the old one, or ""."""
+        return self._revocation_of(new) or self._builder.new_rejection(old, new)
 
     def _revocation_of(self, contexts: ListenerContexts) -> str:
         return "" if self.lists is None else self.lists.refusal_of(map(id_of, contexts.path))
 
-    def _as_client(self, contexts: ListenerContexts) -> ssl.SSLError | None:
-        """Return why a listener with the same settings would reject the certificate from a client."""
-        client = client_context(self._properties, contexts.stores)
-        # The trial's server has the client's certificate in place of the real listener's, so it is not verified.
-        client.check_hostname = False
-        client.verify_mode = ssl.CERT_NONE
-        if contexts.stores.trust is None:
-            return None
-        return failure_between(client, server_context(self._properties, contexts.stores))
-
-    def _trial(self, contexts: ListenerContexts) -> CertificateTrial:
-        return CertificateTrial(self._properties, contexts.stores, contexts.path[0])
-
-    @property
-    def _checks_host(self) -> bool:
-        return self._properties.get(HOST_CHECK, "https").lower() == "https"
-
-    def _doubts_about_certificate(self) -> Iterator[Note]:
-        for issuer in () if self.contexts.validity is None else self.contexts.validity.outdated:
+    def _certificate_warnings(self) -> Iterator[Note]:
+        validity = self.contexts.validity
+        expired_issuers = () if validity is None else validity.outdated
+        for issuer in expired_issuers:
             why = "peers that need it reject the chain; others do without it"
             yield self._note(
                 "warning", "chain has an expired issuer", subject=name_text(issuer.subject), why=why
             )
-        if self._accepts and self._dials and self._checks_host and self._hosts:
-            trial = self._trial(self.contexts)
-            if missing := [host for host in self._hosts if not trial.names(host)]:
-                why = "other nodes cannot connect to this one under that name"
-                yield self._note("warning", "certificate lacks a host", host=_some(missing), why=why)
+        if missing := self._builder.missing_hosts(self.contexts):
+            why = "other nodes cannot connect to this one under that name"
+            yield self._note("warning", "certificate lacks a host", host=short_list(missing), why=why)
 
     # ---- revocation lists ---------------------------------------------------------------------------
 
     def _reload_lists(self) -> Iterator[Note]:
         if self.lists is None:
             return
-        store, before = read_store(CRL_LOCATION, self._properties[CRL_LOCATION]), self._seen_lists
+        store = read_store(CRL_LOCATION, self._properties[CRL_LOCATION])
+        before = self._seen_lists
         self._seen_lists = store
         is_current = store == self.lists.store and self.contexts.authorities == self.lists.authorities
         if is_current or store != before:
@@ -282,7 +208,7 @@ class ListenerStores:
         self._use_lists(lists)
         self._must_recheck = True
         yield self._note("info", "revocation lists reloaded", revoked=lists.count)
-        yield from self._doubts_about_lists()
+        yield from self._list_warnings()
 
     def _lists_of(self, store: StoreContent) -> RevocationLists:
         lists = RevocationLists(store, self.contexts.authorities, self.lists)
@@ -297,19 +223,22 @@ class ListenerStores:
         self.counters.lists_due_at = lists.first_due.due
         self._warn_of_lists_at = 0.0
 
-    def _doubts_about_lists(self) -> Iterator[Note]:
+    def _list_warnings(self) -> Iterator[Note]:
         assert self.lists is not None
         if unknown := [crl.authority for crl in self.lists.lists if not crl.is_verified]:
             why = "its authority is in neither store; it applies without a check of its signature"
-            yield self._note("warning", "revocation list not verified", authority=_some(unknown), why=why)
+            yield self._note(
+                "warning", "revocation list not verified", authority=short_list(unknown), why=why
+            )
         if kept := sorted({crl.authority for crl in self.lists.kept}):
             why = "the file no longer has it; the one in use applies until a restart"
-            yield self._note("warning", "revocation list is missing", authority=_some(kept), why=why)
-        if bare := [
-            name_text(authority.subject) for authority in self.lists.without_list(self.contexts.trusted)
-        ]:
+            yield self._note("warning", "revocation list is missing", authority=short_list(kept), why=why)
+        bare = [name_text(authority.subject) for authority in self.lists.without_list(self.contexts.trusted)]
+        if bare:
             why = "all its certificates are accepted"
-            yield self._note("warning", "authority has no revocation list", authority=_some(bare), why=why)
+            yield self._note(
+                "warning", "authority has no revocation list", authority=short_list(bare), why=why
+            )
         if why := self._revocation_of(self.contexts):
             yield self._note("error", "own certificate is revoked", why=why)
 
@@ -336,9 +265,3 @@ def watch(
             stopped.wait(interval_s)
 
     threading.Thread(target=run, name="rafka-tls-reload", daemon=True).start()
-
-
-def _some(names: Sequence[str]) -> str:
-    """Join up to SHOWN_MAX names for a log entry, and count the rest."""
-    shown = "; ".join(names[:SHOWN_MAX])
-    return f"{shown} and {len(names) - SHOWN_MAX} more" if len(names) > SHOWN_MAX else shown
