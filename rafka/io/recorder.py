@@ -19,6 +19,7 @@ A recording error never stops the broker: it ends the recording, with a log entr
 
 from collections.abc import Callable, Mapping
 from struct import Struct, pack
+from typing import Literal
 
 import attrs
 
@@ -60,21 +61,18 @@ from rafka.io.recording_files import (
     new_buffer,
     unusable,
 )
+from rafka.io.recording_schedule import OVERRUN, SegmentSchedule
 from rafka.io.recording_secrets import SecretDetector, key_path, load_key, needs_encryption, replayed_secrets
 
-OVERRUN = 2
-"""The space that is reserved for a segment, in multiples of its planned size."""
-REST = 50
-"""The minimum time between two freezes, in multiples of a freeze's duration, while the segment has space."""
-FROZEN_SHARE = 4
-"""The minimum size of a segment, in multiples of its frozen machine."""
-TRIES = 16
-"""Attempts to freeze per segment length."""
 ENCRYPTED = "recording encrypted"
 FLUSH_NS = 50_000_000
 TURNS = [Struct(f"<BqqI{count}I") for count in range(256)]
 """The layout of a turn entry, by its number of effects."""
 _number_data = NUMBER_DATA.pack
+_RecorderState = Literal["recording", "full", "restarting", "ended"]
+"""In two states, entries are discarded until the machine can be frozen: "full" if the segment has no more space, and
+"restarting" between the deletion of the plain segments and the first encrypted one.
+"""
 
 
 class RecordedEntropy:
@@ -120,34 +118,24 @@ class FlightRecorder:
         self._header = header
         self._notes = notes
         self._machine: Machine
-        self._take(new_buffer())
+        self._use_buffer(new_buffer())
         self._limit = min(BUFFER_BYTES * 3 // 4, files.segment_bytes // 2)
         """The buffer is flushed at this size."""
-        self._size = 0
-        """Bytes of the active segment handed to the writer."""
         self._lent: dict[ConnId, memoryview] = {}
         """The buffers that Fill effects have lent to the driver. Their contents are recorded when they are filled."""
         self._now = Now(MonoNs(0), WallMs(0))
         self._flush_at: MonoNs | None = None
-        self._span = files.segment_bytes
-        """The planned size of the active segment, without its frozen machine."""
-        self._try_at = self._span
-        """The segment size at which to make the next attempt to freeze the machine."""
-        self._rest_until = 0
-        """The monotonic time before which no freeze is attempted, unless the segment has used up its space."""
-        self._is_on = True
-        self._is_paused = False
+        self._schedule = SegmentSchedule(files.segment_bytes)
+        self._state: _RecorderState = "recording"
         self._detector: SecretDetector | None = None
-        self._has_segment = True
-        """False between the deletion of the plain segments and the first encrypted one."""
         files.begin(1, header_bytes(header), OVERRUN * files.segment_bytes)
         self._writer = SegmentWriter(files)
 
-    def _take(self, buffer: BlockBuffer) -> None:
+    def _use_buffer(self, buffer: BlockBuffer) -> None:
         """Switch to another buffer."""
-        self._room, self._tell = buffer, buffer.tell
+        self._buffer, self._tell = buffer, buffer.tell
         self._write: Callable[[Buffer], int] = buffer.write
-        self._quiet_at = 0
+        self._turn_end = 0
         """The buffer position after the last turn. If it is unchanged, no input has arrived since."""
 
     def around(self, machine: Machine, detector: SecretDetector | None = None) -> Machine:
@@ -167,16 +155,16 @@ class FlightRecorder:
             write(_number_data(RECEIVED, event.conn, len(data)))
             write(data)
         else:
-            self._other(event)
+            self._record_event(event)
         try:
             self._handle(event, now)
         except BaseException as error:
             self._raised(error, now)
             raise
 
-    def _other(self, event: Event) -> None:
+    def _record_event(self, event: Event) -> None:
         """Record an event other than Received."""
-        if not self._is_on:  # lent buffers are no longer tracked
+        if self._state == "ended":  # lent buffers are no longer tracked
             return
         code = ANSWERS.get(event.__class__)
         if code is not None:
@@ -194,7 +182,7 @@ class FlightRecorder:
         if self._tell() >= self._limit:  # a turn may have many large Filled or Loaded events
             self._flush()
             # No buffer position is -1, so this turn does not count as one without input.
-            self._quiet_at = -1
+            self._turn_end = -1
 
     def tick(self, now: Now) -> None:
         """Tick the machine."""
@@ -214,28 +202,29 @@ class FlightRecorder:
             self._raised(error, now)
             raise
         self.turn_number += 1
-        if not self._is_on:
+        if self._state == "ended":
             return effects
         special_effects: list[Effect] = []
         # A turn without input and effects does not start the timer of a flush.
-        is_quiet = not effects and self._tell() == self._quiet_at
+        is_quiet = not effects and self._tell() == self._turn_end
         checksums = digests(effects, special_effects)
         count = len(checksums)
         if count < len(TURNS):
             self._write(TURNS[count].pack(TURN, now.mono, now.wall, count, *checksums))
         else:
             self._write(TURN_HEAD.pack(TURN, now.mono, now.wall, count) + pack(f"<{count}I", *checksums))
-        self._quiet_at = self._tell()
+        self._turn_end = self._tell()
         if special_effects:
             self._track_effects(special_effects)
         flush_at = self._flush_at
-        if not is_quiet or self._quiet_at >= self._limit or (flush_at is not None and now.mono >= flush_at):
-            self._after(now.mono)
+        if not is_quiet or self._turn_end >= self._limit or (flush_at is not None and now.mono >= flush_at):
+            self._flush_and_roll_if_due(now.mono)
         return effects
 
     def deadline(self) -> MonoNs | None:
         """Return the machine's deadline, or the next flush if that is earlier."""
-        due, flush_at = self._machine.deadline(), self._flush_at
+        due = self._machine.deadline()
+        flush_at = self._flush_at
         if flush_at is None or (due is not None and due < flush_at):
             return due
         return flush_at
@@ -255,17 +244,17 @@ class FlightRecorder:
             elif isinstance(effect, Stop):
                 self._end()
 
-    def _after(self, mono: MonoNs) -> None:
+    def _flush_and_roll_if_due(self, mono: MonoNs) -> None:
         """Flush the buffer and roll the segment when they are due."""
-        if not self._is_on:
+        if self._state == "ended":
             return
-        if self._quiet_at >= self._limit:
+        if self._turn_end >= self._limit:
             self._flush()
         elif self._flush_at is None:
             self._flush_at = MonoNs(mono + FLUSH_NS)
         elif mono >= self._flush_at:
             self._flush()
-        if self._size >= self._try_at and (mono >= self._rest_until or self._size >= OVERRUN * self._span):
+        if self._schedule.is_freeze_due(mono):
             self._roll()
 
     def _put(self, entry: bytes) -> None:
@@ -275,15 +264,17 @@ class FlightRecorder:
     def _flush(self) -> None:
         """Hand the buffer to the writer, and switch to a free one."""
         self._flush_at = None
-        if self._detector is not None and self._is_on and self._detector.has_found():
+        if self._detector is not None and self._state != "ended" and self._detector.has_found():
             self._restart_encrypted(self._detector.key)
         buffered_bytes = self._tell()
-        if self._is_paused:
-            self._size += buffered_bytes  # still counted, to trigger the next attempt to freeze
-            self._room.seek(0)
-            self._quiet_at = 0
+        if self._state in ("full", "restarting"):
+            self._schedule.size_bytes += (
+                buffered_bytes  # still counted, to trigger the next attempt to freeze
+            )
+            self._buffer.seek(0)
+            self._turn_end = 0
             return
-        if not buffered_bytes or not self._is_on:
+        if not buffered_bytes or self._state == "ended":
             return
         if self._writer.failed is not None:
             self._disable()
@@ -291,15 +282,14 @@ class FlightRecorder:
             why = error.strerror or str(error)
             self._notes(Note("error", "recording ended", {"turn": self.turn_number, "why": why}))
             return
-        self._size += buffered_bytes + BLOCK.size
-        self._take(self._writer.block(self._room))
+        self._schedule.size_bytes += buffered_bytes + BLOCK.size
+        self._use_buffer(self._writer.block(self._buffer))
 
     def _restart_encrypted(self, key: str) -> None:
         """Delete the plain segments, and pause until the machine can be frozen."""
         self._detector = None
-        self._is_paused = True
-        self._has_segment = False
-        self._try_at = self._rest_until = 0
+        self._state = "restarting"
+        self._schedule.freeze_at_once()
         self._writer.finish()
         try:
             self._files.discard_life()
@@ -315,7 +305,7 @@ class FlightRecorder:
 
     def _disable(self) -> None:
         """Discard all further entries."""
-        self._is_on = False
+        self._state = "ended"
         self._write = _discard
         self._lent.clear()
 
@@ -325,7 +315,7 @@ class FlightRecorder:
         self._finish()
 
     def _end(self) -> None:
-        if self._is_on:
+        if self._state != "ended":
             self._write(bytes([ENDED]))
         self._finish()
 
@@ -339,24 +329,22 @@ class FlightRecorder:
 
     def _roll(self) -> None:
         """Begin a new segment with the frozen machine; later, if it cannot be frozen now."""
-        if not self._is_on:
-            return
         self._flush()
+        if self._state == "ended":
+            return
         began = read_clock().mono
         try:
             frozen = freeze(self._machine, self.entropy)
         except FreezeError as reason:
-            self._try_at = self._size + (self._span // TRIES if self._has_segment else 1)
-            if self._size >= self._files.bytes_max * 3 // 4 and not self._is_paused:
-                self._is_paused = True
+            self._schedule.freeze_failed(is_urgent=self._state == "restarting")
+            if self._state == "recording" and self._schedule.size_bytes >= self._files.bytes_max * 3 // 4:
+                self._state = "full"
                 self._notes(
                     Note("warning", "recording paused", {"turn": self.turn_number, "why": str(reason)})
                 )
             return
-        self._is_paused = False
-        self._has_segment = True
-        ended = read_clock().mono
-        self._rest_until = ended + REST * (ended - began)
+        self._state = "recording"
+        reserved_bytes = self._schedule.begin_segment(len(frozen), began, read_clock().mono)
         header = self._header = attrs.evolve(  # type: ignore[misc]  # a value is an attrs class
             self._header,
             segment=self._header.segment + 1,
@@ -364,14 +352,10 @@ class FlightRecorder:
             frozen=True,
             wall_ms=self._now.wall,
         )
-        span = max(self._files.segment_bytes, FROZEN_SHARE * len(frozen))
-        self._writer.begin(header.segment, header_bytes(header), OVERRUN * span + len(frozen))
-        self._size = 0
-        self._span = span
-        self._try_at = len(frozen) + span
+        self._writer.begin(header.segment, header_bytes(header), reserved_bytes)
         self._write(_number_data(FROZEN, self.turn_number, len(frozen)))
         self._write(frozen)
-        self._quiet_at = self._tell()
+        self._turn_end = self._tell()
 
 
 def begin(

@@ -6,6 +6,7 @@ from rafka.core.config.settings import Settings
 from rafka.core.node.node import Node
 from rafka.io.broker import serving
 from rafka.io.recorder import FlightRecorder, begin
+from rafka.io.recording_schedule import SegmentSchedule
 from rafka.net.compression import Compression
 from rafka.sim.knobs import Knobs
 from rafka.sim.profile import profile_of
@@ -39,7 +40,8 @@ def record(
         recorder.__class__ = Recorded
         recorder._files.bytes_max = bytes_max
         if segment_bytes:
-            recorder._span = recorder._try_at = recorder._files.segment_bytes = segment_bytes
+            recorder._files.segment_bytes = segment_bytes
+            recorder._schedule = SegmentSchedule(segment_bytes)
         recorders.append(recorder)
         settings = Settings.from_pairs(pairs)
         recorder.around(serving(Node(settings, IDENTITY, recorder.entropy, Compression()), settings))
@@ -59,7 +61,7 @@ def record(
 def leave(recorder):
     """Leave a recording as a killed process does: with the data written so far and no end marker."""
     recorder._flush()
-    recorder._is_on = False
+    recorder._state = "ended"
     recorder.close()
 
 

@@ -6,6 +6,7 @@ import pytest
 from rafka.core.config.settings import Settings
 from rafka.core.recording.frozen import freeze
 from rafka.io import recorder as recording
+from rafka.io.recording_schedule import SegmentSchedule
 from rafka.net.server import Server
 from rafka.sim.profile import profile_of, with_nodes
 from rafka.sim.replay.replayer import Chain
@@ -47,7 +48,8 @@ def test_a_node_of_a_cluster_is_written_down_and_goes_on_from_there(tmp_path, mo
             settings = Settings.from_pairs({})
             one = recording.begin(str(directory), 64 << 20, ABOUT, settings, IDENTITY, entropy, print)
             one.__class__ = Member
-            one._span = one._try_at = one._files.segment_bytes = SEGMENT
+            one._files.segment_bytes = SEGMENT
+            one._schedule = SegmentSchedule(SEGMENT)
             lives.append(one)
             return one.around(boot(one.entropy, now))
 

@@ -11,8 +11,8 @@ from hypothesis import strategies as st
 
 from rafka.core.recording.format import SUFFIX, RecordingHeader, header_bytes, read_header, stream_of
 from rafka.io import recording_files
-from rafka.io.recorder import OVERRUN
 from rafka.io.recording_files import SegmentFiles
+from rafka.io.recording_schedule import OVERRUN
 
 BYTES_MAX = 1 << 20
 
