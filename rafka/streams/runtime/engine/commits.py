@@ -16,9 +16,10 @@ from rafka.client.outputs import Pending
 from rafka.client.script import Sleep, Steps
 from rafka.core.time_units import MS
 from rafka.core.types import MonoNs, Now
+from rafka.streams.runtime.engine.environment import TaskEnvironment
 from rafka.streams.runtime.engine.membership import StreamsMembership
 from rafka.streams.runtime.engine.recovery import RecoveryState
-from rafka.streams.runtime.engine.replica import TaskEnvironment, TaskReplica
+from rafka.streams.runtime.engine.replica import TaskReplica
 from rafka.streams.runtime.engine.storage import Changes, StateUpdate
 from rafka.streams.runtime.engine.tasks import AssignedTasks
 from rafka.streams.runtime.engine.transactions import (

@@ -45,6 +45,7 @@ from rafka.streams.plan import TopologyPlan
 from rafka.streams.runtime.engine.alignment import TaskAlignment
 from rafka.streams.runtime.engine.commits import CommitPhase, TaskCommitter
 from rafka.streams.runtime.engine.drops import DropLog
+from rafka.streams.runtime.engine.environment import TaskEnvironment, TaskFactory
 from rafka.streams.runtime.engine.errors import TopologyChanged
 from rafka.streams.runtime.engine.feeds import FeedFetcher
 from rafka.streams.runtime.engine.global_copies import GlobalCopies
@@ -52,7 +53,7 @@ from rafka.streams.runtime.engine.housekeeping import StreamsHousekeeping
 from rafka.streams.runtime.engine.membership import REBALANCE_TIMEOUT_MS, StreamsMembership, join_request
 from rafka.streams.runtime.engine.pacing import SLOW_NS, TurnPacing
 from rafka.streams.runtime.engine.recovery import RecoveryState
-from rafka.streams.runtime.engine.replica import TaskEnvironment, TaskFactory, TaskReplica
+from rafka.streams.runtime.engine.replica import TaskReplica
 from rafka.streams.runtime.engine.settings import StreamsSettings
 from rafka.streams.runtime.engine.storage import StateStorage
 from rafka.streams.runtime.engine.tasks import AssignedTasks

@@ -14,8 +14,9 @@ from rafka.core.time_units import MS
 from rafka.core.types import MonoNs, Now
 from rafka.streams.calls.queue import CallQueue, PendingCall
 from rafka.streams.plan import TopologyPlan
+from rafka.streams.runtime.engine.environment import TaskEnvironment
 from rafka.streams.runtime.engine.membership import StreamsMembership
-from rafka.streams.runtime.engine.replica import TaskEnvironment, TaskReplica
+from rafka.streams.runtime.engine.replica import TaskReplica
 from rafka.streams.runtime.engine.restoration import StoreRestoration
 
 STANDBY_WRITE_MS: Final = 1_000
@@ -119,7 +120,7 @@ class AssignedTasks:
             self._scripts.stop(replica.opening, Closed("the task was closed"))
         if replica.task is not None:
             self._cancelled_calls += self.calls.drop(replica.task.inbox)
-        for restoration in replica.restorations:
+        for restoration in replica.loader.restorations:
             restoration.write()
 
     def discard_all(self) -> None:
@@ -168,7 +169,7 @@ class AssignedTasks:
 
     def _restorations(self, *, is_active: bool) -> list[StoreRestoration]:
         replicas = [replica for replica in self.replicas.values() if replica.is_active == is_active]
-        return [restoration for replica in replicas for restoration in replica.restorations]
+        return [restoration for replica in replicas for restoration in replica.loader.restorations]
 
     def stored_offsets(self) -> dict[TaskId, int]:
         """Return the sum of the changelog offsets on this disk for each task, which the group's assignor considers."""

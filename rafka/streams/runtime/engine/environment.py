@@ -1,0 +1,34 @@
+"""What the tasks of one engine share."""
+
+from collections.abc import Callable, Mapping
+
+import attrs
+
+from rafka.client.group.coordinator import CoordinatorClient
+from rafka.core.record.compression import Codecs
+from rafka.streams.plan import SubtopologyPlan
+from rafka.streams.runtime.engine.global_copies import GlobalCopies
+from rafka.streams.runtime.engine.settings import StreamsSettings
+from rafka.streams.runtime.engine.storage import (
+    StateStorage,
+)
+from rafka.streams.stores import ByteStore
+from rafka.streams.task import StreamTask
+
+TaskFactory = Callable[[SubtopologyPlan, int, Mapping[str, ByteStore], Mapping[str, int]], StreamTask]
+
+
+@attrs.frozen
+class TaskEnvironment:
+    """The objects that all tasks of an engine share."""
+
+    group: CoordinatorClient
+    storage: StateStorage
+    codecs: Codecs
+    new_task: TaskFactory
+    note: Callable[[str], None]
+    """Called with each message for the log."""
+    settings: StreamsSettings
+    global_copies: GlobalCopies
+    report_gap: Callable[[str], None]
+    """Called with a message if records were lost or are processed again, as after a restore or a failover."""
