@@ -30,7 +30,6 @@ from rafka.core.api.broker_heartbeat_response import BrokerHeartbeatResponse
 from rafka.core.api.broker_registration_request import BrokerRegistrationRequest, Feature
 from rafka.core.api.broker_registration_request import Listener as Endpoint
 from rafka.core.api.broker_registration_response import BrokerRegistrationResponse
-from rafka.core.backoff import Backoff
 from rafka.core.config.settings import Listener, Settings
 from rafka.core.errors import ErrorCode, code_of
 from rafka.core.events import Answered, PeerEvent
@@ -40,13 +39,12 @@ from rafka.core.metadata.configs.encryption import registered_features
 from rafka.core.metadata.nodes.heartbeats import DiskState
 from rafka.core.node import channels
 from rafka.core.node.cluster.clock_skew import ClusterClock
+from rafka.core.node.cluster.request_schedule import RequestSchedule
 from rafka.core.node.reporter import ControllerLocator
-from rafka.core.shape import mutable, value
+from rafka.core.shape import field, mutable, value
 from rafka.core.time_units import MS
 from rafka.core.types import MonoNs, Now, Token, Uuid
 
-PAUSE_MS_MIN: Final = channels.HEARTBEAT.backoff_ms
-"""The first backoff after a failure. It doubles up to the heartbeat interval."""
 SOON_MS: Final = 50
 """The poll interval while the broker waits for a controller, for metadata, or for permission to shut down."""
 NO_CONTROLLER: Final = (
@@ -181,25 +179,21 @@ class BrokerLifecycle:
     """Data directories that take no new partitions; None omits the field from heartbeats."""
     disk_state: DiskState = DiskState.WORKING
     """What heartbeats say about the broker's disk."""
-    _wants_in: bool = False
+    _wants_unfence: bool = False
     """Whether heartbeats ask the controller to unfence the broker."""
     _is_registered: bool = False
     """Whether the epoch is believed to be current. If not, the broker registers instead of sending heartbeats."""
-    _asked: Token | None = None
+    _in_flight: Token | None = None
     """The token of the request in flight, if any."""
-    _due: MonoNs = MonoNs(0)
-    """When the next request is to be sent."""
-    _not_before: MonoNs = MonoNs(0)
-    """The end of the backoff after a failure."""
-    _failures: int = 0
-    _until: MonoNs = MonoNs(0)
+    _schedule: RequestSchedule = field(factory=RequestSchedule)
+    _state_deadline: MonoNs = MonoNs(0)
     """The deadline of the registration, or of the controlled shutdown."""
-    _heard_by: MonoNs = MonoNs(0)
+    _response_deadline: MonoNs = MonoNs(0)
     """The deadline for the next successful response during a controlled shutdown."""
-    _complains_at: MonoNs = MonoNs(0)
+    _next_warning_ns: MonoNs = MonoNs(0)
     """When to warn that no controller is known."""
     _last_refusal: ErrorCode = ErrorCode.NONE
-    _hurries: bool = False
+    _has_unsent_change: bool = False
     """Whether the broker's state has changed since the request in flight was sent."""
     log_ends: Callable[[], list[LogEnd]] | None = None
     """Returns the ends of the logs whose partitions have no leader."""
@@ -210,14 +204,14 @@ class BrokerLifecycle:
         """Register."""
         assert self.state is LifecycleState.INITIAL
         self._enter(LifecycleState.REGISTERING)
-        self._until = _after(now, self.times.registration_ms)
-        self._complains_at = _after(now, self.times.request_ms)
-        self._due = now.mono
+        self._state_deadline = _after(now, self.times.registration_ms)
+        self._next_warning_ns = _after(now, self.times.request_ms)
+        self._schedule.send_after(0, now)
         self.tick(now)
 
     def request_unfence(self, now: Now) -> None:
         """Ask to be unfenced from now on: the node has opened its logs and follows the metadata."""
-        self._wants_in = True
+        self._wants_unfence = True
         self.heartbeat_now(now)
 
     def cordon(self, directories: list[Uuid] | None, now: Now) -> None:
@@ -240,13 +234,13 @@ class BrokerLifecycle:
 
     def heartbeat_now(self, now: Now) -> None:
         """Send the next heartbeat at once, or as soon as the request in flight completes."""
-        self._hurries = True
+        self._has_unsent_change = True
         if self.state in (
             LifecycleState.STARTING,
             LifecycleState.RUNNING,
             LifecycleState.PENDING_CONTROLLED_SHUTDOWN,
         ):
-            self._due = self._at_once(now)
+            self._schedule.send_soon(now)
         if not self._is_inactive:
             self._arm()
 
@@ -259,8 +253,8 @@ class BrokerLifecycle:
         if self.state in (LifecycleState.STARTING, LifecycleState.RUNNING) and self.times.controlled:
             has_led = self.state is LifecycleState.RUNNING
             self._enter(LifecycleState.PENDING_CONTROLLED_SHUTDOWN)
-            self._until = _after(now, self.times.shutdown_ms if has_led else self.times.request_ms)
-            self._heard_by = _after(now, self.times.request_ms)
+            self._state_deadline = _after(now, self.times.shutdown_ms if has_led else self.times.request_ms)
+            self._response_deadline = _after(now, self.times.request_ms)
             self.heartbeat_now(now)
         elif self.state is not LifecycleState.SHUTTING_DOWN:
             self._end()
@@ -281,7 +275,7 @@ class BrokerLifecycle:
         """Send the request that is due, and set the alarm for the next."""
         if self._is_inactive or self._shutdown_timed_out(now):
             return
-        if self._asked is None and now.mono >= self._due:
+        if self._in_flight is None and now.mono >= self._schedule.due_ns:
             self._send(now)
         self._arm()
 
@@ -292,9 +286,9 @@ class BrokerLifecycle:
 
     def _shutdown_timed_out(self, now: Now) -> bool:
         """End a controlled shutdown that has timed out. Return whether it did."""
-        if self.state is not LifecycleState.PENDING_CONTROLLED_SHUTDOWN or now.mono < min(
-            self._until, self._heard_by
-        ):
+        if self.state is not LifecycleState.PENDING_CONTROLLED_SHUTDOWN:
+            return False
+        if now.mono < min(self._state_deadline, self._response_deadline):
             return False
         self.out.note("warning", "controlled shutdown given up", node=self.registration.broker_id)
         self._end()
@@ -303,18 +297,18 @@ class BrokerLifecycle:
     def _send(self, now: Now) -> None:
         address = self.controllers.address()
         if address is None:
-            self._due = self._not_before = _after(now, SOON_MS)
+            self._schedule.hold_for(SOON_MS, now)
             self._warn_no_controller(now)
             return
-        self._hurries = False
+        self._has_unsent_change = False
         is_leaving = self.state is LifecycleState.PENDING_CONTROLLED_SHUTDOWN
         request = self._heartbeat() if self._is_registered or is_leaving else self.registration
-        self._asked = channels.HEARTBEAT.send(self.out, self, address, request, self.times.request_ms)
+        self._in_flight = channels.HEARTBEAT.send(self.out, self, address, request, self.times.request_ms)
 
     def _warn_no_controller(self, now: Now) -> None:
         """Warn periodically that no controller is known, which blocks start-up and all metadata changes."""
-        if self.state is not LifecycleState.PENDING_CONTROLLED_SHUTDOWN and now.mono >= self._complains_at:
-            self._complains_at = _after(now, self.times.registration_ms)
+        if self.state is not LifecycleState.PENDING_CONTROLLED_SHUTDOWN and now.mono >= self._next_warning_ns:
+            self._next_warning_ns = _after(now, self.times.registration_ms)
             self.out.note(
                 "warning", "no controller found", reason=NO_CONTROLLER, node=self.registration.broker_id
             )
@@ -324,7 +318,7 @@ class BrokerLifecycle:
             broker_id=self.registration.broker_id,
             broker_epoch=self.broker_epoch,
             current_metadata_offset=self.metadata_offset(),
-            want_fence=not self._wants_in,
+            want_fence=not self._wants_unfence,
             want_shut_down=self.state is LifecycleState.PENDING_CONTROLLED_SHUTDOWN,
             cordoned_log_dirs=None if self.cordoned is None else list(self.cordoned),
             clock_ms=self.clock.tell(),
@@ -332,14 +326,10 @@ class BrokerLifecycle:
             disk_state=self.disk_state.value,
         )
 
-    def _at_once(self, now: Now) -> MonoNs:
-        """Return the earliest moment for another request."""
-        return max(now.mono, self._not_before)
-
     def _arm(self) -> None:
-        alarm_at = self._due if self._asked is None else None
+        alarm_at = self._schedule.due_ns if self._in_flight is None else None
         if self.state is LifecycleState.PENDING_CONTROLLED_SHUTDOWN:
-            shutdown_deadline = min(self._until, self._heard_by)
+            shutdown_deadline = min(self._state_deadline, self._response_deadline)
             alarm_at = shutdown_deadline if alarm_at is None else min(alarm_at, shutdown_deadline)
         if alarm_at is None:
             self.out.alarms.clear(self._on_alarm)
@@ -350,8 +340,8 @@ class BrokerLifecycle:
 
     def answered(self, event: PeerEvent, now: Now) -> None:
         """Handle the controller's response, or the failure of the request."""
-        assert event.token == self._asked, "one request is in flight at a time"
-        self._asked = None
+        assert event.token == self._in_flight, "one request is in flight at a time"
+        self._in_flight = None
         if self.state is LifecycleState.SHUTTING_DOWN:
             return
         body = event.body if isinstance(event, Answered) else None
@@ -376,27 +366,30 @@ class BrokerLifecycle:
             self._fail(
                 FATAL_ERRORS[code].format(node=registration.broker_id, cluster=registration.cluster_id)
             )
-        elif (
-            code is ErrorCode.DUPLICATE_BROKER_REGISTRATION
-            and self.state is LifecycleState.REGISTERING
-            and now.mono >= self._until
-        ):
+        elif code is ErrorCode.DUPLICATE_BROKER_REGISTRATION:
+            self._refused_as_duplicate(now)
+        else:
+            self._refused("registration refused", code)
+            self._back_off(now, code)
+
+    def _refused_as_duplicate(self, now: Now) -> None:
+        is_first_registration = self.state is LifecycleState.REGISTERING
+        if is_first_registration and now.mono >= self._state_deadline:
             self._fail(
                 f"another process is node {self.registration.broker_id} of this cluster: "
                 "stop that one, or give this one another node.id and data directory"
             )
-        else:
-            is_duplicate = code is ErrorCode.DUPLICATE_BROKER_REGISTRATION
-            is_first_registration = self.state is LifecycleState.REGISTERING
-            details = {"why": MAYBE_DUPLICATE if is_first_registration else DUPLICATE} if is_duplicate else {}
-            self._refused("registration refused", code, **details)
-            self._back_off(now, code)
+            return
+        why = MAYBE_DUPLICATE if is_first_registration else DUPLICATE
+        self._refused("registration refused", ErrorCode.DUPLICATE_BROKER_REGISTRATION, why=why)
+        self._back_off(now)
 
     def _adopt_epoch(self, epoch: int, now: Now) -> None:
         """Adopt the broker epoch from a successful registration."""
         if epoch != self.broker_epoch:
             self.broker_epoch = epoch
-            self.is_fenced, self.is_caught_up = True, False
+            self.is_fenced = True
+            self.is_caught_up = False
             if self.registration.previous_broker_epoch >= 0:
                 # The previous clean shutdown does not cover the writes of this incarnation.
                 self.registration = copy(self.registration)
@@ -405,7 +398,7 @@ class BrokerLifecycle:
         self._is_registered = True
         if self.state is LifecycleState.REGISTERING:
             self._enter(LifecycleState.STARTING)
-        self._due = now.mono
+        self._schedule.send_after(0, now)
 
     def _heartbeat_answered(self, body: BrokerHeartbeatResponse, now: Now) -> None:
         code = code_of(body.error_code)
@@ -420,10 +413,12 @@ class BrokerLifecycle:
         self._succeeded(now)
         self.clock.compared(body.clock_ahead_ms, agree=body.clocks_agree)
         if self.is_fenced != body.is_fenced and self.state is LifecycleState.RUNNING:
-            self.out.note(
-                "warning" if body.is_fenced else "info", "fenced" if body.is_fenced else "let in again"
-            )
-        self.is_fenced, self.is_caught_up = body.is_fenced, body.is_caught_up
+            if body.is_fenced:
+                self.out.note("warning", "fenced")
+            else:
+                self.out.note("info", "let in again")
+        self.is_fenced = body.is_fenced
+        self.is_caught_up = body.is_caught_up
         pause_ms = self.times.heartbeat_ms
         if self.state is LifecycleState.STARTING and not body.is_fenced:
             self._enter(LifecycleState.RUNNING)
@@ -434,21 +429,22 @@ class BrokerLifecycle:
                 self._end()
                 return
             pause_ms = min(pause_ms, SOON_MS)
-        self._due = self._at_once(now) if self._hurries else _after(now, pause_ms)
+        if self._has_unsent_change:
+            self._schedule.send_soon(now)
+        else:
+            self._schedule.send_after(pause_ms, now)
 
     def _succeeded(self, now: Now) -> None:
         """Record a successful response."""
-        self._failures, self._last_refusal = 0, ErrorCode.NONE
+        self._schedule.failures, self._last_refusal = 0, ErrorCode.NONE
         self.heard_ns = now.mono
-        self._heard_by = self._complains_at = _after(now, self.times.request_ms)
+        self._response_deadline = self._next_warning_ns = _after(now, self.times.request_ms)
 
     def _back_off(self, now: Now, code: ErrorCode = ErrorCode.NONE) -> None:
         """Schedule a retry with exponential backoff. NOT_CONTROLLER resets the backoff, as elections are brief."""
         if code is ErrorCode.NOT_CONTROLLER:
-            self._failures = 0
-        pause_ms = Backoff(PAUSE_MS_MIN, self.times.heartbeat_ms).pause(self._failures)
-        self._failures += 1
-        self._due = self._not_before = _after(now, pause_ms)
+            self._schedule.failures = 0
+        self._schedule.back_off(self.times.heartbeat_ms, now)
 
     def _refused(self, name: str, code: ErrorCode, **details: str) -> None:
         """Log a retriable error, unless it repeats the last one or is NOT_CONTROLLER."""
@@ -480,7 +476,7 @@ class BrokerLifecycle:
             assert not self._is_registered
         assert self.is_fenced or self.broker_epoch >= 0
         if not self._is_inactive:
-            assert self._due >= self._not_before, "a pause is not cut short"
+            assert self._schedule.due_ns >= self._schedule.backoff_end_ns, "a pause is not cut short"
 
 
 def _after(now: Now, ms: int) -> MonoNs:

@@ -17,16 +17,17 @@ truncation, and adds leaves. The other changes the files: it loads the tree, cut
 stores the hashes of records before compaction removes them, and saves.
 """
 
-from bisect import bisect_right
 from collections.abc import Callable
 from typing import Final, cast
 
 from rafka.core.config.log import RECEIPTS_HOLD, Hold
 from rafka.core.errors import CorruptRecord, ErrorCode, RafkaError, StorageError
 from rafka.core.log.compaction.cleaner import survey
-from rafka.core.log.log import ON_LOOP_BYTES, HashedBatch, Log
+from rafka.core.log.log import HashedBatch, Log
 from rafka.core.log.state import NEVER
 from rafka.core.machine import Outbox
+from rafka.core.node.receipts.divergence import size_before_divergence
+from rafka.core.node.receipts.recent_batches import RecentBatches
 from rafka.core.receipts import checkpoint, kept_hashes
 from rafka.core.receipts.batches import (
     ProofRefusal,
@@ -36,7 +37,6 @@ from rafka.core.receipts.batches import (
 from rafka.core.receipts.incidents import IncidentKind, TreeIncident, lasting
 from rafka.core.receipts.kept_hashes import KeptHashes, KeptHashReader
 from rafka.core.receipts.tree import HashTree, TreeEntry
-from rafka.core.record.batch import Batch
 from rafka.core.record.compression import Codecs
 from rafka.core.replication.partition import Partition
 from rafka.core.script import Script, StartedScript, T, run, until
@@ -80,6 +80,22 @@ class CopiedLeaves:
     """The packed hashes of the single records in those leaves' batches."""
 
 
+@mutable
+class _ScriptSlot:
+    """Lets one script of a kind run at a time, and delays the next one after a failure."""
+
+    is_running: bool = False
+    retry_at_ns: int = 0
+    """When the next script may start after a failure. 0 if the last script has succeeded."""
+
+    def is_free(self, now: Now) -> bool:
+        return not self.is_running and now.mono >= self.retry_at_ns
+
+    def finish(self, error: RafkaError | None, now: Now) -> None:
+        self.is_running = False
+        self.retry_at_ns = 0 if error is None else now.mono + RETRY_NS
+
+
 @mutable(repr=False)
 class TreeKeeper:
     """The owner of one replica's hash tree."""
@@ -121,17 +137,13 @@ class TreeKeeper:
     _copied: CopiedLeaves | None = None
     _has_copied: bool = False
     """Whether copied leaves have just been added, so that the tree should try to grow from its own log again."""
-    _recent: list[Batch] = field(factory=list)
+    recent: RecentBatches = field(factory=RecentBatches)
     """The batches that were hashed last, kept while clients are asking for receipts."""
-    _is_reading: bool = False
-    _is_writing: bool = False
-    _read_at: int = 0
-    """When reading may be tried again after a failure; `_write_at` is the same for the files."""
-    _write_at: int = 0
+    _log_reads: _ScriptSlot = field(factory=_ScriptSlot)
+    _file_changes: _ScriptSlot = field(factory=_ScriptSlot)
     _save_at: int = 0
     _survey_at: int = 0
-    _pruned_for: int = 0
-    """The log start offset at the last save."""
+    _log_start_at_save: int = 0
 
     @property
     def log(self) -> Log:
@@ -147,9 +159,9 @@ class TreeKeeper:
     def limit(self) -> int:
         """The offset before which batches are committed and synced. Only committed ones are compacted or deleted."""
         log = self.log
-        committed = max(
-            self.partition.high_watermark, 0 if log.altered_offset == NEVER else log.altered_offset
-        )
+        committed = max(self.partition.high_watermark, 0)
+        if log.altered_offset != NEVER:
+            committed = max(committed, log.altered_offset)
         return min(committed, log.recoverable_offset())
 
     @property
@@ -162,15 +174,20 @@ class TreeKeeper:
     @property
     def is_cleared(self) -> bool:
         """Whether there is no tree, and no file of one."""
-        return self.start is None and self._is_loaded and not self._is_writing
+        return self.start is None and self._is_loaded and not self._file_changes.is_running
 
     def follow(self, start: int | None) -> None:
         """Take the start that the metadata has."""
         if start != self.start:
-            self.start, self.tree, self.kept, self._is_loaded = start, None, KeptHashes(), False
+            self.start = start
+            self.tree = None
+            self._is_loaded = False
+            self.kept = KeptHashes()
             self._cut_size = self._copied = None
-            self._incidents, self._saved_incidents = [], []
-            self.copy_until, self.is_blocked = 0, False
+            self._incidents = []
+            self._saved_incidents = []
+            self.copy_until = 0
+            self.is_blocked = False
             self.log.move_hold(RECEIPTS_HOLD, keep_from=0, compact_to=0)
         if start is None:
             self.need_no_leaves()
@@ -194,7 +211,8 @@ class TreeKeeper:
     def cut(self, size: int, end_offset: int) -> None:
         """Schedule the removal of all leaves after the first `size`. The remaining leaves end at `end_offset`."""
         self._cut_size = size
-        keep_from, compact_to = min(self.hold.keep_from, end_offset), min(self.hold.compact_to, end_offset)
+        keep_from = min(self.hold.keep_from, end_offset)
+        compact_to = min(self.hold.compact_to, end_offset)
         self.log.move_hold(RECEIPTS_HOLD, keep_from=keep_from, compact_to=compact_to)
 
     @property
@@ -215,16 +233,10 @@ class TreeKeeper:
         """Whether copied leaves wait to be added."""
         return self._copied is not None
 
-    def recent_batch(self, offset: int) -> Batch | None:
-        """Return the batch with an offset, if it has just been hashed."""
-        index = bisect_right(self._recent, offset, key=lambda batch: batch[1].base_offset) - 1
-        is_here = index >= 0 and offset <= self._recent[index][1].last_offset
-        return self._recent[index] if is_here else None
-
     def rest(self) -> None:
         """Free the memory that serves clients, unless one has asked since the last call."""
         if not self.is_asked:
-            self._recent = []
+            self.recent.clear()
             if self.tree is not None:
                 self.tree.forget()
         self.is_asked = False
@@ -236,22 +248,22 @@ class TreeKeeper:
         log = self.log
         if log.is_offline or log.is_truncating or self.is_abandoned:
             return
-        if not self._is_writing and now.mono >= self._write_at and (script := self._next_change(now)):
-            self._is_writing = True
+        if self._file_changes.is_free(now) and (script := self._next_change(now)):
+            self._file_changes.is_running = True
             self._writing = run(guarded(log, script), self.out, self._written)
         if log.head.syncing_offset < log.written_offset:
             log.flush(now)  # these batches were written under flush=os
-        if not self._is_reading and now.mono >= self._read_at and (script := self._next_reading(may_grow)):
-            self._is_reading = True
+        if self._log_reads.is_free(now) and (script := self._next_reading(may_grow)):
+            self._log_reads.is_running = True
             run(guarded(log, script), self.out, self._read)
 
     def _written(self, result: RafkaError | None, now: Now) -> None:
         self._writing = None
-        self._is_writing, self._write_at = False, 0 if result is None else now.mono + RETRY_NS
+        self._file_changes.finish(result, now)
         self._ended(result, now)
 
     def _read(self, result: RafkaError | None, now: Now) -> None:
-        self._is_reading, self._read_at = False, 0 if result is None else now.mono + RETRY_NS
+        self._log_reads.finish(result, now)
         self._ended(result, now)
 
     def _ended(self, error: RafkaError | None, now: Now) -> None:
@@ -259,15 +271,18 @@ class TreeKeeper:
             self.out.note_failure(
                 "error", "hash tree failed", error, log=self.log.directory, reason=str(error)
             )
-        if error is not None or not (self._read_at or self._write_at):
-            self.trouble = "" if error is None else str(error)
+        if error is not None:
+            self.trouble = str(error)
+        elif not self._log_reads.retry_at_ns and not self._file_changes.retry_at_ns:
+            self.trouble = ""
         self.on_change(self.partition, now)
 
     # ---- reading the log -----------------------------------------------------------------------------
 
     def _next_reading(self, may_grow: bool) -> Script[None] | None:
         """Return the script that has to read the log next, if any."""
-        log, tree = self.log, self.tree
+        log = self.log
+        tree = self.tree
         if self.start is None:
             is_due = log.config.receipts and self.proposal is None and self.partition.following is None
             is_steady = not (log.compaction.is_swapping or log.start_checkpoint.updates)
@@ -304,13 +319,13 @@ class TreeKeeper:
         """Add leaves up to the offset `target`. If the log cannot give the next one, the keeper is blocked."""
         log = self.log
         while tree.end < target and len(tree.unsaved) < UNSAVED_TILES_MAX:
-            size, offset = tree.size, max(tree.end, log.log_start_offset)
+            size = tree.size
+            offset = max(tree.end, log.log_start_offset)
             is_in_log = self.copy_until <= tree.end and offset < log.written_offset
-            hashed = (
-                unless_failed((yield from log.hash_batches(offset, is_urgent=self.is_asked)))
-                if is_in_log
-                else []
-            )
+            hashed: list[HashedBatch] = []
+            if is_in_log:
+                result = yield from log.hash_batches(offset, is_urgent=self.is_asked)
+                hashed = unless_failed(result)
             if self.ready_tree is not tree or tree.size != size:
                 return
             self._append(tree, hashed)
@@ -320,7 +335,9 @@ class TreeKeeper:
 
     def _append(self, tree: HashTree, hashed: list[HashedBatch]) -> None:
         """Add the leaves of committed batches, as long as they are intact and leave no gap."""
-        end, limit, epochs = tree.end, self.limit, self.log.epochs
+        end = tree.end
+        limit = self.limit
+        epochs = self.log.epochs
         for header, leaf, batch in hashed:
             last = header.last_offset
             continues = header.base_offset == end or (tree.size == 0 and header.base_offset < end <= last)
@@ -328,30 +345,19 @@ class TreeKeeper:
                 break
             if header.leader_epoch != epochs.at(last):  # no CRC covers it
                 raise CorruptRecord(0, f"the batch at offset {header.base_offset} has a wrong leader epoch")
-            tree.append(end := last + 1, header.leader_epoch, leaf)
+            end = last + 1
+            tree.append(end, header.leader_epoch, leaf)
             if batch is not None and self.is_asked:
-                self._recent.append((batch, header))
-        # Keep only about ON_LOOP_BYTES of the newest batches.
-        size_bytes = 0
-        for index in reversed(range(len(self._recent))):
-            size_bytes += len(self._recent[index][0])
-            if size_bytes > ON_LOOP_BYTES:
-                del self._recent[:index]
-                break
+                self.recent.batches.append((batch, header))
+        self.recent.drop_oldest()
 
     def _check(self, tree: HashTree) -> Script[None]:
         """Cut the leaves of batches that the log has lost. Only an unclean election takes committed ones."""
-        log, self._recent = self.log, []
-        generation, agreeing_size, differing_size = log.generation, tree.first - 1, tree.size
-        if not (yield from self._is_in_log(tree, differing_size)):
-            # Search by bisection for the largest size that still agrees with the log.
-            while differing_size - agreeing_size > 1:
-                middle = (agreeing_size + differing_size) // 2
-                agreeing_size, differing_size = (
-                    (middle, differing_size)
-                    if (yield from self._is_in_log(tree, middle))
-                    else (agreeing_size, middle)
-                )
+        log = self.log
+        generation = log.generation
+        self.recent.clear()
+        agreeing_size = yield from size_before_divergence(log, tree)
+        if agreeing_size is not None:
             end_offset, _ = yield from tree.end_at(max(agreeing_size, tree.first))
             if self.tree is not tree or generation != log.generation:
                 return
@@ -360,18 +366,8 @@ class TreeKeeper:
             self.remember(TreeIncident(IncidentKind.BROKEN, end_offset, tree.end))
             self.cut(agreeing_size, end_offset)
         if self.tree is tree:
-            self._checked_generation, self.is_blocked = generation, False
-
-    def _is_in_log(self, tree: HashTree, size: int) -> Script[bool]:
-        """Return whether the last batch of a tree of this size is in the log, or was deleted or compacted from it."""
-        log = self.log
-        end, epoch = yield from tree.end_at(size)
-        if size == 0 or end <= log.log_start_offset:
-            return True
-        if end > log.written_offset:
-            return False
-        header = unless_failed((yield from log.checked_header(end - 1)))
-        return header.base_offset >= end or (header.last_offset + 1, header.leader_epoch) == (end, epoch)
+            self._checked_generation = generation
+            self.is_blocked = False
 
     # ---- changing the files --------------------------------------------------------------------------
 
@@ -382,11 +378,13 @@ class TreeKeeper:
             return self._load(self.start, now)
         if self.tree is not None and self._cut_size is not None:
             return self._cut(self.tree, self._cut_size)
-        if (tree := self.ready_tree) is None or not log.has_directory:
+        tree = self.ready_tree
+        if tree is None or not log.has_directory:
             return None
         if self._copied is not None:
             return self._adopt(tree, self._copied)
-        if self.hold.keep_from < log.altered_offset <= tree.end or self._incidents != self._saved_incidents:
+        unblocks_isr = self.hold.keep_from < log.altered_offset <= tree.end
+        if unblocks_isr or self._incidents != self._saved_incidents:
             return self._save(tree, self.kept)
         if now.mono < self._survey_at:
             return None
@@ -406,9 +404,10 @@ class TreeKeeper:
 
     def _is_save_due(self, tree: HashTree, now: Now) -> bool:
         """Whether to save: after enough time or growth, or because a deletion of records waits for it."""
-        log, following = self.log, self.partition.following
+        log = self.log
+        following = self.partition.following
         if tree.end <= self.hold.keep_from:
-            return log.earliest_offset > self._pruned_for
+            return log.earliest_offset > self._log_start_at_save
         if now.mono >= self._save_at or len(tree.unsaved) >= SAVE_TILES:
             return True
         deletion_offset = max(self.save_until, 0 if following is None else following.log_start_offset)
@@ -416,25 +415,35 @@ class TreeKeeper:
         return self.hold.keep_from < deletion_offset <= tree.end
 
     def _load(self, start: int | None, now: Now) -> Script[None]:
-        """Load the tree that begins at `start` from its files, or begin an empty one. If `start` is None, remove
-        them.
-        """
-        log, loaded = self.log, None
-        try:
-            loaded = None if start is None else (yield from checkpoint.load(log, start))
-        except CorruptRecord as error:
-            self.out.note("error", "hash tree begun anew", log=log.directory, reason=error.reason)
-        yield from checkpoint.remove(log) if loaded is None else checkpoint.sweep(log, *loaded[:2])
-        if start == self.start:
-            self._is_loaded, self._checked_generation, self._save_at = True, -1, now.mono + SAVE_NS
-            if start is not None:
-                tree, kept, stored = loaded or (checkpoint.empty_tree(log, start), KeptHashes(), [])
-                self._incidents, self._saved_incidents = lasting(stored + self._incidents, 0), stored
-                self._saved(tree, kept, tree.end)
+        """Load the tree that begins at `start`, or begin an empty one. If `start` is None, remove the tree's files."""
+        log = self.log
+        loaded = None
+        if start is not None:
+            try:
+                loaded = yield from checkpoint.load(log, start)
+            except CorruptRecord as error:
+                self.out.note("error", "hash tree begun anew", log=log.directory, reason=error.reason)
+        if loaded is None:
+            yield from checkpoint.remove(log)
+        else:
+            tree, kept, _ = loaded
+            yield from checkpoint.sweep(log, tree, kept)
+        if start != self.start:  # the metadata has changed meanwhile
+            return
+        self._is_loaded = True
+        self._checked_generation = -1
+        self._save_at = now.mono + SAVE_NS
+        if start is not None:
+            tree, kept, stored_incidents = loaded or (checkpoint.empty_tree(log, start), KeptHashes(), [])
+            self._incidents = lasting(stored_incidents + self._incidents, 0)
+            self._saved_incidents = stored_incidents
+            self._saved(tree, kept, tree.end)
 
     def _save(self, tree: HashTree, kept: KeptHashes) -> Script[None]:
         """Save the tree, or its replacement, and use it from then on."""
-        log, former, log_start = self.log, self.tree, self.log.earliest_offset
+        log = self.log
+        former = self.tree
+        log_start = self.log.earliest_offset
         # All records with stored hashes have been deleted, so a new, empty file of hashes begins.
         if kept.count and kept.end <= log_start:
             kept = KeptHashes(kept.number + 1, 0, kept.end, kept.complete_to)
@@ -443,16 +452,20 @@ class TreeKeeper:
         end = yield from checkpoint.save(log, tree, kept, incidents)
         if self.tree is not former:
             return
-        self._pruned_for, self._saved_incidents = log_start, incidents
+        self._log_start_at_save = log_start
+        self._saved_incidents = incidents
         if tree is not former:
-            self._cut_size, self._checked_generation, self._recent = None, -1, []
+            self._cut_size = None
+            self._checked_generation = -1
+            self.recent.clear()
         self._saved(tree, kept, end)
         if before != (tree, tree.first, kept.number):
             yield from checkpoint.sweep(log, tree, kept)
 
     def _saved(self, tree: HashTree, kept: KeptHashes, end: int) -> None:
         """Use a tree that is saved up to the offset `end`, and let retention and compaction advance accordingly."""
-        self.tree, self.kept = tree, kept
+        self.tree = tree
+        self.kept = kept
         if self._cut_size is None:
             compact_to = min(end, max(kept.complete_to, tree.layout.start))
             self.log.move_hold(RECEIPTS_HOLD, keep_from=end, compact_to=compact_to)
@@ -460,7 +473,8 @@ class TreeKeeper:
             self.out.moved.append(self.log)  # it may follow the leader's log start now
 
     def _cut(self, tree: HashTree, size: int) -> Script[None]:
-        shorter, kept = (yield from tree.prefix(size)), self.kept
+        shorter = yield from tree.prefix(size)
+        kept = self.kept
         end = shorter.end
         count = yield from KeptHashReader(tree.layout, kept).index_of(end)
         if self.tree is tree and self._cut_size == size:
@@ -479,10 +493,13 @@ class TreeKeeper:
             for entry in copied.leaves:
                 longer.append(*entry)
             if longer is tree:
-                self.kept, self._checked_generation = kept, -1
+                self.kept = kept
+                self._checked_generation = -1
             yield from self._save(longer, kept)
         finally:
-            self._copied, self._has_copied, self.is_blocked = None, True, False
+            self._copied = None
+            self._has_copied = True
+            self.is_blocked = False
 
     def _keep_hashes(self, tree: HashTree, end: int) -> Script[None]:
         kept = yield from kept_hashes.rewrite(self.log, tree.layout, self.kept, self.codecs, end)

@@ -112,7 +112,8 @@ class Prover:
 
     def work(self, now: Now) -> None:
         """Go on with the requests that need not wait any longer."""
-        waiting, self._waiting = self._waiting, []
+        waiting = self._waiting
+        self._waiting = []
         for request in waiting:
             self._classify(request, now)
         self._continue()
@@ -142,7 +143,8 @@ class Prover:
         except ProofRefusal as refusal:
             self.reply(request.event, refusal)
             return
-        partition, offset = self.keeper.partition, request.body.proof_offset
+        partition = self.keeper.partition
+        offset = request.body.proof_offset
         if awaited is None:
             self._ready.append(request)
         elif now is not None and now.mono >= request.deadline:
@@ -156,8 +158,11 @@ class Prover:
 
     def _awaited(self, request: ProofRequest) -> str | None:
         """Return what a request has to wait for, if anything. Raises ProofRefusal."""
-        keeper, body = self.keeper, request.body
-        partition, log, tree = keeper.partition, keeper.log, keeper.ready_tree
+        keeper = self.keeper
+        body = request.body
+        partition = keeper.partition
+        log = keeper.log
+        tree = keeper.ready_tree
         if partition.following is not None or partition.leader_epoch != request.leader_epoch:
             raise ProofRefusal(ErrorCode.NOT_LEADER_OR_FOLLOWER, NOT_LEADER)
         if log.is_offline:
@@ -184,7 +189,8 @@ class Prover:
         return f"its tree to grow beyond offset {tree.end}{_because(keeper.trouble)}"
 
     def _check_offset(self, offset: int) -> None:
-        log, start = self.keeper.log, self.keeper.start
+        log = self.keeper.log
+        start = self.keeper.start
         if not 0 <= offset < log.log_end_offset:
             message = f"There is no record at offset {offset}: the partition ends at {log.log_end_offset}."
         elif offset < log.earliest_offset:
@@ -213,10 +219,13 @@ class Prover:
             self.keeper.on_change(self.keeper.partition, now)
 
     def _prove_all(self) -> Script[None]:
-        keeper, budget = self.keeper, CpuBudget()
+        keeper = self.keeper
+        budget = CpuBudget()
         while self._ready:
             request = self._ready.popleft()
-            tree, kept, key = keeper.ready_tree, keeper.kept, self.publisher.key
+            tree = keeper.ready_tree
+            kept = keeper.kept
+            key = self.publisher.key
             result: ProofDocument | RafkaError | None = None
             if tree is not None and key is not None:
                 result = yield from guarded(keeper.log, self._prove(request, tree, key, budget))
@@ -235,7 +244,9 @@ class Prover:
         if self._awaited(request) is not None:
             return None
         if self._cached_for is not tree:
-            self._cached_for, self._head, self._batch = tree, None, None
+            self._cached_for = tree
+            self._head = None
+            self._batch = None
         body = request.body
         size = tree.size if body.proof_size < 0 else _checked_size(tree, body.proof_size)
         head = yield from self._signed_head(tree, size, request.topic, key)
@@ -277,7 +288,8 @@ class Prover:
     def _receipt(
         self, request: ProofRequest, tree: HashTree, head: ProofDocument, key: SigningKey, budget: CpuBudget
     ) -> Script[ProofDocument | None]:
-        offset, with_record = request.body.proof_offset, request.body.proof_with_record
+        offset = request.body.proof_offset
+        with_record = request.body.proof_with_record
         if offset >= head["end"]:
             message = f"The tree of size {head['size']} ends before offset {offset}: ask for a larger one."
             raise ProofRefusal(ErrorCode.INVALID_REQUEST, message)
@@ -289,7 +301,8 @@ class Prover:
             or offset not in (batch.records.rows if with_record else batch.records.hashes)
         ):
             batch = self._batch = yield from self._open_batch(tree, offset, budget)
-        header, levels = batch.header, batch.levels
+        header = batch.header
+        levels = batch.levels
         request.is_transactional = header.is_transactional
         if self._awaited(request) is not None:
             return None
@@ -320,9 +333,10 @@ class Prover:
 
     def _open_batch(self, tree: HashTree, offset: int, budget: CpuBudget) -> Script[_ProvedBatch]:
         """Read the batch with an offset, compare it with its leaf, and build the tree of its records."""
-        keeper, log = self.keeper, self.keeper.log
+        keeper = self.keeper
+        log = self.keeper.log
         generation = log.generation
-        batch = keeper.recent_batch(offset) or (yield from read_batches(log, offset, 1))[0]
+        batch = keeper.recent.find(offset) or (yield from read_batches(log, offset, 1))[0]
         header = batch[1]
         if header.is_control and header.base_offset <= offset:
             message = f"Offset {offset} holds the marker that ends a transaction, not a record."

@@ -36,6 +36,7 @@ from rafka.core.node.store_check import StoreCheck
 from rafka.core.node.tiering.client import ExtentCall, ExtentClient
 from rafka.core.node.tiering.damage import DamagedObjects
 from rafka.core.node.tiering.eraser import StoreEraser
+from rafka.core.node.tiering.pending_trims import OnTrimmed, PendingTrims
 from rafka.core.node.tiering.reader import RemoteReader
 from rafka.core.node.tiering.tails import TailWait
 from rafka.core.note_limit import LimitedNote
@@ -50,7 +51,8 @@ from rafka.core.types import MonoNs, Now
 if TYPE_CHECKING:
     from rafka.core.log.tiered.reads import Excerpt
 
-_OnTrimmed = Callable[[ErrorCode | None, Now], None]
+_UploadResult = Extent | str | None
+"""The uploaded extent, the reason for a failure, or None if the upload is no longer wanted."""
 _FAILURES_REPORTED: Final = 4
 """A warning is logged when this many uploads in a row have failed."""
 _TAIL_REPORTED_NS: Final = 10_000_000_000
@@ -100,7 +102,7 @@ class Archiver:
     failures: int = 0
     """The number of uploads in a row that have failed."""
     _last_failure: str = ""
-    _list: UpdateExtentsResponse | None = None
+    _list_head: UpdateExtentsResponse | None = None
     """The head of the list (version and offsets) as last committed. None if the list must be opened."""
     end_offset: int = 0
     """The end offset of the list. The next upload begins here or at the local log start, whichever is higher."""
@@ -110,9 +112,9 @@ class Archiver:
     """Set with the first list, if the store may have erased records or the list borrows objects."""
     damaged: DamagedObjects = field(factory=DamagedObjects)
     """What the scrub has found. These objects are uploaded again if the local log still has their records."""
-    _tail: TailWait | None = None
+    _parent_wait: TailWait | None = None
     """Set while a fork waits for its parent's newest records to be uploaded."""
-    _has_tail: bool = False
+    _is_parent_uploaded: bool = False
     """Whether that wait has ended."""
     _wanted_end: int = 0
     """The records below this offset are uploaded without waiting for their segments to close. See `upload`."""
@@ -123,8 +125,7 @@ class Archiver:
 
     Its object can be deleted as garbage only under a later version, so an empty append then raises the version.
     """
-    _purges: list[tuple[int, int, _OnTrimmed]] = field(factory=list)
-    """The offset, deadline and callback of each DeleteRecords."""
+    _trims: PendingTrims = field(factory=PendingTrims)
     _due_ms: int | None = None
     """Since when the next upload is known to be due."""
     _retry_at: int = 0
@@ -149,7 +150,7 @@ class Archiver:
     @property
     def is_settled(self) -> bool:
         """Whether no change of the list is under way, and the node's store is known to be the cluster's."""
-        return self._list is not None and self._call is None and not self.tools.store_refusal()
+        return self._list_head is not None and self._call is None and not self.tools.store_refusal()
 
     def close(self, now: Now) -> None:
         """Stop all work. An upload in flight becomes garbage."""
@@ -159,19 +160,17 @@ class Archiver:
             self._call.on_done = None
         if self.eraser is not None:
             self.tools.out.effects.append(Unlink(self.eraser.scratch))
-        if self._tail is not None:
-            self._tail.on_done = None
+        if self._parent_wait is not None:
+            self._parent_wait.on_done = None
         self.tools.out.alarms.clear(self.advance)
         log.attach_remote(None, -1)
         log.move_hold(TIER_HOLD, keep_from=0, compact_to=0)
         self.tools.wake(self.partition, MonoNs(0))
-        purges, self._purges = self._purges, []
-        for _, _, on_done in purges:
-            on_done(ErrorCode.NOT_LEADER_OR_FOLLOWER, now)
+        self._trims.fail_all(ErrorCode.NOT_LEADER_OR_FOLLOWER, now)
 
-    def trim(self, offset: int, timeout_ms: int, on_done: _OnTrimmed, now: Now) -> None:
+    def trim(self, offset: int, timeout_ms: int, on_done: OnTrimmed, now: Now) -> None:
         """Delete the records below an offset from the list, durably, and let the local files follow."""
-        self._purges.append((offset, now.mono + max(timeout_ms, 1_000) * 1_000_000, on_done))
+        self._trims.add(offset, timeout_ms, on_done, now)
         self.advance(now)
 
     @property
@@ -205,7 +204,8 @@ class Archiver:
 
     def lag(self, wall_ms: int) -> UploadLag:
         """Return how far the uploads are behind."""
-        log, due = self.partition.log, self._due_range(wall_ms)
+        log = self.partition.log
+        due = self._due_range(wall_ms)
         if due.start == due.stop:
             return UploadLag()
         size_bytes = self.local_only_bytes - (policy.open_bytes(log) if due.stop < log.log_end_offset else 0)
@@ -215,10 +215,8 @@ class Archiver:
         """Return which objects are lost, or why uploads keep failing, or reads have failed; "" if none of it is so."""
         if lost := self.damaged.problem(self.extents, self.partition.log.log_start_offset):
             return lost
-        if self._tail is not None and now.mono > self._tail.began_at + _TAIL_REPORTED_NS:
-            return (
-                f"the fork waits until the leader of {self._tail.parent_name} has uploaded its newest records"
-            )
+        if self._parent_wait is not None and now.mono > self._parent_wait.began_at + _TAIL_REPORTED_NS:
+            return f"the fork waits until the leader of {self._parent_wait.parent_name} has uploaded its newest records"
         if self.failures >= _FAILURES_REPORTED and self._due_ms is not None:
             return f"uploads fail, so records stay on the disks: {self._last_failure}"
         if self.extents.borrowed and self.erasure_problem:
@@ -229,52 +227,47 @@ class Archiver:
 
     def advance(self, now: Now) -> None:
         """Begin the most urgent step: open the list, adopt it, append, trim, move the local start, or upload."""
-        self._end_purges(now)
         log = self.partition.log
+        self._trims.complete(log.remote_start, now)
+        self._set_alarm(now)
         if not self.is_current or log.is_offline or self._call is not None or self._is_moving_start:
             return
-        head = self._list
+        head = self._list_head
         if head is None:
-            if self._tail is None:
+            if self._parent_wait is None:
                 self._ask(ExtentOperation.OPEN, bind(self._listed, (None, Extents())))
-        elif log.remote is None and not self._adopt(head, now):
             return
-        elif (extent := self._uploaded) is not None:
-            self._ask(ExtentOperation.APPEND, bind(self._changed, extent), extents=extent.row)
-        elif (offset := self._wanted_start(now)) > head.start_offset:
-            self._ask(ExtentOperation.TRIM, bind(self._start_trimmed, offset), offset)
-        elif log.log_start_offset < (
-            offset := min(head.start_offset, log.removable_offset, self.partition.high_watermark)
-        ):
+        if log.remote is None and not self._adopt(head, now):
+            return
+        if self._uploaded is not None:
+            self._ask(ExtentOperation.APPEND, bind(self._changed, self._uploaded), extents=self._uploaded.row)
+            return
+        list_start = self._wanted_start(now)
+        local_start = min(head.start_offset, log.removable_offset, self.partition.high_watermark)
+        if list_start > head.start_offset:
+            self._ask(ExtentOperation.TRIM, bind(self._start_trimmed, list_start), list_start)
+        elif local_start > log.log_start_offset:
             self._is_moving_start = True
-            run(log.delete_before(offset, now), self.tools.out, self._start_moved)
+            run(log.delete_before(local_start, now), self.tools.out, self._start_moved)
         elif not self._is_uploading and now.mono >= self._retry_at:
             self._upload_next(now)
 
     def _wanted_start(self, now: Now) -> int:
         """Return the log start offset that retention and the DeleteRecords requests ask for."""
-        log, committed = self.partition.log, self.partition.high_watermark
+        log = self.partition.log
+        committed = self.partition.high_watermark
         expiry_ms = log.out.expiry_clock.time(now)
         expired = policy.expired_offset(log, self.extents, self.end_offset, committed, expiry_ms)
-        return max([expired, log.remote_start, *(offset for offset, _, _ in self._purges)])
+        return max(expired, self._trims.wanted_start(log.remote_start))
 
-    def _end_purges(self, now: Now) -> None:
-        """Answer the DeleteRecords requests that are done or have timed out, and set the alarm for the next
-        deadline.
-        """
-        start = self.partition.log.remote_start
-        ended = [purge for purge in self._purges if purge[0] <= start or purge[1] <= now.mono]
-        self._purges = [purge for purge in self._purges if purge not in ended]
-        for offset, _, on_done in ended:
-            on_done(None if offset <= start else ErrorCode.REQUEST_TIMED_OUT, now)
-        erases_at = 0 if self.eraser is None else self.eraser.retry_at
-        times = [
-            time_ns
-            for time_ns in (self._retry_at, erases_at, *(purge[1] for purge in self._purges))
-            if time_ns > now.mono
-        ]
-        if times and not self._is_closed:
-            self.tools.out.alarms.set(self.advance, MonoNs(min(times)))
+    def _set_alarm(self, now: Now) -> None:
+        """Have `advance` called at the next retry or timeout."""
+        times = [self._retry_at, *self._trims.deadlines()]
+        if self.eraser is not None:
+            times.append(self.eraser.retry_at)
+        future_times = [time_ns for time_ns in times if time_ns > now.mono]
+        if future_times and not self._is_closed:
+            self.tools.out.alarms.set(self.advance, MonoNs(min(future_times)))
 
     def _start_moved(self, refusal: ErrorCode | None, now: Now) -> None:
         self._is_moving_start = False
@@ -298,7 +291,7 @@ class Archiver:
             topic_id=partition.topic_id,
             partition_index=partition.index,
             leader_epoch=self.leader_epoch,
-            list_version=0 if self._list is None else self._list.list_version,
+            list_version=0 if self._list_head is None else self._list_head.list_version,
             offset=offset,
             last_epoch=partition.log.epochs.at(offset - 1),
             extents=extents,
@@ -322,7 +315,7 @@ class Archiver:
         if response.error_code == NOT_INHERITED:
             self._inherit(now)
         elif response.error_code:  # a deposed leader tries again only with the node's next check
-            self._list = self._uploaded = None
+            self._list_head = self._uploaded = None
         elif self.is_current:
             on_done(response, now)
         if response.error_code != ErrorCode.FENCED_LEADER_EPOCH:
@@ -332,15 +325,17 @@ class Archiver:
         """Have the parent's list copied into this fork's, once the parent's newest records are uploaded."""
         if not self.is_current:
             return
-        if self._has_tail:
+        if self._is_parent_uploaded:
             self._ask(ExtentOperation.INHERIT, self._inherited)
         else:
-            self._tail = TailWait(self.tools.client.brokers, self.partition, now.mono, self._tail_stored)
-            self._tail.ask(now)
+            self._parent_wait = TailWait(
+                self.tools.client.brokers, self.partition, now.mono, self._tail_stored
+            )
+            self._parent_wait.ask(now)
 
     def _tail_stored(self, now: Now) -> None:
-        self._tail = None
-        self._has_tail = True
+        self._parent_wait = None
+        self._is_parent_uploaded = True
         self._inherit(now)
 
     def _inherited(self, response: UpdateExtentsResponse, now: Now) -> None:
@@ -354,7 +349,8 @@ class Archiver:
 
         `so_far` has the first page, if this is a later one, and the extents of all earlier pages.
         """
-        head, extents = so_far[0] or page, so_far[1]
+        first_page, extents = so_far
+        head = first_page or page
         if page.list_version != head.list_version:
             return
         extents.extend(page.extents)
@@ -382,16 +378,15 @@ class Archiver:
                 self.extents.spans(added) and self.extents.pop(added.end_offset)
             ):
                 self.extents.put(added)
-        self._has_strays = (
-            self._has_strays and self._list is not None and self._list.list_version == head.list_version
-        )
+        if self._list_head is None or self._list_head.list_version != head.list_version:
+            self._has_strays = False
         self._take_head(head)
 
     def _start_trimmed(self, offset: int, head: UpdateExtentsResponse, now: Now) -> None:
         """Apply a committed trim, and log it if retention has asked for it. DeleteRecords has its own log line."""
         log = self.partition.log
         start = log.remote_start
-        if offset > max([start, *(purge_offset for purge_offset, _, _ in self._purges)]):
+        if offset > self._trims.wanted_start(start):
             reason = policy.expiry_reason(log, self.extents, offset, log.out.expiry_clock.time(now))
             fields: dict[str, object] = {
                 "log": log.directory,
@@ -403,7 +398,7 @@ class Archiver:
 
     def _take_head(self, head: UpdateExtentsResponse) -> None:
         """Apply the list's committed start and end offsets to the log, which may then delete what is uploaded."""
-        self._list = head
+        self._list_head = head
         self.end_offset = head.end_offset
         self.extents.drop_below(head.start_offset)
         log = self.partition.log
@@ -430,14 +425,8 @@ class Archiver:
                 now,
             )
             return False
-        if not self._has(head.end_offset, head.last_epoch):
-            newest_first = (self.extents.at(index) for index in reversed(range(len(self.extents))))
-            ends = (
-                extent.end_offset
-                for extent in newest_first
-                if self._has(extent.end_offset, extent.last_epoch)
-            )
-            end = next(ends, min(head.start_offset, log.log_start_offset))
+        if not self._log_continues(head.end_offset, head.last_epoch):
+            end = self._common_end(head)
             fields = {"log": log.directory, "from_offset": end, "to_offset": head.end_offset}
             self.tools.out.note(
                 "warning", "uploaded records dropped", **fields, reason="the leader's log lacks them"
@@ -448,7 +437,15 @@ class Archiver:
         self._take_head(head)
         return True
 
-    def _has(self, end_offset: int, epoch: int) -> bool:
+    def _common_end(self, head: UpdateExtentsResponse) -> int:
+        """Return the end of the newest extent that the local log continues, or the lower start if there is none."""
+        for index in reversed(range(len(self.extents))):
+            extent = self.extents.at(index)
+            if self._log_continues(extent.end_offset, extent.last_epoch):
+                return extent.end_offset
+        return min(head.start_offset, self.partition.log.log_start_offset)
+
+    def _log_continues(self, end_offset: int, epoch: int) -> bool:
         """Return whether the local log has the record before `end_offset` in this epoch, or has deleted that
         offset.
         """
@@ -458,7 +455,7 @@ class Archiver:
         return end_offset <= log.log_end_offset and epoch in (-1, log.epochs.at(end_offset - 1))
 
     def _was_cut(self, _head: UpdateExtentsResponse, _now: Now) -> None:
-        self._list = None
+        self._list_head = None
 
     def _skipped(self, has_skipped: bool | None, now: Now) -> None:
         self._is_moving_start = False
@@ -471,30 +468,35 @@ class Archiver:
 
     def _due_range(self, wall_ms: int) -> range:
         """Return the offsets of the next upload; an empty range if no upload is due."""
-        log, stable = self.partition.log, self.partition.last_stable_offset
+        log = self.partition.log
+        stable = self.partition.last_stable_offset
         start = max(self.end_offset, log.log_start_offset)
-        tiering = None if log.has_erased_records() else log.config.tiering
-        if tiering is not None and start < (wanted := min(self._wanted_end, stable)):
-            return range(start, min(wanted, policy.segment_end(log, start)))
-        return range(
-            start, start if tiering is None else policy.upload_end(log, tiering, start, stable, wall_ms)
-        )
+        tiering = log.config.tiering
+        if log.has_erased_records() or tiering is None:
+            return range(start, start)
+        wanted_end = min(self._wanted_end, stable)
+        if start < wanted_end:
+            return range(start, min(wanted_end, policy.segment_end(log, start)))
+        return range(start, policy.upload_end(log, tiering, start, stable, wall_ms))
 
     def _upload_next(self, now: Now) -> None:
         """Begin the upload that is due. Without one, let failed uploads be collected, or replace an object."""
         due = self._due_range(now.wall)
         self._due_ms = (self._due_ms or now.wall) if due.start < due.stop else None
         if due.start < due.stop:
-            self._is_uploading = True
-            self.tools.uploads.add(until(lambda: not self.is_current, self._upload(due)), self._put)
+            self._start_upload(self._upload(due), self._put)
         elif self._has_strays:
             self._ask(ExtentOperation.APPEND, bind(self._changed, None))
         elif (damaged := self._repairable_extent()) is not None:
-            self._is_uploading = True
-            self.tools.uploads.add(until(lambda: not self.is_current, self._upload_again(damaged)), self._put)
+            self._start_upload(self._upload_again(damaged), self._put)
         elif self.eraser is not None and self._must_rewrite and now.mono >= self.eraser.retry_at:
-            self._is_uploading = True
-            self.tools.uploads.add(until(lambda: not self.is_current, self._erase(self.eraser)), self._erased)
+            self._start_upload(self._erase(self.eraser), self._erased)
+
+    def _start_upload(
+        self, script: Script[_UploadResult], on_done: Callable[[_UploadResult, Now], None]
+    ) -> None:
+        self._is_uploading = True
+        self.tools.uploads.add(until(lambda: not self.is_current, script), on_done)
 
     @property
     def _must_rewrite(self) -> bool:
@@ -503,22 +505,24 @@ class Archiver:
         has_erased = erasures is not None and not erasures.is_stored(self.partition.index)
         return has_erased or self.extents.borrowed > 0
 
-    def _erase(self, eraser: StoreEraser) -> Script[Extent | str | None]:
-        if self._list is None or not self._must_rewrite:
+    def _erase(self, eraser: StoreEraser) -> Script[_UploadResult]:
+        if self._list_head is None or not self._must_rewrite:
             return None
         if refusal := self.tools.store_refusal():  # an erasure would look complete in a wrong store
             eraser.problem = refusal
             return refusal
-        return (yield from eraser.step(self.extents, self._list, self.tools.entropy.below(1 << 32)))
+        return (yield from eraser.step(self.extents, self._list_head, self.tools.entropy.below(1 << 32)))
 
-    def _erased(self, result: Extent | str | None, now: Now) -> None:
+    def _erased(self, result: _UploadResult, now: Now) -> None:
         assert self.eraser is not None
         self.eraser.stepped(now)
         self._put(result, now)
 
-    def _upload(self, due: range) -> Script[Extent | str | None]:
-        """Upload some offsets. Return the extent, the reason for a failure, or None if they are no longer wanted."""
-        log, tools, head = self.partition.log, self.tools, self._list
+    def _upload(self, due: range) -> Script[_UploadResult]:
+        """Upload a range of offsets as one object."""
+        log = self.partition.log
+        tools = self.tools
+        head = self._list_head
         if refusal := tools.store_refusal():
             return refusal
         excerpt = yield from log.excerpt(due.start, due.stop, self.reader.cache.chunk_bytes, tools.codecs)
@@ -540,9 +544,10 @@ class Archiver:
             None,
         )
 
-    def _upload_again(self, damaged: Extent) -> Script[Extent | str | None]:
-        """Upload the records of a damaged object from the local log. The result is as in `_upload`."""
-        log, head = self.partition.log, self._list
+    def _upload_again(self, damaged: Extent) -> Script[_UploadResult]:
+        """Upload the records of a damaged object from the local log."""
+        log = self.partition.log
+        head = self._list_head
         whole: Excerpt | None = None
         offset = damaged.start_offset
         # The leader that uploaded the object may have rolled its segments at other offsets than this one.
@@ -560,12 +565,13 @@ class Archiver:
 
     def _store(self, excerpt: "Excerpt", head: UpdateExtentsResponse) -> Script[Extent | str]:
         """Put an excerpt's object into the store. Return its extent, or the reason for a failure."""
-        partition, nonce = self.partition, self.tools.entropy.below(1 << 32)
+        partition = self.partition
+        nonce = self.tools.entropy.below(1 << 32)
         extent, put = excerpt.upload(head.home, partition.topic_id, partition.index, head.list_version, nonce)
         answer = yield put
         return answer.text if isinstance(answer, Failed) else extent
 
-    def _put(self, result: Extent | str | None, now: Now) -> None:
+    def _put(self, result: _UploadResult, now: Now) -> None:
         """Handle the end of an upload or of an eraser's step."""
         self._is_uploading = False
         if isinstance(result, str):
@@ -577,7 +583,11 @@ class Archiver:
                 self.tools.out.note(
                     "warning", "upload failed", log=self.partition.log.directory, reason=result
                 )
-        elif result is not None and self._list is not None and result.version == self._list.list_version:
+        elif (
+            result is not None
+            and self._list_head is not None
+            and result.version == self._list_head.list_version
+        ):
             self.failures = 0
             self._uploaded = result
         self.advance(now)
