@@ -62,7 +62,8 @@ class JsonComparison:
         if not types:
             return
         for part in parts:
-            if (values := part.values()) is not None:
+            values = part.values()
+            if values is not None:
                 for value in values:
                     if _type_of(value) in types and not reader.accepts(value) and writer.accepts(value):
                         yield f"{path}: the reader refuses the value {json.dumps(value)}"
@@ -90,18 +91,22 @@ class JsonComparison:
         """
         for case in cases:
             for json_type in sorted(types):
-                likeliest = sorted(
-                    options,
-                    key=lambda option: (option.schema != case.schema, json_type not in option.types()),
-                )
-                problems = _best(
-                    self.problems(case, option, path, frozenset([json_type])) for option in likeliest
-                )
-                inner = (union for part in case.conjuncts(set()) for union in part.unions())
-                if problems and all(
-                    any(self._one_of(union, options, path, frozenset([json_type]))) for union in inner
-                ):
-                    yield from problems
+                yield from self._case_problems(case, options, path, json_type)
+
+    def _case_problems(self, case: JsonNode, options: list[JsonNode], path: str, json_type: str) -> list[str]:
+        """Return no problems if the case's values of one type fit an option, as a whole or split by an inner union."""
+        types = frozenset([json_type])
+        likeliest_first = sorted(
+            options, key=lambda option: (option.schema != case.schema, json_type not in option.types())
+        )
+        problems = _best(self.problems(case, option, path, types) for option in likeliest_first)
+        if not problems:
+            return []
+        for part in case.conjuncts(set()):
+            for inner_cases in part.unions():
+                if not any(self._one_of(inner_cases, options, path, types)):
+                    return []
+        return problems
 
     def _keywords(
         self, writer: JsonNode, reader: JsonNode, path: str, types: frozenset[str]
@@ -124,6 +129,7 @@ class JsonComparison:
             yield from self._arrays(writer, reader, path)
         if "object" in types:
             yield from self._properties(writer, reader, path)
+            yield from self._undeclared_properties(writer, reader, path)
             yield from self._requirements(writer, reader, path)
         yield from self._conditions(writer, reader, path, types)
 
@@ -137,14 +143,16 @@ class JsonComparison:
         if reader.get("not") is not None and self.problems(reader.child("not"), excluded, path, types):
             yield _stricter(path, "not")
         if reader.get("if") is not None:
-            old, new = writer.child("if"), reader.child("if")
+            old = writer.child("if")
+            new = reader.child("if")
             if writer.get("if") is None or self.problems(old, new, path) or self.problems(new, old, path):
                 yield f"{path}/if: the reader has a condition that the writer has not"
             for key in ("then", "else"):
                 yield from self.problems(writer.child(key), reader.child(key), f"{path}/{key}", types)
 
     def _arrays(self, writer: JsonNode, reader: JsonNode, path: str) -> Iterator[str]:
-        written, read = writer.items(), reader.items()
+        written = writer.items()
+        read = reader.items()
         count = max(len(written), len(read))
         for index in range(count):
             where = f"{path}/items" if index == count - 1 else f"{path}/items/{index}"
@@ -154,18 +162,21 @@ class JsonComparison:
         if reader.get("uniqueItems") and not writer.get("uniqueItems"):
             yield _stricter(path, "uniqueItems")
         if reader.get("contains") is not None:
-            old, new = writer.child("contains"), reader.child("contains")
+            old = writer.child("contains")
+            new = reader.child("contains")
             counts_more = reader.get("maxContains") is not None and self.problems(new, old, path)
             if writer.get("contains") is None or counts_more or self.problems(old, new, path):
                 yield _stricter(path, "contains")
             yield from _sizes(writer, reader, path, "Contains", least=1)
 
     def _properties(self, writer: JsonNode, reader: JsonNode, path: str) -> Iterator[str]:
-        written, read = writer.get("properties", {}), reader.get("properties", {})
+        written = writer.get("properties", {})
+        read = reader.get("properties", {})
         for name in written | read:
             if self._is_lenient and not (name in written and name in read):
                 continue
-            where, written_schemas = f"{path}/properties/{name}", writer.property_schemas(name)
+            where = f"{path}/properties/{name}"
+            written_schemas = writer.property_schemas(name)
             for needed in reader.property_schemas(name):
                 problems = _best(self.problems(schema, needed, where) for schema in written_schemas)
                 if problems and name not in written and written_schemas[0].schema is True:
@@ -175,13 +186,18 @@ class JsonComparison:
                     )
                 else:
                     yield from problems
-        old, new = writer.get("patternProperties", {}), reader.get("patternProperties", {})
+
+    def _undeclared_properties(self, writer: JsonNode, reader: JsonNode, path: str) -> Iterator[str]:
+        old = writer.get("patternProperties", {})
+        new = reader.get("patternProperties", {})
         others = writer.other_properties()
         for pattern in old | new:
             needed = reader.at(new[pattern]) if pattern in new else reader.other_properties()
-            for schema in (
-                [writer.at(old[pattern])] if pattern in old else [others, *map(writer.at, old.values())]
-            ):
+            # Unless the writer has this pattern too, any of its other rules may cover a matching name.
+            written_schemas = [others, *map(writer.at, old.values())]
+            if pattern in old:
+                written_schemas = [writer.at(old[pattern])]
+            for schema in written_schemas:
                 yield from self.problems(schema, needed, f"{path}/patternProperties/{pattern}")
         if not (self._is_lenient and (others.schema is True or reader.other_properties().schema is False)):
             yield from self.problems(others, reader.other_properties(), f"{path}/additionalProperties")
@@ -209,7 +225,8 @@ def _best(attempts: Iterable[Iterable[str]]) -> list[str]:
     """Return no problems if one attempt at a proof has none, and otherwise those of the first."""
     first: list[str] = []
     for attempt in attempts:
-        if not (problems := list(islice(attempt, PROBLEMS_MAX))):
+        problems = list(islice(attempt, PROBLEMS_MAX))
+        if not problems:
             return []
         first = first or problems
     return first
@@ -227,7 +244,8 @@ def _numbers(writer: JsonNode, reader: JsonNode, path: str, *, is_whole: bool) -
     for keyword, sign in (("maximum", 1), ("minimum", -1)):
         if reader.bound(keyword, sign) < writer.bound(keyword, sign):
             yield _stricter(path, keyword)
-    old, new = writer.get("multipleOf", 1 if is_whole else None), reader.get("multipleOf")
+    old = writer.get("multipleOf", 1 if is_whole else None)
+    new = reader.get("multipleOf")
     if new is not None and (old is None or Fraction(str(old)) % Fraction(str(new))):
         yield _stricter(path, "multipleOf")
 

@@ -76,13 +76,18 @@ class Pattern:
 
         A cached step is charged in full, so a pattern that is restored without its cache stops at the same places.
         """
-        text, states, before, position = match.text, match.states, match.before, match.position
+        text = match.text
+        states = match.states
+        before = match.before
+        position = match.position
         while states and position <= len(text) and budget > 0:
             step = states, before, text[position : position + 1]
             states, before, cost = self._steps.get(step) or self._step(*step)
             budget -= cost
             position += 1
-        match.states, match.before, match.position = states, before, position
+        match.states = states
+        match.before = before
+        match.position = position
         return budget
 
     def __reduce__(self) -> tuple[type["Pattern"], tuple[str]]:
@@ -90,8 +95,9 @@ class Pattern:
 
     def _step(self, states: frozenset[int], before: str, character: str) -> tuple[frozenset[int], str, int]:
         """Return the states after a character, its kind, and the cost. The character "" is the end of the text."""
-        after = character if character in ("", "\n") else "w" if _WORD.has(character) else " "
-        seen, stack = set(states), list(states)
+        after = _kind_of(character)
+        seen = set(states)
+        stack = list(states)
         reached: set[int] = set()
         cost = 0
         while stack:
@@ -132,14 +138,16 @@ class Pattern:
         return self._repeat(term, successor) if isinstance(term, Repetition) else self._add(term, [successor])
 
     def _repeat(self, repetition: Repetition, successor: int) -> int:
-        first, required = successor, repetition.low
+        first = successor
+        required = repetition.low
         if repetition.high is None:
             # A loop: one state either leaves, or enters the term, which leads back to that state.
             choices = [successor]
             first = self._add(None, choices)
             choices.append(self._compile(repetition.term, first))
             if required:
-                first, required = choices[1], required - 1
+                first = choices[1]
+                required = required - 1
         else:
             # Each optional repetition may skip all the later ones.
             for _ in range(repetition.high - required):
@@ -156,6 +164,12 @@ class Pattern:
     def _add(self, condition: CharacterSet | Anchor | None, successors: list[int]) -> int:
         self._states.append((condition, successors))
         return len(self._states) - 1
+
+
+def _kind_of(character: str) -> str:
+    if character in ("", "\n"):
+        return character
+    return "w" if _WORD.has(character) else " "
 
 
 def _holds(anchor: Anchor, before: str, after: str) -> bool:

@@ -32,7 +32,8 @@ def places_of(shared: SharedState) -> list[TopicPartition]:
 
 def subscribe(actor: NativeActor) -> User:
     """Follow a topic to its end. Now and then close the subscription, and begin another at its positions."""
-    shared, chance = actor.shared, actor.chance
+    shared = actor.shared
+    chance = actor.chance
     topic = chance.one_of(*shared.topics)
     books = {index: shared.ledger.book(f"{topic}-{index}") for index in range(shared.knobs.partitions)}
     due: dict[int, int] = {}
@@ -53,18 +54,19 @@ def subscribe(actor: NativeActor) -> User:
 
 def consume(actor: NativeActor) -> User:
     """Process records as a member. Now and then leave, perhaps in the middle of them, and join again."""
-    shared, chance, oracle = actor.shared, actor.chance, actor.oracle
+    shared = actor.shared
+    chance = actor.chance
+    oracle = actor.oracle
     partitions = places_of(shared)
 
     def has_work() -> bool:
-        return (
-            oracle.lacks(oracle.processed, list(map(str, partitions)))
-            if actor.is_last
-            else not shared.is_over
-        )
+        if actor.is_last:
+            return oracle.lacks(oracle.processed, list(map(str, partitions)))
+        return not shared.is_over
 
     while has_work():
-        is_automatic, is_clean = chance.happens(0.7), True
+        is_automatic = chance.happens(0.7)
+        is_clean = True
         credit = CREDITS[-1] if actor.is_last else chance.one_of(*CREDITS)
         member = actor.machine.join(NATIVE_GROUP, [partitions[0].topic], 0, credit, auto_store=is_automatic)
         while has_work() and (actor.is_last or not chance.happens(0.01)):
@@ -101,12 +103,20 @@ def audit_positions(actor: NativeActor) -> User:
 
 def work(actor: NativeActor) -> User:
     """Accept, release and extend the records of a share group, or let their locks run out."""
-    shared, chance, oracle = actor.shared, actor.chance, actor.oracle
+    shared = actor.shared
+    chance = actor.chance
+    oracle = actor.oracle
     partitions = places_of(shared)
     credit = 100 if actor.is_last else chance.one_of(1, 4, 32)
     member = actor.machine.share(NATIVE_SHARE_GROUP, [partitions[0].topic], credit)
-    # The member that starts after the faults works until no record is left. The others stop when the faults do.
-    while oracle.lacks(oracle.answered, list(map(str, partitions))) if actor.is_last else not shared.is_over:
+
+    def has_work() -> bool:
+        """The member that starts after the faults works until no record is left. The others stop with the faults."""
+        if actor.is_last:
+            return oracle.lacks(oracle.answered, list(map(str, partitions)))
+        return not shared.is_over
+
+    while has_work():
         records = yield from actor.poll(member)
         for record in records:
             oracle.delivered(record, is_calm=actor.is_last)
@@ -126,17 +136,20 @@ def work(actor: NativeActor) -> User:
                     raise
                 shared.ledger.count("native: not settled")
             else:
-                for record in partition_records if action == "ack" else ():
-                    oracle.accepted(record)
+                if action == "ack":
+                    for record in partition_records:
+                        oracle.accepted(record)
     actor.wake()
     yield member.close(is_clean=True)
 
 
 def follow_map(actor: NativeActor) -> User:
     """Apply the map's changes. In the end the result must become what a broker lists."""
-    follower, followed = actor.machine.follow_map(), PartitionMap()
+    follower = actor.machine.follow_map()
+    followed = PartitionMap()
     while True:
-        if (change := follower.take()) is not None:
+        change = follower.take()
+        if change is not None:
             followed.apply(change)
             continue
         if actor.shared.is_over:

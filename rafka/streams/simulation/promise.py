@@ -136,27 +136,29 @@ class _Inference:
 
 def certain_outputs(scenario: StreamsScenario, timeline: InputTimeline) -> dict[str, Certainty]:
     """Return the output topics of which something is promised."""
-    parts, inference = scenario.plan.subtopologies, _Inference(scenario, timeline)
+    parts = scenario.plan.subtopologies
+    inference = _Inference(scenario, timeline)
     if scenario.plan.global_tables:
         return {}  # their rows have no place in the order of times
     if any(topic in other.source_topics for part in parts for topic in part.sink_topics for other in parts):
         return {}  # a topic of the user's has no watermarks
     dead_letter_topics = {intake.dead_letters for part in parts for intake in part.dead_letters.values()}
     writers: dict[str, list[Certainty]] = {}
-    for operation in (
-        operation
-        for part in parts
-        for operation in part.operations
-        if operation.kind == "to" and operation.topic
-    ):
-        known = inference.of(operation.inputs[0].operation, operation.inputs[0].port)
-        writers.setdefault(operation.topic or "", []).append(known.certainty)
-    return {
-        topic: min(certainties)
-        for topic, certainties in writers.items()
-        if topic not in dead_letter_topics
-        and min(certainties) >= (Certainty.LATEST if len(certainties) == 1 else Certainty.RECORDS)
-    }
+    for operation in _operations(scenario):
+        if operation.kind == "to" and operation.topic:
+            known = inference.of(operation.inputs[0].operation, operation.inputs[0].port)
+            writers.setdefault(operation.topic, []).append(known.certainty)
+    certain = {}
+    for topic, certainties in writers.items():
+        # With several writers, it is not certain which of them writes a key last.
+        needed = Certainty.LATEST if len(certainties) == 1 else Certainty.RECORDS
+        if topic not in dead_letter_topics and min(certainties) >= needed:
+            certain[topic] = min(certainties)
+    return certain
+
+
+def _operations(scenario: StreamsScenario) -> list[Operation]:
+    return [operation for part in scenario.plan.subtopologies for operation in part.operations]
 
 
 def reference(
@@ -172,20 +174,15 @@ def reference(
             (record.key, record.value, record.time) for record in driver.records(topic, "bytes", key="bytes")
         ]
 
-    steps = [
-        operation
-        for part in scenario.plan.subtopologies
-        for operation in part.operations
-        if operation.timing == "timed"
-    ]
+    steps = [operation for operation in _operations(scenario) if operation.timing == "timed"]
     with TestDriver(topology, partitions=scenario.partitions, quiet="1ms") as driver:
-        for (topic, partition), row in InputTimeline(
-            scenario.plan, scenario.records, scenario.partitions
-        ).records:
+        timeline = InputTimeline(scenario.plan, scenario.records, scenario.partitions)
+        for (topic, partition), row in timeline.records:
             driver.send_row(topic, partition, row)
         at_end = {topic: written(topic) for topic in topics}
-        for _ in steps if closes else ():
-            driver.advance_wall_clock("1000d")
+        if closes:
+            for _ in steps:
+                driver.advance_wall_clock("1000d")
         return at_end, {topic: at_end[topic] + written(topic) for topic in topics}
 
 
@@ -194,12 +191,7 @@ def _waits_for_results(scenario: StreamsScenario, topic: str) -> bool:
 
     How far that time has come when the input ends may vary between runs. What the step writes in the end does not.
     """
-    ends = [
-        operation
-        for part in scenario.plan.subtopologies
-        for operation in part.operations
-        if operation.topic == topic
-    ]
+    ends = [operation for operation in _operations(scenario) if operation.topic == topic]
     steps = {outlet.operation for end in ends for outlet in above(end, is_local=False)}
     return any(
         any(map(is_held, above(operation, is_local=False)))
@@ -235,33 +227,37 @@ def differences(
     found: Sequence[_Result], expected: Sequence[_Result], certainty: Certainty, *, may_lack: bool = False
 ) -> list[str]:
     """Return lines on the results that only one side has. A sum of floats may differ in its rounding."""
-    have, want = (
-        Counter(_latest(rows) if certainty == Certainty.LATEST else rows) for rows in (found, expected)
-    )
-    extra, missing = list((have - want).elements()), []
-    for row in (want - have).elements():
-        # An unexpected result with the same key and time, whose value differs only by rounding.
-        twin = next(
-            (
-                candidate
-                for candidate in extra
-                if candidate[::2] == row[::2] and _is_close(*map(_parsed, (candidate[1], row[1])))
-            ),
-            None,
-        )
-        if twin is None:
-            missing.append(row)
-        else:
-            extra.remove(twin)
-    return [
-        f"  {label}: key {key!r:.100}, value {value!r:.200}" + (f", time {time}" if time >= 0 else "")
-        for label, rows in (("unexpected", extra), ("missing", [] if may_lack else missing))
-        for key, value, time in rows[:3]
-    ]
+    if certainty == Certainty.LATEST:
+        found = _latest(found)
+        expected = _latest(expected)
+    unexpected = list((Counter(found) - Counter(expected)).elements())
+    missing = []
+    for result in (Counter(expected) - Counter(found)).elements():
+        twin = next((other for other in unexpected if _differ_by_rounding(other, result)), None)
+        if twin is not None:
+            unexpected.remove(twin)
+        elif not may_lack:
+            missing.append(result)
+    lines = [_line("unexpected", result) for result in unexpected[:3]]
+    return lines + [_line("missing", result) for result in missing[:3]]
 
 
-def _latest(rows: Sequence[_Result]) -> list[_Result]:
-    return [(key, value, -1) for key, value in {row[0]: row[1] for row in rows}.items() if value is not None]
+def _differ_by_rounding(first: _Result, second: _Result) -> bool:
+    key, value, time = first
+    other_key, other_value, other_time = second
+    return key == other_key and time == other_time and _is_close(_parsed(value), _parsed(other_value))
+
+
+def _line(label: str, result: _Result) -> str:
+    key, value, time = result
+    line = f"  {label}: key {key!r:.100}, value {value!r:.200}"
+    return f"{line}, time {time}" if time >= 0 else line
+
+
+def _latest(results: Sequence[_Result]) -> list[_Result]:
+    """Return the last value of each key that is not deleted, without its time."""
+    values = {key: value for key, value, _ in results}
+    return [(key, value, -1) for key, value in values.items() if value is not None]
 
 
 def _parsed(data: bytes | None) -> Any:

@@ -35,7 +35,8 @@ BLOBS = (ice.BinaryType, ice.FixedType)
 
 def _primitive(declared: DataType) -> ice.IcebergType:
     """Return the type that holds all values of a declared one. Text is the last resort."""
-    precision, scale = declared.precision, declared.scale
+    precision = declared.precision
+    scale = declared.scale
     match declared.kind:
         case "decimal" if precision and scale is not None and 0 <= scale <= precision <= DECIMAL_DIGITS_MAX:
             return ice.DecimalType(precision, scale)
@@ -47,6 +48,18 @@ def _primitive(declared: DataType) -> ice.IcebergType:
             return ice.TimestamptzType() if declared.has_zone else ice.TimestampType()
         case kind:
             return PRIMITIVES.get(kind, TEXT)
+
+
+def _inferred(cells: Sequence[Any]) -> ice.IcebergType | None:
+    """Return the type for values without a declared one, or None if they are all null."""
+    values = [cell for cell in cells if cell is not None]
+    if not values:
+        return None
+    inferred = type_of_values(values)
+    # A double holds integers exactly only up to 53 bits, so longer ones among decimals make the column text.
+    if inferred.kind == "decimal" and any(type(value) is int and abs(value) >= 2**53 for value in values):
+        return TEXT
+    return _primitive(inferred)
 
 
 def _promoted(column: ice.IcebergType, wanted: ice.IcebergType) -> ice.IcebergType | None:
@@ -68,10 +81,10 @@ def _full_names(column_type: ice.IcebergType, path: str = "") -> Iterator[str]:
     inner: Sequence[ice.NestedField] = ()
     if isinstance(column_type, ice.StructType):
         inner = column_type.fields
-    elif isinstance(column_type, ice.ListType | ice.MapType):
-        inner = [
-            column_type.element_field if isinstance(column_type, ice.ListType) else column_type.value_field
-        ]
+    elif isinstance(column_type, ice.ListType):
+        inner = [column_type.element_field]
+    elif isinstance(column_type, ice.MapType):
+        inner = [column_type.value_field]
     for field in inner:
         yield path + field.name
         yield from _full_names(field.field_type, f"{path}{field.name}.")
@@ -84,7 +97,8 @@ class SchemaWidener:
     """
 
     def __init__(self, last_id: int, chosen: Mapping[str, ice.IcebergType]) -> None:
-        self._last_id, self._chosen = last_id, chosen
+        self._last_id = last_id
+        self._chosen = chosen
 
     def widened(
         self, table: ice.StructType, declared: DataType | None, rows: Sequence[Any]
@@ -100,9 +114,9 @@ class SchemaWidener:
                 _check_names(table, result)
         except (RejectedRecord, RecursionError) as error:
             self._last_id = last_id
-            raise (
-                error if isinstance(error, RejectedRecord) else RejectedRecord("it is nested too deeply")
-            ) from None
+            if isinstance(error, RecursionError):
+                raise RejectedRecord("it is nested too deeply") from None
+            raise
         return result
 
     def _new_id(self) -> int:
@@ -117,8 +131,11 @@ class SchemaWidener:
         fields = {field.name: field for field in column.fields}
         is_changed = False
         # Visit the declared fields, then all others that the rows have. Rows with the same names count once.
-        for name in dict.fromkeys(chain(declared_fields, *dict.fromkeys(map(tuple, rows)))):
-            field, field_type = fields.get(name), declared_fields.get(name)
+        layouts = dict.fromkeys(tuple(row) for row in rows)
+        names = dict.fromkeys(chain(declared_fields, *layouts))
+        for name in names:
+            field = fields.get(name)
+            field_type = declared_fields.get(name)
             old = field.field_type if field else None
             if not path and name in self._chosen:
                 new: ice.IcebergType | None = old or self._chosen[name]
@@ -145,26 +162,20 @@ class SchemaWidener:
     ) -> ice.IcebergType | None:
         """Return a field's type; None if it has none yet, and only nulls."""
         if declared is None and column is None:
-            values = [cell for cell in cells if cell is not None]
-            inferred = type_of_values(values)
-            # A double holds integers exactly only up to 53 bits, so longer ones among decimals make the column
-            # text.
-            is_long_number = inferred.kind == "decimal" and any(
-                type(value) is int and abs(value) >> 53 for value in values
-            )
-            if not values:
-                return None
-            return TEXT if is_long_number else _primitive(inferred)
+            return _inferred(cells)
         nested = self._nested(column, declared, cells, path)
-        if nested is not None or declared is None:
-            return column if nested is None else nested
+        if nested is not None:
+            return nested
+        if declared is None:
+            return column
         wanted = _primitive(declared)
         if column is None:
             return wanted
         is_textual = declared.kind in ("uuid", "time", "timestamp", "decimal") and column.is_primitive
         if is_textual and TEXT in (column, wanted):  # text is their other form, so the values decide
             return column
-        if (promoted := _promoted(column, wanted)) is None or (declared.item and column != TEXT):
+        promoted = _promoted(column, wanted)
+        if promoted is None or (declared.item and column != TEXT):
             raise RejectedRecord(
                 f"its field {path} is of type {declared.kind}, and Iceberg cannot change a column of type"
                 f" {type_name(column)} to that"
@@ -202,7 +213,8 @@ class SchemaWidener:
             if not isinstance(column, ice.MapType):
                 new = self._type(None, item, items, path) or TEXT
                 return ice.MapType(self._new_id(), TEXT, self._new_id(), new, False)
-            if (new := self._type(column.value_type, item, items, path)) is column.value_type:
+            new = self._type(column.value_type, item, items, path)
+            if new is column.value_type:
                 return column
             return ice.MapType(column.key_id, column.key_type, column.value_id, new, column.value_required)
         return None
@@ -213,7 +225,8 @@ def _check_names(old: ice.StructType, new: ice.StructType) -> None:
 
     Most engines cannot read a table in which two fields differ only by case, or by a dot in a name.
     """
-    old_names, names = set(_full_names(old)), list(_full_names(new))
+    old_names = set(_full_names(old))
+    names = list(_full_names(new))
     counts = Counter(map(str.lower, names))
     if len(names) > max(FIELDS_MAX, len(old_names)):
         raise RejectedRecord(f"its fields would give the table more than {FIELDS_MAX} columns")
