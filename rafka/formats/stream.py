@@ -42,7 +42,8 @@ def chunks_of(source: BinaryIO, before_wait: Callable[[], None]) -> Iterator[byt
     while True:
         if not _is_ready(source):
             before_wait()
-        if not (chunk := read(CHUNK_BYTES)):
+        chunk = read(CHUNK_BYTES)
+        if not chunk:
             return
         yield chunk
 
@@ -69,7 +70,8 @@ def text_of(chunks: Iterable[bytes], encoding: str | None, *, cr_ends_lines: boo
     `cr_ends_lines` says whether a CR without an LF is a line end or data. With None, it is a line end if a CR ends
     the first line and no binary data comes before it.
     """
-    line, held = 1, b""
+    line = 1
+    held = b""
     try:
         for chunk in to_utf8(chunks, encoding):
             data = held + chunk
@@ -90,13 +92,16 @@ def text_of(chunks: Iterable[bytes], encoding: str | None, *, cr_ends_lines: boo
 
 def without_marks(text: Iterable[bytes]) -> Iterator[bytes]:
     """Remove the byte-order marks that joined files have at the beginning of lines."""
-    previous, held = b"\n", b""
+    previous = b"\n"
+    held = b""
     for chunk in text:
-        data, held = held + chunk, b""
+        data = held + chunk
+        held = b""
         if BOM_UTF8[:1] in data:
             lines, end, last = (previous + data).replace(b"\n" + BOM_UTF8, b"\n").rpartition(b"\n")
             if end and BOM_UTF8.startswith(last):  # the next chunk may complete a mark
-                held, last = last, b""
+                held = last
+                last = b""
             data = (lines + end + last)[1:]
         previous = data[-1:] or previous
         yield data

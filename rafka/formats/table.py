@@ -148,7 +148,8 @@ class TableFormat(NamedTuple):
         first = self.header_line or 1
         separators = SEPARATORS
         if declared := DECLARATION.fullmatch(head[0].decode(errors="replace") + "\n"):
-            separators, first = declared[1], max(first, 2)
+            separators = declared[1]
+            first = max(first, 2)
         sample = [line.decode(errors="replace") + "\n" for line in head[first - 1 : first + SAMPLE_LINES]]
         may_have_title = self.header_line is None
         layouts = [
@@ -281,7 +282,8 @@ def _width(cells: list[str]) -> int:
 
 def _rows(lines: Iterable[bytes], layout: CsvLayout, quoting: Quoting) -> Iterator[tuple[int, list[str]]]:
     """Yield the header and the rows that are not empty, each with its first line. Raises InputError."""
-    start, size = layout.header_line, 0
+    start = layout.header_line
+    size = 0
 
     def decoded() -> Iterator[str]:
         nonlocal size
@@ -297,7 +299,8 @@ def _rows(lines: Iterable[bytes], layout: CsvLayout, quoting: Quoting) -> Iterat
         for cells in reader:
             if any(map(str.strip, cells)):
                 yield start, cells
-            start, size = layout.header_line + reader.line_num, 0
+            start = layout.header_line + reader.line_num
+            size = 0
     except UnicodeDecodeError as error:
         raise InputError(start, NOT_UTF8) from error
     except csv.Error as error:

@@ -116,7 +116,8 @@ class NamespaceApi:
             for entry in page["items"]:
                 entry["metadata"].pop("managedFields", None)
                 listed.append({**entry, "apiVersion": API_VERSIONS[kind], "kind": kind})
-            if not (continue_token := page["metadata"].get("continue")):
+            continue_token = page["metadata"].get("continue")
+            if not continue_token:
                 return listed
 
     def write(self, wanted: ApiObject) -> OperatorSteps[ApiObject]:
@@ -124,7 +125,8 @@ class NamespaceApi:
 
         The server is asked to refuse a field that it does not know, which it would otherwise drop silently.
         """
-        kind, metadata = wanted["kind"], wanted["metadata"]
+        kind = wanted["kind"]
+        metadata = wanted["metadata"]
         if "resourceVersion" in metadata:
             return send(
                 ApiRequest("PUT", self.path(kind, metadata["name"], fieldValidation="Strict"), wanted)
@@ -151,7 +153,8 @@ class NamespaceApi:
 
     def evict(self, pod: ApiObject) -> OperatorSteps[ApiObject]:
         """Evict a pod if the disruption budget allows it. The UID ensures that a newer pod of the same name stays."""
-        name, uid = pod["metadata"]["name"], pod["metadata"]["uid"]
+        name = pod["metadata"]["name"]
+        uid = pod["metadata"]["uid"]
         body = {
             "apiVersion": "policy/v1",
             "kind": "Eviction",

@@ -94,7 +94,8 @@ class NodesPass:
 
         Raises SettingError, Obstacle and ApiFailure.
         """
-        api, cluster = self.api, self.cluster
+        api = self.api
+        cluster = self.cluster
         template = PodTemplate(cluster)
         existing_set = yield from objects.read_own(api, cluster, "StatefulSet")
         if self._is_overtaken(existing_set):
@@ -398,7 +399,8 @@ def goal_of(
 
     A node that has left is still known by its claim, which is never deleted.
     """
-    spec, replicas = cluster.spec, nodes["spec"]["replicas"]
+    spec = cluster.spec
+    replicas = nodes["spec"]["replicas"]
     planned = []
     for node in sorted({*range(replicas), *pods, *claims}):
         pod = pods.get(node)
@@ -437,7 +439,8 @@ def _summary(goal: NodeGoal, facts: ClusterFacts | str) -> str:
 def _troubles(cluster: ManagedCluster, stateful_set: ApiObject, pods: Mapping[int, ApiObject]) -> list[str]:
     """Return what Kubernetes says of the first pod that does not run."""
     for node in range(stateful_set["spec"]["replicas"]):
-        name, status = f"{cluster.name}-{node}", at(pods.get(node), "status")
+        name = f"{cluster.name}-{node}"
+        status = at(pods.get(node), "status")
         if node not in pods:
             return [
                 f"the pod {name} does not exist; if that lasts, see `kubectl describe statefulset {cluster.name}`"

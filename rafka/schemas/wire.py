@@ -30,11 +30,14 @@ def schema_data(
         return None
     header = dict(headers).get(ID_HEADERS[side]) or b""
     subject = topic and f"{topic}-{side}"
-    if (named := guid_data(header)) is not None:
+    named = guid_data(header)
+    if named is not None:
         return named._replace(body=named.body + data)
-    if (schema_id := schema_id_of(header)) is not None:
+    schema_id = schema_id_of(header)
+    if schema_id is not None:
         return SchemaData(schema_id, header[PREFIX_BYTES:] + data, subject)
-    if (schema_id := schema_id_of(data)) is not None:
+    schema_id = schema_id_of(data)
+    if schema_id is not None:
         return SchemaData(schema_id, data[PREFIX_BYTES:], subject)
     return None
 

@@ -66,7 +66,8 @@ class _KeysTopic:
     """The clients that read and write the first partition of the keys topic. Its methods raise ClientError."""
 
     def __init__(self, bootstrap: str | Sequence[str], name: str, options: Any) -> None:
-        self._bootstrap, self._options = bootstrap, options
+        self._bootstrap = bootstrap
+        self._options = options
         self.place = TopicPartition(name, 0)
         self._clients = ExitStack()
         self.admin = self._clients.enter_context(Admin(bootstrap, **options))
@@ -107,7 +108,8 @@ class _KeysTopic:
             consumer.seek_to_beginning()
         elif topic_id != self._topic_id:
             raise ClientError(f"the topic {self.place.topic} was made anew")
-        end, deadline = self._consumer.end_offsets([self.place])[self.place], time.monotonic() + PATIENCE_S
+        end = self._consumer.end_offsets([self.place])[self.place]
+        deadline = time.monotonic() + PATIENCE_S
         while self._consumer.position(self.place) < end:
             if records := self._consumer.poll(FRESH_S):
                 deadline = time.monotonic() + PATIENCE_S
@@ -290,7 +292,8 @@ class PersonKeys:
             is_new = key_id not in self._keys and key_id not in self._forgotten
             if is_new or time.monotonic() > self._read_at + FRESH_S:
                 self._read()
-            if (entry := self._keys.get(key_id)) is not None:
+            entry = self._keys.get(key_id)
+            if entry is not None:
                 return entry[:KEY_BYTES]
             if self._lacks_marker(key_id) and key_id not in self._forgotten:
                 raise KeysUnavailable(

@@ -31,9 +31,11 @@ class ProbeCounters:
     def add(self, subjects: Subjects, one: ProbeRound) -> None:
         """Count a round. The dict of counts is replaced and never changed, so another thread may read it."""
         down = {name for names in one.down.values() for name in names}
-        seconds, counts = (one.end_ms - one.start_ms) / 1000, {}
+        seconds = (one.end_ms - one.start_ms) / 1000
+        counts = {}
         for brokers, names in subjects.items():
-            latencies, is_covered = one.latencies(brokers), one.covers(brokers)
+            latencies = one.latencies(brokers)
+            is_covered = one.covers(brokers)
             for name in names:
                 slow = sum(ms > self._objectives.of(name).latency_ms for ms in latencies)
                 # If a subject is neither known to be up nor known to be down, the time is not counted.
@@ -49,7 +51,8 @@ class ProbeCounters:
 
     def page(self, unrecorded_ms: int) -> bytes:
         """Return the text of /metrics."""
-        page, counts = Page(openmetrics=False), self._counts
+        page = Page(openmetrics=False)
+        counts = self._counts
         for column, metric in enumerate((EVENTS, BAD_EVENTS)):
             page.begin(metric)
             for labels, pair in counts.items():

@@ -100,7 +100,8 @@ class ProbeMachine(ClientMachine):
         """Fails if the cluster refuses the probe before its first round."""
         self.stored_ms = 0
         """The end time of the last round that is stored in the topic; 0 before the first."""
-        self._interval_ms, self._timeout_ms = interval_ms, timeout_ms
+        self._interval_ms = interval_ms
+        self._timeout_ms = timeout_ms
         self._now = Now(MonoNs(0), WallMs(0))
         self._life = self._rounds()
         """The main loop, as a generator that `_tick` resumes."""
@@ -127,7 +128,8 @@ class ProbeMachine(ClientMachine):
             yield Until(lambda: not self._unsent)
 
         # This Pending never completes, so the main loop is not resumed again.
-        self._awaited, self._needs_tick = [Pending[None]()], True
+        self._awaited = [Pending[None]()]
+        self._needs_tick = True
         self._seal()
         self._begin_storing(now)
         return self.run(stored(), now, "storing the last measurements", self._timeout_ms)
@@ -322,11 +324,13 @@ class ProbeMachine(ClientMachine):
 
     def _check(self, index: int, began: Now) -> Steps[float]:
         """Return the milliseconds from the first attempt to write until the record was read, to two digits."""
-        topic_partition, topology = TopicPartition(PROBE_TOPIC, index), self.cluster.topology
+        topic_partition = TopicPartition(PROBE_TOPIC, index)
+        topology = self.cluster.topology
         mark = self.entropy.bytes(16)
 
         def tried_leader() -> int:
-            if (leader := topology.leader(*topic_partition)) < 0:
+            leader = topology.leader(*topic_partition)
+            if leader < 0:
                 raise Unanswered(f"{topic_partition} has no leader")
             self._tried[index] = leader
             return leader
@@ -377,8 +381,10 @@ class ProbeMachine(ClientMachine):
 
     def _append(self, topic_partition: TopicPartition, content: bytes, time_ms: int) -> Steps[int]:
         """Produce one record to the partition's leader, and return its offset."""
-        topology, limit_ms = self.cluster.topology, self._timeout_ms
-        if (leader := topology.leader(*topic_partition)) < 0:
+        topology = self.cluster.topology
+        limit_ms = self._timeout_ms
+        leader = topology.leader(*topic_partition)
+        if leader < 0:
             raise Unanswered(f"{topic_partition} has no leader")
         batch = build_batch([content], timestamp=time_ms)
         request = produce_request({topic_partition: batch}, topology.topic_id, timeout_ms=limit_ms)

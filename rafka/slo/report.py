@@ -63,7 +63,8 @@ class LevelFigures:
         """Return the time within which that many per cent of the checks have ended."""
         rank = max(1, math.ceil((1 - allowance(percentile)) * self.latencies.total()))
         for ms, count in sorted(self.latencies.items()):
-            if (rank := rank - count) <= 0:
+            rank = rank - count
+            if rank <= 0:
                 return ms
         return None
 
@@ -118,7 +119,9 @@ class LevelLedger:
     """Adds up the probe's records for one period. Only the part of the period before `now_ms` is counted."""
 
     def __init__(self, start_ms: int, end_ms: int, now_ms: int) -> None:
-        self.start_ms, self.end_ms, self.until_ms = start_ms, end_ms, min(end_ms, now_ms)
+        self.start_ms = start_ms
+        self.end_ms = end_ms
+        self.until_ms = min(end_ms, now_ms)
         length = end_ms - start_ms
         # The step is the shortest of a minute, an hour and whole days that gives at most STEPS_MAX steps.
         days = math.ceil(length / STEPS_MAX / DAY_MS) * DAY_MS
@@ -133,7 +136,8 @@ class LevelLedger:
 
     def add(self, record: bytes) -> None:
         """Count a record of the probe."""
-        if (measurements := measurements_in(record)) is None:
+        measurements = measurements_in(record)
+        if measurements is None:
             self.unreadable += 1
             return
         if hash(record) in self._records:
@@ -141,7 +145,8 @@ class LevelLedger:
         self._records.add(hash(record))
         groups = [(key[0], self._shared[key]) for key in measurements.subjects.items()]
         for probe_round in measurements.rounds:
-            start, end = max(probe_round.start_ms, self.start_ms), min(probe_round.end_ms, self.until_ms)
+            start = max(probe_round.start_ms, self.start_ms)
+            end = min(probe_round.end_ms, self.until_ms)
             if start >= end:
                 continue
             for brokers, shared in groups:
@@ -199,7 +204,8 @@ class LevelLedger:
 
     def _by_step(self, spans: TimeSpans) -> Counter[int]:
         """Return how many milliseconds of these spans fall into each step."""
-        lengths, size = Counter[int](), self.step_ms
+        lengths = Counter[int]()
+        size = self.step_ms
         for start, end in spans:
             for step in range(start // size, (end - 1) // size + 1):
                 lengths[step] += min(end, (step + 1) * size) - max(start, step * size)

@@ -106,10 +106,12 @@ def survey_cluster(cluster: NetworkClient) -> Steps[ClusterSurvey]:
 
 def provide_topics(cluster: NetworkClient, survey: ClusterSurvey) -> Steps[None]:
     """Create the probe's topics, and add replicas as the cluster grows. Settings that were changed since stay."""
-    brokers, actions = len(survey.metadata.brokers), []
+    brokers = len(survey.metadata.brokers)
+    actions = []
     factor = min(REPLICAS, brokers)
     for name, settings in _SETTINGS.items():
-        if not (partitions := survey.partitions(name)):
+        partitions = survey.partitions(name)
+        if not partitions:
             count = brokers if name == PROBE_TOPIC else 1
             topic = WantedTopic(count, factor, _WHATEVER_THE_DEFAULTS | settings)
             actions.append(ContentsAction("create", "topic", name, "", TopicCreation(topic)))
@@ -125,9 +127,10 @@ def reach_broker(survey: ClusterSurvey, broker: int) -> Steps[None]:
     _, moving = yield from targets(survey.metadata)
     if moving:
         return
-    if preferred := [
+    preferred = [
         partition.partition_index for partition in partitions if partition.replica_nodes[0] == broker
-    ]:
+    ]
+    if preferred:
         topic_partitions = [TopicPartitions(topic=PROBE_TOPIC, partitions=preferred)]
         election = ElectLeadersRequest(
             election_type=PREFERRED, topic_partitions=topic_partitions, timeout_ms=REQUEST_MS

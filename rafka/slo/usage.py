@@ -48,8 +48,10 @@ class UsageLedger:
         """False if the value of some total at the start of the period is unknown."""
         self.unreadable = 0
         self.first_ms: int | None = None
-        self._start_ms, self._end_ms = start_ms, end_ms
-        self._is_daily, self._is_from_first = is_daily, is_from_first
+        self._start_ms = start_ms
+        self._end_ms = end_ms
+        self._is_daily = is_daily
+        self._is_from_first = is_from_first
         self._last: dict[tuple[int, int, int], dict[str, int]] = {}
         """The latest record for each tenant id, broker and start time of the run."""
         self._times = defaultdict[tuple[int, int], list[int]](list)
@@ -71,11 +73,13 @@ class UsageLedger:
             name, current = str(fields["tenant"]), {key: int(fields[key]) for key in _NUMBERS}
             current |= {key: int(fields.get(key, 0)) for key in _OPTIONAL}
         except (ValueError, LookupError, TypeError, OverflowError, RecursionError):
-            name, current = "", {}
+            name = ""
+            current = {}
         if wrong_with_tenant(name):  # a spreadsheet would run a name that is a formula
             self.unreadable += 1
             return
-        time_ms, run = current["time_ms"], (current["broker"], current["since_ms"])
+        time_ms = current["time_ms"]
+        run = (current["broker"], current["since_ms"])
         self._gap_finder.add(current)
         # A run's last record may have been sent by the next run, so its time says nothing about its neighbours.
         if self.first_ms is None and not current["is_last"]:

@@ -98,7 +98,8 @@ class TestDriver:
         self._offsets: dict[tuple[str, int], int] = defaultdict(int)
         self._tasks: dict[tuple[str, int], StreamTask] = {}
         self._dropped_before: Counter[str] = Counter()
-        self._wall, self._quiet_ms = 0, span_ms(quiet, "quiet", 0)
+        self._wall = 0
+        self._quiet_ms = span_ms(quiet, "quiet", 0)
         self._held = [topic for part in parts for topic in sorted(part.order.held)]
         """The repartition topics whose records may come later than their event times."""
         self._writers = {
@@ -230,7 +231,8 @@ class TestDriver:
                 hold = min((mark.time for mark in watermarks if mark.is_held), default=None)
                 if topic in self._held and hold != self._holds[topic]:
                     self._hold(topic, hold)
-                if (time := max(mark.time for mark in watermarks)) > self._reached.get(topic, NO_TIME):
+                time = max(mark.time for mark in watermarks)
+                if time > self._reached.get(topic, NO_TIME):
                     self._reached[topic] = time
                     self._tell(TimeReached(topic, time))
                 self._deliver(deque(row for task in self._tasks_of(topic) for row in self._take(task)))
@@ -264,7 +266,8 @@ class TestDriver:
             raise ValueError(
                 f"The topology does not write {topic}, but {', '.join(self._written) or 'nothing'}"
             )
-        read_key, read_value = chosen_serde(key).decode, chosen_serde(value).decode
+        read_key = chosen_serde(key).decode
+        read_value = chosen_serde(value).decode
         records = [
             WrittenRecord(
                 None if key_data is None else read_key(key_data),

@@ -67,7 +67,8 @@ class UndoableStore:
     """A `ByteStore` that appends the old value of each entry that it changes to an undo log."""
 
     def __init__(self, store: ByteStore, log: list[_Change]) -> None:
-        self._store, self._log = store, log
+        self._store = store
+        self._log = log
 
     def get(self, key: bytes) -> bytes | None:
         return self._store.get(key)
@@ -91,7 +92,8 @@ class RenewableOperator:
     """
 
     def __init__(self, build: Callable[[Wiring], Sequence[Push]], wiring: Wiring) -> None:
-        self._build, self._wiring = build, wiring
+        self._build = build
+        self._wiring = wiring
         self._current, self._hooks = self._built()
         self.pushes = [
             push if push is discard else partial(self._push, port) for port, push in enumerate(self._current)
@@ -114,7 +116,8 @@ class RenewableOperator:
         """
         self._wiring.store.forget()
         self._current, added = self._built()
-        successors, self._hooks = dict(zip(self._hooks, added, strict=True)), added
+        successors = dict(zip(self._hooks, added, strict=True))
+        self._hooks = added
         for hooks in self._wiring.context.hooks:
             hooks[:] = [successors.get(hook, hook) for hook in hooks if hook not in added]
 
@@ -142,7 +145,8 @@ class TaskGuard:
             flush()
         else:
             self._log.clear()
-        lengths, log_length = self._lengths(), len(self._log)
+        lengths = self._lengths()
+        log_length = len(self._log)
         self._depth += 1
         try:
             step()
@@ -220,6 +224,7 @@ class TaskGuard:
             elif refusal.flaw == "no key":
                 key = b""
             else:
-                key, value = key and key[:1000], None
+                key = key and key[:1000]
+                value = None
                 headers = tuple(header for header in headers if header[0].startswith(PREFIX))
         post(self._context, topic, (key, value, headers, time))

@@ -72,7 +72,8 @@ class StreamTask:
         stores: Mapping[str, ByteStore],
         partitions: Mapping[str, int],
     ) -> None:
-        self._plan, self._raw = plan, stores
+        self._plan = plan
+        self._raw = stores
         self._context = TaskContext(partition, partitions, marked=plan.order.writes)
         self._clocks = TaskClocks(plan, self._context)
         self._origin: StreamOrigin | None = None
@@ -252,7 +253,8 @@ class StreamTask:
         If the action fails, only its own effects are undone, in the downstream steps `reached`, and the key and
         value become a dead letter. The input record that advanced the time is not blamed.
         """
-        guard, context = self._guard, self._context
+        guard = self._guard
+        context = self._context
         assert guard is not None
         clocks = [(clock, clock.snapshot()) for clock in map(self._clocks.steps.get, reached) if clock]
         saved_context = context.is_set_off, context.headers, context.row, self._origin
@@ -312,7 +314,8 @@ class StreamTask:
     def _post(
         self, guard: TaskGuard, cause: Exception, row: OutputRow, origin: StreamOrigin | None, step: str
     ) -> None:
-        topic, more = self._letter_topic(cause, origin, step), {"step": step} if step else {}
+        topic = self._letter_topic(cause, origin, step)
+        more = {"step": step} if step else {}
         try:
             guard.post(topic, letter(row, origin, type(cause).__name__, str(cause), **more))
         except ResultRefused as refusal:
@@ -320,7 +323,8 @@ class StreamTask:
 
     def _post_dropped(self, reason: str, key: Any, value: Any, time: int) -> None:
         """Write the dead letter of a record that a step has left out, as that step saw it."""
-        origin, sources = self._origin, self._plan.dead_letters
+        origin = self._origin
+        sources = self._plan.dead_letters
         for source in filter(None, [sources.get(origin.topic)] if origin else sources.values()):
             if self._guard and source.dead_letters and issubclass(DroppedRecord, source.catch):
                 row = *readable(key, value), self._context.headers, time
@@ -348,7 +352,8 @@ class StreamTask:
 
     def finish_call(self, name: str, number: int, outcome: CallOutcome) -> None:
         """Pass on the result for a waiting record, or fail the record. It writes stores and output, like a record."""
-        step, guard = self._calls[name], self._guard
+        step = self._calls[name]
+        guard = self._guard
         assert guard is not None
         record = step.record(number)
         error = outcome.error or self._attempt(

@@ -128,8 +128,10 @@ def _missing_files(
         contents[files.ca] = authority.chain[0].public_bytes(Encoding.PEM)
     revoked, _ = _lists_in(files.crl, authority.chain[0])
     for name, hosts in wanted.items():
-        path, old_hosts = files.client(name), []
-        if (pair := _existing(path)) is not None:
+        path = files.client(name)
+        old_hosts = []
+        pair = _existing(path)
+        if pair is not None:
             old = pair.chain[0]
             if old.issuer != authority.chain[0].subject:
                 raise RafkaError(f"{path} is from another authority; remove it, or choose another directory")
@@ -150,7 +152,8 @@ def revoke(files: TlsDirectory, certificates: Sequence[Path]) -> int:
     authority = _existing(files.ca_key)
     if authority is None or not isinstance(authority.key, ec.EllipticCurvePrivateKey):
         raise RafkaError(f"{files.path} has no authority of `rafka tls init`; name its directory with --dir")
-    authority_certificate, now = authority.chain[0], _now()
+    authority_certificate = authority.chain[0]
+    now = _now()
     try:
         dates, others = _lists_in(files.crl, authority_certificate)
         dates = {_serial_of(path, authority_certificate): now for path in certificates} | dates

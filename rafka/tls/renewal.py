@@ -22,7 +22,9 @@ class Renewal(Generic[T]):
         build: Callable[[T], ssl.SSLContext],
         report: Callable[[str], object] = lambda _: None,
     ) -> None:
-        self._read, self._build, self._report = read, build, report
+        self._read = read
+        self._build = build
+        self._report = report
         self._content = read()
         self._context = build(self._content)
         self._error = ""
@@ -30,8 +32,10 @@ class Renewal(Generic[T]):
     def current(self) -> ssl.SSLContext:
         """Return the context for a new connection."""
         try:
-            if (content := self._read()) != self._content:
-                self._context, self._content = self._build(content), content
+            content = self._read()
+            if content != self._content:
+                self._context = self._build(content)
+                self._content = content
             self._error = ""
         except (RafkaError, OSError) as error:
             if str(error) != self._error:

@@ -17,8 +17,10 @@ _OTHER_HOST: Final = (62, 64)
 
 def failure_between(client: ssl.SSLContext, server: ssl.SSLContext, host: str = "") -> ssl.SSLError | None:
     """Return why a handshake fails. Without a host no name is checked."""
-    up, down = ssl.MemoryBIO(), ssl.MemoryBIO()
-    checks_host, client.check_hostname = client.check_hostname, client.check_hostname and bool(host)
+    up = ssl.MemoryBIO()
+    down = ssl.MemoryBIO()
+    checks_host = client.check_hostname
+    client.check_hostname = client.check_hostname and bool(host)
     try:
         ends = client.wrap_bio(down, up, server_hostname=host or None), server.wrap_bio(up, down, True)
         for end in ends * 3:  # client and server take turns; no TLS version needs more than three each
@@ -44,7 +46,8 @@ class CertificateTrial:
 
     def __init__(self, properties: dict[str, str], stores: Stores, own: Certificate) -> None:
         passwords = {name: text for name, text in properties.items() if name.endswith(".password")}
-        self._passwords, self._trust = passwords, Stores(None, None, stores.trust)
+        self._passwords = passwords
+        self._trust = Stores(None, None, stores.trust)
         self._server = server_context(passwords | {CLIENT_AUTH: "none"}, stores._replace(trust=None))
         self._pinned = client_context(pinned(own))
 

@@ -40,7 +40,8 @@ GROWTH = 8
 """The most by which the length of a stride is multiplied from one stride to the next."""
 MARGIN = 4
 """A stride is planned to use only 1/MARGIN of its fuel."""
-LINES_PER_S, LINE_MAX = 200, 2000
+LINES_PER_S = 200
+LINE_MAX = 2000
 
 
 class WasmResults(NamedTuple):
@@ -76,7 +77,8 @@ class WasmSandbox:
     ) -> None:
         self.settings = settings
         self.registry = registry
-        self._module, self._log = module, _LimitedLog(log)
+        self._module = module
+        self._log = _LimitedLog(log)
         self._instance: WasmInstance | None = None
         self._process = os.getpid()
         self._stride = 1
@@ -230,7 +232,8 @@ class _LimitedLog:
         self._renewal = 0.0
 
     def take(self, instance: WasmInstance) -> None:
-        lines, is_cut = instance.printed().splitlines(), bool(instance.number(layout.LOG_LOST))
+        lines = instance.printed().splitlines()
+        is_cut = bool(instance.number(layout.LOG_LOST))
         if not (lines or is_cut):
             return
         if time.monotonic() >= self._renewal:

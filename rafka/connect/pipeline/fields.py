@@ -58,10 +58,12 @@ def with_field(fields: dict[str, Any], name: str, content: Any) -> dict[str, Any
     """Return a copy with the field `name` set, or removed if `content` is ABSENT. A null parent stays null."""
     first, dot, rest = name.partition(".")
     if dot and name not in fields and first in fields:
-        if (inner := opened(fields[first])) is None:
+        inner = opened(fields[first])
+        if inner is None:
             return fields
         if isinstance(inner, dict):
-            changed, old = with_field(inner, rest, content), fields[first]
+            changed = with_field(inner, rest, content)
+            old = fields[first]
             return fields | {
                 first: UnionValue(old.branch, changed) if isinstance(old, UnionValue) else changed
             }
@@ -120,9 +122,8 @@ def cast(name: str, content: Any, kind: str, decimal_mark: str) -> Any:
     """Convert a field; empty text becomes null. Raises RejectedRecord, which does not quote the content."""
     if kind == "json" and isinstance(content, JsonText):
         return content
-    if (content := opened(content)) is None or (
-        kind != "text" and isinstance(content, str) and not content.strip()
-    ):
+    content = opened(content)
+    if content is None or (kind != "text" and isinstance(content, str) and not content.strip()):
         return None
     if decimal_mark == "," and isinstance(content, str) and kind in ("int", "float", "decimal"):
         content = content.translate({ord(","): ".", ord("."): ","})

@@ -54,8 +54,10 @@ class RegistryFormat:
     def __init__(
         self, settings: RegistrySettings, *, types_protobuf: bool = False, decodes_connect_types: bool = True
     ) -> None:
-        self._types_protobuf, self._decodes_connect_types = types_protobuf, decodes_connect_types
-        self._lookup, self._url = settings.lookup(RETRY_FOR_S), settings.url.rstrip("/")
+        self._types_protobuf = types_protobuf
+        self._decodes_connect_types = decodes_connect_types
+        self._lookup = settings.lookup(RETRY_FOR_S)
+        self._url = settings.url.rstrip("/")
         self._reader = lru_cache(SCHEMAS_MAX)(self._new_reader)
         self._by_latest = lru_cache(SCHEMAS_MAX)(self._new_by_latest)
         self._by_type = lru_cache(SCHEMAS_MAX)(self._new_by_type)
@@ -64,7 +66,8 @@ class RegistryFormat:
         """Decode a key or value, as `side` says, with the schema that it refers to. Return its content and its
         type.
         """
-        if (named := schema_data(data, origin.headers, origin.topic, side)) is None:
+        named = schema_data(data, origin.headers, origin.topic, side)
+        if named is None:
             raise RejectedRecord("the bytes do not start with a zero and the id of a schema")
         try:
             content, (declared, convert) = self._reader(named.schema_id, named.subject)(named.body)
@@ -89,7 +92,8 @@ class RegistryFormat:
         elif self._types_protobuf:
             return partial(_typed_message, ProtobufSchema(source))
         else:
-            read, reading = reader_of(source, None), TypedReading(None)
+            read = reader_of(source, None)
+            reading = TypedReading(None)
         return lambda data: (read(data), reading)
 
     def write(self, form: str, content: Any, declared: DataType | None, subject: str) -> bytes:
@@ -146,7 +150,8 @@ def avro_writer(lookup: SchemaLookup, subject: str, declared: DataType) -> Calla
     """Register a type's Avro schema, and return the encoder of its values. Raises Unwritable."""
     schema, convert = avro_writing(declared, f"rafka.{subject.rpartition('-')[2].title()}")
     source = SchemaSource(AVRO, to_json(schema))
-    avro, prefix = AvroSchema(source), schema_prefix(lookup.id_in(subject, source))
+    avro = AvroSchema(source)
+    prefix = schema_prefix(lookup.id_in(subject, source))
     return lambda content: prefix + avro.encode(converted(convert, content), None)
 
 

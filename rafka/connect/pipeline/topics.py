@@ -40,7 +40,8 @@ NAME_RULE = "a topic's name has up to 249 letters, digits, '.', '_' and '-'"
 RESERVED = re.compile(rf"connect-.+-offsets|{STATUS_TOPIC}")
 PLACEHOLDER = "{topic}"
 DataFormat = Literal["auto", "bytes", "text", "json", "connect", "registry", "avro", "json-schema"]
-RECORD_BYTES, RECORD_BYTES_MAX = ByteSize(1_000_000), 64 << 20
+RECORD_BYTES = ByteSize(1_000_000)
+RECORD_BYTES_MAX = 64 << 20
 TOPICS_KEPT = 2000
 """The size of the cache of checked topic names."""
 _PartReader: TypeAlias = Callable[[bytes, RecordOrigin], tuple[Any, DataType | None]]
@@ -208,7 +209,8 @@ class TopicDecoder:
             partial(registry.read, "key") if registry and types_rows and not settings.key_format else None
         )
         """Reads the key of a view in Avro, which needs no setting because its table header announces it."""
-        self._is_link, self._types_rows = is_link, types_rows
+        self._is_link = is_link
+        self._types_rows = types_rows
         self._keeps_table_header = is_copy and preferred == "bytes"
         """Only an unchanged copy keeps the header, which would be wrong after a transform."""
         self._is_untyped = not (is_link or is_copy) and {self._format, self._key_format} <= READERS.keys()
@@ -237,9 +239,12 @@ class TopicDecoder:
             )
         if self._keeps_table_header or (table := table_header(record.headers)) is None:
             return record
-        key, value, value_type = record.key, record.value, record.value_schema
+        key = record.key
+        value = record.value
+        value_type = record.value_schema
         if self._types_rows:
-            key, value_type = view_key(key, table), value_type or table.row_type
+            key = view_key(key, table)
+            value_type = value_type or table.row_type
             value = with_decimals_of_key(value, key, table)
         headers = tuple(header for header in record.headers if header[0] != TABLE_HEADER)
         return attrs.evolve(record, key=key, value=value, headers=headers, value_schema=value_type)
@@ -253,17 +258,21 @@ class TopicDecoder:
 
     def __call__(self, read: RecordOrigin) -> ConnectRecord:
         """Decode one record. Raises RejectedRecord."""
-        topic, headers = read.topic, read.headers
+        topic = read.topic
+        headers = read.headers
         key, key_type = (None, None) if read.key is None else self._key_reader(read)(read.key, read)
         value, value_type = (None, None) if read.value is None else self._value(read.value, read)
         if self._id_headers and headers:
             headers = tuple(header for header in headers if header[0] not in self._id_headers)
         if self._is_link and headers and (link := link_reading(headers[-1])):
-            topic, headers = link.stream, headers[:-1]
+            topic = link.stream
+            headers = headers[:-1]
             if isinstance(key, dict):
-                key, key_type = converted(link.key.convert, key), link.key.type
+                key = converted(link.key.convert, key)
+                key_type = link.key.type
             if isinstance(value, dict):
-                value, value_type = converted(link.value.convert, value), link.value.type
+                value = converted(link.value.convert, value)
+                value_type = link.value.type
         record = ConnectRecord(
             value,
             key,
@@ -295,7 +304,8 @@ class TopicEncoder:
     ) -> None:
         self._settings = settings
         self._fallback = fallback
-        self._is_link, self._has_types = is_link, has_types
+        self._is_link = is_link
+        self._has_types = has_types
         self._registry = _registry_format(settings.registry)
         self.adds_table_headers = not behaves_like_0_2()
         self.topic_of = lru_cache(TOPICS_KEPT)(self._checked_topic)
@@ -341,7 +351,10 @@ class TopicEncoder:
 
     def __call__(self, record: ConnectRecord) -> EncodedRecord:
         """Encode one record. Raises RejectedRecord."""
-        settings, key, value, headers = self._settings, record.key, record.value, record.headers
+        settings = self._settings
+        key = record.key
+        value = record.value
+        headers = record.headers
         topic = self.topic_of(stream := record.topic or self._fallback)
         if self._is_link:
             link = link_writing(
@@ -349,11 +362,9 @@ class TopicEncoder:
                 record.key_schema if self._has_types and isinstance(key, dict) else None,
                 record.value_schema if self._has_types and isinstance(value, dict) else None,
             )
-            key, value, headers = (
-                converted(link.key, key),
-                converted(link.value, value),
-                (*headers, link.header),
-            )
+            key = converted(link.key, key)
+            value = converted(link.value, value)
+            headers = (*headers, link.header)
         key = self._bytes(key, record.key_schema, settings.key_format, topic, "key")
         value = self._bytes(value, record.value_schema, settings.format, topic, "value")
         size = len(key or b"") + len(value or b"")
@@ -363,7 +374,8 @@ class TopicEncoder:
             raise RejectedRecord(f"its {size:,} bytes are more than max_record ({settings.max_record:,})")
         if key is None and settings.compact:
             raise RejectedRecord("it has no key, which a compacted topic needs")
-        if (table := self._table_header(record)) and size + _header_bytes(*table) <= settings.max_record:
+        table = self._table_header(record)
+        if table and size + _header_bytes(*table) <= settings.max_record:
             headers = (*headers, table)
         partition = None if self._is_link else record.partition
         return EncodedRecord(topic, key, value, headers, record.timestamp, partition)

@@ -64,7 +64,8 @@ def _changed(
 def _required(record: ConnectRecord, name: str) -> Any:
     """Return a field of the value; of a tombstone, that of its key."""
     fields = record.key if record.value is None else fields_of(record)
-    if (content := field_at(fields, name)) is ABSENT or opened(content) is None:
+    content = field_at(fields, name)
+    if content is ABSENT or opened(content) is None:
         raise RejectedRecord(
             f"{'the key of a tombstone' if record.value is None else 'it'} has no field {name}"
         )
@@ -223,7 +224,8 @@ class _Mask:
                     f"it has no field {missing[0]} to mask; {suggestion(missing[0], fields)}"
                 )
         # A masked field may also be the key, or a part of it. It is then hidden there too.
-        key, names = _readable(record.key), list({ENVELOPE_PART.sub("", name): None for name in self.fields})
+        key = _readable(record.key)
+        names = list({ENVELOPE_PART.sub("", name): None for name in self.fields})
         hides_whole_key = not isinstance(key, dict | None) and self._hides(text_of_field(key), record)
         if hides_whole_key or any(field_at(key, name) is not ABSENT for name in names):
             if self.hash_key is None:
@@ -258,7 +260,8 @@ class _Mask:
 
     def _mask(self, names: Iterable[str], fields: dict[str, Any]) -> dict[str, Any]:
         for name in names:
-            if (content := field_at(fields, name)) is not ABSENT and opened(content) is not None:
+            content = field_at(fields, name)
+            if content is not ABSENT and opened(content) is not None:
                 fields = with_field(fields, name, self._hidden(content))
         return fields
 
@@ -344,7 +347,8 @@ class _Cast:
 
     def _cast(self, fields: dict[str, Any]) -> dict[str, Any]:
         for name, kind in self.fields.items():
-            if (content := field_at(fields, name)) is not ABSENT:
+            content = field_at(fields, name)
+            if content is not ABSENT:
                 fields = with_field(fields, name, cast(name, content, kind, self.decimal_mark))
         return fields
 
@@ -360,7 +364,8 @@ class _Unwrap:
         return payload_of(content) if self.decode_connect_types else (content["payload"], None)
 
     def __call__(self, record: ConnectRecord) -> list[ConnectRecord]:
-        key, key_type = record.key, record.key_schema
+        key = record.key
+        key_type = record.key_schema
         if has_schema(readable := _readable(key)):
             key, key_type = self._payload(readable)
         envelope: Any = None if record.value is None else fields_of(record)
@@ -422,7 +427,8 @@ def _after_function(old: ConnectRecord, old_value: Any, new: ConnectRecord) -> C
 
     `old_value` is the value as it was parsed for the function. A type that the function has set itself is kept.
     """
-    (value, value_type), (key, key_type) = (new.value, new.value_schema), (new.key, new.key_schema)
+    value, value_type = (new.value, new.value_schema)
+    key, key_type = (new.key, new.key_schema)
     with suppress(RejectedRecord):  # it has made something that cannot be compared as JSON
         if value_type in (None, old.value_schema):
             value, value_type = restored(old_value, old.value_schema, value)
@@ -462,7 +468,8 @@ def find_transform(name: str) -> type[Any]:
     """Return the class of a type: one of Rafka's own, or a plug-in. Raises SettingError."""
     if name in TRANSFORMS:
         return TRANSFORMS[name]
-    if (transform_class := installed_type("transform", name)) is None:
+    transform_class = installed_type("transform", name)
+    if transform_class is None:
         names = [*TRANSFORMS, *plugin_names("transform")]
         raise SettingError("type", f"there is no such transform; {suggestion(name, names)}")
     if not issubclass(transform_class, Callable):  # type: ignore[arg-type]  # it is a class at run time

@@ -55,11 +55,13 @@ KINDS: Mapping[str, TypeKind] = {
 TYPES = {kind: name for name, kind in KINDS.items()}
 NAMED_TEXTS = {"uuid": f"{DATA}Uuid", "duration": f"{TIME}Interval", "time": f"{TIME}ZonedTime"}
 NAMED_TEXTS["timestamp"] = f"{TIME}ZonedTimestamp"
-HEAD, MIDDLE = b'{"schema":', b',"payload":'
+HEAD = b'{"schema":'
+MIDDLE = b',"payload":'
 
 
 def _reading(schema: dict[str, Any]) -> TypedReading:
-    parameters, kind = schema.get("parameters") or {}, schema["type"]
+    parameters = schema.get("parameters") or {}
+    kind = schema["type"]
     if reading := logical.logical_reading(schema.get("name"), parameters):
         pass
     elif kind == "struct":
@@ -114,7 +116,8 @@ def read_embedded(data: bytes) -> tuple[Any, DataType | None]:
 
 
 def _decimal(declared: DataType) -> TypedWriting:
-    if (scale := declared.scale) is None:
+    scale = declared.scale
+    if scale is None:
         fields = [{"type": "int32", "field": "scale"}, {"type": "bytes", "field": "value"}]
         schema = {"type": "struct", "fields": fields, "name": f"{DATA}VariableScaleDecimal"}
         return TypedWriting(

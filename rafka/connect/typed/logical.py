@@ -19,7 +19,9 @@ from rafka.formats import temporal
 from rafka.formats.datatypes import DataType
 from rafka.formats.strict_json import JsonText, json_reader
 
-CONNECT, TIME, DATA = "org.apache.kafka.connect.data.", "io.debezium.time.", "io.debezium.data."
+CONNECT = "org.apache.kafka.connect.data."
+TIME = "io.debezium.time."
+DATA = "io.debezium.data."
 PRECISION = "connect.decimal.precision"
 SCALE_MAX = 20_000
 INFINITE_TICKS = {"infinity": 9223372036825200000, "-infinity": -9223372036832400000}
@@ -138,7 +140,8 @@ def _json(text: str) -> JsonText | str:
 
 def _bits(length: int, content: Any) -> str:
     """Return a bit string as zeros and ones. One of unlimited length declares 2**31 - 1 bits, and is not padded."""
-    if (data := raw_bytes(content)) == _MARK:
+    data = raw_bytes(content)
+    if data == _MARK:
         return PLACEHOLDER
     return f"{int.from_bytes(data, 'little'):0{length if length <= 8 * len(data) + 64 else 1}b}"
 
@@ -191,7 +194,8 @@ def logical_reading(name: object, parameters: Mapping[str, Any] | None) -> Typed
     """Return the reading of a logical type; None for any other name."""
     options = parameters or {}
     if name == f"{CONNECT}Decimal":
-        scale, precision = int(options.get("scale", 0)), int(options.get(PRECISION, 0)) or None
+        scale = int(options.get("scale", 0))
+        precision = int(options.get(PRECISION, 0)) or None
         return TypedReading(DataType("decimal", precision=precision, scale=scale), partial(_decimal, scale))
     if name == f"{DATA}Bits":
         return TypedReading(DataType("string"), partial(_bits, int(options.get("length", 1))))
@@ -200,7 +204,8 @@ def logical_reading(name: object, parameters: Mapping[str, Any] | None) -> Typed
 
 def array_with_placeholder(array: TypedReading) -> TypedReading:
     """Wrap an array's reading, so that the numbers of a placeholder are not converted as if they were elements."""
-    if (convert := array.convert) is None:
+    convert = array.convert
+    if convert is None:
         return array
     return array._replace(convert=lambda items: PLACEHOLDER if items == list(_MARK) else convert(items))
 

@@ -44,8 +44,10 @@ def _write(raft: Replica, snapshot: Snapshot, *, is_installing: bool) -> None:
 
 def saved(raft: Replica) -> None:
     """Handle a durable snapshot: install it, or drop the log prefix that it covers."""
-    snapshot, raft.saving = raft.saving, None
-    was_fetched, raft.is_installing = raft.is_installing, False
+    snapshot = raft.saving
+    raft.saving = None
+    was_fetched = raft.is_installing
+    raft.is_installing = False
     assert snapshot is not None
     if was_fetched:
         install(raft, snapshot)
@@ -79,11 +81,14 @@ def on_request(raft: Replica, message: FetchSnapshotRequest, now: int) -> None:
             error = ErrorCode.SNAPSHOT_NOT_FOUND
         elif not 0 <= message.position < len(snapshot.data) or message.size_bytes_max <= 0:
             error = ErrorCode.POSITION_OUT_OF_RANGE
-    data, size_bytes, voters = b"", 0, None
+    data = b""
+    size_bytes = 0
+    voters = None
     if error is NONE:
         assert snapshot is not None
         data = snapshot.data[message.position : message.position + message.size_bytes_max]
-        size_bytes, voters = len(snapshot.data), snapshot.voters
+        size_bytes = len(snapshot.data)
+        voters = snapshot.voters
     raft.send(
         FetchSnapshotResponse(
             raft.key.id,

@@ -85,7 +85,9 @@ def save(log: Log, tree: HashTree, kept: KeptHashes, incidents: Sequence[TreeInc
     """
     layout = tree.layout
     first, first_offset = yield from needed_from(log, tree)
-    size, end, tiles = tree.size, tree.end, dict(tree.unsaved)
+    size = tree.size
+    end = tree.end
+    tiles = dict(tree.unsaved)
     numbers = (kept.number, kept.count, kept.end, kept.complete_to, len(incidents))
     data = _HEAD.pack(_VERSION, layout.start, layout.file_tiles, size, first, first_offset, *numbers)
     data += b"".join([*(_INCIDENT.pack(*incident) for incident in incidents), *tree.edge])
@@ -100,7 +102,8 @@ def save(log: Log, tree: HashTree, kept: KeptHashes, incidents: Sequence[TreeInc
     if tiles or kept.count:
         ensure((yield SyncDir(log.directory)))
     yield from replace(File(f"{log.directory}/{CHECKPOINT}"), data + layout.crc(0, data), log.attempt())
-    tree.first, tree.first_offset = first, first_offset
+    tree.first = first
+    tree.first_offset = first_offset
     for number in tiles:
         del tree.unsaved[number]
     return end
@@ -145,7 +148,9 @@ def remove(log: Log) -> Script[None]:
 
 def _files(tree: HashTree, kept: KeptHashes) -> dict[File, int]:
     """Return the files that a tree needs, each with its minimum size."""
-    layout, start, end = tree.layout, full_tiles(tree.first), full_tiles(tree.size)
+    layout = tree.layout
+    start = full_tiles(tree.first)
+    end = full_tiles(tree.size)
     files = {file_of(layout, kept): kept.count * KEPT.size} if kept.count else {}
     if start < end:
         file_count = -(-end // layout.file_tiles)  # rounded up

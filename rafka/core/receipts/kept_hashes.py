@@ -66,7 +66,8 @@ class KeptHashReader:
         """Return the index of the first entry with this offset or a later one."""
         if offset >= self.kept.end:
             return self.kept.count
-        low, high = self._floor, self.kept.count
+        low = self._floor
+        high = self.kept.count
         # This is a binary search by pages. The last page is the best guess, and then the one after it.
         page_start = min(self._page_at, low)
         while low < high:
@@ -107,7 +108,8 @@ class KeptHashReader:
         This yields its estimated CPU time after every RUN_ITEMS entries, so that the caller can pause for other
         work.
         """
-        count, hashes = len(entries) // KEPT.size, []
+        count = len(entries) // KEPT.size
+        hashes = []
         for start in range(0, count, RUN_ITEMS):
             slots = range(start, min(start + RUN_ITEMS, count))
             hashes += [self._entry(entries, slot)[1] for slot in slots]
@@ -121,7 +123,8 @@ class KeptHashReader:
         return offset, hashed
 
     def _read(self, start: int, end: int) -> Script[bytes]:
-        file, length = file_of(self.layout, self.kept), (end - start) * KEPT.size
+        file = file_of(self.layout, self.kept)
+        length = (end - start) * KEPT.size
         data = data_of((yield Read(file, start * KEPT.size, length)))
         if len(data) != length:
             raise CorruptRecord(start * KEPT.size, f"{file} is shorter than it was")
@@ -137,7 +140,8 @@ def collect(
     log: Log, reader: KeptHashReader, codecs: Codecs, start: int, end: int
 ) -> Script[tuple[bytes, int]]:
     """Return about STEP_BYTES of entries for the log's batches from offset `start` on, and the offset reached."""
-    collected, budget = bytearray(), CpuBudget()
+    collected = bytearray()
+    budget = CpuBudget()
     while (start := max(start, log.log_start_offset)) < end and len(collected) < STEP_BYTES:
         for batch in (yield from read_batches(log, start)):
             header = batch[1]
@@ -160,9 +164,12 @@ def collect(
 
 def rewrite(log: Log, layout: TreeLayout, kept: KeptHashes, codecs: Codecs, end: int) -> Script[KeptHashes]:
     """Write and sync the next file, which is complete up to the offset `end`."""
-    reader, end = KeptHashReader(layout, kept), max(end, kept.end)
-    offset, written = layout.start, KeptHashes(kept.number + 1)
-    file, position = file_of(layout, written), 0
+    reader = KeptHashReader(layout, kept)
+    end = max(end, kept.end)
+    offset = layout.start
+    written = KeptHashes(kept.number + 1)
+    file = file_of(layout, written)
+    position = 0
     ensure((yield Unlink(file)))
     while offset < end:
         entries, offset = yield from collect(log, reader, codecs, offset, end)

@@ -57,7 +57,9 @@ def joined(roots: Sequence[bytes]) -> bytes:
 def inclusion_spans(index: int, size: int) -> list[LeafSpan]:
     """Return the subtrees whose roots lead from a leaf to the root of a tree of `size` leaves."""
     assert 0 <= index < size
-    spans, start, end = [], 0, size
+    spans = []
+    start = 0
+    end = size
     while end - start > 1:
         middle = _middle(start, end)
         if index < middle:
@@ -72,7 +74,9 @@ def inclusion_spans(index: int, size: int) -> list[LeafSpan]:
 def consistency_spans(earlier: int, size: int) -> list[LeafSpan]:
     """Return the subtrees whose roots show that the first `earlier` leaves are a prefix of `size` leaves."""
     assert 0 <= earlier <= size
-    spans, start, end = [], 0, size
+    spans = []
+    start = 0
+    end = size
     while 0 < earlier < end:
         middle = _middle(start, end)
         if earlier <= middle:
@@ -114,7 +118,8 @@ def is_consistent(earlier: int, earlier_root: bytes, size: int, root: bytes, pat
         elif start >= earlier:
             new = node_hash(new, sibling)
         else:
-            old, new = node_hash(sibling, old), node_hash(sibling, new)
+            old = node_hash(sibling, old)
+            new = node_hash(sibling, new)
     return (old, new) == (earlier_root, root)
 
 

@@ -92,7 +92,8 @@ class HashTree:
     def append(self, end_offset: int, epoch: int, leaf: bytes) -> None:
         """Add the leaf of the next batch."""
         self.size += 1
-        edge, tier = self.edge, 0
+        edge = self.edge
+        tier = 0
         while True:
             if tier == len(edge):
                 edge.append(b"")
@@ -105,13 +106,15 @@ class HashTree:
 
     def forget(self) -> None:
         """Free the tiles and roots that were kept for the next proof."""
-        self._tiles, self._roots = {}, {}
+        self._tiles = {}
+        self._roots = {}
 
     # ---- reading. Each script raises StorageError or CorruptRecord. ------------------------------------
 
     def roots(self, spans: list[LeafSpan]) -> Script[list[bytes]]:
         """Return the root of each subtree."""
-        roots, cache = [], self._roots
+        roots = []
+        cache = self._roots
         for span in spans:
             if span not in cache:
                 parts = []
@@ -126,14 +129,16 @@ class HashTree:
     def path(self, index: int, size: int) -> Script[list[bytes]]:
         """Return the roots of a leaf's `inclusion_spans`. Each tile that was full at that size gives four at once."""
         path: list[bytes] = []
-        tier, slot = 0, index
+        tier = 0
+        slot = index
         # Climb while the tile that holds the entry was full at this size.
         while slot // WIDTH + 1 << HEIGHT * (tier + 1) <= size:
             tile = yield from self._tile(tier, slot // WIDTH)
             for height in range(HEIGHT):
                 sibling = (slot % WIDTH >> height) ^ 1
                 path.append(_root_in(tile, sibling << height, 1 << height))
-            tier, slot = tier + 1, slot // WIDTH
+            tier = tier + 1
+            slot = slot // WIDTH
         return path + (yield from self.roots(inclusion_spans(index, size)[len(path) :]))
 
     def root(self, size: int) -> Script[bytes]:
@@ -206,7 +211,8 @@ class HashTree:
             self._tiles[number] = tile  # the upper tiers are used most, and so stay
             return tile
         file_number, slot = divmod(number, self.layout.file_tiles)
-        file, position = self.layout.file(file_number), slot * STORED_TILE_BYTES
+        file = self.layout.file(file_number)
+        position = slot * STORED_TILE_BYTES
         loaded = yield Read(file, position, STORED_TILE_BYTES)
         data = data_of(loaded)
         tile = data[:-4]
@@ -233,7 +239,8 @@ def edge_counts(size: int) -> list[int]:
 
 def edge_in(data: bytes, size: int) -> list[bytes]:
     """Split the joined tiles of an edge. Raises CorruptRecord if they do not fit the size."""
-    edge, position = [], 0
+    edge = []
+    position = 0
     for count in edge_counts(size):
         edge.append(data[position : position + count * ENTRY.size])
         position += count * ENTRY.size

@@ -91,7 +91,9 @@ class ProducerSupply:
         return self._newest
 
     def _wake_all(self) -> None:
-        waiting, self._waiting, self._task = self._waiting, {}, None
+        waiting = self._waiting
+        self._waiting = {}
+        self._task = None
         for task in waiting:
             task.wake()
 
@@ -192,11 +194,13 @@ class PartitionAppends:
         """Take the orders of the next batch. Orders are combined only if the window has no room for a batch each."""
         waiting = self._waiting
         orders = [waiting.popleft()]
-        size, items = orders[0].size, _items(orders[0])
+        size = orders[0].size
+        items = _items(orders[0])
         if len(waiting) < WINDOW - len(self._window) or orders[0].is_alone:
             return orders
         while waiting and not waiting[0].is_alone:
-            size, items = size + waiting[0].size, items + _items(waiting[0])
+            size = size + waiting[0].size
+            items = items + _items(waiting[0])
             if size > self._context.native.batch_size or items > SHARED_ITEMS_MAX:
                 break
             orders.append(waiting.popleft())
@@ -207,7 +211,8 @@ class PartitionAppends:
 
         If the request for an id has failed with anything but a timeout, the waiting orders fail.
         """
-        request, self._request = self._request, None
+        request = self._request
+        self._request = None
         if request is not None and request.error is not None and not isinstance(request.error, TimedOut):
             self._fail_waiting(request.error)
             return False
@@ -290,7 +295,8 @@ class PartitionAppends:
             self._fail(batch.orders, error)
             return
         for order in batch.orders:
-            record, last = order.records[-1], first + len(order.records) - 1
+            record = order.records[-1]
+            last = first + len(order.records) - 1
             # If the broker reports another time than was sent, the topic stamps all records with the broker's clock.
             record_time = record.time if time == final_record.time else time
             record_hash = stated_hash if record is final_record else record.hash_at(last, record_time)
@@ -310,7 +316,8 @@ class PartitionAppends:
     # ---- failures ------------------------------------------------------------------------------------
 
     def _expire(self) -> None:
-        now, timeout_ms = self._scheduler.now.mono, self._context.settings.operation_timeout_ms
+        now = self._scheduler.now.mono
+        timeout_ms = self._context.settings.operation_timeout_ms
         if self._window and self._window[0].orders[0].deadline <= now:
             self._give_up(self._attempts.explained(TimedOut(f"no result within {timeout_ms} ms")))
         while not self._window and self._waiting and self._waiting[0].deadline <= now:

@@ -92,7 +92,8 @@ class NativeMachine:
     def received(self, link: int, data: memoryview, now: Now) -> None:
         """Handle bytes from a link."""
         self._scheduler.now = now
-        if (connection := self._router.links.get(link)) is not None and connection.error is None:
+        connection = self._router.links.get(link)
+        if connection is not None and connection.error is None:
             connection.received(data)
 
     def lost(self, link: int, now: Now, reason: str = "the connection ended") -> None:
@@ -122,7 +123,8 @@ class NativeMachine:
     def drain(self) -> list[Output]:
         """Return and clear the outputs."""
         out = self._scheduler.out
-        outputs, out.outputs = out.outputs, []
+        outputs = out.outputs
+        out.outputs = []
         return outputs
 
     def deadline(self) -> MonoNs | None:
@@ -161,7 +163,8 @@ class NativeMachine:
 
     def fetch(self, place: TopicPartition, start: Where, limit: int) -> Pending[list[Record]]:
         """Return `limit` records from a position on, or all up to the end."""
-        atom, position = partition_atom(place), Position.of(start)
+        atom = partition_atom(place)
+        position = Position.of(start)
         return self._run(queries.fetch(self._router, place, atom, position, whole(limit, "limit")))
 
     def search(

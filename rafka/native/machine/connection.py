@@ -142,7 +142,8 @@ class NativeLink:
         if self._is_dialled and not is_lost:
             self._scheduler.out.outputs.append(HangUp(self.number))
         calls = [*self._calls.values(), *(self._held or ())]
-        self._calls, self._held = {}, None
+        self._calls = {}
+        self._held = None
         for call in calls:
             call.error = error
             if call.on_done is not None and not call.is_cancelled:
@@ -268,7 +269,8 @@ class NativeLink:
 
     def _check_silence(self) -> None:
         """While commands are open, close the connection if the broker is silent, and send NOOP if the client is."""
-        now, limit_ms = self._scheduler.now.mono, self._settings.request_timeout_ms
+        now = self._scheduler.now.mono
+        limit_ms = self._settings.request_timeout_ms
         pause_ns = min(KEEPALIVE_MS, limit_ms) * MS
         if not self._calls:
             self._watch = None
@@ -325,7 +327,9 @@ class NativeLink:
     def _release(self) -> None:
         """Send the commands that were held back."""
         self._scheduler.cancel(self._watch)
-        held, self._held, self.has_served = self._held or [], None, True
+        held = self._held or []
+        self._held = None
+        self.has_served = True
         self._check_silence()
         for call in held:
             if not call.is_cancelled:
@@ -333,7 +337,8 @@ class NativeLink:
 
     def _log_in(self) -> Procedure[MonoNs | None]:
         """Log in, if the settings ask for it; return the time of the next login."""
-        security, began = self._settings.security, self._scheduler.now.mono
+        security = self._settings.security
+        began = self._scheduler.now.mono
         offered = [
             capability[5:] for capability in self._capabilities or () if capability.startswith("AUTH=")
         ]
@@ -362,7 +367,8 @@ class NativeLink:
         self._scheduler.out.outputs.append(FetchToken(self.number))
         while self._token is None:
             yield None
-        token, self._token = self._token, None
+        token = self._token
+        self._token = None
         return token
 
 

@@ -162,7 +162,8 @@ class GroupConsumer:
 
     def _send_due(self) -> Procedure[None]:
         """Send a STORE for each due position. A position stays due after a transient error."""
-        join, group = self._join.call, string_of(self._group)
+        join = self._join.call
+        group = string_of(self._group)
         if join is None:
             self._on_lost()
             return
@@ -196,7 +197,8 @@ class GroupConsumer:
         """Tell the broker that the revoked partitions are given up, and start reading the new ones."""
         assert self._assignment is not None
         assert self._join.call is not None
-        (generation, partitions), self._assignment = self._assignment, None
+        generation, partitions = self._assignment
+        self._assignment = None
         for partition in self._revoked:
             self._has_lost |= self._processed.pop(partition, None) is not None
         self._revoked.clear()
@@ -224,7 +226,8 @@ class GroupConsumer:
 
     def _store_now(self) -> Procedure[None]:
         yield from self._await_stored()
-        has_lost, self._has_lost = self._has_lost, False
+        has_lost = self._has_lost
+        self._has_lost = False
         if has_lost:
             raise PartitionsLost("FENCED", "the member has lost a partition before its position was stored")
 

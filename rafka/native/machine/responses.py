@@ -26,7 +26,10 @@ _START: Final = re.compile(
     rb"\* ((?i:OK|BAD|BYE))(?: |\Z)|\* ([\w.-]+) ([A-Za-z]+)|([\w.-]+) ((?i:OK|NO|BAD))(?: |\Z)|\+ ?"
 )
 """The start of a line: a notice, a data line with its tag and name, a completion with its tag, or a continuation."""
-_ATOMS, _QUOTED, _LITERAL, _BRACKET = 1, 2, 3, 4
+_ATOMS = 1
+_QUOTED = 2
+_LITERAL = 3
+_BRACKET = 4
 
 
 @attrs.define(eq=False)
@@ -78,7 +81,8 @@ class ResponseParser:
             line = bytes(buffer[:end]).removesuffix(b"\r")
             del buffer[: end + 1]
             self._searched = 0
-            if (response := self._read(line, end + 1)) is not None:
+            response = self._read(line, end + 1)
+            if response is not None:
                 yield response
 
     def take_rest(self) -> bytes:
@@ -89,7 +93,9 @@ class ResponseParser:
 
     def _read(self, line: bytes, size: int) -> BrokerResponse | None:
         """Read one line; return the response unless a literal follows."""
-        response, position, has_items = self._open, 0, True
+        response = self._open
+        position = 0
+        has_items = True
         if response is None:
             response, position = _begin(line)
             has_items = response.is_data or (
@@ -114,7 +120,8 @@ class ResponseParser:
         """Read up to a literal, the closing bracket or the end of the line; return where that is."""
         lists = self._lists
         while (token := _TOKEN.match(line, position)) is not None:
-            position, token_type = token.end(), token.lastindex
+            position = token.end()
+            token_type = token.lastindex
             if token_type == _ATOMS:
                 lists[-1] += [None if atom in ("NIL", "nil") else atom for atom in token[1].decode().split()]
             elif token_type == _QUOTED:

@@ -53,7 +53,8 @@ def logical_type(one: AvroType) -> LogicalType | None:
     name, _, unit = str(one.props.get("logicalType")).rpartition("-")
     match one.kind, name, unit:
         case "bytes" | "fixed", "", "decimal":
-            precision, scale = one.props.get("precision"), one.props.get("scale", 0)
+            precision = one.props.get("precision")
+            scale = one.props.get("scale", 0)
             if type(precision) is int and type(scale) is int and precision > 0 and 0 <= scale <= precision:
                 read = partial(_decimal, scale)
                 return LogicalType(
@@ -100,7 +101,8 @@ def _unscaled(avro_type: AvroType, precision: int, scale: int, value: object) ->
     if number and number.adjusted() + scale >= precision:
         raise ValueError(f"it has more digits than the precision {precision} allows")
     shifted = number.scaleb(scale, _EXACT)
-    if (whole := int(shifted)) != shifted:
+    whole = int(shifted)
+    if whole != shifted:
         raise ValueError(f"it has more digits than the scale {scale} allows")
     size = (
         avro_type.size
@@ -190,6 +192,7 @@ def _usual(kind: type[date | time], text: str) -> str:
 
 
 def _without_offset(text: str) -> str:
-    if (match := _OFFSET.search(text)) and match[2].strip("Z+-0:"):
+    match = _OFFSET.search(text)
+    if match and match[2].strip("Z+-0:"):
         raise ValueError("the type cannot hold an offset from UTC")
     return text

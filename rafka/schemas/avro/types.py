@@ -118,7 +118,8 @@ class AvroParser:
         return avro_type
 
     def _named_type(self, definition: JsonObject, name: str) -> AvroType:
-        avro_type, namespace = self.named[name], namespace_of(name)
+        avro_type = self.named[name]
+        namespace = namespace_of(name)
         avro_type.doc = _doc(definition)
         avro_type.aliases = [_full_name(alias, namespace) for alias in _aliases(definition)]
         if avro_type.kind == "fixed":
@@ -135,7 +136,8 @@ class AvroParser:
         return avro_type
 
     def _field(self, definition: JsonObject, namespace: str) -> AvroField:
-        name, order = _attribute(definition, "name", str), str(definition.get("order") or _ORDERS[0]).lower()
+        name = _attribute(definition, "name", str)
+        order = str(definition.get("order") or _ORDERS[0]).lower()
         if order not in _ORDERS:
             raise ValueError(f"the order of {name} is none of {', '.join(_ORDERS)}")
         props = {key: value for key, value in definition.items() if key not in _FIELD_KEYS}
@@ -190,7 +192,8 @@ class AvroPrinter:
                 key: prop for key, prop in one.props.items() if not (self.is_canonical and key in _TYPE_KEYS)
             }
             return {"type": one.kind, **rest} if rest else one.kind
-        namespace, name = namespace_of(one.name), short_name(one.name)
+        namespace = namespace_of(one.name)
+        name = short_name(one.name)
         if one.name in self.defined:
             is_plain = (
                 namespace == space and not self.is_canonical and name not in (*PRIMITIVES, *NAMED, *CONTENTS)

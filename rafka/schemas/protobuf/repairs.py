@@ -48,7 +48,8 @@ class CompiledSource(NamedTuple):
 
 def compile_leniently(name: str, text: str, imports: Sequence[FileDescriptorProto]) -> CompiledSource:
     """Compile one file. Raises ValueError with the compiler's messages about what cannot be mended."""
-    mender, complaints = _Mender(text, ""), ""
+    mender = _Mender(text, "")
+    complaints = ""
     while True:
         tried = mender.text()
         try:
@@ -99,7 +100,9 @@ class _Statement:
 
 def _statements(tokens: Iterator[re.Match[str]]) -> list[_Statement]:
     """Parse tokens into statements, up to the brace that closes the current body."""
-    statements, current, depth = [], list[re.Match[str]](), 0
+    statements = []
+    current = list[re.Match[str]]()
+    depth = 0
     for token in tokens:
         if token[0] == "}" and not depth:
             break
@@ -129,7 +132,8 @@ class _Mender:
         self.has_marks = False
 
     def text(self) -> str:
-        parts, position = list[str](), 0
+        parts = list[str]()
+        position = 0
         for start, end, new in sorted(self._edits):
             parts += self._text[position:start], new
             position = max(position, end)
@@ -161,7 +165,8 @@ class _Mender:
 
     def _mend_options(self, tokens: list[re.Match[str]], path: tuple[str, ...]) -> None:
         """Remove the unknown options from a list of options. `tokens` includes the list's brackets."""
-        options, depth = list[list[re.Match[str]]](), 0
+        options = list[list[re.Match[str]]]()
+        depth = 0
         for token in tokens[:-1]:
             depth += _DEPTHS.get(token[0], 0)
             if not options or (token[0] == "," and depth == 1):
@@ -183,7 +188,8 @@ class _Mender:
 
     def _mend_enum(self, enum: _Statement) -> None:
         """Put a zero value first if the compiler asks for one, and rename the values whose names are defined twice."""
-        mark, start = f"__rafka{enum.tokens[0].start()}", enum.tokens[-1].end()
+        mark = f"__rafka{enum.tokens[0].start()}"
+        start = enum.tokens[-1].end()
         values = [value for value in enum.body or () if value.words[1:2] == ["="]]
         moved = None
         if self._needs_zero and values and values[0].words[2] != "0":
@@ -216,9 +222,12 @@ def _mark_entry(file: FileDescriptorProto, path: tuple[str, ...]) -> None:
 
     Otherwise it stays an ordinary repeated message, which has the same wire format.
     """
-    parent, entry, messages = None, None, file.message_type
+    parent = None
+    entry = None
+    messages = file.message_type
     for name in path:
-        parent, entry = entry, next((message for message in messages if message.name == name), None)
+        parent = entry
+        entry = next((message for message in messages if message.name == name), None)
         if entry is None:
             return
         messages = entry.nested_type
@@ -227,7 +236,8 @@ def _mark_entry(file: FileDescriptorProto, path: tuple[str, ...]) -> None:
     full_name = ".".join(("", *filter(None, [file.package]), *path))
     users = [(_entry_name(field.name), field.label) for field in parent.field if field.type_name == full_name]
     fields = [(field.name, field.number, field.label) for field in entry.field]
-    repeated, optional = FieldDescriptorProto.LABEL_REPEATED, FieldDescriptorProto.LABEL_OPTIONAL
+    repeated = FieldDescriptorProto.LABEL_REPEATED
+    optional = FieldDescriptorProto.LABEL_OPTIONAL
     if users == [(entry.name, repeated)] and fields == [("key", 1, optional), ("value", 2, optional)]:
         entry.options.map_entry = True
 

@@ -76,7 +76,8 @@ def symbol(field: Any, number: int) -> str | int:
 def _json_of_field(field: Any, content: Any, pool: Any) -> Any:
     if not field.is_repeated:
         return _json_of_item(field, content, pool)
-    if (values := map_value(field)) is None:
+    values = map_value(field)
+    if values is None:
         return [_json_of_item(field, element, pool) for element in content]
     return {
         str(key).lower() if isinstance(key, bool) else str(key): _json_of_item(values, content[key], pool)
@@ -113,8 +114,10 @@ def _checked(value: Any, descriptor: Any) -> Any:
     fields = {name: field for field in descriptor.fields for name in (field.name, field.json_name)}
     checked = dict(value)
     for name in value.keys() & fields.keys():
-        field, content = fields[name], value[name]
-        if (values := map_value(field)) is not None and isinstance(content, dict):
+        field = fields[name]
+        content = value[name]
+        values = map_value(field)
+        if values is not None and isinstance(content, dict):
             checked[name] = {key: _checked_item(element, values) for key, element in content.items()}
         elif field.is_repeated and isinstance(content, list):
             checked[name] = [_checked_item(element, field) for element in content]

@@ -67,7 +67,8 @@ class _BrokerWatch:
         """While this node is the active controller: the deadline and the offset of each change."""
 
     def turned(self, replies: list[Reply]) -> None:
-        image, applied = self._node.image, self._oracle.applied
+        image = self._node.image
+        applied = self._oracle.applied
         applied[image.node_id] = max(applied.get(image.node_id, -1), image.offset)
         self._before = self._after
         self._after = [
@@ -104,7 +105,8 @@ class _BrokerWatch:
 
     def _check_appends(self) -> None:
         """Check that each guarded log that has grown under this leader may be written by its user."""
-        ends, self._ends = self._ends, {}
+        ends = self._ends
+        self._ends = {}
         for name in self._node.image.topics:
             partition = self._node.partitions.find(name, 0) if name.startswith(PREFIX) else None
             if (
@@ -132,7 +134,8 @@ class _BrokerWatch:
 
     def _check_propagation(self) -> None:
         """On the active controller, check that each unfenced broker has applied the ACL changes that are due (AC3)."""
-        node, changes = self._node, self._changes
+        node = self._node
+        changes = self._changes
         if not (node.quorum.has_peers and node.quorum.is_active):
             changes.clear()
             return

@@ -115,7 +115,10 @@ class AclClients(WorkloadClients):
         offset = 0
         while not self._shared.is_over:
             topic = yield from route.to_leader(name, 0)
-            version, session, epoch, sent_offset = chance.one_of(11, 17), 0, 0, -1
+            version = chance.one_of(11, 17)
+            session = 0
+            epoch = 0
+            sent_offset = -1
             while topic is not None and not self._shared.is_over:
                 partitions = [FetchPartition(partition=0, fetch_offset=offset, partition_max_bytes=1000)]
                 topics = (
@@ -129,7 +132,9 @@ class AclClients(WorkloadClients):
                 response = yield from route.ask(request, version)
                 if response is None or response.error_code:
                     break
-                session, epoch, sent_offset = response.session_id, epoch + 1, offset
+                session = response.session_id
+                epoch = epoch + 1
+                sent_offset = offset
                 for result in (
                     partition
                     for topic_response in response.responses
@@ -139,7 +144,8 @@ class AclClients(WorkloadClients):
                     if result.error_code:
                         yield Wait(RETRY_MS)
                     if result.error_code not in _STAY:
-                        topic, offset = None, 0
+                        topic = None
+                        offset = 0
 
 
 WORKLOAD: Final = Workload(

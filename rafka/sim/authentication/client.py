@@ -38,7 +38,8 @@ from rafka.sim.oracles.ledger import Ledger, Violation
 from rafka.sim.random_streams import RandomStream
 from rafka.sim.world.host import Host
 
-BY_PLAIN, BY_SCRAM = SaslCredentials("PLAIN", *USER), SaslCredentials(SCRAM, *USER)
+BY_PLAIN = SaslCredentials("PLAIN", *USER)
+BY_SCRAM = SaslCredentials(SCRAM, *USER)
 ROUNDING_MS = 2
 """The margin for rounding when the time that a token has left is computed."""
 
@@ -69,7 +70,8 @@ class LoginClient:
     @property
     def _wall_ms(self) -> int:
         """The node's time, which in a cluster can differ from its host's; 0 if it is down."""
-        process, node = self.host.process, node_on(self.host)
+        process = self.host.process
+        node = node_on(self.host)
         sasl = services_of(node.context)["authentication"] if node else None
         return sasl.time_at(process.now.mono).wall if process and sasl else 0
 
@@ -89,7 +91,8 @@ class LoginClient:
         credentials = self.chance.one_of(BY_PLAIN, BY_SCRAM)
         response = None
         for _ in range(self.chance.one_of(1, 2)):
-            if (response := (yield from self._log_in(credentials))) is None:
+            response = yield from self._log_in(credentials)
+            if response is None:
                 return
             self._check(
                 "AU2", not response.error_code, f"refuses a valid password by {credentials.mechanism}"
@@ -113,9 +116,11 @@ class LoginClient:
 
     def removed_user(self) -> WorkloadScript:
         """Create a user, let it remove itself, and try it again."""
-        if (credentials := (yield from self._log_in_as_new_user())) is None:
+        credentials = yield from self._log_in_as_new_user()
+        if credentials is None:
             return
-        name, scram = credentials.username, SCRAM_MECHANISMS[SCRAM]
+        name = credentials.username
+        scram = SCRAM_MECHANISMS[SCRAM]
         deletion = ScramCredentialDeletion(name=name, mechanism=scram.number)
         yield from ask(AlterUserScramCredentialsRequest(deletions=[deletion]))
         yield DropConnection()
@@ -126,12 +131,14 @@ class LoginClient:
             and not scram_credential(node.image, name, scram.number)
         ):
             yield Wait(self.chance.one_of(0, 500))
-            if (response := (yield from self._log_in(credentials))) is not None:
+            response = yield from self._log_in(credentials)
+            if response is not None:
                 self._check("AU4", response.error_code, "accepts a user whose removal it has applied")
 
     def revoked_user(self) -> WorkloadScript:
         """Let a new user revoke or remove itself, in the session of its password or of its token, and go on."""
-        if (credentials := (yield from self._log_in_as_new_user())) is None:
+        credentials = yield from self._log_in_as_new_user()
+        if credentials is None:
             return
         token = yield from ask(CreateDelegationTokenRequest())
         if token is None or token.error_code:
@@ -139,7 +146,8 @@ class LoginClient:
         if self.chance.happens(0.5):
             yield DropConnection()
             yield from self._log_in(_by_token(token))
-        name, number = credentials.username, SCRAM_MECHANISMS[SCRAM].number
+        name = credentials.username
+        number = SCRAM_MECHANISMS[SCRAM].number
         yield from ask(
             self.chance.one_of(
                 RevokeUserRequest(principal=f"User:{name}"),
@@ -154,12 +162,14 @@ class LoginClient:
         if revoked_at_ms(node.image, f"User:{name}") or not scram_credential(node.image, name, number):
             self._check("AU6", not (yield from self._is_served()), "serves the session of a revoked user")
             yield DropConnection()
-            if (response := (yield from self._log_in(_by_token(token)))) is not None:
+            response = yield from self._log_in(_by_token(token))
+            if response is not None:
                 self._check("AU6", response.error_code, "accepts the token of a revoked user")
 
     def _log_in_as_new_user(self) -> WorkloadSubscript:
         """Create a user and log in. Return its credentials; None if either has failed."""
-        name, scram = self.chance.bytes(8).hex(), SCRAM_MECHANISMS[SCRAM]
+        name = self.chance.bytes(8).hex()
+        scram = SCRAM_MECHANISMS[SCRAM]
         credentials = SaslCredentials(SCRAM, name, name)
         upsertion = ScramCredentialUpsertion(
             name=name, mechanism=scram.number, iterations=ITERATIONS_MIN, salt=b"salt"

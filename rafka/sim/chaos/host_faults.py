@@ -63,7 +63,8 @@ class HostFaults(EffectHook):
         self._world = host.world
         self._chance = chance
         self._budget = budget
-        book, name = host.world.book, host.name
+        book = host.world.book
+        name = host.name
         self._sources = {kind: book.source(f"proc.{kind}", name) for kind in OF_BROKERS}
         self._sources |= {kind: book.source(f"node.{kind}", name) for kind in OF_NODES}
         self._step = book.source("clock.step", name)
@@ -84,11 +85,13 @@ class HostFaults(EffectHook):
 
     def tick(self) -> None:
         """Decide on the periodic faults."""
-        world, host = self._world, self.host
+        world = self._world
+        host = self.host
         strengths = {kind: self._strikes(kind, self.rate_factor) for kind in PERIODIC}
         deaf = self._strikes("deaf", self.rate_factor)
         step = self._step.strikes() if self._step is not None else 0.0
-        dead, blank = self._strikes("dead", self.rate_factor), self._strikes("blank", self.rate_factor)
+        dead = self._strikes("dead", self.rate_factor)
+        blank = self._strikes("blank", self.rate_factor)
         process = host.process
         if process is not None:
             if strengths["pause"]:
@@ -144,7 +147,8 @@ class HostFaults(EffectHook):
         Nothing happens if the broker is down, or if the budget or KILLS_MAX forbids the crash. `down_ns` is the
         time until the restart, which is drawn at random if None.
         """
-        host, world = self.host, self._world
+        host = self.host
+        world = self._world
         if host.process is None or len(host.crashes) >= KILLS_MAX or not self._budget.allows(host):
             return False
         self._budget.struck()
@@ -160,7 +164,8 @@ class HostFaults(EffectHook):
 
     def start(self, _: None = None) -> None:
         """Start the broker if it is down and not permanently dead."""
-        host, world = self.host, self._world
+        host = self.host
+        world = self._world
         # A test of `host.process` itself would make the compiler assume that it stays None after the start.
         is_running = host.process is not None
         if is_running or host in self._budget.dead:
@@ -191,7 +196,8 @@ class HostFaults(EffectHook):
             self.host.process.turn_factor = 1
 
     def _await_exit(self, process: object) -> None:
-        host, world = self.host, self._world
+        host = self.host
+        world = self._world
         if host.process is not process or host.process is None:
             return  # it was killed meanwhile
         if host.process.exit_code is None:

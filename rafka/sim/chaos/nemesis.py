@@ -169,7 +169,8 @@ class Nemesis:
         for wire in host.process.network.wires.values():
             if isinstance(wire, HostConnection):
                 wire.hold_back(self.world.time_ns + int(strength * LATE_NS))
-        joining_faults, variant = self.of(joining), self._chance.below(4)
+        joining_faults = self.of(joining)
+        variant = self._chance.below(4)
         if variant == 0:
             joining_faults.shut_down()
         elif variant == 1 and joining.process is not None:
@@ -179,10 +180,12 @@ class Nemesis:
 
     def on_isr_change(self, host: Host) -> None:
         """Decide on a fault at any ISR change: lose or delay the request or its response."""
-        strength, process = self.of(host).is_unanswered(), host.process
+        strength = self.of(host).is_unanswered()
+        process = host.process
         if not strength or process is None:
             return
-        world, variant = self.world, self._unanswered.below(4)
+        world = self.world
+        variant = self._unanswered.below(4)
         until = world.time_ns + int(strength * UNANSWERED_NS)
         # Only the connections that this host has opened have a port.
         dialled = [
@@ -242,7 +245,8 @@ class Nemesis:
         swizzle = self._swizzle.strikes() if self._swizzle is not None else 0.0
         if swizzle:
             for client in self.clients.values():
-                start, length = self._chance.draw(), self._chance.draw()
+                start = self._chance.draw()
+                length = self._chance.draw()
                 if start < 0.5:
                     world.at(world.time_ns + int(start * 2 * CUT_NS / 3), self._swizzled, (client, length))
 

@@ -45,8 +45,11 @@ class SiteFaults:
         sites: Mapping[str, Sequence[Host]],
         start: Callable[[Host], None],
     ) -> None:
-        self._nemesis, self._world, self._chance = nemesis, nemesis.world, chance
-        self._sites, self._start = sites, start
+        self._nemesis = nemesis
+        self._world = nemesis.world
+        self._chance = chance
+        self._sites = sites
+        self._start = start
         sources = ((site, self._world.book.source(kind, site)) for kind in self.KINDS for site in sites)
         self._sources = [(site, source) for site, source in sources if source is not None]
 
@@ -71,7 +74,8 @@ class SiteFaults:
             return
         self.begin()
         for site, source in self._sources:
-            if not (strength := source.strikes()):
+            strength = source.strikes()
+            if not strength:
                 continue
             until = world.time_ns + 1 + int(strength**2 * CUT_NS)
             if source.kind.endswith(".power"):

@@ -51,7 +51,8 @@ def untangled(
     forward, so only the others are examined.
     """
     # Node -1 indexes a sentinel that begins after, and ends before, every other node.
-    begin, end = [*begins, FOREVER], [*ends, -1]
+    begin = [*begins, FOREVER]
+    end = [*ends, -1]
     # An edge needs no attention if its source ended before its target began. Only the others are kept.
     overlaps = list(map(lt, map(begin.__getitem__, targets), map(end.__getitem__, sources)))
     if True not in overlaps:
@@ -80,7 +81,8 @@ def untangled(
         if root in early:
             continue
         limit = end[root]
-        node, path = root, {root: last_edge[root]}
+        node = root
+        path = {root: last_edge[root]}
         while path:
             edge = path[node]
             while edge >= 0:
@@ -139,7 +141,9 @@ def components(count: int, sources: Sequence[int], targets: Sequence[int]) -> li
                 index[node] = low[node] = clock
                 stack.append(node)
                 on_stack[node] = 1
-            edge, end, child = next_edge[node], starts[node + 1], -1
+            edge = next_edge[node]
+            end = starts[node + 1]
+            child = -1
             while edge < end:
                 head = heads[edge]
                 edge += 1

@@ -126,7 +126,8 @@ def holds(operations: Operations, order: list[int]) -> bool:
         earliest = min(earliest, operations.end[i])
         if earliest < operations.begin[i]:
             return False
-    state, step = operations.model.start, operations.model.step
+    state = operations.model.start
+    step = operations.model.step
     for i in order:
         state = step(state, operations.f[i], operations.asked[i], operations.told[i])
         if state is IMPOSSIBLE:
@@ -167,9 +168,14 @@ class Search:
 
     def run(self) -> Answer:
         """Search until a linearization is found, all orders are exhausted, or the budget is spent."""
-        operations, step, succ, call = self._o, self._o.model.step, self._next, self._call
+        operations = self._o
+        step = self._o.model.step
+        succ = self._next
+        call = self._call
         remaining = sum(end != NEVER for end in operations.end)
-        state, linearized, node = operations.model.start, (0, 0, 0), succ[0]
+        state = operations.model.start
+        linearized = (0, 0, 0)
+        node = succ[0]
         entered: set[tuple[CallSet, Any]] = set()
         stack: list[tuple[int, CallSet, Any]] = []
         best: list[int] = []
@@ -197,7 +203,8 @@ class Search:
             # longest order so far, and take back the last choice.
             if len(stack) > len(best) or stuck is None:
                 best[common:] = [call[list_node] for list_node, _, _ in stack[common:]]
-                common, stuck = len(stack), self._returns[node]
+                common = len(stack)
+                stuck = self._returns[node]
             if not stack:
                 return Answer(linearizable=False, order=best, stuck=stuck, states=len(entered))
             node, linearized, state = stack.pop()
@@ -223,14 +230,16 @@ class Search:
 
     def _lift(self, node: int, i: int) -> None:
         """Take a call and its completion out of the list."""
-        succ, prev = self._next, self._previous
+        succ = self._next
+        prev = self._previous
         for list_node in (node, self._return[i]):
             succ[prev[list_node]] = succ[list_node]
             prev[succ[list_node]] = prev[list_node]
 
     def _unlift(self, node: int, i: int) -> None:
         """Relink a call and its completion."""
-        succ, prev = self._next, self._previous
+        succ = self._next
+        prev = self._previous
         for list_node in (self._return[i], node):
             succ[prev[list_node]] = list_node
             prev[succ[list_node]] = list_node

@@ -87,7 +87,8 @@ def check_existence(history: History, orders: Orders, found: Findings) -> None:
             say_key(history, vid),
         )
     for vid in history.early:
-        writer, details = history.v_op[vid], (history.v_value[vid], say_key(history, vid))
+        writer = history.v_op[vid]
+        details = (history.v_value[vid], say_key(history, vid))
         ops = [orders.first_reader[vid], *([] if writer == UNKNOWN else [writer])]
         text = "no client sent it" if writer == UNKNOWN else "not yet sent"
         found.add("unwritten-read", ops, "{!r} was read from {}, but {}", *details, text)
@@ -125,7 +126,10 @@ class Polls:
 
     def check(self) -> dict[int, tuple[int, int]]:
         """Check every poll and return `bounds`."""
-        history, cursors, waiting, bounds = self.history, self._cursors, self._waiting, self.bounds
+        history = self.history
+        cursors = self._cursors
+        waiting = self._waiting
+        bounds = self.bounds
         starts = self.orders.starts
         for op, segments in enumerate(history.segments):
             if not segments:
@@ -139,7 +143,8 @@ class Polls:
             # Fast path: one contiguous range that continues the previous one.
             if len(segments) == 1 and history.outcome[op] == OK and op not in history.rebalanced:
                 segment = segments[0]
-                first, key = starts[segment], history.s_key[segment]
+                first = starts[segment]
+                key = history.s_key[segment]
                 if first != UNKNOWN and (key not in cursor or first == cursor[key][0] + 1):
                     last = first + len(history.s_vids[segment]) - 1
                     cursor[key] = last, op
@@ -166,7 +171,8 @@ class Polls:
 
     def _op(self, op: int, segments: range, cursor: dict[int, tuple[int, int]]) -> None:
         """Check the segments of one op record by record, and advance its process's cursor if the op is ok."""
-        history, index_of = self.history, self.orders.place
+        history = self.history
+        index_of = self.orders.place
         ok = history.outcome[op] == OK
         rebalanced_keys = history.rebalanced.get(op, frozenset()) if history.rebalanced else frozenset()
         last_in_op: dict[int, int] = {}
@@ -180,7 +186,8 @@ class Polls:
             last = top = first + len(offsets) - 1
             if self.orders.starts[segment] == UNKNOWN:
                 indexes = list(map(index_of[key].__getitem__, offsets))
-                last, top = indexes[-1], max(indexes)
+                last = indexes[-1]
+                top = max(indexes)
                 if not is_rebalanced:
                     self._steps(op, key, indexes)
             if not is_rebalanced:
@@ -268,7 +275,8 @@ def check_loss(
             )
             findings.add("lost-write", [history.v_op[vid], reader], template, *loss_details)
     for vid in sorted(unseen - lost):
-        op, offsets = history.v_op[vid], [history.v_offset[vid]]
+        op = history.v_op[vid]
+        offsets = [history.v_offset[vid]]
         details = history.v_value[vid], say_key(history, vid)
         if excused(history, history.v_key[vid], offsets):
             continue
@@ -313,7 +321,8 @@ def check_sends(history: History, orders: Orders, findings: Findings) -> None:
 
     A send of unknown outcome may be carried out after the process went on, unless an idempotent producer orders it.
     """
-    index, key_of = orders.index, history.v_key
+    index = orders.index
+    key_of = history.v_key
     last: dict[int, dict[int, int]] = {}
     for op, (vids, process, has_happened) in enumerate(
         zip(history.sends, history.process, orders.happened, strict=True)
@@ -357,7 +366,8 @@ def check_within(history: History, orders: Orders, findings: Findings, op: int) 
     """Check the order of one op's sends to each key."""
     before: dict[int, int] = {}
     for vid in history.sends[op]:
-        key, index = history.v_key[vid], orders.index[vid]
+        key = history.v_key[vid]
+        index = orders.index[vid]
         last = before.get(key)
         before[key] = vid
         if last is None or index == UNKNOWN or orders.index[last] == UNKNOWN:

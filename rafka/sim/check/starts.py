@@ -63,7 +63,8 @@ def _parts(steps: list[tuple[int, int, int]]) -> Iterator[list[tuple[int, int, i
     for a, b, _ in steps:
         number.setdefault(a, len(number))
         number.setdefault(b, len(number))
-    sources, targets = [number[a] for a, _, _ in steps], [number[b] for _, b, _ in steps]
+    sources = [number[a] for a, _, _ in steps]
+    targets = [number[b] for _, b, _ in steps]
     component_of = {
         node: part for part, nodes in enumerate(components(len(number), sources, targets)) for node in nodes
     }
@@ -88,12 +89,14 @@ def _with_way_back(kind: CycleKind, edges: DependencyGraph) -> Iterator[int]:
         """By node: the reachable candidates, as bits. `marked` has those reachable through an edge of `also`."""
         marked: dict[int, int] = {}
         for node in order:
-            any_path, marked_path = bits.get(node, 0), 0
+            any_path = bits.get(node, 0)
+            marked_path = 0
             for head, mask in edges.get(node, {}).items():
                 if mask & kind.rest:
                     any_path |= reachable[head]
                     marked_path |= reachable[head] if mask & kind.also else marked[head]
-            reachable[node], marked[node] = any_path, marked_path
+            reachable[node] = any_path
+            marked[node] = marked_path
         returns = marked if kind.also else reachable
         for node, bit in bits.items():
             if any(mask & RW and returns[head] & bit for head, mask in edges[node].items()):

@@ -163,7 +163,8 @@ def read_edges(history: History, orders: Orders, edges: Dependencies) -> None:
 
 def highest_reads(history: History, orders: Orders) -> tuple[list[int], list[int]]:
     """Return the reader and the segment of each operation's highest read of each key."""
-    readers, segments = history.s_op, list(range(len(history.s_op)))
+    readers = history.s_op
+    segments = list(range(len(history.s_op)))
     if not all(orders.happened):
         segments = [segment for segment, op in enumerate(readers) if orders.happened[op]]
         readers = list(map(history.s_op.__getitem__, segments))
@@ -192,9 +193,11 @@ def read_edges_by_place(
     """Add wr and rw edges by offset, for logs in which a value does not identify its position."""
     # One UNKNOWN sentinel serves both ends of a log, because index -1 is the last element.
     writers = [[*map(history.v_op.__getitem__, vids), UNKNOWN] for vids in orders.vids]
-    before, after = [], []
+    before = []
+    after = []
     for segment in segments:
-        key, top = history.s_key[segment], top_of(history, segment)
+        key = history.s_key[segment]
+        top = top_of(history, segment)
         index = UNKNOWN if top == UNKNOWN else orders.place[key][top]
         before.append(writers[key][index])
         after.append(writers[key][index + 1])
@@ -299,7 +302,8 @@ def add_time(history: History, graph: DependencyGraph, ops: list[int]) -> None:
             for other in frontier:
                 heads = graph.setdefault(other, {})
                 heads[op] = heads.get(op, 0) | REALTIME
-            if (other := last.get(history.process[op], UNKNOWN)) != UNKNOWN:
+            other = last.get(history.process[op], UNKNOWN)
+            if other != UNKNOWN:
                 heads = graph.setdefault(other, {})
                 heads[op] = heads.get(op, 0) | PROCESS
         else:
@@ -312,7 +316,8 @@ def add_time(history: History, graph: DependencyGraph, ops: list[int]) -> None:
 def components_of(graph: DependencyGraph, ops: list[int]) -> list[list[int]]:
     """Return the strongly connected components of an interval."""
     number = {op: index for index, op in enumerate(ops)}
-    sources, targets = [], []
+    sources = []
+    targets = []
     for source, heads in graph.items():
         sources += [number[source]] * len(heads)
         targets += [number[head] for head in heads]

@@ -202,7 +202,8 @@ class KeyedProducer:
     def _send(self) -> None:
         chance = self.chance
         partition = self.keyed.places[chance.below(PARTITIONS)]
-        key, is_tombstone = f"key {chance.below(KEYS)}", chance.happens(0.2)
+        key = f"key {chance.below(KEYS)}"
+        is_tombstone = chance.happens(0.2)
         padding = bytes(chance.below(self.shared.knobs.value_bytes))
         record = self.shared.value(self.name)
         self.keyed.meaning[record] = (partition, key, is_tombstone)
@@ -269,8 +270,10 @@ class KeyedReader:
 
     def _read(self, partition: TopicPartition) -> User:
         """Read one partition from its start to its end."""
-        machine, client = self.machine, self.client
-        acked_before, begun_ns = dict(self.keyed.book(partition).acked), self.shared.clock.time_ns
+        machine = self.machine
+        client = self.client
+        acked_before = dict(self.keyed.book(partition).acked)
+        begun_ns = self.shared.clock.time_ns
         end = max(acked_before.values(), default=-1) + 1
         scanned: dict[int, str] = {}
         machine.assign([partition])

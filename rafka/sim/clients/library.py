@@ -144,7 +144,8 @@ class LibraryProducer:
 
     def user(self) -> User:
         """Produce until the run is over, and check that every record is acknowledged."""
-        shared, chance = self.shared, self.chance
+        shared = self.shared
+        chance = self.chance
         while not shared.is_over:
             for _ in range(1 + chance.below(shared.knobs.batch_records)):
                 size_bytes = self._send()
@@ -160,10 +161,12 @@ class LibraryProducer:
 
     def _send(self) -> int:
         """Send one record; return its size if there is no room for it, else 0."""
-        shared, chance = self.shared, self.chance
+        shared = self.shared
+        chance = self.chance
         topics = list(shared.topics.values())
         topic = topics[chance.below(len(topics))]
-        is_explicit, has_key = chance.happens(0.3), chance.happens(0.5)
+        is_explicit = chance.happens(0.3)
+        has_key = chance.happens(0.5)
         partition = chance.below(shared.knobs.partitions)
         padding = bytes(1 + chance.below(shared.knobs.value_bytes))
         key = f"key {chance.below(20)}".encode() if has_key else None
@@ -183,7 +186,8 @@ class LibraryProducer:
         If `must_go_there` is false and the producer knows the topic, its partitioner chooses instead of
         `partition`.
         """
-        shared, machine = self.shared, self.machine
+        shared = self.shared
+        machine = self.machine
         topic_metadata = machine.cluster.topology.topics.get(topic.name)
         uses_partitioner = topic_metadata is not None and not topic_metadata.error and not must_go_there
         value = shared.value(self.name)
@@ -217,8 +221,11 @@ class LibraryProducer:
             self._settled(sent)
 
     def _settled(self, sent: SentRecord) -> None:
-        shared, ledger, key = self.shared, self.shared.ledger, sent.key
-        error, offset = sent.delivery.error, sent.delivery.offset
+        shared = self.shared
+        ledger = self.shared.ledger
+        key = sent.key
+        error = sent.delivery.error
+        offset = sent.delivery.offset
         if error is not None or not self.wants_acks:
             self._unknown_results += 1
         if error is not None:
@@ -313,7 +320,8 @@ class LibraryReader:
 
     def poll(self) -> User:
         """Poll for records, waiting briefly if there are none."""
-        machine, client = self.machine, self.client
+        machine = self.machine
+        client = self.client
         records = self._polled()
         if not records:
             readable = machine.readable(client.now)
@@ -341,9 +349,11 @@ class LibraryReader:
 
     def _take(self, place: TopicPartition, records: list[ConsumerRecord]) -> None:
         """Check the polled records of one partition against the ledger."""
-        ledger, key = self.shared.ledger, str(place)
+        ledger = self.shared.ledger
+        key = str(place)
         pairs = [(record.offset, (record.value or b"").partition(b"\0")[0].decode()) for record in records]
-        expected_offset, first_offset = self.positions.get(place, 0), records[0].offset
+        expected_offset = self.positions.get(place, 0)
+        first_offset = records[0].offset
         if first_offset < expected_offset and not ledger.may_rewind(key, expected_offset):
             raise Violation(
                 "LB2", f"{key}: {self.name} is given {first_offset}, and had all up to {expected_offset}"
@@ -397,7 +407,8 @@ class LibraryReader:
                 self._note_jump(str(partition))
 
     def _is_at_end(self, topic_partition: TopicPartition) -> bool:
-        ledger, key = self.shared.ledger, str(topic_partition)
+        ledger = self.shared.ledger
+        key = str(topic_partition)
         has_read_all = self.positions[topic_partition] >= ledger.book(key).acked_end
         return has_read_all or ledger.may_lose(key) or ledger.may_be_unreadable(key)
 
@@ -440,7 +451,9 @@ class LibraryMember(LibraryReader):
 
     def user(self) -> User:
         """Stay in the group until the run is over and the group has received all records, then leave."""
-        shared, chance, machine = self.shared, self.chance, self.machine
+        shared = self.shared
+        chance = self.chance
+        machine = self.machine
         machine.subscribe(sorted(shared.topics), self.client.now)
         rounds_after = 0
         while not (rounds_after > ROUNDS_AFTER and self.deliveries.is_through(shared)):
@@ -495,7 +508,8 @@ class LibraryMember(LibraryReader):
             self._note_assigned()
 
     def _take(self, place: TopicPartition, records: list[ConsumerRecord]) -> None:
-        key, first_offset = str(place), records[0].offset
+        key = str(place)
+        first_offset = records[0].offset
         if place in self._is_new:
             self._is_new.remove(place)
             lost = self.deliveries.missing(self.shared, key, first_offset)

@@ -83,7 +83,8 @@ class ScriptedProducer:
         self.shared = shared
         self.chance = chance
         self.is_plain = is_plain
-        self._id, self._epoch = -1, -1
+        self._id = -1
+        self._epoch = -1
         self._incarnation = 0
         self._sequences: dict[str, int] = {}
         self._window: list[UnackedBatch] = []
@@ -128,7 +129,9 @@ class ScriptedProducer:
             self._window.append(self._new_batch(next(slot for slot in range(9) if slot not in used)))
 
     def _new_batch(self, slot: int) -> UnackedBatch:
-        shared, chance, knobs = self.shared, self.chance, self.shared.knobs
+        shared = self.shared
+        chance = self.chance
+        knobs = self.shared.knobs
         topics = [topic for topic in shared.topics.values() if topic.partitions]
         topic = topics[chance.below(len(topics))]
         index = chance.below(topic.partitions)
@@ -148,7 +151,8 @@ class ScriptedProducer:
 
     def _build(self, key: str, records: list[Record]) -> tuple[int, bytearray]:
         """Build a partition's next batch. Return its base sequence, which is -1 for a plain producer, and its bytes."""
-        shared, knobs = self.shared, self.shared.knobs
+        shared = self.shared
+        knobs = self.shared.knobs
         sequence = -1
         if not self.is_plain:
             sequence = self._sequences.get(key, 0 if self._epoch else knobs.first_sequence)

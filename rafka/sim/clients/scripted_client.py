@@ -149,7 +149,8 @@ class ScriptedClient:
             self._answers += answers
             if self._awaited and len(self._answers) == self._awaited:
                 self._awaited = 0
-                answers, self._answers = self._answers, []
+                answers = self._answers
+                self._answers = []
                 self._step(self._script.send, answers)
 
     def lost(self, wire: SimConnection) -> None:
@@ -170,7 +171,8 @@ class ScriptedClient:
 
     def hang_up(self) -> None:
         """Close the connection, as after a request timeout."""
-        wire, self.wire = self.wire, None
+        wire = self.wire
+        self.wire = None
         if wire is not None:
             wire.hang_up()
             if self._awaited:
@@ -235,7 +237,8 @@ class ScriptedClient:
             self._is_timed = True
             self._world.at(self._due, self._check_timeout, None)
             return
-        wire, self.wire = self.wire, None
+        wire = self.wire
+        self.wire = None
         if wire is not None:
             wire.hang_up()
         self._give_up(self._asked)

@@ -80,7 +80,10 @@ class ClientWorkload:
         return self._chance.fork(f"library {role}").happens(self._shared.knobs.library_share)
 
     def _producer(self, number: int) -> None:
-        shared, world, chance, knobs = self._shared, self._world, self._chance, self._shared.knobs
+        shared = self._shared
+        world = self._world
+        chance = self._chance
+        knobs = self._shared.knobs
         name = f"producer-{number}"
         if self._is_of_library(name):
             wants_acks = not chance.fork(f"silent {number}").happens(knobs.silent_share)
@@ -101,7 +104,8 @@ class ClientWorkload:
         )
 
     def _reader(self, name: str) -> None:
-        shared, world = self._shared, self._world
+        shared = self._shared
+        world = self._world
         if self._is_of_library(name):
             self._add_library_client(
                 name, lambda incarnation, stream: LibraryReader(incarnation, shared, stream, world).client
@@ -114,7 +118,9 @@ class ClientWorkload:
             )
 
     def _group(self, group: int) -> None:
-        shared, world, knobs = self._shared, self._world, self._shared.knobs
+        shared = self._shared
+        world = self._world
+        knobs = self._shared.knobs
         is_of_library = self._is_of_library(f"group-{group}")
         group_id = f"{'l' if is_of_library else 'g'}{shared.prefix}{group}"
         deliveries = GroupDeliveries(group_id)
@@ -138,7 +144,8 @@ class ClientWorkload:
                 )
 
     def _admin(self) -> None:
-        shared, world = self._shared, self._world
+        shared = self._shared
+        world = self._world
         self._add_scripted(
             "admin", lambda _, stream: ScriptedAdmin(shared, stream).script(), self._timeout_ms
         )

@@ -82,7 +82,8 @@ class PartitionOwner:
         if not self.owned:
             return
         ledger = self.oracle.shared.ledger
-        (topic, index), since = self.chance.one_of(*sorted(self.owned)), ledger.instant()
+        topic, index = self.chance.one_of(*sorted(self.owned))
+        since = ledger.instant()
         request_topic = OffsetFetchRequestTopic(name=topic, partition_indexes=[index])
         fetched = yield from self.route.ask(
             OffsetFetchRequest(group_id=GROUP_ID, topics=[request_topic]), version=7
@@ -110,8 +111,10 @@ class PartitionOwner:
 
     def _commit(self, partition: ReadPartition, epoch: int) -> WorkloadSubscript:
         """Commit an offset that is unique in the run; return whether that was acknowledged."""
-        ledger, (topic, index) = self.oracle.shared.ledger, partition
-        key, offset = f"{topic}-{index}", ledger.instant()
+        ledger = self.oracle.shared.ledger
+        topic, index = partition
+        key = f"{topic}-{index}"
+        offset = ledger.instant()
         request_partition = OffsetCommitRequestPartition(partition_index=index, committed_offset=offset)
         request = OffsetCommitRequest(
             group_id=GROUP_ID,

@@ -28,7 +28,10 @@ from rafka.sim.oracles.ledger import Ledger, Violation
 from rafka.sim.tiering.oracle import ABORTED, whole_batches
 from rafka.sim.world.world import World
 
-FIRST, SECOND, TRIMMED, BRIEF = "dl-first", "dl-second", "dl-trimmed", "dl-brief"
+FIRST = "dl-first"
+SECOND = "dl-second"
+TRIMMED = "dl-trimmed"
+BRIEF = "dl-brief"
 KEPT: Final = (FIRST, SECOND)
 """The topics that never delete records. TRIMMED loses old records, and BRIEF is deleted and recreated."""
 
@@ -87,7 +90,9 @@ class DisklessOracle:
         aborts = sorted(
             (aborted.first_offset, aborted.producer_id) for aborted in data.aborted_transactions or ()
         )
-        fetched_offsets, end, aborting = set(), offset, set()
+        fetched_offsets = set()
+        end = offset
+        aborting = set()
         for batch, header in whole_batches(topic, memoryview(cast("bytes", data.records or b"")), "DL2"):
             end = max(end, header.last_offset + 1)
             while aborts and aborts[0][0] <= header.last_offset:
@@ -129,7 +134,8 @@ class DisklessOracle:
         """Check the log start offset and the end offset that a topic has at the end of the run."""
         if topic == TRIMMED and start < self.deleted_below:
             raise Violation("DL5", f"{topic} starts at {start}, and was cut at {self.deleted_below}")
-        if (last := max(self.records[topic], default=-1)) >= end:
+        last = max(self.records[topic], default=-1)
+        if last >= end:
             raise Violation("DL2", f"{topic} ends at {end}, and had offset {last}")
         self._ledger.count("DL5")
 

@@ -157,7 +157,8 @@ class DisklessClients(WorkloadClients):
     def _run_transaction(
         self, name: str, route: BrokerRoute, chance: RandomStream, producer: dict[str, Any]
     ) -> WorkloadSubscript:
-        commits, values = chance.happens(0.5), []
+        commits = chance.happens(0.5)
+        values = []
         for topic in (chance.one_of(FIRST, TRIMMED), SECOND):
             fields = producer | {"transactional": True, "base_sequence": 0}
             batch = self._batch(name, topic, chance, b"" if commits else ABORTED, fields)
@@ -206,16 +207,19 @@ class DisklessClients(WorkloadClients):
             topic = chance.one_of(*KEPT, TRIMMED)
             if not (yield from route.to_leader(topic, 0)):
                 continue
-            known_records, isolation = self._oracle.records[topic], chance.below(2)
+            known_records = self._oracle.records[topic]
+            isolation = chance.below(2)
             offset = (
                 max(known_records, default=0) if chance.happens(0.6) else chance.one_of(0, *known_records)
             )
             for _ in range(4):
-                if (offset := (yield from self._fetch(route, topic, offset, chance, isolation))) is None:
+                offset = yield from self._fetch(route, topic, offset, chance, isolation)
+                if offset is None:
                     break
             if topic in KEPT:
                 time_ms = _FUTURE_MS + chance.below(1 + _TICK_MS * self._batches[topic])
-                if (found_offset := (yield from listed(route, topic, time_ms))) is not None:
+                found_offset = yield from listed(route, topic, time_ms)
+                if found_offset is not None:
                     self._oracle.searched(topic, time_ms, found_offset)
                 self._oracle.started(topic, (yield from listed(route, topic, EARLIEST)) or 0)
 
@@ -241,7 +245,8 @@ class DisklessClients(WorkloadClients):
     # ---- the operator --------------------------------------------------------------------------------
 
     def _operate(self, _name: str, route: BrokerRoute, chance: RandomStream) -> WorkloadScript:
-        knobs, oracle = self._shared.knobs, self._oracle
+        knobs = self._shared.knobs
+        oracle = self._oracle
         while not self._shared.is_over:
             yield Wait(100 + chance.below(600))
             nodes = sorted(range(1, knobs.nodes + 1), key=lambda _: chance.draw())

@@ -41,12 +41,14 @@ class NativeAppender:
 
     def run(self) -> User:
         """Append until the run is over."""
-        actor, shared = self._actor, self._actor.shared
+        actor = self._actor
+        shared = self._actor.shared
         while not shared.is_over:
             topic = actor.chance.one_of(*shared.topics.values())
             partition = TopicPartition(topic.name, actor.chance.below(shared.knobs.partitions))
             for _ in range(actor.chance.one_of(1, 1, 3, 12)):
-                if (room := actor.machine.writer.room()) is not None:
+                room = actor.machine.writer.room()
+                if room is not None:
                     yield room
                 self._append(partition)
             yield actor.machine.writer.flush() if actor.chance.happens(0.1) else actor.rest(2)
@@ -54,7 +56,9 @@ class NativeAppender:
         yield actor.machine.writer.flush()
 
     def _append(self, partition: TopicPartition) -> None:
-        actor, shared, chance = self._actor, self._actor.shared, self._actor.chance
+        actor = self._actor
+        shared = self._actor.shared
+        chance = self._actor.chance
         values = [shared.value(actor.name) for _ in range(chance.one_of(1, 1, 2))]
         padding = bytes(1 + chance.below(shared.knobs.value_bytes))
         records = [
@@ -75,7 +79,9 @@ class NativeAppender:
             self._settled(append)
 
     def _settled(self, sent: _OpenAppend) -> None:
-        actor, shared, error = self._actor, self._actor.shared, sent.pending.error
+        actor = self._actor
+        shared = self._actor.shared
+        error = sent.pending.error
         if error is None:
             stored = sent.pending.result()
             content = [["send", sent.key, list(pair)] for pair in enumerate(sent.values, stored.first)]
@@ -90,7 +96,8 @@ class NativeAppender:
 
 def race(actor: NativeActor) -> User:
     """Append on condition that the partition ends where this client thinks, and catch up after each conflict."""
-    position, oracle = Position(0), actor.oracle
+    position = Position(0)
+    oracle = actor.oracle
     while not actor.shared.is_over:
         yield actor.rest(0.5)
         value = f"{actor.shared.value(actor.name)}@{position.offset}"

@@ -64,8 +64,11 @@ class TransactionalStage:
     def __init__(
         self, name: str, pipeline: SimulatedPipeline, chance: RandomStream, restart: Callable[[], object]
     ) -> None:
-        self._pipeline, self._chance, self._restart = pipeline, chance, restart
-        shared, is_patient = pipeline.shared, pipeline.is_draining or chance.happens(0.6)
+        self._pipeline = pipeline
+        self._chance = chance
+        self._restart = restart
+        shared = pipeline.shared
+        is_patient = pipeline.is_draining or chance.happens(0.6)
         producing = ProducerSettings(
             transactional_id=name.partition(".")[0],
             transaction_version_max=chance.one_of(1, 2),
@@ -80,8 +83,10 @@ class TransactionalStage:
         self.client = pipeline.client(name, self._producer, self._run, chance)
 
     def _new_consumer(self, name: str) -> ConsumerMachine:
-        pipeline, chance = self._pipeline, self._chance
-        protocol, default = chance.one_of(*pipeline.protocols), ConsumerSettings()
+        pipeline = self._pipeline
+        chance = self._chance
+        protocol = chance.one_of(*pipeline.protocols)
+        default = ConsumerSettings()
         session_ms = pipeline.shared.knobs.session_ms
         consuming = ConsumerSettings(
             group_id="copiers",
@@ -114,7 +119,8 @@ class TransactionalStage:
             self._reader.kill()
 
     def _run(self) -> User:
-        pipeline, chance = self._pipeline, self._chance
+        pipeline = self._pipeline
+        chance = self._chance
         if self._consumer is not None:
             self._consumer.subscribe([ORIGINALS], self._reader.now)
             pipeline.world.join(self._reader)
@@ -137,7 +143,8 @@ class TransactionalStage:
         """Return the partition and the original value of each record to write. The source's records have no
         original.
         """
-        chance, consumer = self._chance, self._consumer
+        chance = self._chance
+        consumer = self._consumer
         if consumer is None:
             return [(chance.below(PIPELINE_PARTITIONS), None) for _ in range(1 + chance.below(4))]
         records = consumer.poll(self._reader.now)
@@ -146,8 +153,11 @@ class TransactionalStage:
         return [(record.partition, self._pipeline.oracle.shown(record.value)) for record in records]
 
     def _transact(self, records: list[tuple[int, bytes | None]]) -> User:
-        pipeline, chance, consumer = self._pipeline, self._chance, self._consumer
-        manager, state = self._producer.transactions, "aborted"
+        pipeline = self._pipeline
+        chance = self._chance
+        consumer = self._consumer
+        manager = self._producer.transactions
+        state = "aborted"
         result = manager.ready(self.client.now)
         yield result
         if result.error is None:
@@ -179,7 +189,8 @@ class ShareStage:
     """Takes the copies from a share group."""
 
     def __init__(self, name: str, pipeline: SimulatedPipeline, chance: RandomStream) -> None:
-        self._pipeline, self._chance = pipeline, chance
+        self._pipeline = pipeline
+        self._chance = chance
         sharing = ShareConsumerSettings(
             group_id=WORKERS,
             share_acknowledgement_mode="explicit",
@@ -195,7 +206,10 @@ class ShareStage:
         self.client = pipeline.client(name, self._machine, self._run, chance)
 
     def _run(self) -> User:
-        pipeline, chance, machine, client = self._pipeline, self._chance, self._machine, self.client
+        pipeline = self._pipeline
+        chance = self._chance
+        machine = self._machine
+        client = self.client
         machine.subscribe([COPIES], client.now)
         while pipeline.is_open:
             readable = machine.readable()

@@ -58,7 +58,8 @@ class PipelineClients(WorkloadClients):
 
     def set_up(self) -> None:
         """Start the client that creates the topics and configures the share group."""
-        pipeline, chance = self._pipeline, self._chance.fork("set-up")
+        pipeline = self._pipeline
+        chance = self._chance.fork("set-up")
         admin = AdminMachine(settings_of("pipeline-set-up", pipeline.shared), chance)
 
         def user() -> User:
@@ -92,7 +93,8 @@ class PipelineClients(WorkloadClients):
 
     def _start(self, name: str) -> SimClient:
         self._incarnations[name] += 1
-        incarnation, pipeline = f"{name}.{self._incarnations[name]}", self._pipeline
+        incarnation = f"{name}.{self._incarnations[name]}"
+        pipeline = self._pipeline
         chance = self._chance.fork(incarnation)
         if name.startswith("worker"):
             client = ShareStage(incarnation, pipeline, chance).client
@@ -120,7 +122,9 @@ class _PipelineAudit:
         self.client = pipeline.client("pipeline-audit", self._machine, self._run, chance)
 
     def _run(self) -> User:
-        machine, client, oracle = self._machine, self.client, self._pipeline.oracle
+        machine = self._machine
+        client = self.client
+        oracle = self._pipeline.oracle
         contents: dict[TopicPartition, list[bytes]] = {
             TopicPartition(name, index): []
             for name in (ORIGINALS, COPIES)

@@ -75,7 +75,9 @@ class RaftOracle:
         """Check a change of role: RA1, RA3, RA6, RA11, RA13."""
         raft = member.raft
         assert raft is not None
-        old, role, epoch = member.role, effect.role, effect.epoch
+        old = member.role
+        role = effect.role
+        epoch = effect.epoch
         if not is_legal(old, role, old_epoch=member.epoch if old != START else epoch, new_epoch=epoch):
             raise RaftViolation("RA13", f"{member.id} was {old} in {member.epoch}, is {role} in {epoch}")
         if epoch < member.promised:
@@ -84,7 +86,8 @@ class RaftOracle:
             )
         if role in ("prospective", "candidate", "leader") and not raft.is_voter:
             raise RaftViolation("RA11", f"{member.id} is {role} in {epoch}, and no voter of {raft.voters}")
-        member.role, member.epoch = role, epoch
+        member.role = role
+        member.epoch = epoch
         self.checked["RA13"] += 1
         if role == "leader":
             self._leads(member, epoch)
@@ -109,7 +112,8 @@ class RaftOracle:
 
     def appends(self, member: RaftHost, effect: AppendLog) -> None:
         """Check an append: RA2, RA11."""
-        names, chains = self.names, member.chains
+        names = self.names
+        chains = member.chains
         for batch in effect.batches:
             chain = chains[batch.end_offset] = step(chains[batch.base_offset], batch)
             if names.setdefault((batch.end_offset, batch.epoch), chain) != chain:
@@ -351,7 +355,8 @@ class RaftOracle:
         progress = role.voters.get(message.sender)
         if progress is None or progress.key != message.replica:
             return
-        name, end_offset = (raft.epoch, progress.key), progress.end_offset
+        name = (raft.epoch, progress.key)
+        end_offset = progress.end_offset
         if end_offset < self.progress.get(name, -1):
             raise RaftViolation(
                 "RA6", f"{member.id} counts {end_offset} of {message.sender} after {self.progress[name]}"
@@ -361,10 +366,8 @@ class RaftOracle:
             raise RaftViolation(
                 "RA7", f"{member.id} counts {end_offset} of {message.sender}, which never said so"
             )
-        chain, leader_chain = (
-            self.acks.get((progress.key, raft.epoch, end_offset)),
-            member.chains.get(end_offset),
-        )
+        chain = self.acks.get((progress.key, raft.epoch, end_offset))
+        leader_chain = member.chains.get(end_offset)
         if chain is not None and leader_chain is not None and chain != leader_chain:
             raise RaftViolation(
                 "RA7", f"{member.id} counts {end_offset} of {message.sender}, whose log is another"

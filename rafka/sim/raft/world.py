@@ -110,7 +110,8 @@ class RaftWorld:
 
     def run(self, until_ns: int, events_max: int = 1 << 60) -> None:
         """Process events until `until_ns`. Reaching `events_max` is a liveness violation."""
-        queue, members = self.queue, self.members
+        queue = self.queue
+        members = self.members
         events_left = events_max
         while queue and queue[0][0] <= until_ns and events_left > 0:
             when, number, kind, member_id, payload = heappop(queue)
@@ -216,7 +217,8 @@ class RaftWorld:
     def transmit(self, member: RaftHost, message: Any) -> None:
         """Send a packet, subject to loss, delay, duplication, reordering and fault sites."""
         self.oracle.sends(member, message)
-        faults, draw = self.faults, self.draw
+        faults = self.faults
+        draw = self.draw
         chance = draw()
         if self.blocked[member.id] >> message.to & 1:
             if self.knobs.is_late:
@@ -295,7 +297,8 @@ class RaftWorld:
         bootstrap = tuple(range(1, self.knobs.voters + 1))
         raft = Raft(member.key, self.knobs.settings, chance, bootstrap)
         member.raft = raft
-        member.role, member.epoch = "(start)", 0
+        member.role = "(start)"
+        member.epoch = 0
         member.timer_at = NEVER
         member.applied_offset = member.applied_chain = member.snapshot_offset = member.high_watermark = 0
         stored = member.disk.stored()
@@ -341,7 +344,8 @@ class RaftWorld:
         """Send a client's write or read to the leader or a random node, and schedule the next."""
         draw = self.client_draw
         self.at(int(self.knobs.propose_ns * 2 * draw()) + 1, CLIENT, 0)
-        pick, variant = draw(), draw()
+        pick = draw()
+        variant = draw()
         members = self.members
         for member in members.values():
             if member.role == "leader" and member.raft is not None and member.paused_until < self.now:

@@ -57,7 +57,10 @@ from rafka.sim.transactions.workload import BROKER_SETTINGS as TRANSACTION_SETTI
 from rafka.sim.workloads.interface import Workload, WorkloadClients
 from rafka.sim.world.world import World
 
-TRIMMED, COMPACTED, SWITCHED, UNCLEAN = "re-trimmed", "re-compacted", "re-switched", "re-unclean"
+TRIMMED = "re-trimmed"
+COMPACTED = "re-compacted"
+SWITCHED = "re-switched"
+UNCLEAN = "re-unclean"
 _KEPT: Final = {"receipts": "on", "retention.ms": "-1", "retention.bytes": "-1"}
 _COMPACTS: Final = {
     "cleanup.policy": "compact",
@@ -149,7 +152,8 @@ class ReceiptClients(WorkloadClients):
             granted = (yield from route.to_coordinator(COMPACTED, TRANSACTION_KEY)) and (
                 yield from route.ask(request, version=5)
             )
-            topic, commits = chance.one_of(TRIMMED, COMPACTED), chance.happens(0.5)
+            topic = chance.one_of(TRIMMED, COMPACTED)
+            commits = chance.happens(0.5)
             if granted and not granted.error_code and (yield from route.to_leader(topic, 0)):
                 producer = {"producer_id": granted.producer_id, "producer_epoch": granted.producer_epoch}
                 sent = self._records(name, b"doubtful" if commits else ABORTED, chance)
@@ -223,7 +227,8 @@ class ReceiptClients(WorkloadClients):
         result = yield from self._ask(
             route, topic, ProofKind.RECEIPT, offset=record.offset, with_record=chance.happens(0.5)
         )
-        key, lasts = f"{topic}-0", (record.key or b"").startswith(_LASTING) and record in self._known[topic]
+        key = f"{topic}-0"
+        lasts = (record.key or b"").startswith(_LASTING) and record in self._known[topic]
         if isinstance(result, dict):
             self._oracle.receipt(result, record)
             if topic != SWITCHED and result["head"]["start"]:
@@ -261,7 +266,8 @@ class ReceiptClients(WorkloadClients):
 
     def _audit_all(self, _name: str, route: BrokerRoute, chance: RandomStream) -> WorkloadScript:
         """After the faults, wait until the remaining records have receipts, and check the keys that have signed."""
-        oracle, until = self._oracle, self._world.time_ns + _PATIENCE_NS
+        oracle = self._oracle
+        until = self._world.time_ns + _PATIENCE_NS
         while (yield from self._switch(route, "on")) is None:
             yield Wait(RETRY_MS)
         for topic in _TOPICS:

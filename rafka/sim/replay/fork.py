@@ -286,7 +286,8 @@ class Fork:
 
 def fork_at(turns: Iterable[tuple[RecordedTurn, list[Effect]]], replay: Replay, data_dir: str | None) -> Fork:
     """Run a replay to the end of `turns`, and fork there. Raises: ReplayFailure, RecordingError."""
-    shadow, now = RecordedHostState(), None
+    shadow = RecordedHostState()
+    now = None
     for turn, effects in turns:
         # The replay has just restored the machine from a snapshot, so the earlier turns say nothing about the disk.
         if replay.thawed == turn.number:
@@ -326,7 +327,8 @@ def _need_alone(node: Node) -> None:
         raise RecordingError(
             "simulated clients have no logins for this node: it can be replayed, but not forked"
         )
-    node_id, quorum = node.identity.node_id, node.quorum
+    node_id = node.identity.node_id
+    quorum = node.quorum
     needs_voters = quorum.has_peers and not quorum.is_alone
     if needs_voters or any(broker != node_id for broker in node.image.brokers):
         raise RecordingError(
@@ -348,7 +350,8 @@ class ForkedHost(Host):
     def start(self, _: object = None) -> None:
         """Start the broker's process. The first one resumes from the fork."""
         super().start()
-        process, shadow = self.process, self._fork.shadow
+        process = self.process
+        shadow = self._fork.shadow
         if self.lives > 1 or process is None:
             return
         lost = [Disconnected(conn, "the fork has no such peer") for conn in shadow.conns]
@@ -422,7 +425,9 @@ class ForkedRun(Run):
     def _verify(self) -> None:
         super()._verify()
         self._phase = "compare"
-        disk, ledger, node = self.world.disk, self.ledger, self._node
+        disk = self.world.disk
+        ledger = self.ledger
+        node = self._node
         for name, (length, digest) in self._kept.items():
             directory = name.partition("/")[0]
             inode = disk.files.get(name)

@@ -314,7 +314,8 @@ class Replay:
             cipher = self.chain.cipher
             stream, is_cut = stream_of(data, segment.start, None if cipher is None else cipher.decrypt)
         except Damaged as damage:
-            stream, is_cut = damage.before, False
+            stream = damage.before
+            is_cut = False
             self._damage = str(damage)
         if is_cut and segment is not self.chain.segments[-1]:
             raise RecordingError(
@@ -396,11 +397,14 @@ class Replay:
 
     def _taken(self, turn: RecordedTurn) -> list[Effect]:
         """Give the machine the events of a turn, and return its effects."""
-        broker, now, lent = self.broker, turn.now, self._lent
+        broker = self.broker
+        now = turn.now
+        lent = self._lent
         filled = iter(turn.filled)
         for event in turn.events:
             if isinstance(event, Filled):
-                buffer, data = lent.pop(event.conn, memoryview(b"")), next(filled)
+                buffer = lent.pop(event.conn, memoryview(b""))
+                data = next(filled)
                 if len(buffer) != len(data):
                     raise Diverged(0, f"has lent {len(buffer)} bytes to {event.conn}, and {len(data)} came")
                 buffer[:] = data

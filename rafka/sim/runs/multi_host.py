@@ -73,9 +73,11 @@ class MultiHostRun(Run):
 
     def _check_core_liveness(self) -> None:
         self._phase = "core"
-        world, core = self.world, self._core()
+        world = self.world
+        core = self._core()
         self._end_faults(core)
-        until, events_before = world.time_ns + CORE_MS * 1_000_000, world.popped
+        until = world.time_ns + CORE_MS * 1_000_000
+        events_before = world.popped
         unmet = ["not checked yet"]
         while unmet and world.time_ns < until and world.popped - events_before < CORE_EVENTS:
             self._supervise()
@@ -90,7 +92,8 @@ class MultiHostRun(Run):
 
     def _core(self) -> list[Host]:
         """Draw the core: at least a majority, preferring hosts that are not dead and that vote."""
-        chance, budget = self.chance.fork("core"), self.nemesis.budget
+        chance = self.chance.fork("core")
+        budget = self.nemesis.budget
         hosts = sorted(
             self.world.hosts,
             # The draw is below 1, so it only shuffles within each class: healthy hosts first, then dead ones, then

@@ -59,7 +59,8 @@ from rafka.sim.workloads.interface import Workload, WorkloadClients
 from rafka.sim.world.host import Host
 from rafka.sim.world.world import World
 
-BULK, SPARE = "space-bulk", "space-spare"
+BULK = "space-bulk"
+SPARE = "space-spare"
 _TRANSACTIONAL_ID: Final = "space"
 _PATIENCE_MS: Final = 45_000
 _RETRY_MS: Final = 300
@@ -115,7 +116,8 @@ class SpaceClients(WorkloadClients):
             yield Wait(_RETRY_MS)
 
     def _fill_and_free(self, _name: str, route: BrokerRoute, chance: RandomStream) -> WorkloadScript:
-        world, ledger = self._world, self._shared.ledger
+        world = self._world
+        ledger = self._shared.ledger
         abort = yield from self._open_transaction(route)
         for _ in range(8):  # more than anything else can have taken of the reserve
             yield from self._insist(route, BULK, _produce(BULK, _RECORD_BYTES), version=12, invariant="LV")
@@ -127,7 +129,8 @@ class SpaceClients(WorkloadClients):
         while any(partition.log.points.is_saving for node in self._nodes() for partition in node.partitions):
             yield Wait(_RETRY_MS)
         surroundings = chance.fork("volumes")
-        copies_on_write, is_shared = surroundings.happens(0.3), surroundings.happens(0.5)
+        copies_on_write = surroundings.happens(0.3)
+        is_shared = surroundings.happens(0.5)
         limited_hosts = list(filter(_bulk_bytes, world.hosts))
         for host in limited_hosts:
             free_bytes = _KEPT_BYTES + chance.one_of(1, 4, 8) * _RECORD_BYTES

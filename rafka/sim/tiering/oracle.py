@@ -27,7 +27,10 @@ from rafka.sim.world.world import World
 
 ABORTED: Final = b"aborted"
 """The beginning of the values in transactions that their producer aborts."""
-KEPT, TRIMMED, UNCLEAN, BRIEF = "ti-kept", "ti-trimmed", "ti-unclean", "ti-brief"
+KEPT = "ti-kept"
+TRIMMED = "ti-trimmed"
+UNCLEAN = "ti-unclean"
+BRIEF = "ti-brief"
 QUIET: Final = "ti-quiet"
 """A topic that usually has no records when its tiering is switched on."""
 LOCAL_SEGMENTS_MAX: Final = 3
@@ -70,7 +73,8 @@ class TieringOracle:
     def fetched(self, topic: str, offset: int, data: PartitionData) -> int:
         """Check the response to a fetch of committed records, and return the offset of the next."""
         aborted = {transaction.producer_id for transaction in data.aborted_transactions or ()}
-        fetched, end = {}, offset
+        fetched = {}
+        end = offset
         for batch, header in whole_batches(topic, memoryview(cast("bytes", data.records or b""))):
             end = max(end, header.last_offset + 1)
             for record in () if header.is_control else records_of(batch, self._codecs):
@@ -100,7 +104,8 @@ class TieringOracle:
         """Check the offsets between which a topic could be read at last."""
         if topic == TRIMMED and start < self.deleted_below:
             raise Violation("TI4", f"{topic} starts at {start}, and was cut at {self.deleted_below}")
-        if (last := max(self.records.get(topic, ()), default=-1)) >= end:
+        last = max(self.records.get(topic, ()), default=-1)
+        if last >= end:
             raise Violation("TI1", f"{topic} ends at {end}, and offset {last} was acknowledged")
         self._ledger.count("TI4")
 
@@ -122,7 +127,8 @@ class TieringOracle:
             files = [
                 name for name, inode in host.disk.files.items() if inode and name.startswith(f"{KEPT}-0/")
             ]
-            if (count := sum(name.endswith(".log") for name in files)) > LOCAL_SEGMENTS_MAX:
+            count = sum(name.endswith(".log") for name in files)
+            if count > LOCAL_SEGMENTS_MAX:
                 yield Violation("TI6", f"{host.name} keeps {count} segments of {KEPT}")
         store = self._world.store
         for name in sorted(named.symmetric_difference(store.outside_backups())):

@@ -168,7 +168,8 @@ class TieringClients(WorkloadClients):
             granted = (yield from route.to_coordinator(KEPT, TRANSACTION_KEY)) and (
                 yield from route.ask(request, version=5)
             )
-            topic, commits = chance.one_of(KEPT, TRIMMED), chance.happens(0.4)
+            topic = chance.one_of(KEPT, TRIMMED)
+            commits = chance.happens(0.4)
             if granted and not granted.error_code and (yield from route.to_leader(topic, 0)):
                 producer = {"producer_id": granted.producer_id, "producer_epoch": granted.producer_epoch}
                 records = self._records(name, topic, chance, b"" if commits else ABORTED)
@@ -238,7 +239,8 @@ class TieringClients(WorkloadClients):
             start = yield from self._start(route, topic)  # without one, read like a consumer that resumes
             offset = (start or 0) + chance.below(1 + chance.one_of(1, 3) * self._batches[topic])
             for _ in range(4):
-                if (offset := (yield from self._fetch(route, topic, offset, chance))) is None:
+                offset = yield from self._fetch(route, topic, offset, chance)
+                if offset is None:
                     break
             if topic == KEPT:
                 yield from self._search(route, _FUTURE_MS + chance.below(1 + _TICK_MS * self._batches[KEPT]))
@@ -275,7 +277,8 @@ class TieringClients(WorkloadClients):
         until = self._world.time_ns + _PATIENCE_NS
         while not (metadata := (yield from route.to_leader(KEPT, 0))):
             yield from self._pause_or_raise(Violation("TI1", f"{KEPT} has no leader"), until)
-        knobs, replicas = self._shared.knobs, metadata.partitions[0].replica_nodes
+        knobs = self._shared.knobs
+        replicas = metadata.partitions[0].replica_nodes
         # Prefer the nodes that have no replica yet.
         nodes = sorted(range(1, knobs.nodes + 1), key=replicas.__contains__)[: knobs.replicas]
         while violation := (yield from self._check_moved(route, nodes)):

@@ -152,7 +152,8 @@ class TransactionClients(WorkloadClients):
         until = self._world.time_ns + _PATIENCE_NS
         contents: dict[tuple[str, int], dict[int, str]] = {key: {} for key in self._partitions}
         for partition, content in contents.items():
-            position, high_watermark = 0, -1
+            position = 0
+            high_watermark = -1
             while position != high_watermark or position <= self._last_acknowledged(partition):
                 start = position
                 values, position, high_watermark = yield from self._fetch(
@@ -185,7 +186,8 @@ class TransactionClients(WorkloadClients):
         self, name: str, route: BrokerRoute, partition: tuple[str, int], start: int, size: int
     ) -> WorkloadSubscript:
         """Fetch and check once; return the values by offset, the next offset, and the high watermark or -1."""
-        (topic, index), oracle = partition, self._oracle
+        topic, index = partition
+        oracle = self._oracle
         request_topic = FetchTopic(
             topic=topic,
             partitions=[FetchPartition(partition=index, fetch_offset=start, partition_max_bytes=size)],
@@ -195,7 +197,8 @@ class TransactionClients(WorkloadClients):
         if not response or (data := response.responses[0].partitions[0]).error_code:
             yield Wait(RETRY_MS)
             return {}, start, -1
-        key, (values, end) = f"{topic}-{index}", _committed_values(data, bytes(data.records), start)
+        key = f"{topic}-{index}"
+        values, end = _committed_values(data, bytes(data.records), start)
         oracle.read(key, values)
         if topic == JOURNAL and end > start:
             oracle.read_all(key, values, range(start, end))
@@ -252,7 +255,8 @@ def _committed_values(data: PartitionData, records: bytes, start: int) -> tuple[
                 record.offset: (record.value or b"").decode()
                 for record in records_of(records[position : position + header.size_bytes])
             }
-        position, start = position + header.size_bytes, header.last_offset + 1
+        position = position + header.size_bytes
+        start = header.last_offset + 1
     return values, start
 
 

@@ -65,7 +65,8 @@ class CallStep:
         self, name: str, rule: CallRule, inbox: deque[PendingCall], origin: Callable[[], StreamOrigin | None]
     ) -> None:
         self._call = partial(PendingCall, name, rule=rule, inbox=inbox)
-        self._origin, self._room = origin, ROOM * rule.parallel
+        self._origin = origin
+        self._room = ROOM * rule.parallel
         self._clocks: OrderedDict[int, int] = OrderedDict()
         """The waiting records in the order of their numbers: the event time (`WaitingRecord.clock`) by number."""
         self._new: dict[int, PendingCall] = {}
@@ -84,7 +85,9 @@ class CallStep:
         """
         is_first = not hasattr(self, "_wiring")
         self._wiring = wiring
-        store, step_clock, last_number = wiring.store, wiring.clock, SavedNumber(wiring, b"sequence")
+        store = wiring.store
+        step_clock = wiring.clock
+        last_number = SavedNumber(wiring, b"sequence")
         for store_key, data in entries(store.raw, WAITING, _WAITING_END) if is_first else ():
             self._note(int.from_bytes(store_key[1:]), WaitingRecord.unpacked(data), data)
         # A record whose number exceeds the stored counter was undone, so its call must not be made.
@@ -96,7 +99,8 @@ class CallStep:
         step_clock.on_advance = lambda _: self.release()
 
         def push(key: Any, value: Any, time: int) -> None:
-            origin, headers = self._origin(), wiring.context.headers
+            origin = self._origin()
+            headers = wiring.context.headers
             data = store.pack(
                 [key, value, time, list(map(list, headers)), origin and list(origin), step_clock.time]
             )
@@ -118,7 +122,8 @@ class CallStep:
 
     def take_calls(self) -> list[PendingCall]:
         """Return the calls for the records that have come since the last `take_calls`."""
-        calls, self._new = list(self._new.values()), {}
+        calls = list(self._new.values())
+        self._new = {}
         return calls
 
     def record(self, number: int) -> WaitingRecord:
@@ -131,7 +136,8 @@ class CallStep:
         """Pass a record's result to the steps below."""
         context = self._wiring.context
         # `row` is the current input record, and there is none when the result of a call is passed on.
-        context.headers, context.row = record.headers, None
+        context.headers = record.headers
+        context.row = None
         self._wiring.forward(record.key, result, record.time)
 
     def remove(self, number: int) -> None:

@@ -167,7 +167,9 @@ class Flow:
         form = self.value or JSON
 
         def build(wiring: Wiring) -> list[Push]:
-            context, topic, plain = wiring.context, wiring.topic, pack_key_as_given
+            context = wiring.context
+            topic = wiring.topic
+            plain = pack_key_as_given
             # If the topic carries watermarks, each key is prefixed with the number of the task that writes it.
             write_key, no_key = (
                 tagging(context.partition, plain) if topic in context.marked else (plain, None)
@@ -270,7 +272,8 @@ class _Sink:
     """Whether a key without a format is written as JSON if it is a member of a StrEnum."""
 
     def build(self, wiring: Wiring) -> list[Push]:
-        context, sources = wiring.context, self.value_sources
+        context = wiring.context
+        sources = self.value_sources
         write_key = self.key.encoder(self.topic, "key") if self.key else natural_bytes
         placing = write_key if self.key else output_placing
         if self.quotes_members and not self.key:
@@ -316,7 +319,8 @@ def read(
     checked_exceptions(catch, "catch=")
     if time is not None:
         checked_function(time, "time=", "value")
-    keys, values = chosen_serde(key), chosen_serde(value)
+    keys = chosen_serde(key)
+    values = chosen_serde(value)
     intake = Intake(keys, values, time, dead_letters, catch, is_placed_as_json=keys.name == JSON.name)
     source = Operation(kind, intake=intake, topic=topic)
     return Flow(Outlet(source), attrs.evolve(keys, encode=keys.encoder(topic, "key")), values, is_placed=True)

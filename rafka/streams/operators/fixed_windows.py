@@ -36,7 +36,8 @@ def close_between(wiring: Wiring, open_from: int, bound: int, kept: int) -> None
 
     A closed window's result goes to the port "final".
     """
-    store, headers = wiring.store, KeptHeaders(wiring)
+    store = wiring.store
+    headers = KeptHeaders(wiring)
     if final := wiring.outputs.get("final"):
         for key, result, time in store.rows(stamp(open_from), stamp(bound)):
             headers.push_with(key, final, Windowed(unpack_key(key[16:]), *_bounds(key)), result, time)
@@ -46,10 +47,16 @@ def close_between(wiring: Wiring, open_from: int, bound: int, kept: int) -> None
 
 def aggregate(windows: Windows, fold: Fold, wiring: Wiring) -> list[Push]:
     """Fold a stream by key and window."""
-    get, put, drop = wiring.store.get, wiring.store.put, wiring.context.drop
-    update, late = wiring.outputs.get(""), wiring.outputs.get("late", discard)
-    size, advance, lifetime = windows.size, windows.advance, windows.size + windows.grace
-    first, add = fold.first, fold.add
+    get = wiring.store.get
+    put = wiring.store.put
+    drop = wiring.context.drop
+    update = wiring.outputs.get("")
+    late = wiring.outputs.get("late", discard)
+    size = windows.size
+    advance = windows.advance
+    lifetime = windows.size + windows.grace
+    first = fold.first
+    add = fold.add
     headers = KeptHeaders(wiring) if "final" in wiring.outputs else None
     open_from, clock = wiring.store.number(OPEN_FROM, 0), wiring.clock
 
@@ -64,7 +71,9 @@ def aggregate(windows: Windows, fold: Fold, wiring: Wiring) -> list[Push]:
 
     # The step's event-time clock calls `close` as it advances, but not before `clock.due`. `reach` is how far time
     # must pass a record for all of its windows to close.
-    clock.on_advance, clock.reach, clock.needs_keys = close, lifetime, True
+    clock.on_advance = close
+    clock.reach = lifetime
+    clock.needs_keys = True
 
     def push(key: Any, value: Any, time: int) -> None:
         if key is None or value is None:
@@ -82,9 +91,11 @@ def aggregate(windows: Windows, fold: Fold, wiring: Wiring) -> list[Push]:
         while start <= time:
             row_key = (start << 64 | start + size).to_bytes(16) + packed
             # A fold may keep or change the value, so every window but the last gets a copy.
-            row, own_value = get(row_key), value if start + advance > time else detached(value)
+            row = get(row_key)
+            own_value = value if start + advance > time else detached(value)
             if row is None:
-                result, latest = first(own_value), time
+                result = first(own_value)
+                latest = time
             else:
                 result, latest = add(row[0], own_value), row[1] if row[1] > time else time  # noqa: FURB136
             if result is None:
@@ -104,9 +115,13 @@ def _with_shortcut(push: Push, windows: Windows, fold: Fold, wiring: Wiring) -> 
     number.
     """
     cache, dirty = wiring.store.shortcut()
-    update, add, size, clock = wiring.outputs.get(""), fold.add, windows.size, wiring.clock
+    update = wiring.outputs.get("")
+    add = fold.add
+    size = windows.size
+    clock = wiring.clock
     row_keys: dict[str, tuple[bytes, Windowed[str]]] = {}
-    context, keeps_headers = wiring.context, "final" in wiring.outputs
+    context = wiring.context
+    keeps_headers = "final" in wiring.outputs
     start = end = 0
 
     def shortcut(key: Any, value: Any, time: int) -> None:
@@ -129,7 +144,8 @@ def _with_shortcut(push: Push, windows: Windows, fold: Fold, wiring: Wiring) -> 
             return
         result, latest = add(row[0], value), row[1] if row[1] > time else time  # noqa: FURB136
         if type(result) is type(row[0]):
-            cache[row_key], dirty[row_key] = (result, latest), None
+            cache[row_key] = (result, latest)
+            dirty[row_key] = None
         else:
             wiring.store.put(row_key, checked(result), latest)
         if update:

@@ -46,8 +46,13 @@ def checked(result: Any) -> Any:
 
 def aggregate(fold: Fold, wiring: Wiring) -> list[Push]:
     """Fold a stream by key, and forward each new result."""
-    get, put, forward, drop = wiring.store.get, wiring.store.put, wiring.forward, wiring.context.drop
-    first, add, (cache, dirty) = fold.first, fold.add, wiring.store.shortcut()
+    get = wiring.store.get
+    put = wiring.store.put
+    forward = wiring.forward
+    drop = wiring.context.drop
+    first = fold.first
+    add = fold.add
+    cache, dirty = wiring.store.shortcut()
 
     def push(key: Any, value: Any, time: int) -> None:
         if key is None or value is None:
@@ -65,7 +70,8 @@ def aggregate(fold: Fold, wiring: Wiring) -> list[Push]:
                 time = row[1]
         # A number that replaces a number goes straight into the cache. See `CachedStore.shortcut`.
         if type(cached) is tuple and type(result) is type(cached[0]):
-            cache[packed], dirty[packed] = (result, time), None
+            cache[packed] = (result, time)
+            dirty[packed] = None
         else:
             put(packed, checked(result), time)
         forward(key, result, time)
@@ -77,7 +83,8 @@ def regroup(group_of: Callable[[Any], Any], wiring: Wiring) -> list[Push]:
     """Turn a table's changes into changes of its groups. Each is a pair: the value that leaves, and the one that
     enters.
     """
-    store, forward = wiring.store, wiring.forward
+    store = wiring.store
+    forward = wiring.forward
 
     def push(key: Any, value: Any, time: int) -> None:
         packed = pack_key(key)
@@ -101,7 +108,9 @@ def regroup(group_of: Callable[[Any], Any], wiring: Wiring) -> list[Push]:
 
 def aggregate_groups(fold: Fold, wiring: Wiring) -> list[Push]:
     """Fold the pairs of `regroup`. A change within a group gives one result, not two."""
-    store, forward, subtract = wiring.store, wiring.forward, fold.subtract
+    store = wiring.store
+    forward = wiring.forward
+    subtract = fold.subtract
     assert subtract is not None
     leftovers = Leftovers(store)
 
@@ -115,7 +124,8 @@ def aggregate_groups(fold: Fold, wiring: Wiring) -> list[Push]:
         return result
 
     def push(key: Any, change: Any, time: int) -> None:
-        packed, (old, new) = pack_key(key), change
+        packed = pack_key(key)
+        old, new = change
         result, previous_time = store.get(packed) or (None, time)
         if leftovers:
             old = None if old is None else leftovers.take(packed, old)
@@ -135,7 +145,9 @@ def aggregate_groups(fold: Fold, wiring: Wiring) -> list[Push]:
 
 def note_failed_change(store: CachedStore, key: Any, change: Any) -> None:
     """Note in the store of `aggregate_groups` that a change has become a dead letter. See `leftovers.py`."""
-    leftovers, packed, (old, new) = Leftovers(store), pack_key(key), change
+    leftovers = Leftovers(store)
+    packed = pack_key(key)
+    old, new = change
     leftover = None if old is None else leftovers.take(packed, old)
     if new is not None or leftover is not None:
         leftovers.add(packed, new, leftover)

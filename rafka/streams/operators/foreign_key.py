@@ -23,7 +23,9 @@ def subscribe(foreign_key_of: Callable[[Any], Any], wiring: Wiring) -> list[Push
 
     A stored row is the value, its foreign key, its version, and whether it currently has a join result.
     """
-    store, send, local = wiring.store, wiring.forward, wiring.outputs["local"]
+    store = wiring.store
+    send = wiring.forward
+    local = wiring.outputs["local"]
     version = SavedNumber(wiring, b"version")
 
     def push(key: Any, value: Any, time: int) -> None:
@@ -55,13 +57,16 @@ def answer(wiring: Wiring) -> list[Push]:
     A subscription is the packed left key and its version, where None cancels it. It is stored under the foreign key
     followed by the left key, so that one range scan finds all subscribers of a right row.
     """
-    store, right, forward = wiring.store, wiring.table(1), wiring.forward
+    store = wiring.store
+    right = wiring.table(1)
+    forward = wiring.forward
 
     def prefix_of(key: bytes) -> bytes:
         return b"s" + len(key).to_bytes(4) + key
 
     def subscription(foreign: Any, request: Any, time: int) -> None:
-        packed, (left_key, version) = pack_key(foreign), request
+        packed = pack_key(foreign)
+        left_key, version = request
         store_key = prefix_of(packed) + b"\0" + left_key
         if version is None:
             store.raw.delete(store_key)
@@ -82,13 +87,15 @@ def resolve(combine: Callable[[Any, Any], Any], keeps_unmatched: bool, wiring: W
     """Combine an answer with the left row in the store of `subscribe`, unless that row has changed since it
     subscribed.
     """
-    store, forward = wiring.table(0), wiring.forward
+    store = wiring.table(0)
+    forward = wiring.forward
 
     def push(key: Any, reply: Any, time: int) -> None:
         if reply is None:
             forward(key, None, time)
             return
-        packed, (answered_version, right) = pack_key(key), reply
+        packed = pack_key(key)
+        answered_version, right = reply
         row = store.get(packed)
         if row is None or row[0][2] != answered_version:
             return

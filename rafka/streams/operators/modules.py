@@ -29,7 +29,8 @@ class ModuleStep:
         given: _Formats,
         written: _Formats,
     ) -> None:
-        self._given, self._written = given, written
+        self._given = given
+        self._written = written
         try:
             from rafka.wasm.module import load_module
             from rafka.wasm.sandbox import WasmSandbox
@@ -43,8 +44,11 @@ class ModuleStep:
             raise TopologyError(f"wasm() cannot use {path}: {error}") from None
 
     def build(self, wiring: Wiring) -> list[Push]:
-        context, forward, apply = wiring.context, wiring.forward, self._sandbox.apply
-        (keys, values), (new_keys, new_values) = self._given, self._written
+        context = wiring.context
+        forward = wiring.forward
+        apply = self._sandbox.apply
+        keys, values = self._given
+        new_keys, new_values = self._written
 
         def push(key: Any, value: Any, time: int) -> None:
             topic, partition, offset = place_of(context)

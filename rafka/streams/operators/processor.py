@@ -25,7 +25,8 @@ class ProcessorContext:
     def __init__(
         self, wiring: Wiring, state: KeyedState | None = None, timers: KeyTimers | None = None
     ) -> None:
-        self._task, self._timers = wiring.context, timers
+        self._task = wiring.context
+        self._timers = timers
         self._key: Any = None
         self._earliest = 0
         """The first time for which a timer can still be set."""
@@ -39,7 +40,9 @@ class ProcessorContext:
 
     def begin_call(self, key: Any, time: int, earliest: int) -> None:
         """Prepare the context for the next call of a function. Only the processor's operator calls this."""
-        self._key, self.time, self._earliest = key, time, earliest
+        self._key = key
+        self.time = time
+        self._earliest = earliest
 
     @property
     def headers(self) -> Headers:
@@ -137,8 +140,11 @@ class _Processor:
     """
 
     def __init__(self, rule: ProcessorRule, wiring: Wiring) -> None:
-        self._rule, self._task, self._clock = rule, wiring.context, wiring.clock
-        self._store, self._forward = wiring.store, wiring.forward
+        self._rule = rule
+        self._task = wiring.context
+        self._clock = wiring.clock
+        self._store = wiring.store
+        self._forward = wiring.forward
         self._alone = wiring.alone
         self._timers = KeyTimers(wiring.store.raw)
         self._state = KeyedState(
@@ -168,16 +174,21 @@ class _Processor:
             self._clock.reach = 0
 
     def push(self, key: Any, value: Any, time: int) -> None:
-        context, now = self._context, self._clock.time
+        context = self._context
+        now = self._clock.time
         context.begin_call(key, time, now)
         self._state.time = self._row_time() if self._rule.ttl else time
         self._finish(self._rule.handle(key, value, context), time)
         if self._after_record and self._clock.time >= 0:
             task = self._task
-            headers, row, task.headers, task.row = task.headers, task.row, (), None
+            headers = task.headers
+            row = task.row
+            task.headers = ()
+            task.row = None
             for action in self._after_record:
                 action(self._clock.time)
-            task.headers, task.row = headers, row
+            task.headers = headers
+            task.row = row
 
     def _row_time(self) -> int:
         """Return the time from which a row's TTL counts: the step's event time, which unlike a record's never goes
@@ -220,14 +231,16 @@ class _Processor:
 
         So the result does not depend on the size of the steps in which time advances.
         """
-        context, on_timer = self._context, self._rule.on_timer
+        context = self._context
+        on_timer = self._rule.on_timer
         while entry := self._timers.take_before(now):
             due, packed, name = entry
             if name is None:
                 self._state.expire(packed, due)
             elif on_timer is not None:
                 context.begin_call(key := unpack_key(packed), due, due + 1)
-                context.timer, self._state.time = name, due
+                context.timer = name
+                self._state.time = due
                 self._set_off(partial(on_timer, key, context), key, {"timer": name}, due)
                 context.timer = ""
         self._clock.release(now)

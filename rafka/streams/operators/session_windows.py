@@ -19,10 +19,13 @@ from rafka.streams.operators.windows import Windows
 
 def aggregate(windows: Windows, fold: Fold, wiring: Wiring) -> list[Push]:
     """Fold a stream by key and session. A record merges all open sessions within its gap into one."""
-    rows, now = WindowRows(wiring, windows.kept), SavedNumber(wiring, b"time")
-    gap, merge = windows.size, fold.merge
+    rows = WindowRows(wiring, windows.kept)
+    now = SavedNumber(wiring, b"time")
+    gap = windows.size
+    merge = fold.merge
     assert merge is not None
-    clock, lifetime = wiring.clock, gap + windows.grace
+    clock = wiring.clock
+    lifetime = gap + windows.grace
 
     def close(time: int) -> None:
         now.value = max(now.value, time)
@@ -35,7 +38,8 @@ def aggregate(windows: Windows, fold: Fold, wiring: Wiring) -> list[Push]:
         if key is None or value is None:
             wiring.context.drop("null", key, value, time)
             return
-        packed, open_from = pack_key(key), now.value - lifetime
+        packed = pack_key(key)
+        open_from = now.value - lifetime
         # The key's open sessions that end within the gap before the record or later, each as (start, end, data).
         later = rows.ending(packed, max(time - gap, open_from), END_OF_TIME)
         merged_sessions = list(takewhile(lambda session: session[0] <= time + gap, later))

@@ -11,7 +11,8 @@ from rafka.streams.operators.packing import pack_key, pack_key_as_given, unpack,
 from rafka.streams.operators.state import stamp
 from rafka.streams.operators.timeline import Agenda, KeptHeaders, RecordBuffer, SavedNumber
 
-LEFT, RIGHT = 0, 1
+LEFT = 0
+RIGHT = 1
 
 
 @attrs.frozen
@@ -37,10 +38,14 @@ class _StreamJoin:
 
     def __init__(self, rule: JoinRule, wiring: Wiring) -> None:
         self._rule = rule
-        self._forward, self._pack, self._drop = wiring.forward, wiring.store.pack, wiring.context.drop
+        self._forward = wiring.forward
+        self._pack = wiring.store.pack
+        self._drop = wiring.context.drop
         self._buffers = RecordBuffer(wiring.store.raw, b"a"), RecordBuffer(wiring.store.raw, b"b")
-        self._unmatched, self._headers = Agenda(wiring.store.raw, b"u"), KeptHeaders(wiring)
-        self._now, self._sequence = SavedNumber(wiring, b"time"), SavedNumber(wiring, b"sequence")
+        self._unmatched = Agenda(wiring.store.raw, b"u")
+        self._headers = KeptHeaders(wiring)
+        self._now = SavedNumber(wiring, b"time")
+        self._sequence = SavedNumber(wiring, b"sequence")
         self._ahead = rule.after, rule.before
         """For each side, how much later than a record its match may be."""
         self._clock, self._wait = wiring.clock, max(self._ahead) + rule.grace
@@ -50,7 +55,8 @@ class _StreamJoin:
 
     def push(self, side: int, key: Any, value: Any, time: int) -> None:
         """Join a record of one side with the buffered records of the other, and buffer it for later matches."""
-        rule, other = self._rule, 1 - side
+        rule = self._rule
+        other = 1 - side
         if value is None or (key is None and not rule.keeps[side]):
             self._drop("null", key, value, time)
             return
@@ -60,7 +66,9 @@ class _StreamJoin:
         if key is None:
             self._emit(side, None, value, None, time)
             return
-        packed, data, window_end = pack_key(key), self._pack(value), time + self._ahead[side]
+        packed = pack_key(key)
+        data = self._pack(value)
+        window_end = time + self._ahead[side]
         is_matched = False
         for match_time, sequence, match in self._buffers[other].between(
             packed, time - self._ahead[other], window_end
@@ -97,7 +105,9 @@ class _StreamJoin:
         self._now.value = max(self._now.value, now)
         open_from = self._now.value - self._rule.grace
         for closes, item, original_key in self._unmatched.take_before(open_from):
-            sequence, side, key = int.from_bytes(item[:8]), item[8], item[9:]
+            sequence = int.from_bytes(item[:8])
+            side = item[8]
+            key = item[9:]
             time = closes - self._ahead[side]
             data = self._buffers[side].get(key, time, sequence)
             assert data is not None

@@ -16,7 +16,8 @@ _Combine = Callable[[Any, Any], Any]
 
 def materialize(wiring: Wiring) -> list[Push]:
     """Keep the latest value of each key. The deletion of a key that is not there is not forwarded."""
-    store, forward = wiring.store, wiring.forward
+    store = wiring.store
+    forward = wiring.forward
 
     def push(key: Any, value: Any, time: int) -> None:
         if key is None:
@@ -36,7 +37,9 @@ def materialize(wiring: Wiring) -> list[Push]:
 
 def join_stream(combine: _Combine, keeps_unmatched: bool, wiring: Wiring) -> list[Push]:
     """Join each record of a stream with the table's value at that moment. The table's changes give no results."""
-    get, forward, drop = wiring.table(1).get, wiring.forward, wiring.context.drop
+    get = wiring.table(1).get
+    forward = wiring.forward
+    drop = wiring.context.drop
 
     def row_of_plain_key(key: Any) -> tuple[Any, int] | None:
         return None if (plain := plain_key(key)) is key else get(pack_key(plain))
@@ -100,7 +103,8 @@ def join_views(rule: TableJoinRule, wiring: Wiring) -> list[Push]:
     tables derive from. Their records reach this step after all steps that lead to the tables, and then the noted
     keys are joined.
     """
-    stores, forward = (wiring.table(0).watch(), wiring.table(1).watch()), wiring.forward
+    stores = (wiring.table(0).watch(), wiring.table(1).watch())
+    forward = wiring.forward
     replaced = wiring.context.replaced.get(rule)
     changed: dict[bytes, tuple[Any, int, dict[int, Any]]] = {}
     """By packed key: the key, the time, and the former row of each side that has changed."""

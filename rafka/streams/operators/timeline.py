@@ -34,7 +34,8 @@ class KeptHeaders:
     """Stores the headers for a result that is emitted later: those of its latest input record that had any."""
 
     def __init__(self, wiring: Wiring) -> None:
-        self._store, self._context = wiring.store, wiring.context
+        self._store = wiring.store
+        self._context = wiring.context
 
     def keep(self, item: bytes) -> None:
         """Store the headers of the current record for an item."""
@@ -52,7 +53,8 @@ class KeptHeaders:
 
     def push_with(self, item: bytes, push: Callable[..., None], *record: Any) -> None:
         """Forward an item's result with its headers, and forget them."""
-        outer_headers, self._context.headers = self._context.headers, self.take(item)
+        outer_headers = self._context.headers
+        self._context.headers = self.take(item)
         push(*record)
         self._context.headers = outer_headers
 
@@ -79,7 +81,8 @@ class Agenda:
         """Remove the items that are due before a time, and yield each with its time and its note."""
         if time <= self._earliest:
             return
-        size, bound = len(self._prefix), self._prefix + stamp(time)
+        size = len(self._prefix)
+        bound = self._prefix + stamp(time)
         for key, note in entries(self._store, self._prefix + stamp(self._earliest), bound):
             self._store.delete(key)
             yield int.from_bytes(key[size : size + 8]), key[size + 8 :], note
@@ -122,11 +125,15 @@ class WindowRows:
     """
 
     def __init__(self, wiring: Wiring, kept: int) -> None:
-        self._store, self._pack = wiring.store.raw, wiring.store.pack
-        self._kept, self._watched = kept, wiring.store if wiring.store.is_watched else None
+        self._store = wiring.store.raw
+        self._pack = wiring.store.pack
+        self._kept = kept
+        self._watched = wiring.store if wiring.store.is_watched else None
         self._closing, self._expiry = Agenda(self._store, b"c"), Agenda(self._store, b"x")
-        self._update, self._final = wiring.forward, wiring.outputs.get("final")
-        self._late, self._drop = wiring.outputs.get("late", discard), wiring.context.drop
+        self._update = wiring.forward
+        self._final = wiring.outputs.get("final")
+        self._late = wiring.outputs.get("late", discard)
+        self._drop = wiring.context.drop
         self._headers = KeptHeaders(wiring)
 
     @staticmethod
@@ -172,7 +179,8 @@ class WindowRows:
     def close_before(self, time: int) -> None:
         """Close the windows that end before a time, and delete those that have been kept long enough."""
         for end, item, _ in self._closing.take_before(time):
-            key, start = item[8:], int.from_bytes(item[:8])
+            key = item[8:]
+            start = int.from_bytes(item[:8])
             store_key = self._place(key, start, end)
             if self._final and (data := self._store.get(store_key)):
                 self._headers.push_with(

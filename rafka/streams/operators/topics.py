@@ -49,7 +49,9 @@ def _no_time(given: object) -> Unreadable:
 
 
 def _decoder(intake: Intake) -> _Decoder:
-    read_key, read_value, time_of = intake.key.decode, intake.value.decode, intake.time
+    read_key = intake.key.decode
+    read_value = intake.value.decode
+    time_of = intake.time
 
     def decode(row: RecordRow) -> tuple[Any, Any, int]:
         key, value, _, time, _ = row
@@ -121,7 +123,8 @@ class TopicReader:
 
     def read(self, rows: Sequence[RecordRow]) -> int:
         """Process records until the task must pause, and return how many."""
-        context, readers = self._context, self._readers
+        context = self._context
+        readers = self._readers
         context.topic = self._topic
         if len(readers) == 1 and readers[0][2].time is None and not _id_headers(readers[0][2]):
             return self._read_for_one(rows, *readers[0][1:])
@@ -147,7 +150,9 @@ class TopicReader:
 
     def _read_for_one(self, rows: Sequence[RecordRow], push: Push, intake: Intake) -> int:
         """A faster `read` for the usual case: a single reader that uses the records' timestamps."""
-        context, read_key, read_value = self._context, intake.key.decode, intake.value.decode
+        context = self._context
+        read_key = intake.key.decode
+        read_value = intake.value.decode
         key: Any
         value: Any
         for row in rows:
@@ -196,7 +201,8 @@ class TopicReader:
         """Write an unreadable record unchanged to the dead-letter topic, only once however many steps read its
         topic.
         """
-        context, topic = self._context, intake.dead_letters
+        context = self._context
+        topic = intake.dead_letters
         if intake.key.name == PACKED_KEY.name and is_mark(row[0]):
             return  # an earlier version of the topology needed watermarks here
         if topic is None:
@@ -242,7 +248,8 @@ def writer(
     def route(key: Any) -> tuple[bytes | None, list[OutputRow]]:
         if key is None:
             return no_key, keyless
-        written, placing = write_key(key), placing_bytes(key)
+        written = write_key(key)
+        placing = placing_bytes(key)
         if len(placing) > REMEMBERED_KEY_BYTES:
             return written, buffers[partition_of(placing, count)]
         routed = written, buffers[remembered_partition(placing) if count > 1 else 0]

@@ -80,7 +80,8 @@ class Application:
             Admin, bootstrap_servers, **client_options({"client_id": name} | options)
         )
         self._http = None if http is None else listen_address(http)
-        self._http_host, self._http_token = http_host, http_token
+        self._http_host = http_host
+        self._http_token = http_token
         self._resources = ExitStack()
         self._started: tuple[StreamsEngine, EngineDriver, QueryRouter] | None = None
 
@@ -138,7 +139,8 @@ class Application:
 
     def run(self, until: threading.Event | None = None) -> None:
         """Start, log what it does, and stop at SIGINT, SIGTERM or an event. Raises like `wait`."""
-        stopping, last_logged = until or threading.Event(), ""
+        stopping = until or threading.Event()
+        last_logged = ""
 
         def on_signal(number: int, _frame: object) -> None:
             stopping.set()
@@ -153,7 +155,8 @@ class Application:
             if self.url is not None:
                 LOG.info("answering queries at %s", self.url)
             while not stopping.is_set() and not self.wait(REPORT_S):
-                if (sentence := self.status().sentence()) != last_logged:
+                sentence = self.status().sentence()
+                if sentence != last_logged:
                     last_logged = sentence
                     LOG.info("%s", sentence)
         LOG.info("stopped")

@@ -22,7 +22,8 @@ from rafka.streams.runtime.metrics import metrics_page
 from rafka.streams.runtime.queries import FORWARD_PATH, FORWARD_TYPE, QueryRouter
 from rafka.streams.runtime.status import InstanceStatus
 
-ROWS_DEFAULT, ROWS_MAX = 100, 10_000
+ROWS_DEFAULT = 100
+ROWS_MAX = 10_000
 BODY_BYTES_MAX: Final = 2 << 20
 JSON_TYPE: Final = "application/json"
 PATIENCE_S: Final = 5.0
@@ -66,7 +67,8 @@ class QueryServer:
 
     def serve(self, router: QueryRouter, status: Callable[[], InstanceStatus]) -> None:
         """Begin to answer."""
-        self._router, self._status = router, status
+        self._router = router
+        self._status = status
         self.http.serve(self._answer, _error_reply)
 
     def close(self) -> None:
@@ -112,7 +114,8 @@ class QueryServer:
         return self._router.answer_forwarded(body)
 
     def _resource(self, request: HttpCall) -> object:
-        target, router = urlsplit(re.sub("^/+", "/", request.target)), self._router
+        target = urlsplit(re.sub("^/+", "/", request.target))
+        router = self._router
         match [unquote(part) for part in target.path.split("/", 3)[1:]]:
             case ["status"]:
                 return self._status()
@@ -129,7 +132,8 @@ class QueryServer:
         )
 
     def _rows(self, name: str, key: list[str], options: dict[str, str]) -> list[StateRow]:
-        router, limit = self._router, options.pop("limit", str(ROWS_MAX if key else ROWS_DEFAULT))
+        router = self._router
+        limit = options.pop("limit", str(ROWS_MAX if key else ROWS_DEFAULT))
         if not limit.isdecimal() or not 0 < int(limit) <= ROWS_MAX:
             raise ValueError(f"limit is {limit!r:.40}: give a number from 1 to {ROWS_MAX}")
         times = [options.pop(bound, None) if key else None for bound in ("since", "until")]
@@ -142,9 +146,10 @@ class QueryServer:
             for text, default in zip(times, (0, END_OF_TIME), strict=True)
         )
         for candidate_key in keys_spelled(router.store(name), key[0]) if key else [None]:
-            if rows := router.rows(
+            rows = router.rows(
                 name, candidate_key, since, until, int(limit), PATIENCE_S, self.http.limit.waiting
-            ):
+            )
+            if rows:
                 return rows
         return []
 

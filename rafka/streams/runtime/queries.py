@@ -58,7 +58,9 @@ class QueryRouter:
         self.stores = {name: store for name, store in engine.plan.stores.items() if store.layout != "private"}
         self.application = engine.plan.application
         self.forward_path = FORWARD_PATH + engine.plan.application
-        self._engine, self._lock, self._token = engine, lock, token
+        self._engine = engine
+        self._lock = lock
+        self._token = token
         self._inputs = {subtopology.id: subtopology.input_topics for subtopology in engine.plan.subtopologies}
 
     def store(self, name: str) -> StorePlan:
@@ -82,7 +84,8 @@ class QueryRouter:
         It retries while a task is moving, and raises StateUnavailable after the timeout. The context manager
         `waiting` is entered around each wait for another instance or for a task.
         """
-        store, due = self.store(name), time.monotonic() + timeout_s
+        store = self.store(name)
+        due = time.monotonic() + timeout_s
         count = _with_retries(lambda: self._partitions(store), due, waiting)
         partitions = range(count) if key is None else [query.partition_of_key(store, key, count)]
         rows: list[StateRow] = []
@@ -94,7 +97,8 @@ class QueryRouter:
 
     def answer(self, question: PartitionQuery) -> list[StateRow]:
         """Answer from this instance's state. Raises StateUnavailable unless the task runs here."""
-        store, engine = self.store(question.store), self._engine
+        store = self.store(question.store)
+        engine = self._engine
         with self._lock:
             replica = engine.replicas.get((store.subtopology, question.partition))
             if replica is None or replica.task is None:

@@ -64,7 +64,8 @@ def _pair(left: Any, right: Any) -> list[Any]:
 def word_count(simulate: Simulate, variant: int) -> Expectation:
     """Count words, which takes a repartition."""
     words = stream("lines", "text").flat_map(str.split).key_by(str.lower)
-    app, chance = simulate(words.count().to("counts")), _draws(variant)
+    app = simulate(words.count().to("counts"))
+    chance = _draws(variant)
     lines = [" ".join(chance.choices(KEYS, k=3)) for _ in range(16)]
     for line in lines:
         app.send("lines", line)
@@ -125,7 +126,8 @@ def stream_joins(simulate: Simulate, variant: int) -> Expectation:
     paid = orders.join(stream("payments"), _pair, how="outer", within="1s", grace="1s")
     priced = orders.join(table("prices"), _pair, how="left")
     reorder = variant % 3 == 0
-    app, chance = simulate(paid.to("paid") + priced.to("priced"), reorder=reorder), _draws(variant)
+    app = simulate(paid.to("paid") + priced.to("priced"), reorder=reorder)
+    chance = _draws(variant)
     _send_events(app, "orders", chance, 14)
     _send_events(app, "payments", chance, 14)
     _send_events(app, "prices", chance, 8, deletes=0.2)
@@ -134,11 +136,13 @@ def stream_joins(simulate: Simulate, variant: int) -> Expectation:
 
 def table_joins(simulate: Simulate, variant: int) -> Expectation:
     """Join tables by key and by foreign key, and regroup one."""
-    accounts, people = table("accounts"), table("people")
+    accounts = table("accounts")
+    people = table("people")
     both = accounts.join(people, _pair, how="outer").to("both")
     owned = accounts.join(people, _pair, on=lambda event: event["owner"], how="left").to("owned")
     wealth = accounts.group_by(lambda event: event["owner"]).sum(_amount).filter(bool).to("wealth")
-    app, chance = simulate(topology(both, owned, wealth), reorder=True), _draws(variant)
+    app = simulate(topology(both, owned, wealth), reorder=True)
+    chance = _draws(variant)
     _send_events(app, "accounts", chance, 12, deletes=0.15)
     _send_events(app, "people", chance, 8, deletes=0.15)
     return lambda: all(
@@ -214,7 +218,8 @@ def look_ups(simulate: Simulate, variant: int) -> Expectation:
     routed = marked.route(
         lambda record: "owned" if None not in (record.value or ()) else "stray", ["owned", "stray"]
     )
-    app, chance = simulate(routed), _draws(variant)
+    app = simulate(routed)
+    chance = _draws(variant)
     _send_events(app, "people", chance, 10, deletes=0.3)
     _send_events(app, "events", chance, 24)
     return lambda: _as_without_faults(app, "owned") and len(app.read("owned") + app.read("stray")) == 24
@@ -242,7 +247,8 @@ def rankings(simulate: Simulate, variant: int) -> Expectation:
     windowed = events.window(tumbling("2s", grace="3s"))
     spread = windowed.max(_amount).join(windowed.min(_amount), operator.sub).filter(bool)
     ranked = windowed.mean(_amount).map_with_key(lambda window, mean: [mean, window.key]).group_by(len).top(2)
-    runs, days = events.window(counted(3)).distinct(_amount), events.window(daily("Asia/Tokyo")).count()
+    runs = events.window(counted(3)).distinct(_amount)
+    days = events.window(daily("Asia/Tokyo")).count()
     app = simulate(spread.to("spread") + ranked.suppress().to("ranked") + runs.to("runs") + days.to("days"))
     _send_events(app, "events", _draws(variant), 30)
     return lambda: (

@@ -39,7 +39,8 @@ class CatalogueRun:
         wrap: Wrap | None,
     ) -> None:
         self._began_s = time.process_time()
-        self.seed, self._profile = seed, profile
+        self.seed = seed
+        self._profile = profile
         chance = RandomStream(seed, "run")
         self._knobs = knobs_of(profile, chance.fork("knobs"))
         nodes = self._knobs.nodes
@@ -53,9 +54,11 @@ class CatalogueRun:
             time_ms=profile.time_ms if time_ms is None else time_ms,
         )
         pick = chance.fork("case")
-        case, variant = pick.one_of(*CASES), pick.below(3 * VARIANTS)
+        case = pick.one_of(*CASES)
+        variant = pick.below(3 * VARIANTS)
         if pick.happens(0.5):
-            case, variant = generated, seed
+            case = generated
+            variant = seed
         self._case = case.__name__
         simulator = StreamsSimulator(schedule, {0: _CALM_RUNS[self._case]})
         self._is_as_expected = case(partial(simulator, brokers=nodes), variant)
@@ -65,7 +68,8 @@ class CatalogueRun:
 
     def outcome(self) -> Outcome:
         """Run to the end."""
-        violation, checked = "", {}
+        violation = ""
+        checked = {}
         try:
             self._application.check(self._run)
             # How often each promise was checked: SE1 is exactly-once processing, SE2 the same results as without

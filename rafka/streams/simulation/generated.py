@@ -75,7 +75,8 @@ class GeneratedCase:
         self._is_sequence = not self._disorder
         """Whether the order of the records at the end of the chain is certain, so that a step may depend on it."""
         self._topics: list[str] = []
-        events, ends = self._source(), []
+        events = self._source()
+        ends = []
         aside = Random(f"aside {seed}")  # noqa: S311 – test input
         for number in range(chance.choice([1, 2, 2, 3])):
             steps = [self._window, self._window, self._join, self._join_itself, self._merge]
@@ -96,7 +97,8 @@ class GeneratedCase:
         return stream(self._topic("stream"), time=time_of)
 
     def _stateless(self, events: _Events) -> _Events:
-        chance, modulus = self._chance, self._chance.choice([2, 3, 5])
+        chance = self._chance
+        modulus = self._chance.choice([2, 3, 5])
         if chance.random() < 0.25:
             events = events.filter(lambda event: event["n"] % modulus)
         if not self._is_sequence and chance.random() < 0.15:
@@ -104,14 +106,16 @@ class GeneratedCase:
         return self._rekeyed(events) if chance.random() < 0.75 else events
 
     def _rekeyed(self, events: _Events) -> _Events:
-        count, salt = self._chance.choice([1, 3, 5]), self._chance.randrange(100)
+        count = self._chance.choice([1, 3, 5])
+        salt = self._chance.randrange(100)
         return events.key_by(lambda event: KEYS[_mixed(salt, event["n"])["n"] % count])
 
     def _grace(self) -> str:
         return f"{self._disorder + self._chance.choice([0, 0, 10])}ms"
 
     def _window(self, events: _Events) -> _Events:
-        grace, size = self._grace(), self._chance.choice([20, 40])
+        grace = self._grace()
+        size = self._chance.choice([20, 40])
         windows = self._chance.choice(
             [
                 tumbling(f"{size}ms", grace=grace),
@@ -180,8 +184,10 @@ class GeneratedCase:
 
     def _records(self) -> Iterator[GeneratedRecord]:
         """Yield records whose topics and keys come in bursts, so that partitions begin late and end early."""
-        chance, time = self._chance, 1000
-        topic, keys = self._topics[0], KEYS
+        chance = self._chance
+        time = 1000
+        topic = self._topics[0]
+        keys = KEYS
         for _ in range(chance.choice([12, 20, 30])):
             time += chance.choice([1, 2, 5, 5, 10, 40] + [0] * bool(self._disorder))
             if chance.random() < 0.5:

@@ -121,9 +121,12 @@ class SimulatedInstance:
         self.on_start: Callable[[LibraryClient], None] = lambda _: None
         self.on_failure: Callable[[Exception], None] = lambda _: None
         self.is_retired = False
-        self._world, self._chance, self._host = world, chance, host
+        self._world = world
+        self._chance = chance
+        self._host = host
         self._draw_for_calls = chance.fork("calls").draw
-        self._new_engine, self._crash_broker = new_engine, crash_broker
+        self._new_engine = new_engine
+        self._crash_broker = crash_broker
         self._sources = [
             Source(kind, name, rates[kind], chance.fork(kind).draw, world.book) for kind in rates
         ]
@@ -139,7 +142,8 @@ class SimulatedInstance:
         if self.is_retired:
             return
         self._lives += 1
-        chance, disk = self._chance.fork(f"life {self._lives}"), self._disk
+        chance = self._chance.fork(f"life {self._lives}")
+        disk = self._disk
         engine = self.engine = self._new_engine(f"{self.name}-{self._disks}", disk, chance)
         client = self.client = LibraryClient(
             self.name, engine, lambda: self._live(engine), self._world, chance
@@ -261,9 +265,11 @@ class SimulatedInstance:
             self._synced.close()
             self._disk, self._synced, what = SimulatedStorage(), SimulatedStorage(), "it dies with its disk"
         elif fate == 1:
-            self._disk, what = self._synced.image(), "it loses power, and its last writes"
+            self._disk = self._synced.image()
+            what = "it loses power, and its last writes"
         else:
-            self._disk, what = old_disk.image(), "it is killed"
+            self._disk = old_disk.image()
+            what = "it is killed"
         down_ns = int(strength**4 * 2 * SESSION_MS * MS)
         self._world.at(self._world.time_ns, SimulatedStorage.close, old_disk)
         self._restart_in(down_ns)

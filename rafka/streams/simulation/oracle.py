@@ -37,7 +37,8 @@ class ExactlyOnceOracle:
         self._contents = contents
         self._parts = {part.id: part for part in scenario.plan.subtopologies}
         self._partitions = {**scenario.partitions, **scenario.plan.partition_counts(scenario.partitions)}
-        self._is_trickling, self._has_quiet = run.is_trickling, bool(scenario.quiet_ms)
+        self._is_trickling = run.is_trickling
+        self._has_quiet = bool(scenario.quiet_ms)
         self._steps: dict[TaskId, list[TaskStep]] = defaultdict(list)
         for _, index, *_ in contents[TopicPartition(JOURNAL_TOPIC, 0)]:
             entry = run.journal[int(index or b"")]
@@ -54,7 +55,8 @@ class ExactlyOnceOracle:
         sent: _Records = defaultdict(list)
         for tp, row in scenario.records:
             sent[tp].append(row)
-        taken, inputs = self._taken(), {name for part in self._parts.values() for name in part.input_topics}
+        taken = self._taken()
+        inputs = {name for part in self._parts.values() for name in part.input_topics}
         for tp in sorted({*taken, *sent, *(tp for output in self.outputs.values() for tp in output)}):
             writers = [sent[tp], *(output.get(tp, []) for output in self.outputs.values())]
             if tp.topic in inputs:
@@ -95,7 +97,8 @@ class ExactlyOnceOracle:
 
     def _replay(self, task_id: TaskId) -> _Records:
         """Give a new task the committed steps of a task, and return its output."""
-        part, partition = self._parts[task_id[0]], task_id[1]
+        part = self._parts[task_id[0]]
+        partition = task_id[1]
         stores = {store.name: MemoryStore() for store in part.stores}
         task = StreamTask(part, partition, stores | self._copies, self._partitions)
         try:
@@ -155,7 +158,8 @@ def _compare(
     kind: str, what: str, actual: Sequence[OutputRow], writers: Sequence[Sequence[OutputRow]]
 ) -> None:
     """Raise unless `actual` has exactly the records of all writers, with each writer's records in their order."""
-    have, want = Counter(actual), Counter(row for rows in writers for row in rows)
+    have = Counter(actual)
+    want = Counter(row for rows in writers for row in rows)
     if have != want:
         lines = [
             f"{what} has {len(actual)} records, and differs from the {want.total()} of a run without faults"
@@ -166,7 +170,8 @@ def _compare(
     for ordered in writers:
         rest = iter(actual)
         # `in` consumes the iterator, so this checks that `ordered` is a subsequence.
-        if (late := next((row for row in ordered if row not in rest), None)) is not None:
+        late = next((row for row in ordered if row not in rest), None)
+        if late is not None:
             raise SimulationFailed(
                 kind, f"{what} has this record earlier than a run without faults: {_text(late)}"
             )

@@ -181,7 +181,9 @@ class StreamsRun:
 
     def _conduct(self) -> User:
         """Lead the run through its phases, as the auditor's user code."""
-        scenario, world, chance = self.scenario, self.world, self._chance.fork("arrivals")
+        scenario = self.scenario
+        world = self.world
+        chance = self._chance.fork("arrivals")
         yield from self._auditor.set_up(
             {**scenario.partitions, JOURNAL_TOPIC: 1}, scenario.brokers, self._audit
         )
@@ -233,7 +235,8 @@ class StreamsRun:
         return len(active) == self._task_count and all(map(self._is_finished, active.values()))
 
     def _is_finished(self, replica: TaskReplica) -> bool:
-        task, merger = replica.task, replica.merger
+        task = replica.task
+        merger = replica.merger
         if task is None or merger is None or merger.awaited or not merger.is_level:
             return False
         unmarked = [feed for feed in replica.inputs if feed.place.topic not in replica.plan.order.marked]
@@ -305,8 +308,10 @@ class StreamsRun:
         )
 
     def _new_engine(self, name: str, storage: SimulatedStorage, chance: RandomStream) -> InterruptibleEngine:
-        settings, new_task = self._settings(name), partial(JournalingTask, self.journal)
-        plan, identity = self.scenario.plan, EngineIdentity(name)
+        settings = self._settings(name)
+        new_task = partial(JournalingTask, self.journal)
+        plan = self.scenario.plan
+        identity = EngineIdentity(name)
         engine = InterruptibleEngine(
             plan, identity, settings, self._streaming, storage, chance, Compression(), new_task
         )
@@ -316,7 +321,8 @@ class StreamsRun:
 
 def _faults_of(schedule: StreamsSchedule, chance: RandomStream) -> tuple[Mapping[str, int], dict[str, float]]:
     """Return the levels of the world's faults, and the rates of those of the instances."""
-    if (chosen := schedule.levels) is not None:
+    chosen = schedule.levels
+    if chosen is not None:
         return chosen, {
             name: (0, *kind.rates)[chosen.get(name, OFF)] for name, kind in INSTANCE_FAULTS.items()
         }
@@ -329,7 +335,8 @@ def _faults_of(schedule: StreamsSchedule, chance: RandomStream) -> tuple[Mapping
 
 def _drawn_settings(chance: RandomStream, scenario: StreamsScenario) -> StreamsSettings:
     """Draw limits so small that a few records make many turns, transactions and batches."""
-    one_of, records = chance.one_of, len(scenario.records)
+    one_of = chance.one_of
+    records = len(scenario.records)
     return StreamsSettings(
         commit_interval_ms=one_of(20, 50, 100),
         transaction_timeout_ms=TRANSACTION_MS,

@@ -28,7 +28,8 @@ class StreamsSimulator:
     def __init__(self, schedule: StreamsSchedule, calm_runs: Mapping[int, CalmRuns]) -> None:
         self.seed = schedule.seed
         self.applications: list[SimulatedApplication] = []
-        self._schedule, self._calm_runs = schedule, calm_runs
+        self._schedule = schedule
+        self._calm_runs = calm_runs
 
     def __call__(
         self,
@@ -116,7 +117,8 @@ class ScheduleSearch:
         return (StreamsSchedule(seed, [key], is_forced=True) for key in dict.fromkeys(keys))
 
     def _try(self, schedule: StreamsSchedule) -> ScheduleTrial:
-        simulator, error = StreamsSimulator(schedule, self._calm_runs), None
+        simulator = StreamsSimulator(schedule, self._calm_runs)
+        error = None
         try:
             self._function(simulator)
             for application in simulator.applications:
@@ -135,13 +137,15 @@ class ScheduleSearch:
 
     def _shrunk(self, best: ScheduleTrial) -> ScheduleTrial:
         """Leave out all faults, then halves, quarters and so on, as long as the failure stays the same."""
-        size, start = len(best.faults), 0
+        size = len(best.faults)
+        start = 0
         for _ in range(SHRINK_RUNS):
             faults = best.faults
             if start >= len(faults):
                 if size <= 1:
                     break
-                size, start = (size + 1) // 2, 0
+                size = (size + 1) // 2
+                start = 0
             if not faults:
                 break
             trial = self._try(attrs.evolve(best.schedule, only=faults[:start] + faults[start + size :]))

@@ -98,7 +98,9 @@ class StepClock:
     def note(self, time: int) -> None:
         """Take an upstream watermark: the time of a record that may have gone to another partition of this step."""
         if time > self.high:
-            self.high, self.silence, self.drift = time, 0, 0
+            self.high = time
+            self.silence = 0
+            self.drift = 0
             self.refresh()
 
     def wait(self, span: int, quiet_ms: int, early_ms: int) -> None:
@@ -121,7 +123,9 @@ class StepClock:
         """Restore what `saved` returned, so that a quiet input stays quiet. The caller restores the time with
         `move_to`.
         """
-        self.high, self.silence, self.drift = high, drift, drift
+        self.high = high
+        self.silence = drift
+        self.drift = drift
 
     def snapshot(self) -> tuple[int, ...]:
         """Return every field that records or the passing of time can change, for `restore`."""
@@ -135,7 +139,8 @@ class StepClock:
         """Wrap an input of the step so that its records advance the clock. A tombstone does not: it has no event
         time.
         """
-        has_no_holds, takes_null_keys = not (self.origins or self.inputs), not self.needs_keys
+        has_no_holds = not (self.origins or self.inputs)
+        takes_null_keys = not self.needs_keys
 
         def watch(key: Any, value: Any, time: int) -> None:
             if self.silence:

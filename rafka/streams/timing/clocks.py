@@ -59,7 +59,8 @@ class TaskClocks:
     def __init__(self, plan: SubtopologyPlan, context: TaskContext) -> None:
         self.steps: dict[Operation, StepClock] = {}
         """The clock of each step that uses event time or writes a topic with watermarks, upstream steps first."""
-        self._plan, self._context = plan, context
+        self._plan = plan
+        self._context = context
         self._holds: dict[str, InputHold] = defaultdict(InputHold)
         self._readers: dict[str, list[StepClock]] = {}
         """For each input topic, the clocks that its watermarks advance."""
@@ -68,7 +69,8 @@ class TaskClocks:
 
     def rebuild(self) -> None:
         """Replace all clocks with new ones that have no time yet, for operators that are about to be built."""
-        plan, order = self._plan, self._plan.order
+        plan = self._plan
+        order = self._plan.order
         self.steps, self._readers, self._writers = {}, defaultdict(list), {}
         for operation in plan.operations:
             is_writer = operation.is_repartition and plan.topics[operation] in order.writes
@@ -97,7 +99,9 @@ class TaskClocks:
         blames none.
         """
         context = self._context
-        headers, row, was_set_off = context.headers, context.row, context.is_set_off
+        headers = context.headers
+        row = context.row
+        was_set_off = context.is_set_off
         context.headers = ()
         context.row = None
         context.is_set_off = True
@@ -109,7 +113,9 @@ class TaskClocks:
             cause = f"{type(error).__name__}: {error}"
             raise TimeFailed(f"A window or timer that was due at the time {time} failed: {cause}") from error
         finally:
-            context.headers, context.row, context.is_set_off = headers, row, was_set_off
+            context.headers = headers
+            context.row = row
+            context.is_set_off = was_set_off
 
     def take(self, event: TimeEvent) -> None:
         """Apply a time event to the clocks."""

@@ -98,7 +98,9 @@ class FileFolder:
         reads_empty: bool = False,
         reads_unfinished: bool = False,
     ) -> None:
-        self._given, self._context, self._reads_empty = path, context, reads_empty
+        self._given = path
+        self._context = context
+        self._reads_empty = reads_empty
         self._reads_unfinished = reads_unfinished
         self._locate()
         self.marks = {name: FileMark(**mark) for name, mark in positions.items()}
@@ -150,7 +152,8 @@ class FileFolder:
 
         Raises FileMoved, PackingError and OSError.
         """
-        mark, listed = self.marks[name], self._seen[name]
+        mark = self.marks[name]
+        listed = self._seen[name]
         assert listed is not None
         if removed := self._removed.get(name):
             has_ended = self._has_ended(name)
@@ -309,7 +312,8 @@ class FileFolder:
 
     def _is_in_place(self, name: str, listing: Listing) -> bool:
         """Return whether a name still refers to the file that its mark describes. If not, the mark is "lost"."""
-        mark, listed = self.marks.get(name), listing.get(name)
+        mark = self.marks.get(name)
+        listed = listing.get(name)
         if name in self._removed:
             return True
         if mark is None or listed is None or mark.inode != listed.inode or mark.missing_since_s:
@@ -471,7 +475,8 @@ class FileFolder:
 
     def _find_skipped(self, name: str, rotated: list[str], listing: Listing, rotation: _Rotation) -> None:
         """Find the rotations of `name` that were written after its marked file, and so have not been read at all."""
-        mark, new_name = self.marks[name], rotation.moves[name][0] if name in rotation.moves else None
+        mark = self.marks[name]
+        new_name = rotation.moves[name][0] if name in rotation.moves else None
         since = mark.modified_ns or (listing[new_name].modified_ns if new_name else 0)
         if not since or new_name == name:
             return
@@ -531,7 +536,8 @@ class FileFolder:
 
     def _note_gone(self, name: str, *, is_replaced: bool, is_found: bool) -> None:
         """Finish a file that is no longer in the folder if it is still open; else report what may be lost."""
-        mark, file = self.marks[name], self._open.pop(name, None)
+        mark = self.marks[name]
+        file = self._open.pop(name, None)
         is_unread = not (is_found or _is_read(name, mark))
         if file is not None and not mark.is_blank and not is_packed(name) and mark.is_in(file):
             # The slash makes this a name that no real file can have, since `name` was a file and not a folder.

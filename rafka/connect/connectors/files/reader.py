@@ -119,7 +119,9 @@ class FileRound:
     def __init__(
         self, name: str, settings: FileSourceSettings, mark: FileMark, log: Callable[[str], None]
     ) -> None:
-        self._name, self._settings, self._log = name, settings, log
+        self._name = name
+        self._settings = settings
+        self._log = log
         self.mark = mark
         self.is_settled = True
         """False if the file must be read again even if it does not change."""
@@ -139,7 +141,8 @@ class FileRound:
 
         Raises FatalError, FileMoved and OSError.
         """
-        status, complete_after = os.fstat(file.fileno()), self._settings.complete_after
+        status = os.fstat(file.fileno())
+        complete_after = self._settings.complete_after
         quiet_s = abs(time.time() - status.st_mtime)
         is_complete |= complete_after is not None and quiet_s >= complete_after.total_seconds()
         self._is_growing = self._settings.follow and not is_complete
@@ -190,7 +193,8 @@ class FileRound:
                 self._log(f"{self._located(error.line, error)}; waiting for the file to change")
             return
         if not mark.is_blank:
-            mark.start, mark.records = end, 0
+            mark.start = end
+            mark.records = 0
             mark.lines += self._line_ends - mark.header_lines
 
     def _located(self, line: int, problem: object) -> str:
@@ -245,7 +249,8 @@ class FileRound:
             yield chunk
 
     def _records(self, chunks: Iterator[bytes], codec: str) -> Iterator[InputRecord]:
-        settings, file_format = self._settings, self._format
+        settings = self._settings
+        file_format = self._format
         text = text_of(
             chunks, None if codec == UTF8 else codec, cr_ends_lines=None if file_format == "lines" else True
         )
@@ -279,7 +284,8 @@ class FileRound:
 
     def _stable_layout(self, detected: CsvLayout) -> CsvLayout:
         """Return the CSV layout that the first round detected, so that later rounds parse their rows the same way."""
-        mark, settings = self.mark, self._settings
+        mark = self.mark
+        settings = self._settings
         if mark.layout is None or mark.is_blank:
             mark.layout = list(detected)
         stored = CsvLayout(*mark.layout)
@@ -309,7 +315,8 @@ def _after_hole(file: BinaryIO) -> int:
 
     A writer that keeps its file position after the file is truncated leaves such zeros.
     """
-    descriptor, start = file.fileno(), 0
+    descriptor = file.fileno()
+    start = 0
     if os.pread(descriptor, len(HOLE), 0) != HOLE:
         return 0
     with suppress(OSError):  # there is no data, or the file system does not know its holes
@@ -323,7 +330,8 @@ def _after_hole(file: BinaryIO) -> int:
 
 def _after_last_line(file: BinaryIO, codec: str, start: int, size: int) -> int:
     """Return the offset just after the last line end between `start` and `size`, or `start` if there is none."""
-    cr, lf = "\r".encode(codec), "\n".encode(codec)
+    cr = "\r".encode(codec)
+    lf = "\n".encode(codec)
     head = os.pread(file.fileno(), SAMPLE_BYTES, 0)
     width = len(lf)
     has_only_cr_ends = cr in head[:-width] and lf not in head
@@ -346,7 +354,8 @@ def _first_lines(file: BinaryIO, codec: str, start: int, count: int) -> bytes:
         return b""
     file.seek(start)
     head = file.read(4 * CHUNK_BYTES)
-    cr, lf = "\r".encode(codec), "\n".encode(codec)
+    cr = "\r".encode(codec)
+    lf = "\n".encode(codec)
     ends = [
         match.end()
         for match in re.finditer(b"|".join((cr + lf, cr, lf)), head)

@@ -70,7 +70,8 @@ class FileSource(SourceConnector):
         self._due = deque(self._folder.scan())
 
     def poll(self, timeout_s: float) -> SourceBatch | None:
-        folder, batch = self._folder, SourceBatch()
+        folder = self._folder
+        batch = SourceBatch()
         assert folder is not None
         if self._failure:
             raise self._failure
@@ -93,13 +94,15 @@ class FileSource(SourceConnector):
         """Read a part of a large file, or several small ones."""
         size = 0
         for _ in range(BATCH_FILES):
-            name, file_batch = self._due[0], SourceBatch()
+            name = self._due[0]
+            file_batch = SourceBatch()
             # A copy of the file's mark (its read position), to restore if the file turns out to be unreadable.
             mark_before = attrs.evolve(folder.marks[name])
             try:
                 size += self._read(folder, name, file_batch)
             except FatalError as error:
-                self._failure, folder.marks[name] = error, mark_before
+                self._failure = error
+                folder.marks[name] = mark_before
                 return
             if folder.marks.get(name) != mark_before:
                 folder.unsaved.add(name)
@@ -116,7 +119,8 @@ class FileSource(SourceConnector):
         """Add one file's next records to a batch, and return the size of their values in bytes."""
         first_name = folder.marks[name].origin or name
         self._entries = self._entries or self._entries_of(folder, name, first_name)
-        headers, size = (("file", first_name.encode(errors="replace")),), 0
+        headers = (("file", first_name.encode(errors="replace")),)
+        size = 0
         try:
             for count, (key, value, problem) in enumerate(self._entries, 1):
                 record = ConnectRecord(value, key, headers=headers)

@@ -46,7 +46,8 @@ RETRY_AFTER_S_MAX = 3600.0
 BATCH_S, BATCH_RECORDS_MAX = 5.0, 1000
 """A batch is sized to take about BATCH_S seconds at the server's last rate, up to this many records."""
 ANSWER_BYTES_MAX = 64 << 10
-KEY_BYTES_MAX, HEADER_BYTES_MAX = 1024, 8 << 10
+KEY_BYTES_MAX = 1024
+HEADER_BYTES_MAX = 8 << 10
 ENCODING_HEADERS = ("content-encoding", "amqp.content_encoding")
 RESERVED = re.compile(
     r"host|content-length|transfer-encoding|connection|keep-alive|te|trailer|upgrade|expect|cookie|authorization"
@@ -203,7 +204,8 @@ class HttpSink(SinkConnector):
 
     def write(self, batch: SinkBatch) -> None:
         began = time.monotonic()
-        lanes, pause_s = self._lanes(batch), BACKOFF_S.first
+        lanes = self._lanes(batch)
+        pause_s = BACKOFF_S.first
         while lanes := [lane for lane in lanes if lane]:
             self._has_failed.clear()
             with ThreadPoolExecutor(len(lanes)) as pool:
@@ -247,7 +249,8 @@ class HttpSink(SinkConnector):
 
     def _forwarded_headers(self, record: ConnectRecord) -> dict[str, str]:
         """Return the record's headers that are passed on. The body cannot be read without its encoding."""
-        headers, fixed = {}, self.settings.fixed_headers()
+        headers = {}
+        fixed = self.settings.fixed_headers()
         for record_header, content in record.headers:
             name = "content-encoding" if record_header.lower() in ENCODING_HEADERS else record_header.lower()
             is_wanted = any(fnmatchcase(name, pattern.lower()) for pattern in self.settings.record_headers)
@@ -322,13 +325,16 @@ class HttpSink(SinkConnector):
     def _send(self, outgoing: _Outgoing) -> tuple[httpx2.Response, str]:
         """Return a response with the beginning of its text."""
         assert self._client is not None
-        settings, headers = self.settings, dict(outgoing.headers)
+        settings = self.settings
+        headers = dict(outgoing.headers)
         if settings.secret is not None:
-            record_id, seconds = headers["idempotency-key"], str(int(time.time()))
+            record_id = headers["idempotency-key"]
+            seconds = str(int(time.time()))
             key = signing_key("standard", settings.secret)
             signature = standard_signature(key, record_id.encode(), seconds.encode(), outgoing.body).decode()
             headers |= {"webhook-id": record_id, "webhook-timestamp": seconds, "webhook-signature": signature}
-        content, deadline = b"", time.monotonic() + settings.timeout.total_seconds()
+        content = b""
+        deadline = time.monotonic() + settings.timeout.total_seconds()
         url = _revealed(settings.url)
         with (
             self._client.stream(settings.method, url, content=outgoing.body, headers=headers) as response,

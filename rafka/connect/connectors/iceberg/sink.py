@@ -66,7 +66,8 @@ class IcebergSink(SinkConnector):
             assert self._catalog is not None
             self._table = IcebergTable(self._catalog, settings.table, self.context.pipeline)
             self._table.load()
-        if (metadata := self._table.metadata) and settings.partition_by is not None:
+        metadata = self._table.metadata
+        if metadata and settings.partition_by is not None:
             name_of = metadata.schema().find_column_name
             if [
                 (name_of(field.source_id), field.transform) for field in metadata.spec().fields
@@ -98,7 +99,8 @@ class IcebergSink(SinkConnector):
 
         Offsets of other topics of the same name are kept, so nothing is repeated if the pipeline returns to one.
         """
-        if (text := self._table.properties.get(name := self._property(topic_partition))) is None:
+        text = self._table.properties.get(name := self._property(topic_partition))
+        if text is None:
             return []
         if not OFFSETS.fullmatch(text):
             raise FatalError(f"the table's property {name} is not TAG:OFFSET")
@@ -136,7 +138,8 @@ class IcebergSink(SinkConnector):
             self._table.load()
         # Fail before any file is written, if another worker has already committed these offsets.
         self._advanced(batch)
-        settings, table = self.settings, self._table
+        settings = self.settings
+        table = self._table
         maker = RowMaker(
             batch.records,
             batch.reject,

@@ -69,7 +69,8 @@ class _SingleCommit(Transaction):
         """Add a branch's retention settings to an update that moves the branch, which would otherwise erase them."""
         if not isinstance(update, updates.SetSnapshotRefUpdate):
             return update
-        if (branch := self._table.metadata.refs.get(update.ref_name)) is None:
+        branch = self._table.metadata.refs.get(update.ref_name)
+        if branch is None:
             return update
         settings = ("min_snapshots_to_keep", "max_snapshot_age_ms", "max_ref_age_ms")
         return update.model_copy(update={name: getattr(branch, name) for name in settings})
@@ -101,7 +102,9 @@ class IcebergTable:
     """A table as of its last `load` or commit. It need not exist yet."""
 
     def __init__(self, catalog: Catalog, name: str, pipeline: str) -> None:
-        self._catalog, self._name, self._pipeline = catalog, name, pipeline
+        self._catalog = catalog
+        self._name = name
+        self._pipeline = pipeline
         self._table: Table | None = None
 
     @property
@@ -182,9 +185,11 @@ class IcebergTable:
         set.
         """
         assert self._table is not None
-        spec_id, orphaned_files = self._table.metadata.default_spec_id, list[str]()
+        spec_id = self._table.metadata.default_spec_id
+        orphaned_files = list[str]()
         for attempt in range(ATTEMPTS_MAX):
-            table, new_offsets = self._table, offsets()
+            table = self._table
+            new_offsets = offsets()
             self._delete(orphaned_files)  # only now is it sure that the last attempt has not landed
             if table.metadata.default_spec_id != spec_id:
                 raise RetriableError(f"the partitioning of {self._name} has changed")

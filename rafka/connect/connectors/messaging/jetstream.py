@@ -171,7 +171,8 @@ class _Link:
     """One connection to NATS. It never reconnects: after a failure, the worker opens a new connector."""
 
     def __init__(self, server: NatsServer) -> None:
-        self._server, self._loop = server, BackgroundLoop()
+        self._server = server
+        self._loop = BackgroundLoop()
         self.client = _ExactClient()
         self._error: Exception | None = None
 
@@ -260,7 +261,8 @@ class NatsSource(SourceConnector):
     def check(self) -> None:
         self._link = link = _Link(self.settings)
         link.connect()
-        stream, subject = self.settings.stream, self.settings.subject or ">"
+        stream = self.settings.stream
+        subject = self.settings.subject or ">"
         config = link.run(link.streams.stream_info(stream)).config
         if (
             config.subjects
@@ -294,7 +296,8 @@ class NatsSource(SourceConnector):
 
     async def _bind(self, link: _Link, stored: Any) -> None:
         """Work out where to resume, report any gap, and create the consumer."""
-        stream, streams = self.settings.stream, link.streams
+        stream = self.settings.stream
+        streams = link.streams
         try:
             info = await streams.stream_info(stream)
         except NotFoundError:
@@ -329,7 +332,9 @@ class NatsSource(SourceConnector):
         await self._add_consumer(link, info.config.retention)
 
     async def _add_consumer(self, link: _Link, retention: RetentionPolicy | None) -> None:
-        stream, streams, name = self.settings.stream, link.streams, self._name
+        stream = self.settings.stream
+        streams = link.streams
+        name = self._name
         config = ConsumerConfig(ack_policy=AckPolicy.EXPLICIT, filter_subject=self.settings.subject)
         if self._can_replay:
             config.deliver_policy, config.opt_start_seq = DeliverPolicy.BY_START_SEQUENCE, self._last + 1
@@ -357,7 +362,8 @@ class NatsSource(SourceConnector):
         The creation time alone does not tell, because some servers update it when a stream is changed after a
         restart.
         """
-        state, stored_by = info.state, stored_by + ROUNDING_S
+        state = info.state
+        stored_by = stored_by + ROUNDING_S
         if info.created is not None and info.created.timestamp() <= stored_by:
             return False
         if not state.messages:
@@ -437,7 +443,8 @@ class NatsSource(SourceConnector):
         """
         end = min(first, read[-1]) if read else first
         read_count = sum(self._seen < sequence < end for sequence in read)
-        if (count := end - 1 - self._seen - read_count) > 0:
+        count = end - 1 - self._seen - read_count
+        if count > 0:
             qualifier = "" if self.settings.subject is None else ", whatever their subjects"
             self.context.report_gap(
                 f"the stream {self.settings.stream} removed {count:,} messages before they were read{qualifier}"
@@ -457,7 +464,8 @@ class NatsSource(SourceConnector):
 
     def lag(self) -> Mapping[str, int]:
         assert self._link is not None
-        link, stream = self._link, self.settings.stream
+        link = self._link
+        stream = self.settings.stream
         is_filtered = self._can_replay and self.settings.subject is not None
         end = link.run(link.streams.stream_info(stream)).state.last_seq if is_filtered else 0
         info = link.run(link.streams.consumer_info(stream, self._consumer))
@@ -494,7 +502,8 @@ class NatsSink(SinkConnector):
             name = await link.streams.find_stream_name_by_subject(subject)
         except NotFoundError:
             raise FatalError(f"no stream takes the subject {subject}") from None
-        if (config := await link.stream_config(name)) is not None and (config.sealed or config.no_ack):
+        config = await link.stream_config(name)
+        if config is not None and (config.sealed or config.no_ack):
             raise FatalError(f"the stream {name} is sealed, or confirms no messages")
 
     def open(self) -> None:
@@ -508,7 +517,8 @@ class NatsSink(SinkConnector):
 
     def write(self, batch: SinkBatch) -> None:
         assert self._link is not None
-        subject, bytes_max = self.settings.subject, self._link.client.max_payload
+        subject = self.settings.subject
+        bytes_max = self._link.client.max_payload
         messages = outgoing_messages(
             self.context.pipeline, batch, lambda record: SUBJECT_RULE.filled(subject, record), bytes_max
         )

@@ -194,13 +194,16 @@ class MessageSender:
         *,
         is_ordered: bool,
     ) -> None:
-        self._context, self._publish, self.is_ordered = context, publish, is_ordered
+        self._context = context
+        self._publish = publish
+        self.is_ordered = is_ordered
         self._careful_until = 0.0
         self._omitted: set[str] = set()
 
     def send(self, messages: Iterable[OutgoingMessage], batch: SinkBatch) -> None:
         """Return when each message is taken or rejected."""
-        waiting, pause_s = list(messages), BACKOFF_S.first
+        waiting = list(messages)
+        pause_s = BACKOFF_S.first
         while waiting:
             is_careful = self.is_ordered or time.monotonic() < self._careful_until
             sent, later = _heads(waiting) if is_careful else (waiting, [])
@@ -215,7 +218,9 @@ class MessageSender:
 
     def _send_once(self, sent: list[OutgoingMessage], batch: SinkBatch) -> tuple[list[OutgoingMessage], str]:
         """Return the messages to send again, and why."""
-        again, reason, overtakers = [], "", 0
+        again = []
+        reason = ""
+        overtakers = 0
         refused_keys: dict[object, set[bytes | None]] = {}
         for message, refusal in zip(sent, self._publish(sent), strict=True):
             if isinstance(refusal, RejectedRecord):

@@ -146,7 +146,9 @@ class _Link:
     """
 
     def __init__(self, server: MqttServer, session: str = "") -> None:
-        self._server, self._has_session, self.is_v5 = server, bool(session), server.version == "5"
+        self._server = server
+        self._has_session = bool(session)
+        self.is_v5 = server.version == "5"
         self._answers: queue.SimpleQueue[Any] = queue.SimpleQueue()
         self.messages: queue.Queue[MQTTMessage] = queue.Queue(BATCH_MESSAGES)
         self._is_closed = threading.Event()
@@ -169,7 +171,8 @@ class _Link:
 
     def connect(self, session_s: int = 0) -> tuple[bool, Any]:
         """Return whether the server had the session, and its properties."""
-        server, client = self._server, self.client
+        server = self._server
+        client = self.client
         if server.user is not None:
             client.username_pw_set(server.user, server.plain_password())
         if server.tls:
@@ -192,7 +195,8 @@ class _Link:
     def answer(self) -> Any:
         """Return the arguments of the next acknowledgement. Raises RetriableError."""
         with suppress(queue.Empty):
-            if (answer := self._answers.get(timeout=TIMEOUT_S)) is not None:
+            answer = self._answers.get(timeout=TIMEOUT_S)
+            if answer is not None:
                 return answer
         self.check_alive()
         raise RetriableError("the MQTT server does not answer")
@@ -316,16 +320,18 @@ class MqttSource(SourceConnector):
         with closing(_Link(self.settings)) as link:
             link.connect()
             # A shared subscription would take messages from the other subscribers.
-            if filters := [
+            filters = [
                 (topic_filter, 0)
                 for topic_filter in self.settings.topics
                 if not topic_filter.startswith(SHARED)
-            ]:
+            ]
+            if filters:
                 link.client.subscribe(filters)
                 _check_subscribed(link.answer()[1])
 
     def open(self, positions: SourcePositions) -> None:
-        settings, filters = self.settings, _widest(self.settings.topics)
+        settings = self.settings
+        filters = _widest(self.settings.topics)
         session = "" if self.context.is_dry_run else settings.client_id or f"rafka-{self.context.pipeline}"
         link = self._link = _Link(settings, session)
         had_session, _ = link.connect(int(settings.session.total_seconds()) if session else 0)
@@ -346,7 +352,9 @@ class MqttSource(SourceConnector):
 
     def poll(self, timeout_s: float) -> SourceBatch | None:
         assert self._link is not None
-        link, batch, size_bytes = self._link, SourceBatch(), 0
+        link = self._link
+        batch = SourceBatch()
+        size_bytes = 0
         link.check_alive()
         for _, reasons, _ in link.pop_answers():
             _check_subscribed(reasons)
@@ -412,7 +420,8 @@ class MqttSink(SinkConnector):
 
     def _publish_all(self, messages: list[OutgoingMessage]) -> list[MessageRefusal]:
         assert self._link is not None
-        link, retain = self._link, self.settings.retain
+        link = self._link
+        retain = self.settings.retain
         link.check_alive()
         # For each unacknowledged packet id, the index of its message.
         in_flight: dict[int, int] = {}

@@ -162,7 +162,8 @@ class _Link:
     """One connection with one channel. It never reconnects: after a failure, the worker opens a new connector."""
 
     def __init__(self, server: RabbitServer) -> None:
-        self._server, self._loop = server, BackgroundLoop()
+        self._server = server
+        self._loop = BackgroundLoop()
         self.connection: AbstractConnection | None = None
 
     def connect(self) -> None:
@@ -191,7 +192,8 @@ class _Link:
         """Whether the server has announced an alarm, during which it reads nothing from publishers."""
         assert self.connection is not None
         try:
-            if (transport := self.connection.transport) is not None:
+            transport = self.connection.transport
+            if transport is not None:
                 await asyncio.wait_for(transport.ready(), BLOCKED_CHECK_S)
         except TimeoutError:
             return True
@@ -332,12 +334,14 @@ class RabbitSource(SourceConnector):
     def poll(self, timeout_s: float) -> SourceBatch | None:
         if self._channel.is_closed or self._tag not in getattr(self._channel, "consumers", ()):
             raise ConnectionBroken("RabbitMQ has closed the connection, or the queue is gone")
-        batch, size_bytes = SourceBatch(), 0
+        batch = SourceBatch()
+        size_bytes = 0
         with suppress(queue.Empty):
             while size_bytes < BATCH_BYTES:
                 batch.receipts.append(self._messages.get(timeout=0 if batch.receipts else timeout_s))
                 size_bytes += len(batch.receipts[-1].body)
-        if (is_first := self._awaits_anchor) and self._is_replaced(batch.receipts):
+        is_first = self._awaits_anchor
+        if is_first and self._is_replaced(batch.receipts):
             self.close()
             self._stored = None
             self._connect()
@@ -345,7 +349,8 @@ class RabbitSource(SourceConnector):
         messages = self._unread(batch.receipts, is_first=is_first) if self._is_stream else batch.receipts
         batch.records = list(map(_record, messages))
         if self._is_stream and (batch.records or self._unsaved):
-            batch.positions[self.settings.queue], self._unsaved = self._stored, False
+            batch.positions[self.settings.queue] = self._stored
+            self._unsaved = False
         return batch if batch.receipts or batch.positions else None
 
     def _is_replaced(self, messages: list[DeliveredMessage]) -> bool:
@@ -400,7 +405,8 @@ class RabbitSource(SourceConnector):
         The old consumer is still at its limit, so it gets no more messages. It is cancelled last, because a queue
         without consumers might be deleted automatically.
         """
-        careful_tag, self._is_careful = self._tag, False
+        careful_tag = self._tag
+        self._is_careful = False
         await self._consume(link, max(1, min(self.settings.prefetch, PREFETCH_BYTES // (size_bytes + 1))), {})
         await self._channel.basic_cancel(careful_tag)
 
@@ -434,7 +440,8 @@ class RabbitSink(SinkConnector):
 
     async def _rehearse(self, link: _Link) -> None:
         """Publish in a transaction that is rolled back: the server checks the rights, and delivers nothing."""
-        name, key = self.settings.exchange, self.settings.routing_key
+        name = self.settings.exchange
+        key = self.settings.routing_key
         is_fixed = not PLACEHOLDER.search(key)
         if is_fixed and not name:
             await link.channel.get_queue(key)
@@ -460,7 +467,8 @@ class RabbitSink(SinkConnector):
         self._exchange = await link.channel.get_exchange(name) if name else link.channel.default_exchange
 
     def write(self, batch: SinkBatch) -> None:
-        key, bytes_max = self.settings.routing_key, self.settings.max_message
+        key = self.settings.routing_key
+        bytes_max = self.settings.max_message
         messages = outgoing_messages(
             self.context.pipeline, batch, lambda record: ROUTING_RULE.filled(key, record), bytes_max
         )
@@ -475,7 +483,8 @@ class RabbitSink(SinkConnector):
         async def start() -> asyncio.Task[list[MessageRefusal]]:
             return asyncio.create_task(self._publish_all(link, messages))
 
-        publishing, deadline = link.run(start()), time.monotonic() + CONFIRM_S
+        publishing = link.run(start())
+        deadline = time.monotonic() + CONFIRM_S
         while (refusals := link.run(_result_within(publishing, BLOCKED_CHECK_S))) is None:
             if link.run(link.is_blocked()):
                 self.context.wait("RabbitMQ takes no messages, since it is short of memory or disk space", 0)
@@ -489,7 +498,8 @@ class RabbitSink(SinkConnector):
         answers = await asyncio.gather(*map(self._publish, messages), return_exceptions=True)
         failures = [answer for answer in answers if not isinstance(answer, MessageRefusal)]
         if failures:
-            if not (limit := TOO_LARGE.search(" ".join(map(str, failures)))):
+            limit = TOO_LARGE.search(" ".join(map(str, failures)))
+            if not limit:
                 raise failures[0]
             self._body_max = int(limit[1])
             await link.open_channel()

@@ -253,7 +253,8 @@ class _StreamPlace:
 
         `info` is the result of XINFO STREAM from after the read.
         """
-        before, passed = _order(self.last), None
+        before = _order(self.last)
+        passed = None
         if entries:
             self.last, self.digest = entries[-1][0].decode(), _digest(entries[-1][1])
         if (added := info.get("entries-added")) is None:  # before Redis 7
@@ -280,7 +281,8 @@ class RedisSource(SourceConnector):
     _client: Any = None
 
     def check(self) -> None:
-        group, commands = f"rafka-{self.context.pipeline}", []
+        group = f"rafka-{self.context.pipeline}"
+        commands = []
         for name in self.settings.streams:
             commands += [
                 ["XGROUP", "CREATE", name, group, "0", "MKSTREAM"],
@@ -296,7 +298,9 @@ class RedisSource(SourceConnector):
     def open(self, positions: SourcePositions) -> None:
         self._client, self._group = self.settings.client(), f"rafka-{self.context.pipeline}"
         self._client.set_response_callback("XREAD", _parse_read)
-        self._saved, self._count, self._inspected_at = dict(positions), FIRST_READ, -INSPECT_S
+        self._saved = dict(positions)
+        self._count = FIRST_READ
+        self._inspected_at = -INSPECT_S
         with _redis_errors():
             self._cursors = {name: self._resume(name, positions.get(name)) for name in self.settings.streams}
             if not self.context.is_dry_run:
@@ -322,7 +326,8 @@ class RedisSource(SourceConnector):
         """Return where to read a stream, given its stored position. Reports a gap if the stream was recreated."""
         info = self._ask("STREAM", stream) or {"last-generated-id": b"0-0", "entries-added": 0, "length": 0}
         identity, progress = split_position(stored)
-        end, fresh = info["last-generated-id"].decode(), _StreamPlace(f"mark-{uuid4().hex}")
+        end = info["last-generated-id"].decode()
+        fresh = _StreamPlace(f"mark-{uuid4().hex}")
         if stored is None:
             fresh.last = end if self.settings.start == "latest" else "0-0"
             fresh.advance([], info)
@@ -352,7 +357,8 @@ class RedisSource(SourceConnector):
             self.context.report_gap(
                 f"the stream {stream} has gone back from {cursor.last} to {end}, and is read from there"
             )
-            cursor.last, cursor.passed = end, None
+            cursor.last = end
+            cursor.passed = None
         return cursor
 
     def _rewind(self, stream: str, cursor: _StreamPlace) -> None:
@@ -372,14 +378,16 @@ class RedisSource(SourceConnector):
             self._client.xreadgroup(self._group, cursor.mark, {stream: "0"}, count=1)
 
     def poll(self, timeout_s: float) -> SourceBatch | None:
-        batch, size_bytes = SourceBatch(), 0
+        batch = SourceBatch()
+        size_bytes = 0
         with _redis_errors():
             lasts = {name: cursor.last for name, cursor in self._cursors.items()}
             entries_by_stream = dict(self._client.xread(lasts, self._count, max(1, int(timeout_s * 1000))))
             if is_due := time.monotonic() >= self._inspected_at + INSPECT_S:
                 self._inspected_at = time.monotonic()
             for stream, cursor in self._cursors.items():
-                if not (entries := entries_by_stream.get(stream.encode(), [])) and not is_due:
+                entries = entries_by_stream.get(stream.encode(), [])
+                if not entries and not is_due:
                     continue
                 info = self._ask("STREAM", stream)
                 if not self.context.is_dry_run and not self._has_mark(stream, cursor.mark):
@@ -388,7 +396,8 @@ class RedisSource(SourceConnector):
                     self.context.report_gap(
                         f"the stream {stream} removed {lost:,} entries before they were read"
                     )
-                if (position := cursor.position()) != self._saved.get(stream):
+                position = cursor.position()
+                if position != self._saved.get(stream):
                     self._saved[stream] = batch.positions[stream] = position
                 for entry_id, fields in entries:
                     self._add(batch, stream, entry_id, fields)
@@ -400,7 +409,8 @@ class RedisSource(SourceConnector):
         return batch if batch.positions else None
 
     def _add(self, batch: SourceBatch, stream: str, entry_id: bytes, fields: EntryFields) -> None:
-        field, key_field = self.settings.field, self.settings.key_field
+        field = self.settings.field
+        key_field = self.settings.key_field
         key = None if key_field is None else fields.get(key_field.encode())
         time_ms = min(int(entry_id.partition(b"-")[0]), time.time_ns() // 1_000_000)
         record_arguments = key, _topic_of(stream), (("redis.id", entry_id),), time_ms
@@ -549,15 +559,13 @@ class RedisSink(SinkConnector):
         )
 
     def _fields(self, record: ConnectRecord) -> dict[bytes | None, bytes | None]:
-        field, key_field = self.settings.field, self.settings.key_field
+        field = self.settings.field
+        key_field = self.settings.key_field
         fields = dict(fields_of(record)) if field is None else {field: record.value}
         if key_field is not None and record.key is not None:
             fields[key_field] = record.key
-        if not (
-            present := {
-                to_bytes(name): to_bytes(value) for name, value in fields.items() if value is not None
-            }
-        ):
+        present = {to_bytes(name): to_bytes(value) for name, value in fields.items() if value is not None}
+        if not present:
             raise RejectedRecord("it has no fields")
         return present
 

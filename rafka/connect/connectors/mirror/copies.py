@@ -90,7 +90,9 @@ class CopyWriter:
     """
 
     def __init__(self, admin: Admin, producer_id: int, compression: str, stopping: threading.Event) -> None:
-        self._admin, self.producer_id, self._stopping = admin, producer_id, stopping
+        self._admin = admin
+        self.producer_id = producer_id
+        self._stopping = stopping
         self._codecs = Compression()
         self._writer = BatchWriter((producer_id, 0), CODEC_NAMES.index(compression), self._codecs)
         self._confirmed: set[TopicPartition] = set()
@@ -108,7 +110,8 @@ class CopyWriter:
 
         `first` is the original's first offset. A new copy is padded up to it, unless it exceeds `pad_max`.
         """
-        start, end = self._offset(copy.place, EARLIEST), self._offset(copy.place, LATEST)
+        start = self._offset(copy.place, EARLIEST)
+        end = self._offset(copy.place, LATEST)
         if copy.has_moved:
             last = self._last_before_markers(copy.place, start, end)
             is_empty = last is None
@@ -232,11 +235,8 @@ class CopyWriter:
         """Relax the topic settings that made the broker refuse a batch: its size limits, or its rules for records."""
         assert isinstance(refusal, BrokerError)
         is_large = refusal.code in TOO_LARGE
-        if (
-            changes := make_room(self._admin, topic, size_bytes)
-            if is_large
-            else lift_rules(self._admin, topic)
-        ):
+        changes = make_room(self._admin, topic, size_bytes) if is_large else lift_rules(self._admin, topic)
+        if changes:
             self.loosened.setdefault(topic, {}).update(changes)
 
     def _last_record(self, partition: TopicPartition, end: int) -> Record | None:
@@ -255,11 +255,15 @@ class CopyWriter:
 
     def _last_before_markers(self, partition: TopicPartition, start: int, end: int) -> Record | None:
         """Like `_last_record`, for a log from `start` to `end` that may end with markers or erased records."""
-        low, high, step = start, end, 1
+        low = start
+        high = end
+        step = 1
         while low < high:  # search backwards in growing steps, and by bisection once a record is known
             probe = max(high - step, (low + high) // 2)
-            if (record := self._record_from(partition, probe)) is None:
-                high, step = probe, 2 * step
+            record = self._record_from(partition, probe)
+            if record is None:
+                high = probe
+                step = 2 * step
             else:
                 low = record.offset + 1
         return self._last_record(partition, low) if low > start else None
@@ -288,7 +292,8 @@ class CopyWriter:
 def _chunks(copy: PartitionCopy, reads: Sequence[RecordOrigin]) -> Iterator[list[Record]]:
     """Yield the records of each batch. They fit the topic's limit even if they do not compress."""
     chunk: list[Record] = []
-    size, size_max = 0, min(BATCH_BYTES, copy.batch_bytes_max // 2)
+    size = 0
+    size_max = min(BATCH_BYTES, copy.batch_bytes_max // 2)
     for offset, original in enumerate(reads, copy.end):
         headers = original.headers
         while headers and headers[-1][0] == OFFSET_HEADER:  # the original is a copy itself
@@ -299,7 +304,8 @@ def _chunks(copy: PartitionCopy, reads: Sequence[RecordOrigin]) -> Iterator[list
         needed += sum(len(name) + len(content or b"") + 4 for name, content in headers)
         if chunk and size + needed > size_max:
             yield chunk
-            chunk, size = [], 0
+            chunk = []
+            size = 0
         chunk.append(Record(original.key, original.value, headers, original.timestamp))
         size += needed
     yield chunk

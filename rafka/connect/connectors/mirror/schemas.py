@@ -94,7 +94,8 @@ class SchemaMirror:
     """
 
     def __init__(self, settings: MirroredSchemas) -> None:
-        self._source, self._target = _Registry(settings.source), _Registry(settings.target)
+        self._source = _Registry(settings.source)
+        self._target = _Registry(settings.target)
         self._seen: set[tuple[str, int | UUID]] = set()
         """The schemas that need no copying, as (subject, id or guid). An id alone may be new in another context."""
         self._highest = 0
@@ -105,12 +106,14 @@ class SchemaMirror:
 
     def copy(self) -> None:
         """Import the versions that the target lacks, and soft-delete those that the source has soft-deleted."""
-        wanted, present = self._source.versions(deleted=True), self._target.versions(deleted=True)
+        wanted = self._source.versions(deleted=True)
+        present = self._target.versions(deleted=True)
         importing: set[str] = set()
         order = _references_first(wanted)
         for subject, version in order:
             schema = wanted[subject, version]
-            if (existing := present.get((subject, version))) is None:
+            existing = present.get((subject, version))
+            if existing is None:
                 if subject not in importing:
                     self._prepare(subject)
                     importing.add(subject)
@@ -139,20 +142,20 @@ class SchemaMirror:
             for side, data in (("key", record.key), ("value", record.value))
             if (reference := schema_data(data and data[:PREFIX_BYTES], record.headers, record.topic, side))
         }
-        if new := {
+        new = {
             (subject, schema_id)
             for subject, schema_id in named - self._seen
             if isinstance(schema_id, UUID) or 0 < schema_id <= self._highest + IDS_AHEAD
-        }:
+        }
+        if new:
             self.copy()
             self._seen |= new
 
     def _prepare(self, subject: str) -> None:
         """Copy a subject's compatibility level, and switch the subject to IMPORT mode in the target."""
         name = _segment(subject)
-        if level := (self._source.ask("GET", f"/config/{name}", may_lack=True) or {}).get(
-            "compatibilityLevel"
-        ):
+        level = (self._source.ask("GET", f"/config/{name}", may_lack=True) or {}).get("compatibilityLevel")
+        if level:
             self._target.ask("PUT", f"/config/{name}", {"compatibility": level})
         self._target.ask("PUT", f"/mode/{name}?force=true", {"mode": "IMPORT"})
 

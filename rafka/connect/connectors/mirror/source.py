@@ -165,7 +165,8 @@ class MirrorSource(SourceConnector):
             self._consumer.assign(self._source_partitions())
             return
         self._connect_target()
-        if (producer_id := positions.get(PRODUCER)) is None:
+        producer_id = positions.get(PRODUCER)
+        if producer_id is None:
             producer_id, _ = self._target.perform(lambda _: new_identity(), "getting a producer id")
         self._writer = CopyWriter(self._target, producer_id, self.settings.compression, self.context.stopping)
 
@@ -321,8 +322,10 @@ class MirrorSource(SourceConnector):
             )
         changed = {}
         for partition, resumption in resumptions.items():
-            name, position = partition.topic, positions[partition]
-            copy_name, history = self.settings.prefix + name, histories[name]
+            name = partition.topic
+            position = positions[partition]
+            copy_name = self.settings.prefix + name
+            history = histories[name]
             if resumption.continuity is Continuity.REPLACED:
                 raise FatalError(f"{name} was made anew in the source cluster: delete {copy_name} here")
             if resumption.continuity is Continuity.BEHIND:
@@ -390,10 +393,8 @@ class MirrorSource(SourceConnector):
 
     def _resume(self, topic_partition: TopicPartition, first: int, end: int) -> int:
         """Find where a partition's copy ends, and return the next offset to read."""
-        original, checkpoint = (
-            self._topics[topic_partition.topic],
-            self._positions[_position_name(topic_partition)],
-        )
+        original = self._topics[topic_partition.topic]
+        checkpoint = self._positions[_position_name(topic_partition)]
         target = TopicPartition(self.settings.prefix + topic_partition.topic, topic_partition.partition)
         copy = PartitionCopy(target, original.batch_bytes_max, checkpoint["next"], checkpoint["end"])
         history = self._copy_histories[target.topic]
@@ -448,11 +449,12 @@ class MirrorSource(SourceConnector):
         wanted = {copy.place: self._writer.translate(copy, offset) for copy, offset in copies}
         try:
             present = self._target.group_offsets(group)
-            if ahead := {
+            ahead = {
                 partition: offset
                 for partition, offset in wanted.items()
                 if offset > present.get(partition, -1)
-            }:
+            }
+            if ahead:
                 self._target.alter_group_offsets(group, ahead)
         except CommitFailed:
             return False

@@ -7,7 +7,8 @@ from typing import Final, NamedTuple
 from rafka.connect.errors import RejectedRecord
 from rafka.connect.hl7 import marks_of
 
-START, END = b"\x0b", b"\x1c\r"
+START = b"\x0b"
+END = b"\x1c\r"
 _END: Final = re.compile(rb"\x1c[\r\n]")
 _BLANK: Final = b" \t\r\n\0"
 _HEADER: Final = re.compile(rb"MSH[^\r\n]*")
@@ -66,9 +67,13 @@ class FrameReader:
         self._is_cut |= len(part) > room
 
     def _take(self, *, is_ended: bool) -> Iterator[MllpFrame]:
-        piece, is_cut = bytes(self._kept), self._is_cut
-        self._kept, self._pending, self._is_cut = bytearray(), b"", False
-        if (start := piece.rfind(START + b"MSH")) > 0:
+        piece = bytes(self._kept)
+        is_cut = self._is_cut
+        self._kept = bytearray()
+        self._pending = b""
+        self._is_cut = False
+        start = piece.rfind(START + b"MSH")
+        if start > 0:
             if stray := piece[:start].strip(START + _BLANK):
                 yield MllpFrame(stray, "a new frame began before it had ended", is_ended=False)
             piece = piece[start:]
@@ -109,7 +114,8 @@ def acknowledgement(
         delimiters = marks_of(match[0] if match else b"")
     except RejectedRecord:
         delimiters = USUAL_MARKS
-    separator, marks = delimiters[0], delimiters[1:]
+    separator = delimiters[0]
+    marks = delimiters[1:]
     # Pad the list, so that it can be indexed by HL7's field numbers even if the header is short.
     fields = ["", *header.split(separator), *[""] * 18]
     if is_enhanced and not (code := _enhanced(code, fields[15].strip(), fields[16].strip())):

@@ -105,11 +105,14 @@ class MllpSource(ListeningSource):
 
     def _converse(self, limit: ConnectionLimit, sock: socket.socket) -> None:
         """Serve one connection: store each frame, and answer it."""
-        reader, is_first, takes_answers = FrameReader(self.settings.max_message), True, True
+        reader = FrameReader(self.settings.max_message)
+        is_first = True
+        takes_answers = True
         with suppress(OSError):
             while True:
                 sock.settimeout(SILENCE_S if reader.is_within_frame else None)
-                if not (data := sock.recv(RECEIVE_BYTES)):
+                data = sock.recv(RECEIVE_BYTES)
+                if not data:
                     break
                 if is_first and OTHER_PROTOCOL.match(data):
                     self.context.log(
@@ -119,7 +122,8 @@ class MllpSource(ListeningSource):
                 is_first = False
                 limit.note_work(sock)
                 for frame in reader.feed(data):
-                    if (answer := self._store(frame)) is None:
+                    answer = self._store(frame)
+                    if answer is None:
                         return  # without an answer the sender tries again; AR would make many give up
                     if frame.is_ended and takes_answers:
                         takes_answers = self._send(sock, answer)

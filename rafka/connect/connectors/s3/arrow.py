@@ -32,7 +32,8 @@ from rafka.connect.typed.conversions import (
 from rafka.formats import temporal
 from rafka.formats.datatypes import INTEGER_BITS, DataType, TypeKind, exact_number, struct_type
 
-READ_ROWS, READ_BYTES = 1000, 8 << 20
+READ_ROWS = 1000
+READ_BYTES = 8 << 20
 DIGITS = {"s": 0, "ms": 3, "us": 6, "ns": 9}
 EPOCH = datetime(1970, 1, 1, tzinfo=UTC)
 NOT_FINITE = {"nan": "NaN", "inf": "Infinity", "-inf": "-Infinity"}
@@ -106,7 +107,8 @@ def _reading(arrow_type: Any, leaves: Iterator[str]) -> ArrowReading:
     if kinds.is_struct(arrow_type):
         return _struct_reading(arrow_type, leaves)
     if kinds.is_map(arrow_type):  # a list of pairs, since its keys need not be text
-        key, item = _reading(arrow_type.key_type, leaves), _reading(arrow_type.item_type, leaves)
+        key = _reading(arrow_type.key_type, leaves)
+        item = _reading(arrow_type.item_type, leaves)
         pair = partial(_pair, key.convert, item.convert)
         return ArrowReading(pa.map_(key.storage, item.storage), None, lambda pairs: list(map(pair, pairs)))
     if kinds.is_nested(arrow_type):  # Parquet has no unions, so this is one of Arrow's lists
@@ -231,7 +233,9 @@ def _seconds(digits: int, ticks: int) -> float | Decimal:
 @lru_cache(SCHEMAS_MAX)
 def arrow_writing(declared: DataType) -> ArrowWriting | None:
     """Return how to write values of a type; None if Parquet has none that holds them all."""
-    kind, precision, scale = declared.kind, declared.precision, declared.scale
+    kind = declared.kind
+    precision = declared.precision
+    scale = declared.scale
     unit = "ns" if (precision or 0) > 6 else "us"
     match kind:
         case _ if kind in PLAIN:

@@ -45,7 +45,8 @@ from rafka.connect.connectors.s3.errors import connector_errors
 from rafka.formats.datatypes import DataType, struct_type
 from rafka.objects.bucket import BucketSettings, check_bucket
 
-BATCH_RECORDS, BATCH_BYTES = 5000, 8 << 20
+BATCH_RECORDS = 5000
+BATCH_BYTES = 8 << 20
 CHUNK_BYTES = 1 << 20
 HIVE_NULL = "__HIVE_DEFAULT_PARTITION__"
 SINKS_FILE = re.compile(r"[^+]+\+[^+]+\+\d+\+\d{20}\b")
@@ -131,9 +132,11 @@ class S3Source(SourceConnector):
 
     def _list(self) -> set[str]:
         """Find the objects that are new or changed, and forget and return those that are gone."""
-        gone, unread = set(self._positions), []
+        gone = set(self._positions)
+        unread = []
         for listed in (listed for page in self._store.list(chunk_size=1000) for listed in page):
-            path, position = listed["path"], self._positions.get(listed["path"], {})
+            path = listed["path"]
+            position = self._positions.get(listed["path"], {})
             gone.discard(path)
             is_wanted = fnmatchcase(path, self.settings.match) and not any(
                 part[:1] in "_." for part in path.split("/")
@@ -158,7 +161,9 @@ class S3Source(SourceConnector):
         count = position["records"] if position.get("tag") == tag else 0
         if position and position["tag"] != tag and not position["done"]:
             self.context.report_gap(f"{path} was replaced after only {position['records']:,} of its records")
-        batch, size_bytes, is_done = SourceBatch(), 0, True
+        batch = SourceBatch()
+        size_bytes = 0
+        is_done = True
         try:
             if self._entries is None:
                 self._entries = self._entries_of(path, tag)
@@ -200,7 +205,8 @@ class S3Source(SourceConnector):
                 raise RejectedRecord(str(error).replace(f"{path}:", "line ", 1)) from error
 
     def _rows(self, path: str, file: BinaryIO, columns: dict[str, str | None]) -> Iterator[ObjectEntry]:
-        key, headers = self.settings.key, _headers(path)
+        key = self.settings.key
+        headers = _headers(path)
         for fields, rows, size in parquet_rows(file):
             added = {name: value for name, value in columns.items() if name not in rows[0]}
             schema = struct_type(fields | dict.fromkeys(added, DataType("string")))

@@ -216,7 +216,8 @@ class ExtentShard:
     def _apply_extent(self, key: ListKey, end_offset: int, added: list[Extent]) -> None:
         if added:
             self.lists.setdefault(key, ExtentList())
-        if (extent_list := self.lists.get(key)) is None:
+        extent_list = self.lists.get(key)
+        if extent_list is None:
             return
         removed = extent_list.extents.pop(end_offset)
         if removed is not None and not self.is_named(removed.object_id):
@@ -224,7 +225,8 @@ class ExtentShard:
         for extent in added:
             self.object_bytes += 0 if self.is_named(extent.object_id) else extent.size_bytes
             extent_list.extents.put(extent)
-            if (uploader := (extent.topic_id, extent.partition)) != key:
+            uploader = (extent.topic_id, extent.partition)
+            if uploader != key:
                 self._heirs.setdefault(uploader, {})[key] = None
         if removed is not None and self._has_started and self.is_garbage(removed.object_id):
             self.on_garbage(removed.object_id)
@@ -355,7 +357,8 @@ class ExtentShard:
         self, key: ListKey, extent_list: ExtentList, request: UpdateExtentsRequest
     ) -> ErrorCode | None:
         """Return the error for a request that may not read or change the list now, or None."""
-        head, operation = extent_list.head, request.operation
+        head = extent_list.head
+        operation = request.operation
         if not ExtentOperation.OPEN <= operation <= ExtentOperation.INHERIT or request.offset < 0:
             return ErrorCode.INVALID_REQUEST
         if operation == ExtentOperation.LIST:
@@ -390,7 +393,8 @@ class ExtentShard:
         self, key: ListKey, extent_list: ExtentList, request: UpdateExtentsRequest
     ) -> _Change | ErrorCode:
         """Return the head and the records that an admitted request gives a list, or the request's error."""
-        head, offset = extent_list.head, request.offset
+        head = extent_list.head
+        offset = request.offset
         match request.operation:
             case ExtentOperation.OPEN:
                 seen = max(head.metadata_offset, self.image.offset)
@@ -459,11 +463,13 @@ class ExtentShard:
         """Remove the extents that end after an offset. If they exceed REMOVALS_MAX, remove only that many of the
         last.
         """
-        extents, head = extent_list.extents, extent_list.head
+        extents = extent_list.extents
+        head = extent_list.head
         kept = extents.index_of(offset)
         if len(extents) - kept > REMOVALS_MAX:
             kept = len(extents) - REMOVALS_MAX
-            offset, last_epoch = extents.at(kept - 1).end_offset, extents.at(kept - 1).last_epoch
+            offset = extents.at(kept - 1).end_offset
+            last_epoch = extents.at(kept - 1).last_epoch
         else:
             last_epoch = -1
         start = min(head.start_offset, offset)

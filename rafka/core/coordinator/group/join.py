@@ -61,7 +61,8 @@ def on_join(rebalancer: Rebalancer, join: Join, update: GroupUpdate) -> None:
     The join is refused, answered at once, or parked: kept in `member.joining` until the join phase of the rebalance
     ends. `update` collects the replies and the records to write.
     """
-    group, request = join.group, join.request
+    group = join.group
+    request = join.request
     group.is_restored = False
     names = [protocol.name for protocol in request.protocols]
     if not _has_room(group, request.member_id, rebalancer.settings.group_max_size):
@@ -95,7 +96,8 @@ def _has_room(group: Group, member_id: str, size_max: int) -> bool:
 
 def _join_unknown(rebalancer: Rebalancer, join: Join, update: GroupUpdate) -> None:
     """Handle a join without a member id: a returning static member, or a new member, which may first get its id."""
-    group, instance_id = join.group, join.request.group_instance_id
+    group = join.group
+    instance_id = join.request.group_instance_id
     if instance_id is not None and instance_id in group.instances:
         _replace_static(rebalancer, join, group.instances[instance_id], update)
     elif instance_id is None and join.event.api_version >= 4:
@@ -108,7 +110,8 @@ def _join_unknown(rebalancer: Rebalancer, join: Join, update: GroupUpdate) -> No
 
 
 def _add(rebalancer: Rebalancer, join: Join, member_id: str, update: GroupUpdate) -> None:
-    group, request = join.group, join.request
+    group = join.group
+    request = join.request
     if not group.members:
         group.protocol_type = request.protocol_type
     member = Member(
@@ -132,7 +135,8 @@ def _join_again(rebalancer: Rebalancer, join: Join, update: GroupUpdate) -> None
 
     The leader of a stable group always starts one, since it may want to assign the partitions differently.
     """
-    group, member = join.group, join.group.members[join.request.member_id]
+    group = join.group
+    member = join.group.members[join.request.member_id]
     is_same = member.protocols == join.protocols()
     is_leader = group.leader == member.member_id
     if group.state is GroupState.COMPLETING and is_same:

@@ -95,7 +95,8 @@ class CommittedOffsets:
 
 def refusal_of_commit(group: Group | None, request: OffsetCommitRequest, version: int) -> ErrorCode:
     """Check that the sender is a member of the current generation, or commits for a group without members."""
-    generation, member_id = request.generation_id_or_member_epoch, request.member_id
+    generation = request.generation_id_or_member_epoch
+    member_id = request.member_id
     if group is None:
         # A consumer with manual assignment may create the group. A member of an unknown group may not.
         unknown = ErrorCode.GROUP_ID_NOT_FOUND if version >= 9 else ErrorCode.ILLEGAL_GENERATION
@@ -165,7 +166,9 @@ def _verdicts(
     """Decide the offsets of a topic that has `count` partitions, and add the valid ones to `accepted`."""
     verdicts: Verdicts = []
     for partition in partitions:
-        index, metadata, code = partition.partition_index, partition.committed_metadata, refusal
+        index = partition.partition_index
+        metadata = partition.committed_metadata
+        code = refusal
         length = _java_length(metadata) if metadata else 0
         if not 0 <= index < count:
             code = ErrorCode.UNKNOWN_TOPIC_OR_PARTITION
@@ -233,7 +236,8 @@ def delete(
     for topic in request.topics:
         verdicts: Verdicts = []
         for partition in topic.partitions:
-            index, code = partition.partition_index, ErrorCode.NONE
+            index = partition.partition_index
+            code = ErrorCode.NONE
             # Version 0.1.0 stored offsets of partitions that do not exist. They must remain deletable.
             is_stored = offsets.find(request.group_id, (topic.name, index)) is not None
             if not is_stored and not 0 <= index < topics.count_of(topic.name):

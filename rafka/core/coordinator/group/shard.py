@@ -126,7 +126,8 @@ class GroupShard:
         address = ReplyAddress(event.conn, event.correlation, event.api_version)
         match event.body:
             case _ if group_type := self._modern_type_of(event):
-                if (response := self._store().handle(group_type, event, client, update)) is not None:
+                response = self._store().handle(group_type, event, client, update)
+                if response is not None:
                     update.replies.append(address.reply(response))
             case JoinGroupRequest():
                 self._on_join(event, event.body, f"/{client.host}", update)  # as Kafka prints an address
@@ -175,7 +176,8 @@ class GroupShard:
             update.replies.append(join_refusal(address, code, request.member_id))
             return
         # A modern group that has passed the checks is empty, and gives its id to the new classic group.
-        if (modern := self._modern(request.group_id)) is not None:
+        modern = self._modern(request.group_id)
+        if modern is not None:
             self._store().remove(modern, update)
         group = self.groups.setdefault(request.group_id, Group(request.group_id))
         prefix = (request.group_instance_id or event.client_id or "")[:PREFIX_MAX]
@@ -237,7 +239,8 @@ class GroupShard:
             name = topic.name or self.topics.name_of(topic.topic_id) or ""
             moves: dict[int, tuple[int | None, int]] = {}
             for partition in topic.partitions:
-                index, new_offset = partition.partition_index, partition.committed_offset
+                index = partition.partition_index
+                new_offset = partition.committed_offset
                 committed = self.offsets.find(group_id, (name, index))
                 old_offset = None if committed is None else committed.offset
                 is_backwards = old_offset is not None and new_offset < old_offset
@@ -276,7 +279,8 @@ class GroupShard:
         return True
 
     def _refusal_of_commit(self, request: OffsetCommitRequest, version: int) -> ErrorCode:
-        if (modern := self._modern(request.group_id)) is not None:
+        modern = self._modern(request.group_id)
+        if modern is not None:
             return self._store().manager(modern.group_type).refusal_of_commit(modern, request, version)
         return refusal_of_commit(self.groups.get(request.group_id), request, version)
 
@@ -295,10 +299,12 @@ class GroupShard:
     def _on_fetch(self, request: OffsetFetchRequest, version: int) -> object:
         response = fetch(request, version, self.offsets, self.topics)
         for asked, answer in zip(distinct_groups(request), response.groups, strict=False):
-            if (group := self._modern(asked.group_id)) is not None:
+            group = self._modern(asked.group_id)
+            if group is not None:
                 manager = self._store().manager(group.group_type)
                 if code := manager.refusal_of_fetch(group, asked.member_id, asked.member_epoch):
-                    answer.error_code, answer.topics = code, []
+                    answer.error_code = code
+                    answer.topics = []
         return response
 
     # ---- modern groups -------------------------------------------------------------------------
@@ -400,7 +406,8 @@ class GroupShard:
         if key[0] == TIMER:
             self._store().on_alarm(key, update)
             return
-        alarm_name, group_id = key[0], key[1]
+        alarm_name = key[0]
+        group_id = key[1]
         group = self.groups.get(group_id)
         if group is None:
             return
@@ -418,7 +425,8 @@ class GroupShard:
 
     def _forget_expired(self, update: GroupUpdate) -> None:
         """Write tombstones for expired offsets, and for empty groups that have no offsets left."""
-        unchecked, modern = self._unchecked, self.modern
+        unchecked = self._unchecked
+        modern = self.modern
         if not unchecked:
             unchecked += [*self.groups, *(group.group_id for group in modern or ())]
         limit = len(update.rows) + EXPIRED_MAX
@@ -488,7 +496,8 @@ class GroupShard:
         update = GroupUpdate(now)
         if self.modern is not None:
             self.modern.metadata_changed(change, update)
-        if not (deleted := set(change.deleted_topics)):
+        deleted = set(change.deleted_topics)
+        if not deleted:
             return update.decision()
         for group_id in dict.fromkeys([*self.offsets.of, *self.offsets.pending.of]):
             if removed := [key for key in self.offsets.partitions_of(group_id) if key[0] in deleted]:
@@ -513,7 +522,8 @@ class GroupShard:
             self.rebalancer.alarms.set(EXPIRY, now.mono)
         key, value = record
         if key[:2] in TYPE_BY_RECORD:
-            if (group_id := self._store().apply(record)) is not None:
+            group_id = self._store().apply(record)
+            if group_id is not None:
                 self._adopt_offsets(group_id)
                 if value is None:
                     self._forget_history_if_gone(group_id)

@@ -290,7 +290,8 @@ class TransactionShard:
         return ShardDecision()
 
     def _enqueue(self, transactional_id: str, event: Requested, now: Now) -> ShardDecision:
-        out, activity = _DecisionBuilder(), self._activity(transactional_id)
+        out = _DecisionBuilder()
+        activity = self._activity(transactional_id)
         is_stalled = activity.markers is not None and activity.markers.since + PARK_NS <= now.mono
         if len(activity.parked) < PARKED_MAX and not is_stalled:
             activity.parked.append((MonoNs(now.mono + PARK_NS), event))
@@ -326,7 +327,8 @@ class TransactionShard:
         `spare_id` is None unless a `_call_for` has just been answered. It is then the new producer id, or -1 if
         there is none.
         """
-        activity, state = self._activity(transactional_id), self.states.get(transactional_id)
+        activity = self._activity(transactional_id)
+        state = self.states.get(transactional_id)
         parked = activity.parked
         while parked and parked[0][0] <= now.mono:
             out.reply(parked.popleft()[1], ErrorCode.CONCURRENT_TRANSACTIONS)
@@ -366,7 +368,8 @@ class TransactionShard:
         else:
             self.counts.aborted += 1
             self.counts.timed_out += activity.has_timed_out
-        activity.markers, activity.has_timed_out = None, False
+        activity.markers = None
+        activity.has_timed_out = False
         self._set(transactional_id, transitions.complete(state, now.wall), now)
         self._unrecorded[transactional_id] = None
         self._schedule(_COMPLETIONS, COMPLETION_DELAY_NS, now)
@@ -384,7 +387,8 @@ class TransactionShard:
             if not isinstance(result, ErrorCode):
                 # A client's retry is written again, so that a deposed coordinator cannot confirm it.
                 must_write = must_write or result is not state or not requests.is_from_broker(event)
-                state, spare_id = result, None
+                state = result
+                spare_id = None
                 if state.status in PREPARED and isinstance(event.body, InitProducerIdRequest):
                     break  # it gets its epoch once the previous producer's transaction is aborted
             elif result in (transitions.NEEDS_PRODUCER_ID, requests.NEEDS_OFFSETS_TOPIC) and spare_id is None:
@@ -401,7 +405,8 @@ class TransactionShard:
         """Abort a transaction that has timed out, or remove an expired id. If that fails, the next check tries
         again.
         """
-        activity, state = self._active[transactional_id], self.states.get(transactional_id)
+        activity = self._active[transactional_id]
+        state = self.states.get(transactional_id)
         activity.is_overdue = False
         if state is None or not self._is_overdue(transactional_id, now):
             return

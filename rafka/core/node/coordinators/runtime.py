@@ -304,7 +304,8 @@ class CoordinatorRuntime(Generic[S]):
 
     def _resume_read(self, read: _StableRead, code: ErrorCode, now: Now) -> None:
         """Decide a stable read. Writes that are pending by now arrived after it."""
-        index, shard = read.index, read.shard
+        index = read.index
+        shard = read.shard
         is_serving = self.shards.get(index) is shard and self._partition(index) is not None
         if is_serving and code is not ErrorCode.NOT_LEADER_OR_FOLLOWER:
             self._execute(index, shard, shard.handle(read.event, read.client, now), now)
@@ -364,7 +365,8 @@ class CoordinatorRuntime(Generic[S]):
 
     def end_write(self, write: _Write, code: ErrorCode, now: Now) -> None:
         """Apply a write, or report its failure to the shard, and send what waited for it."""
-        shard, decision = write.shard, write.decision
+        shard = write.shard
+        decision = write.decision
         if code is not ErrorCode.NONE:
             shard.write_failed(decision, now)
         elif decision.marker is not None:
@@ -384,7 +386,8 @@ class CoordinatorRuntime(Generic[S]):
         write.is_answered = True
         replies = write.decision.replies
         if code is not ErrorCode.NONE:
-            failed, error = self.coordinator.failed_response, write_error(code)
+            failed = self.coordinator.failed_response
+            error = write_error(code)
             replies = [Reply(reply.conn, reply.correlation, failed(reply.body, error)) for reply in replies]
         self._replies.send(replies)
 

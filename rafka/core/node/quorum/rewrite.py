@@ -50,7 +50,8 @@ def read(quorum: RaftManager) -> Script[None]:
     stored = yield from quorum.load()
     if isinstance(stored, str):
         raise RafkaError(stored)
-    raft, image = quorum.raft, quorum.image
+    raft = quorum.raft
+    image = quorum.image
     raft.open(stored, 0)
     quorum.transport.addresses.moves = quorum.files.moves
     if stored.snapshot is not None:
@@ -72,7 +73,8 @@ def move(quorum: RaftManager, addresses: Mapping[int, Address]) -> Script[None]:
 
 def force(quorum: RaftManager, address: Address, wall_ms: int) -> Script[None]:
     """Make the node the only voter. Raises RafkaError."""
-    raft, image = quorum.raft, quorum.image
+    raft = quorum.raft
+    image = quorum.image
     snapshot = forced_after(raft.log.end_offset, raft.epoch)
     if snapshot.epoch > INT32_MAX - EPOCH_GAP:
         raise RafkaError("the quorum has no epochs left to skip")
@@ -118,5 +120,7 @@ def _skip_numbers(image: Image, age_ms: int, wall_ms: int) -> None:
         elif isinstance(record, PartitionRecord):
             topic = image.topics_by_id[record.topic_id]
             if draft.compares_logs(topic.partitions[record.partition_id]):
-                record.isr, record.eligible_leader_replicas, record.last_known_elr = [], None, None
+                record.isr = []
+                record.eligible_leader_replicas = None
+                record.last_known_elr = None
         image.apply(record, image.offset)

@@ -75,11 +75,14 @@ def answer_replica(keeper: TreeKeeper, question: bytes) -> Script[bytes]:
     if len(question) != _QUESTION.size:
         raise ProofRefusal(ErrorCode.INVALID_REQUEST, "This kind of request is for brokers.")
     topic_id, epoch, start, asked_size, up_to, hashes_from = _QUESTION.unpack(question)
-    tree, partition, kept = keeper.ready_tree, keeper.partition, keeper.kept
+    tree = keeper.ready_tree
+    partition = keeper.partition
+    kept = keeper.kept
     is_same = (topic_id, epoch, start) == (partition.topic_id, partition.leader_epoch, keeper.start)
     if tree is None or not is_same or not _has_leaders_history(keeper) or asked_size < 0:
         raise ProofRefusal(ErrorCode.REPLICA_NOT_AVAILABLE, "This replica does not have that tree now.")
-    first, tree_end = tree.first, tree.end
+    first = tree.first
+    tree_end = tree.end
     size = max(min(asked_size, tree.size), tree.first)
     end = yield from tree.end_at(size)
     root = yield from tree.root(size)
@@ -89,7 +92,8 @@ def answer_replica(keeper: TreeKeeper, question: bytes) -> Script[bytes]:
     leaves = [leaf for leaf in leaves if leaf[0] <= up_to]
     hashes = b""
     if leaves:
-        reader, offset = KeptHashReader(tree.layout, kept), max(end[0], hashes_from)
+        reader = KeptHashReader(tree.layout, kept)
+        offset = max(end[0], hashes_from)
         hashes, reached = yield from collect(keeper.log, reader, keeper.codecs, offset, leaves[-1][0])
         leaves = [leaf for leaf in leaves if leaf[0] <= reached]
     if keeper.ready_tree is not tree:
@@ -124,7 +128,8 @@ class TreeCopier:
 
     def work(self, now: Now) -> None:
         """Send the request that is due: for the binary search, for missing leaves, or to compare roots."""
-        keeper, following = self.keeper, self.keeper.partition.following
+        keeper = self.keeper
+        following = self.keeper.partition.following
         tree = keeper.ready_tree
         self._watch_progress(now)
         if tree is None or self._asked is not None or keeper.is_adopting or now.mono < self._ask_at:
@@ -148,7 +153,8 @@ class TreeCopier:
 
     def _watch_progress(self, now: Now) -> None:
         """Report a tree that is stuck although its partition has a leader. Replication then goes on without it."""
-        keeper, partition = self.keeper, self.keeper.partition
+        keeper = self.keeper
+        partition = self.keeper.partition
         tree = keeper.tree
         has_leader = partition.following is None or partition.leader_id != NO_NODE
         end = -1 if tree is None else tree.end
@@ -169,7 +175,8 @@ class TreeCopier:
 
     def _ask_for_leaves(self, tree: HashTree, now: Now) -> None:
         """Ask another replica for the next leaves: the leader first, and the next replica after each failure."""
-        keeper, image = self.keeper, self.brokers.image
+        keeper = self.keeper
+        image = self.brokers.image
         self._search = None
         topic = image.topic_by_id(keeper.partition.topic_id)
         replicas = () if topic is None else topic.partitions[keeper.partition.index].replicas
@@ -217,7 +224,8 @@ class TreeCopier:
 
     def _take(self, tree: HashTree, asked_size: int, node_id: int, data: bytes) -> Script[bool]:
         """Act on an answer, and return whether it was of use."""
-        keeper, answer = self.keeper, _answer_in(data)
+        keeper = self.keeper
+        answer = _answer_in(data)
         if keeper.ready_tree is not tree or answer.size < tree.first:
             return False
         if answer.size > asked_size:  # the other replica no longer has its tree at the requested size
@@ -245,7 +253,8 @@ class TreeCopier:
 
         Return whether there was anything to give.
         """
-        keeper, base = self.keeper, None
+        keeper = self.keeper
+        base = None
         if answer.size > asked_size:
             base = HashTree(
                 tree.layout, answer.size, edge_in(answer.edge, answer.size), answer.size, answer.end[0]
@@ -301,7 +310,9 @@ def _answer_in(data: bytes) -> _Answer:
     except error:
         raise CorruptRecord(0, "the other replica has not answered") from None
     rest = data[_ANSWER.size :]
-    edge, leaves, hashes = rest[:edge_bytes], rest[edge_bytes:][:leaf_bytes], rest[edge_bytes + leaf_bytes :]
+    edge = rest[:edge_bytes]
+    leaves = rest[edge_bytes:][:leaf_bytes]
+    hashes = rest[edge_bytes + leaf_bytes :]
     if len(leaves) % ENTRY.size or len(hashes) % KEPT.size:
         raise CorruptRecord(0, "the other replica's answer is cut off")
     return _Answer(first, tree_end, size, (end, epoch), root, edge, leaves, hashes)

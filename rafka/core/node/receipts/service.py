@@ -122,7 +122,8 @@ class ReceiptService:
         """
         image = self._node.image
         for topic, index in image.changes.led:
-            state, partition = topic.partitions[index], self._node.partitions.find(topic.name, index)
+            state = topic.partitions[index]
+            partition = self._node.partitions.find(topic.name, index)
             is_unclean = (state.leader, state.leader_recovery_state) == (image.node_id, RECOVERING)
             if not is_unclean or partition is None or not partition.log.config.receipts:
                 continue
@@ -217,8 +218,10 @@ class ReceiptService:
             raise ProofRefusal(ErrorCode.INVALID_REQUEST, "A request for a document names one partition.")
         if body.proof_kind == ProofKind.CONSISTENCY and body.proof_from_size < 0:
             raise ProofRefusal(ErrorCode.INVALID_REQUEST, "A consistency proof needs the earlier size.")
-        name, (index,) = body.topics[0].name, body.topics[0].partition_indexes
-        topic, partition = self._node.image.topic(name), self._node.partitions.find(name, index)
+        name = body.topics[0].name
+        (index,) = body.topics[0].partition_indexes
+        topic = self._node.image.topic(name)
+        partition = self._node.partitions.find(name, index)
         if topic is None or not 0 <= index < len(topic.partitions):
             raise ProofRefusal(ErrorCode.UNKNOWN_TOPIC_OR_PARTITION, "There is no such topic or partition.")
         if not has_receipts(self._node.image, name):
@@ -233,12 +236,16 @@ class ReceiptService:
 
     def _reply(self, event: Requested, result: ProofDocument | bytes | RafkaError) -> None:
         assert isinstance(event.body, DescribeProducersRequest)
-        code, message, proof = ErrorCode.NONE, None, b""
+        code = ErrorCode.NONE
+        message = None
+        proof = b""
         if isinstance(result, ProofRefusal):
-            code, message = result.code, str(result)
+            code = result.code
+            message = str(result)
         elif isinstance(result, RafkaError):
             self._node.out.note("error", "hash tree unreadable", reason=str(result))
-            code, message = ErrorCode.KAFKA_STORAGE_ERROR, "The broker cannot read the partition's tree."
+            code = ErrorCode.KAFKA_STORAGE_ERROR
+            message = "The broker cannot read the partition's tree."
         elif isinstance(result, bytes):
             proof = result
         else:
@@ -263,7 +270,8 @@ class ReceiptService:
         """Hold a DeleteRecords back until the trees have saved the leaves of its records. Return whether it is
         held.
         """
-        offsets, topics = [], []
+        offsets = []
+        topics = []
         for topic in body.topics:
             topics.append(replaced(topic, partitions=list(topic.partitions)))
             for index, deletion in enumerate(topic.partitions):
@@ -289,7 +297,8 @@ class ReceiptService:
 
     def _tree_of(self, partition: Partition) -> ReplicaTree | None:
         """Return a replica's tree, with the image's start; None while its log opens or its work is paused."""
-        node, tree = self._node, self.trees.get(partition)
+        node = self._node
+        tree = self.trees.get(partition)
         if tree is None:
             is_stopped = self._is_abandoned or node.supervisor.is_paused("receipts", partition)
             if is_stopped or node.is_opening(partition):
@@ -299,7 +308,8 @@ class ReceiptService:
             tree = self.trees[partition] = ReplicaTree(keeper, TreeCopier(keeper, node.brokers), prover)
         topic = node.image.topic_by_id(partition.topic_id)
         tree.keeper.follow(None if topic is None else tree_start(node.image, topic.name, partition.index))
-        if (election := self._elected.pop(partition, None)) and tree.keeper.start is not None:
+        election = self._elected.pop(partition, None)
+        if election and tree.keeper.start is not None:
             tree.keeper.remember(election)
         return tree
 
@@ -377,7 +387,8 @@ class ReceiptService:
         node = self._node
         if node.is_stopping:
             return
-        waiting, self._waiting = self._waiting, {}
+        waiting = self._waiting
+        self._waiting = {}
         for tree in waiting.values():
             self._work(tree, now, may_grow=False)
         if (
@@ -385,7 +396,8 @@ class ReceiptService:
             or self._publisher.key is None
         ):
             self._publisher.work((replica_tree.keeper for replica_tree in self.trees.values()), now)
-        deletions, self._deletions = self._deletions, []
+        deletions = self._deletions
+        self._deletions = []
         for deletion in deletions:
             unsaved = [target for target in deletion.offsets if target[0].log.removable_offset < target[1]]
             if not unsaved or now.mono >= deletion.deadline:
@@ -393,7 +405,8 @@ class ReceiptService:
                 continue
             self._deletions.append(deletion)
             for partition, offset in unsaved:
-                if (held := self.trees.get(partition)) is not None:
+                held = self.trees.get(partition)
+                if held is not None:
                     held.keeper.save_until = max(held.keeper.save_until, offset)
                     self._work(held, now, may_grow=True)
             node.out.alarms.set(self._poll, MonoNs(now.mono + WAITING_NS))

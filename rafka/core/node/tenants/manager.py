@@ -29,9 +29,14 @@ class TenantManager:
     """The tenants of one node."""
 
     def __init__(self, node: NodeContext) -> None:
-        router, coordinators = node.router, node.coordinators
-        stages, image, settings = router.stages, node.image, node.settings
-        self._out, self._image, self._router = stages.out, image, router
+        router = node.router
+        coordinators = node.coordinators
+        stages = router.stages
+        image = node.image
+        settings = node.settings
+        self._out = stages.out
+        self._image = image
+        self._router = router
         self._is_broker = "broker" in settings.membership.roles
         self._published: TenantsImage | None = None
         self.meter = UsageMeter(coordinators)

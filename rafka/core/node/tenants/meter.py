@@ -101,7 +101,8 @@ class UsageMeter:
     def tenants_changed(self, now: Now) -> list[TenantAccount]:
         """Keep one account for each tenant of the image, and return those of deleted tenants."""
         traffic = self.coordinators.partitions.tenant_traffic
-        before, self.accounts = self.accounts, {}
+        before = self.accounts
+        self.accounts = {}
         for prefix, tenant in self.coordinators.image.tenants.by_prefix.items():
             account = before.pop(prefix, None)
             if account is None:
@@ -129,7 +130,8 @@ class UsageMeter:
                 usage[PARTITIONS] += 1
                 usage[STORAGE] += _stored_bytes(partition.log)
         for group_id in group_ids(self.coordinators):
-            if (usage := usage_by_prefix.get(prefix_of(group_id))) is not None:
+            usage = usage_by_prefix.get(prefix_of(group_id))
+            if usage is not None:
                 usage[LINEAGE_GROUPS if group_id.endswith(LINEAGE_SUFFIX) else GROUPS] += 1
         return usage_by_prefix
 
@@ -145,7 +147,8 @@ class UsageMeter:
         partitions = self.coordinators.partitions
         partition = (partitions.by_name(topic) or partitions.by_id(topic_id) or {}).get(index)
         if partition is not None:
-            partition_key, count = (partition.topic_id, index), partition.log.segment_count
+            partition_key = (partition.topic_id, index)
+            count = partition.log.segment_count
             account.held[STORAGE] += SEGMENT_BYTES_LEAST * max(
                 0, count - account.segments.get(partition_key, count)
             )
@@ -185,7 +188,8 @@ class UsageMeter:
 
 def _stored_bytes(log: Log) -> int:
     """A record that is both on the disk and in the object store counts once."""
-    closed, remote = log.summaries()[:-1], log.remote
+    closed = log.summaries()[:-1]
+    remote = log.remote
     size_bytes = log.size_bytes if remote is None else remote.extents.size_bytes + remote.local_only_bytes
     return size_bytes + sum(max(0, SEGMENT_BYTES_LEAST - segment.size_bytes) for segment in closed)
 

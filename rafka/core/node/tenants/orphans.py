@@ -31,17 +31,20 @@ class OrphanCleaner:
 
     def tick(self, now: Now) -> None:
         """Search when it is due, and at every tick while there are orphans."""
-        coordinators, tenants = self.coordinators, self.coordinators.image.tenants
+        coordinators = self.coordinators
+        tenants = self.coordinators.image.tenants
         # Ids count up from 1, so if there are as many tenants as the last id, none has ever been deleted.
         if now.mono < self.due_ns or self._is_deleting or len(tenants.by_name) == tenants.last_id:
             return
         self.due_ns = now.mono + SEARCH_INTERVAL_NS
         if groups := list(islice(filter(tenants.is_orphan, group_ids(coordinators)), GROUPS_MAX)):
-            self.due_ns, self._is_deleting = 0, True
+            self.due_ns = 0
+            self._is_deleting = True
             coordinators.brokers.send(
                 self, coordinators.image.node_id, DeleteGroupsRequest(groups_names=groups)
             )
-        if (transactions := coordinators.find(TRANSACTION_STATE)) is not None:
+        transactions = coordinators.find(TRANSACTION_STATE)
+        if transactions is not None:
             for index, shard in list(transactions.shards.items()):
                 if keys := list(filter(tenants.is_orphan, shard.states)):
                     self.due_ns = 0

@@ -82,7 +82,8 @@ class ChunkCache:
 
         `is_live` says whether the extent is still part of the log. If it is not, a missing object is not reported.
         """
-        if (cached := self.index(log, extent)) is not None:
+        cached = self.index(log, extent)
+        if cached is not None:
             return cached
         log.traffic.store_reads += 1
         data = yield from self.read(
@@ -99,7 +100,8 @@ class ChunkCache:
         self, log: Log, extent: Extent, loaded: LoadedIndex, number: int, is_live: Callable[[], bool]
     ) -> Script[RemoteChunk | ErrorCode]:
         """Return a chunk of an extent, from the cache or the store. `is_live` is as in `load_index`."""
-        if (cached := self.chunk(log, extent, number)) is not None:
+        cached = self.chunk(log, extent, number)
+        if cached is not None:
             return cached
         log.traffic.store_reads += 1
         data = yield from self.read(extent, loaded.index.range_of(number), is_live)
@@ -199,7 +201,8 @@ def _divided(log: Log, stored: bytes, aborted: AbortIndex, *, is_foreign: bool) 
     is_filtered = erasures is not None and not erasures.is_stored(log.identity[1])
     while position < len(view):
         header = Header(view, position)
-        end, cost_ns = position + header.size_bytes, BATCH_NS
+        end = position + header.size_bytes
+        cost_ns = BATCH_NS
         may_be_erased = is_filtered and is_covered(log, header)
         # The batch may be empty, or a marker that only Rafka knows. Consumers' fetches must leave such batches out.
         if may_be_erased or header.count <= header.last_offset_delta or header.resets_producers:

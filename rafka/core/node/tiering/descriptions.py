@@ -81,12 +81,14 @@ class StorageDescriber:
 
     def _begin(self, now: Now) -> None:
         if self._waiting and not self._served:
-            self._served, self._waiting = self._waiting, []
+            self._served = self._waiting
+            self._waiting = []
             is_needed = self._tiering is not None or not all(map(_wants_only_tiered, self._served))
             self._sweep.begin(self._node.partitions if is_needed else (), now)
 
     def _visit(self, partition: Partition, now: Now) -> int:
-        log, tiering = partition.log, self._tiering
+        log = partition.log
+        tiering = self._tiering
         row = self._topics.get(partition.topic_id)
         if row is None:
             origin = fork_origin(self._node.image, partition.topic)
@@ -120,7 +122,8 @@ class StorageDescriber:
         return "" if tiering is None else tiering.store_check.problem or tiering.collector.problem
 
     def _answer(self, now: Now) -> None:
-        out, tiering = self._node.out, self._tiering
+        out = self._node.out
+        tiering = self._tiering
         shard = None if tiering is None else tiering.collector.shard
         for event in self._served:
             response = DescribeStorageResponse(
@@ -137,7 +140,8 @@ class StorageDescriber:
                 ],
             )
             out.effects.append(Reply(event.conn, event.correlation, response))
-        self._served, self._topics = [], {}
+        self._served = []
+        self._topics = {}
         if self._waiting:
             out.alarms.set(self._begin, MonoNs(0))
 
@@ -172,7 +176,8 @@ def _add_remote(row: DescribedStorageTopic, archiver: "Archiver", now: Now) -> N
         row.unlisted_partitions += 1
         row.unlisted_ms = max(row.unlisted_ms, (now.mono - archiver.began_at) // 1_000_000)
         return
-    lag, extents = archiver.lag(now.wall), archiver.extents
+    lag = archiver.lag(now.wall)
+    extents = archiver.extents
     row.inherited_bytes += extents.size_bytes - extents.bytes_by_uploader.get(row.topic_id, 0)
     row.stored_bytes += extents.size_bytes
     row.stored_objects += len(extents)

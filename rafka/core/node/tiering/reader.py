@@ -126,7 +126,8 @@ class RemoteReader:
 
     def _cached(self, offset: int) -> tuple[RemoteChunk | None, int]:
         """Return the chunk of an offset if it is in memory, and the key of its load."""
-        log, extent = self.partition.log, self.extents.after(offset)
+        log = self.partition.log
+        extent = self.extents.after(offset)
         # No extent has the offset, but the local log starts after it: an unclean election has lost it.
         if extent is None:
             end = min(log.log_start_offset, offset + _GAP_MAX)
@@ -152,7 +153,8 @@ class RemoteReader:
 
     def _load_once(self, offset: int, end: int) -> Script[RemoteChunk | LoadedIndex | ErrorCode | None]:
         """Load only the index if it is unknown, since that tells which loads are for the same chunk."""
-        log, extent = self.partition.log, self.extents.after(offset)
+        log = self.partition.log
+        extent = self.extents.after(offset)
         if extent is not None and self.cache.index(log, extent) is None and end == extent.end_offset:
             return (yield from self._index(extent))
         return (yield from self.chunk_at(offset))
@@ -227,7 +229,8 @@ class RemoteReader:
         best = None
         for extent in self._between(0, end):
             if extent.max_timestamp > above and extent not in tried:
-                best, above = extent, extent.max_timestamp
+                best = extent
+                above = extent.max_timestamp
             yield 5 * BATCH_NS
         return best
 

@@ -49,7 +49,8 @@ class TieringService:
     """A node's part in tiered storage. It is created with the first tiered topic, or with `__remote_extents`."""
 
     def __init__(self, node: NodeContext, routes: ExtentRoutes) -> None:
-        settings, out = node.settings, node.out
+        settings = node.settings
+        out = node.out
         self._node = node
         self._has_store = STORE_URL in settings.given
         self._interval_ns = settings.number(TASK_INTERVAL) * MS
@@ -147,7 +148,8 @@ class TieringService:
 
     def _changes_visited(self, now: Now) -> None:
         if self._changed and self._changes.is_idle:
-            changed, self._changed = self._changed, {}
+            changed = self._changed
+            self._changed = {}
             self._changes.begin(changed, now)
 
     def _check(self, now: Now) -> None:
@@ -155,7 +157,8 @@ class TieringService:
             return
         self.collector.check(now)
         # A restored cluster may still read objects of the backup that it came from, which must then keep them.
-        if (shard := self.collector.shard) is not None and (source := lender_of(self._node.image)):
+        shard = self.collector.shard
+        if shard is not None and (source := lender_of(self._node.image)):
             self._pin = self._pin or Pin(self._node.out, source, self.collector.interval_ns)
             self._pin.check(shard, now)
         tiered = (
@@ -173,7 +176,8 @@ class TieringService:
         if archiver is not None and not self._is_current(archiver):
             self.archivers.pop(partition).close(now)
             archiver = None
-        node, log = self._node, partition.log
+        node = self._node
+        log = partition.log
         is_served = (
             self._is_serving and node.partitions.of_log(log) is partition and not node.is_opening(partition)
         )

@@ -51,7 +51,8 @@ class TransactionalWrites:
     def produce(self, portion: Portion, now: Now) -> None:
         """Serve the validated batches of a Produce that has a transactional id."""
         head = portion.produce.head
-        producer, partitions = ProducerIdAndEpoch(-1, -1), []
+        producer = ProducerIdAndEpoch(-1, -1)
+        partitions = []
         for _, partition, header in _transactional_parts(portion):
             producer = ProducerIdAndEpoch(header.producer_id, header.producer_epoch)
             partitions.append(partition)
@@ -63,9 +64,11 @@ class TransactionalWrites:
 
     def commit_offsets(self, event: Requested, client: ClientIdentity, now: Now) -> None:
         """Serve a TxnOffsetCommit."""
-        request, coordinators = event.body, self._coordinators
+        request = event.body
+        coordinators = self._coordinators
         assert isinstance(request, TxnOffsetCommitRequest)
-        topic, partition = coordinators.image.topic(OFFSETS_TOPIC), None
+        topic = coordinators.image.topic(OFFSETS_TOPIC)
+        partition = None
         if topic is not None and topic.partitions and request.group_id and self._names_a_partition(event):
             partition = coordinators.partitions.find(
                 OFFSETS_TOPIC, partition_for(request.group_id, len(topic.partitions))
@@ -157,7 +160,8 @@ class _WaitingCommit:
     authorization: "AuthorizationStage | None"
 
     def verified(self, errors: Mapping[Partition, ErrorCode], now: Now) -> None:
-        groups, code = self.coordinators.find(OFFSETS_TOPIC), errors.get(self.partition)
+        groups = self.coordinators.find(OFFSETS_TOPIC)
+        code = errors.get(self.partition)
         assert groups is not None
         if self.coordinators.partitions.of_log(self.partition.log) is None:
             groups.refuse(self.event, ErrorCode.NOT_COORDINATOR)

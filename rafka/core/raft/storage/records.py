@@ -86,7 +86,8 @@ def _own_bytes(batch: RaftBatch, wall_ms: int) -> bytearray:
 
 def decoded(view: Buffer, header: Header) -> RaftBatch:
     """Decode a validated batch. Raises CorruptRecord for a malformed control record."""
-    kind, content = DATA, None
+    kind = DATA
+    content = None
     if header.is_control:
         kind, content = _read_control(view)
     elif header.size_bytes == _NO_OP_BATCH_BYTES and records_of(view)[0].value == NO_OP_VALUE:
@@ -206,7 +207,8 @@ class SnapshotBuilder:
     """Encodes a snapshot whose data records arrive a few at a time."""
 
     def __init__(self, epoch: int, voters: VoterSet, *, contained_ms: int, wall_ms: int) -> None:
-        self._epoch, self._wall_ms = epoch, wall_ms
+        self._epoch = epoch
+        self._wall_ms = wall_ms
         self._batches: list[bytearray] = []
         self._offset = 0
         self._pending: list[Record] = []
@@ -239,7 +241,8 @@ class SnapshotBuilder:
     def _end_data_batch(self) -> None:
         if self._pending:
             self._add_batch(self._pending, is_control=False)
-            self._pending, self._pending_bytes = [], 0
+            self._pending = []
+            self._pending_bytes = 0
 
     def _add_batch(self, records: list[Record], *, is_control: bool) -> None:
         self._batches.append(

@@ -49,9 +49,12 @@ def transact(
         if not granted or granted.error_code:
             continue
         producer = {"producer_id": granted.producer_id, "producer_epoch": granted.producer_epoch}
-        transaction, sequences, is_whole = SparseTransaction(), Counter[str](), True
+        transaction = SparseTransaction()
+        sequences = Counter[str]()
+        is_whole = True
         for _ in range(chance.one_of(1, 2, 4)):
-            topic, pairs = chance.one_of(*SPARSE_TOPICS), _keyed_names(shared, name, chance)
+            topic = chance.one_of(*SPARSE_TOPICS)
+            pairs = _keyed_names(shared, name, chance)
             oracle.sends(transaction, [record_name for _, record_name in pairs])
             records = [Record(key, record_name.encode()) for key, record_name in pairs]
             fields: dict[str, Any] = producer | {"base_sequence": sequences[topic], "transactional": True}
@@ -79,10 +82,12 @@ def transact(
 
 def update(oracle: SparseOracle, actor: NativeActor) -> User:
     """Append records with keys, some with their receipt, which the client verifies."""
-    shared, chance = actor.shared, actor.chance
+    shared = actor.shared
+    chance = actor.chance
     while not shared.is_over:
         yield Wait(chance.below(100) + shared.rest_ms)
-        topic, pairs = chance.one_of(*SPARSE_TOPICS), _keyed_names(shared, actor.name, chance)
+        topic = chance.one_of(*SPARSE_TOPICS)
+        pairs = _keyed_names(shared, actor.name, chance)
         records = [NewRecord(name, key) for key, name in pairs]
         wants_receipt = topic == COMPACTED and chance.happens(0.3)
         try:

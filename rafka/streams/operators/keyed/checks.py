@@ -46,7 +46,8 @@ def checked_spelling(spell: Callable[[Any], bytes]) -> Callable[[Any], bytes]:
     spellings: dict[Any, bytes] = {}
 
     def checked(key: Any) -> bytes:
-        written, kind = spell(key), type(key)
+        written = spell(key)
+        kind = type(key)
         if kind is Windowed or len(written) > SPELLED_KEY_BYTES:
             return written
         if kind is not str and isinstance(key, Enum):
@@ -102,7 +103,8 @@ class _Source:
     """What `PlacementCheck` knows about one source topic."""
 
     def __init__(self, key: Serde[Any], topic: str) -> None:
-        self.key, self.encode = key, key.encoder(topic, "key")
+        self.key = key
+        self.encode = key.encoder(topic, "key")
         self.peers: set[str] = set()
         """The topics whose records meet this topic's by key."""
         self.store = ""
@@ -146,7 +148,8 @@ class PlacementCheck:
         partitions: Mapping[str, int],
         stores: Mapping[str, ByteStore],
     ) -> None:
-        self._partition, self._partitions = partition, partitions
+        self._partition = partition
+        self._partitions = partitions
         self._sources: dict[str, _Source] = {}
         self._samplers: dict[str, _Sampler] = defaultdict(_Sampler)
         self._field_orders = FieldOrderCheck(self._is_placed)
@@ -156,7 +159,8 @@ class PlacementCheck:
             readers = _readers_above(operation)
             needs_keys = operation.kind not in ("process", "map_async")  # these may not care for keys
             for reader in readers:
-                intake, topic = reader.intake, topics[reader]
+                intake = reader.intake
+                topic = topics[reader]
                 if needs_keys and intake and intake.is_placed_as_json and partitions.get(topic, 1) > 1:
                     # The order in a repartition topic is not stored, since a new version of the topology may mend it.
                     store = stores[name] if operation.store and reader.topic else None

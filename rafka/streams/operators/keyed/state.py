@@ -63,7 +63,10 @@ class KeyedState(MutableMapping[Any, Any]):
         them.
         """
         self._assigned: set[bytes] = set()
-        self._store, self._timers, self._ttl, self._is_ordered = store, timers, ttl, is_ordered
+        self._store = store
+        self._timers = timers
+        self._ttl = ttl
+        self._is_ordered = is_ordered
         self._saves_in_place = saves_in_place
         self._count: int | None = None
         """The number of rows. It is tracked only once it has been asked for."""
@@ -100,7 +103,8 @@ class KeyedState(MutableMapping[Any, Any]):
         return self._store.has(pack_key(key))
 
     def __setitem__(self, key: Any, value: Any) -> None:
-        packed, is_changeable = pack_key(key), type(value) not in IMMUTABLE and self._saves_in_place
+        packed = pack_key(key)
+        is_changeable = type(value) not in IMMUTABLE and self._saves_in_place
         if is_changeable and packed in self.lent:
             self._assigned.add(packed)  # `save` packs it once
         else:
@@ -175,7 +179,8 @@ class KeyedState(MutableMapping[Any, Any]):
             # range ends at the first byte string that does not begin with this stem.
             stem = _INDEX + _sortable(prefix)[:-2]
             above = stem.rstrip(b"\xff")
-            first, last = max(first, stem), min(last, above[:-1] + bytes([above[-1] + 1]))
+            first = max(first, stem)
+            last = min(last, above[:-1] + bytes([above[-1] + 1]))
         keys = (unpack_key(packed) for _, packed in entries(self._store.raw, first, last))
         return ((key, self[key]) for key in keys if key in self)
 

@@ -12,7 +12,9 @@ from rafka.streams.operators.state import END_OF_TIME, stamp
 from rafka.streams.stores import ByteStore
 
 NAME_BYTES: Final = 200
-_TIMES, _AGENDA, _EXPIRY = b"t", b"T", b"\xff"
+_TIMES = b"t"
+_AGENDA = b"T"
+_EXPIRY = b"\xff"
 _AGENDA_END: Final = _AGENDA + stamp(END_OF_TIME)
 
 
@@ -38,7 +40,8 @@ class KeyTimers:
 
     def set(self, key: bytes, name: str, time: int | None) -> None:
         """Give a timer another time. None cancels it."""
-        item, old_time = _item(key, name), self.time_of(key, name)
+        item = _item(key, name)
+        old_time = self.time_of(key, name)
         if time == old_time:
             return
         if old_time is not None:
@@ -69,7 +72,8 @@ class KeyTimers:
         if store_key >= bound:
             return None
         self._store.delete(store_key)
-        due, item = int.from_bytes(store_key[1:9]), store_key[9:]
+        due = int.from_bytes(store_key[1:9])
+        item = store_key[9:]
         if item[:1] == _EXPIRY:
             return due, item[1:], None
         self._store.delete(_TIMES + item)

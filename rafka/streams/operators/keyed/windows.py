@@ -23,12 +23,15 @@ def _folding(windows: Windows, fold: Fold, wiring: Wiring) -> Callable[[Any, int
     """Return a function that adds a value to a key's window. It takes the key, the window's start, the value and
     its time.
     """
-    store, clock, update = wiring.store, wiring.clock, wiring.forward
+    store = wiring.store
+    clock = wiring.clock
+    update = wiring.forward
     open_from = store.number(OPEN_FROM, 0)
 
     def close(now: int) -> None:
         nonlocal open_from
-        if (bound := windows.first_after(now - windows.grace)) > open_from:
+        bound = windows.first_after(now - windows.grace)
+        if bound > open_from:
             close_between(wiring, open_from, bound, windows.kept)
             open_from = bound
         clock.due = windows.end_of(open_from) + windows.grace
@@ -77,7 +80,10 @@ def by_count(windows: Windows, fold: Fold, wiring: Wiring) -> list[Push]:
     """Fold every `size` records of a key. The key's row holds the number of its records, and the open window's
     result.
     """
-    store, update, final, size = wiring.store, wiring.forward, wiring.outputs.get("final"), windows.size
+    store = wiring.store
+    update = wiring.forward
+    final = wiring.outputs.get("final")
+    size = windows.size
 
     def push(key: Any, value: Any, time: int) -> None:
         if key is None or value is None:
@@ -86,8 +92,10 @@ def by_count(windows: Windows, fold: Fold, wiring: Wiring) -> list[Push]:
         packed = pack_key(key)
         (seen, previous), latest = store.get(packed) or ((0, None), time)
         result = checked(fold.first(value) if previous is None else fold.add(previous, value))
-        start, is_full = seen - seen % size, (seen + 1) % size == 0
-        window, time = Windowed(key, start, start + size), time if previous is None else max(time, latest)
+        start = seen - seen % size
+        is_full = (seen + 1) % size == 0
+        window = Windowed(key, start, start + size)
+        time = time if previous is None else max(time, latest)
         store.put(packed, [seen + 1, None if is_full else result], time)
         update(window, detached(result) if is_full and final else result, time)
         if is_full and final:

@@ -52,7 +52,8 @@ def _record(context: TaskContext, key: Any, value: Any, time: int) -> StreamReco
 
 def keep_records(test: _OfRecord, wiring: Wiring) -> list[Push]:
     """Forward the records that pass."""
-    context, forward = wiring.context, wiring.forward
+    context = wiring.context
+    forward = wiring.forward
 
     def push(key: Any, value: Any, time: int) -> None:
         if test(_record(context, key, value, time)):
@@ -63,7 +64,8 @@ def keep_records(test: _OfRecord, wiring: Wiring) -> list[Push]:
 
 def map_records(change: _OfRecord, wiring: Wiring) -> list[Push]:
     """Replace each value."""
-    context, forward = wiring.context, wiring.forward
+    context = wiring.context
+    forward = wiring.forward
     return [lambda key, value, time: forward(key, change(_record(context, key, value, time)), time)]
 
 
@@ -102,7 +104,8 @@ def constant_headers(given: GivenHeaders) -> _OfRecord:
 
 def set_headers(headers_of: _OfRecord, wiring: Wiring) -> list[Push]:
     """Change the headers for the steps below, and for no other branch."""
-    context, forward = wiring.context, wiring.forward
+    context = wiring.context
+    forward = wiring.forward
 
     def push(key: Any, value: Any, time: int) -> None:
         input_headers = context.headers
@@ -115,7 +118,8 @@ def set_headers(headers_of: _OfRecord, wiring: Wiring) -> list[Push]:
 
 def set_time(time_of: _OfRecord, wiring: Wiring) -> list[Push]:
     """Replace each time."""
-    context, forward = wiring.context, wiring.forward
+    context = wiring.context
+    forward = wiring.forward
     return [
         lambda key, value, time: forward(
             key, value, milliseconds(time_of(_record(context, key, value, time)))
@@ -142,7 +146,8 @@ def show(label: str, key: Any, value: Any) -> None:
 
 def route(topic_of: _OfRecord, topics: Sequence[str], wiring: Wiring) -> list[Push]:
     """Forward each record to the port that is named after its topic, or to none."""
-    context, ports = wiring.context, wiring.outputs
+    context = wiring.context
+    ports = wiring.outputs
 
     def push(key: Any, value: Any, time: int) -> None:
         topic = topic_of(_record(context, key, value, time))

@@ -34,7 +34,9 @@ class TaskAlignment:
     """Decides which of an instance's tasks pause, and fetches the positions of other instances' tasks for that."""
 
     def __init__(self, group: CoordinatorClient, scripts: ScriptRunner, settings: StreamsSettings) -> None:
-        self._group, self._scripts, self._settings = group, scripts, settings
+        self._group = group
+        self._scripts = scripts
+        self._settings = settings
         self._paces: dict[TaskId, tuple[TaskPace, int]] = {}
         """The last pace that each task of another instance has committed, and the local time at which it was first
         seen.
@@ -86,7 +88,8 @@ class TaskAlignment:
             steps = self._group.once(lambda: committed_offsets(self._group, wanted, require_stable=False))
             limit_ms = self._settings.transaction_timeout_ms
             self._asking = self._scripts.run(steps, now, "asking how far other tasks are", limit_ms)
-            self._asked, self._asked_at = wanted, now_ms
+            self._asked = wanted
+            self._asked_at = now_ms
 
     def _places(self, subtopology: SubtopologyPlan, tasks: Sequence[TaskId]) -> dict[TopicPartition, TaskId]:
         """Return an input partition for each task. The input with most partitions is used, as it has one for every
@@ -107,8 +110,10 @@ class TaskAlignment:
     def _take_answer(self, now_ms: int) -> None:
         if self._asking is None or not self._asking.is_done:
             return
-        asking, self._asking = self._asking, None
+        asking = self._asking
+        self._asking = None
         for partition, committed in asking.result().items() if asking.error is None else ():
-            task, pace = self._asked[partition], committed.progress.pace
+            task = self._asked[partition]
+            pace = committed.progress.pace
             if pace is not None and pace != self._paces.get(task, (None,))[0]:
                 self._paces[task] = pace, now_ms

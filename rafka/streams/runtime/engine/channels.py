@@ -103,7 +103,8 @@ class InputChannel:
 
     def note_activity(self, at: int) -> None:
         """Record that the channel was active at a local time, which ends its idleness."""
-        self.active_at, self.floor = at, NO_TIME
+        self.active_at = at
+        self.floor = NO_TIME
         self._idle_marks.clear()
 
     def hear(self, run: ChannelRun, idle_ms: int) -> None:
@@ -116,7 +117,8 @@ class InputChannel:
         self.hold = mark.time if mark.is_held and self.is_held else None
         if self._last_mark is run:
             return
-        previous, self._last_mark = self._last_mark, run
+        previous = self._last_mark
+        self._last_mark = run
         if mark.is_active:
             self.note_activity(run.arrival.at)
         if previous is None:
@@ -155,9 +157,12 @@ class FeedChannels:
         `rank` is the partition's index among the task's inputs. `clock` returns a record's event time; None means
         its timestamp. `done` is what `progress` returned for the task's previous owner.
         """
-        self.feed, self.topic, self.is_marked = feed, feed.place.topic, is_marked
+        self.feed = feed
+        self.topic = feed.place.topic
+        self.is_marked = is_marked
         self.clock = clock or itemgetter(TIME)
-        self._rank, self._is_held = rank, is_held
+        self._rank = rank
+        self._is_held = is_held
         self._top = NO_TIME
         """The highest event time that was read from the partition."""
         untagged = InputChannel(

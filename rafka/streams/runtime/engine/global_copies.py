@@ -44,8 +44,12 @@ class GlobalCopies:
         codecs: Codecs,
         drops: DropLog,
     ) -> None:
-        self._sources, self._drops = plan.global_tables, drops
-        self._group, self._scripts, self._storage, self._codecs = group, scripts, storage, codecs
+        self._sources = plan.global_tables
+        self._drops = drops
+        self._group = group
+        self._scripts = scripts
+        self._storage = storage
+        self._codecs = codecs
         self._opening: Pending[TablesOpening] | None = None
         self._copies: list[StoreRestoration] = []
         self.stores: dict[str, ByteStore] = {}
@@ -70,7 +74,9 @@ class GlobalCopies:
         """Write what was read and drop the feeds. The next `advance` opens the copies again."""
         for copy in self._copies:
             copy.write()
-        self._copies, self.stores, self.is_loaded = [], {}, False
+        self._copies = []
+        self.stores = {}
+        self.is_loaded = False
 
     def advance(self, budget: int, gathered_bytes: int, now: Now) -> bool:
         """Read about `budget` records, and return whether there were any.
@@ -86,7 +92,8 @@ class GlobalCopies:
                 )
             if not self._opening.is_done:
                 return False
-            opening, self._opening = self._opening, None
+            opening = self._opening
+            self._opening = None
             self._open(opening.result(), now.wall)
         remaining = budget
         for copy in self._copies:
@@ -100,7 +107,8 @@ class GlobalCopies:
         return remaining < budget
 
     def _entries(self, partition: TopicPartition, rows: Sequence[RecordRow]) -> dict[bytes, bytes | None]:
-        source, left_out = self._sources[partition.topic], list[Sequence[Any]]()
+        source = self._sources[partition.topic]
+        left_out = list[Sequence[Any]]()
         changes = changes_of(source, rows, left_out)
         if left_out:
             report = DropReport(f"at offset {left_out[0][OFFSET]}", len(left_out))
@@ -119,14 +127,17 @@ class GlobalCopies:
     def _open(self, opening: TablesOpening, wall_ms: int) -> None:
         storage = self._storage
         for partition, extent in opening.extents.items():
-            source, checkpoint = self._sources[partition.topic], storage.checkpoints.get(partition)
+            source = self._sources[partition.topic]
+            checkpoint = storage.checkpoints.get(partition)
             if checkpoint is not None:
                 checkpoint = resumed_checkpoint(checkpoint, opening.copies.get(partition), extent, wall_ms)
             if checkpoint is not None and storage.get(partition, _FORMAT) == source.key.name.encode():
-                position, leader_epoch = checkpoint.offset, checkpoint.leader_epoch
+                position = checkpoint.offset
+                leader_epoch = checkpoint.leader_epoch
             else:
                 storage.drop(partition)
-                position, leader_epoch = extent.start, -1
+                position = extent.start
+                leader_epoch = -1
             feed = PartitionFeed(partition, extent.topic_id, position, extent.end, self._codecs, leader_epoch)
             self._copies.append(
                 StoreRestoration(storage, feed, extent.end, wall_ms, partial(self._entries, partition))

@@ -82,7 +82,9 @@ class InputLane:
         """The task's other lanes."""
         self.awaited: InputChannel | None = None
         """The empty channel that a buffered record is waiting for, if any."""
-        self._task, self._idle_ms, self._is_alone = task, idle_ms, is_alone
+        self._task = task
+        self._idle_ms = idle_ms
+        self._is_alone = is_alone
         self._holds: dict[str, int | None] = {}
         """The hold that the task was last told for each input topic. See `TimeHeld`."""
         self._is_plain = is_alone and len(inputs) == 1 and len(inputs[0].channels) == 1
@@ -104,7 +106,8 @@ class InputLane:
         With `is_free`, all lanes are idle, and the operators may advance without limit until a lane has input
         again.
         """
-        self._lifted, self.is_free = max(self._lifted, time), is_free
+        self._lifted = max(self._lifted, time)
+        self.is_free = is_free
         self._tell_holds()
 
     def process(self, budget: int, wall_ms: int) -> int:
@@ -183,7 +186,8 @@ class InputLane:
         """
         empty = [channel for channel in self.channels if not channel.runs]
         limits: dict[int, tuple[_Place, InputChannel | None]] = {}
-        stop, blocking = _LAST, None
+        stop = _LAST
+        blocking = None
         for channel in sorted(heads, key=_next_place, reverse=True):
             run = channel.runs[0]
             if run.arrival.at not in limits:
@@ -200,7 +204,8 @@ class InputLane:
 
         `arrived` is the local time at which those records arrived. Idleness is counted from then.
         """
-        limit, blocking = _LAST, None
+        limit = _LAST
+        blocking = None
         for channel in empty:
             channel_limit: _Place
             if channel.stands_for_writers is not None:
@@ -215,7 +220,8 @@ class InputLane:
             else:
                 channel_limit = max(channel.position, channel.floor), channel.rank
             if channel_limit < limit:
-                limit, blocking = channel_limit, channel
+                limit = channel_limit
+                blocking = channel
         return limit, blocking
 
     def _take_mark(self, channel: InputChannel) -> None:
@@ -244,7 +250,8 @@ class InputLane:
         if len(spans) > 1:
             # The sort is stable and the channels are in the order of their ranks, so the rank breaks ties.
             pick = itemgetter(*sorted(range(len(times)), key=times.__getitem__))
-            rows, owners = list(pick(rows)), list(pick(owners))
+            rows = list(pick(rows))
+            owners = list(pick(owners))
         processed = self._give(rows[:budget], owners, is_mixed=spans[0][0].feed is not spans[-1][0].feed)
         for channel, run, end in spans:
             # The task may have stopped early, so count how many records of this channel it has processed.
@@ -282,7 +289,8 @@ class InputLane:
             holds = [channel.hold for channel in source.channels if channel.hold is not None]
             hold = min(holds if self._is_alone or self.is_free else [*holds, self.reached], default=None)
             if hold != self._holds.get(source.topic):
-                self._holds[source.topic], self.has_moved_time = hold, True
+                self._holds[source.topic] = hold
+                self.has_moved_time = True
                 self._task.move_time(TimeHeld(source.topic, hold))
 
 

@@ -82,7 +82,9 @@ class StreamsMembership:
         """Why the last heartbeat has failed."""
         self._scripts = scripts
         self._template = template
-        self._running, self._stored, self._on_removal = running, stored, on_removal
+        self._running = running
+        self._stored = stored
+        self._on_removal = on_removal
         self._endpoints_epoch = -1
         self._interval_ms = FIRST_INTERVAL_MS
         self._beating: Pending[None] | None = None
@@ -124,7 +126,8 @@ class StreamsMembership:
     def _stop(self) -> None:
         if self._beating is not None:
             self._scripts.stop(self._beating, Closed("the heartbeats have ended"))
-        self._beating, self._is_resting = None, False
+        self._beating = None
+        self._is_resting = False
 
     def _beat_forever(self) -> Steps[None]:
         failures = 0
@@ -133,7 +136,10 @@ class StreamsMembership:
                 answer = yield from self.group.once(lambda: self._send(self._request(), GROUP_LANE))
             except ClientError as error:
                 if isinstance(error, BrokerError) and error.code in REMOVED and self.epoch != JOIN:
-                    self.epoch, self.target, self.epochs, self.endpoints = JOIN, {}, {}, {}
+                    self.epoch = JOIN
+                    self.target = {}
+                    self.epochs = {}
+                    self.endpoints = {}
                     self._endpoints_epoch = -1
                     self._on_removal(f"the group has removed this member ({error.code.name})")
                 elif not is_retriable(error):
@@ -142,7 +148,8 @@ class StreamsMembership:
                 self.failure = str(error)
                 yield Sleep(None, failures, error)
                 continue
-            failures, self.failure = 0, ""
+            failures = 0
+            self.failure = ""
             if not self._has_met_others:
                 yield from self._compare_with_others()
             self._take(answer)
@@ -202,12 +209,14 @@ class StreamsMembership:
         if self.epoch == JOIN:
             request.topology, request.user_endpoint = template.topology, template.user_endpoint
             request.client_tags = template.client_tags
-            request.process_id, request.rebalance_timeout_ms = self.member_id, REBALANCE_TIMEOUT_MS
+            request.process_id = self.member_id
+            request.rebalance_timeout_ms = REBALANCE_TIMEOUT_MS
         return request
 
     def _take(self, answer: StreamsGroupHeartbeatResponse) -> None:
         if answer.member_epoch != self.epoch:
-            self.epoch, self._interval_ms = answer.member_epoch, FIRST_INTERVAL_MS
+            self.epoch = answer.member_epoch
+            self._interval_ms = FIRST_INTERVAL_MS
             self.group.member_id, self.group.generation = self.member_id, self.epoch
         if answer.active_tasks is not None:
             self.target = roles_of(answer.active_tasks, answer.standby_tasks or (), answer.warmup_tasks or ())

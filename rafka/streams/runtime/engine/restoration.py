@@ -59,7 +59,8 @@ class StoreRestoration:
         self._entries_of = entries_of
         self.feed = feed
         feed.heard_ms = wall_ms
-        self.start, self.goal = feed.position, goal
+        self.start = feed.position
+        self.goal = goal
         self.records_end = 0
         """The offset after the last committed record that was read."""
         self.size_bytes = 0
@@ -79,7 +80,8 @@ class StoreRestoration:
 
     def read(self, budget: int) -> int:
         """Take whole batches until they hold `budget` records; return how many they held."""
-        count, feed = 0, self.feed
+        count = 0
+        feed = self.feed
         while count < budget and (rows := feed.peek(_ALL)):
             changes = self._entries_of(rows)
             self._changes |= changes
@@ -96,7 +98,8 @@ class StoreRestoration:
         The checkpoint gets the time of the last fetch, but keeps its old time while the copy is behind the
         changelog's end.
         """
-        feed, wall_ms = self.feed, self.feed.heard_ms
+        feed = self.feed
+        wall_ms = self.feed.heard_ms
         if feed.is_diverged:
             self._storage.drop(feed.place)
             return
@@ -107,4 +110,5 @@ class StoreRestoration:
             feed.topic_id, feed.position, wall_ms, feed.at(feed.position).leader_epoch
         )
         self._storage.write([StateUpdate(feed.place, self._changes, checkpoint)])
-        self._changes, self.size_bytes = {}, 0
+        self._changes = {}
+        self.size_bytes = 0

@@ -116,9 +116,12 @@ class TransactionalStore:
         self.put(key, None)
 
     def range(self, start: bytes, end: bytes, limit: int) -> list[tuple[bytes, bytes]]:
-        vacant_start, skipped = start, 0
+        vacant_start = start
+        skipped = 0
         if self._vacant[0] <= start < self._vacant[1]:
-            vacant_start, start, skipped = self._vacant[0], self._vacant[1], _FEW
+            vacant_start = self._vacant[0]
+            start = self._vacant[1]
+            skipped = _FEW
         entries: list[tuple[bytes, bytes]] = []
         while start < end and len(entries) < limit:
             page, start = self._page(start, end, limit + skipped)
@@ -150,7 +153,8 @@ class TransactionalStore:
 
     def _changed_from(self, start: bytes, count: int) -> list[bytes]:
         """Return the first `count` uncommitted keys from `start` on, in order."""
-        order, recent = self._order, self._recent
+        order = self._order
+        recent = self._recent
         if len(self._unordered) > _FEW:
             recent += self._unordered
             recent.sort()
@@ -162,15 +166,19 @@ class TransactionalStore:
             order += recent
             order.sort()
             recent.clear()
-        older, newer = bisect_left(order, start), bisect_left(recent, start)
+        older = bisect_left(order, start)
+        newer = bisect_left(recent, start)
         return sorted(order[older : older + count] + recent[newer : newer + count])[:count]
 
     def seal(self) -> Changes:
         """Return the open transaction's changes, which stay readable, and begin the next."""
-        changes, self._open, self.size_bytes = self._open, {}, 0
+        changes = self._open
+        self._open = {}
+        self.size_bytes = 0
         return changes
 
     def forget_sealed(self) -> None:
         """Drop the sealed changes, which the storage now has."""
         self._uncommitted, self._unordered = dict(self._open), list(self._open)
-        self._order, self._recent = [], []
+        self._order = []
+        self._recent = []

@@ -126,7 +126,8 @@ class TransactionWriter:
 
     def restart(self) -> Steps[LogEnds]:
         """Discard the open transaction, and return the script that gets a new epoch."""
-        self._open, self.size_bytes = {}, 0
+        self._open = {}
+        self.size_bytes = 0
         return self._renewing()
 
     def commit(self, consumed: Callable[[LogEnds], ConsumedOffsets]) -> Steps[LogEnds]:
@@ -135,7 +136,9 @@ class TransactionWriter:
         `consumed` is called once the records are written, with their end offsets, and returns the input offsets to
         commit.
         """
-        outputs, self._open, self.size_bytes = self._open, {}, 0
+        outputs = self._open
+        self._open = {}
+        self.size_bytes = 0
         return self._committing(outputs, consumed)
 
     def _renewing(self) -> Steps[LogEnds]:
@@ -151,7 +154,8 @@ class TransactionWriter:
     def _committing(
         self, outputs: _Outputs, consumed: Callable[[LogEnds], ConsumedOffsets]
     ) -> Steps[LogEnds]:
-        requests, ends = self._requests, LogEnds()
+        requests = self._requests
+        ends = LogEnds()
         # With version 1 of the transaction protocol, partitions and the group must be added explicitly. Version 2
         # (KIP-890) does that implicitly, and bumps the epoch at each commit.
         if requests.version == 1:
@@ -243,7 +247,8 @@ class TransactionWriter:
         self, topic_partition: TopicPartition, encoder: BatchEncoder, error: BrokerError
     ) -> RecordRefused:
         """Return the error for a refused batch that holds a single record."""
-        batch, why = encoder.batches[0], error.message
+        batch = encoder.batches[0]
+        why = error.message
         row = rows_of(build_batch(batch, timestamp=0))[0][:4]
         flaw: RefusedFor = "content"
         if error.code in TOO_LARGE:
@@ -254,5 +259,7 @@ class TransactionWriter:
         elif row[0] is None and "compacted" in (why or "").lower():
             flaw = "no key"
         refusal = RecordRefused(error.code, str(topic_partition), why)
-        refusal.topic, refusal.row, refusal.flaw = topic_partition.topic, row, flaw
+        refusal.topic = topic_partition.topic
+        refusal.row = row
+        refusal.flaw = flaw
         return refusal

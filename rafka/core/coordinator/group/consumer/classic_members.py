@@ -60,7 +60,8 @@ def answer_classic(change: GroupTransition, event: Requested, client: ClientIden
 def _join(
     change: GroupTransition, request: JoinGroupRequest, version: int, client: ClientIdentity
 ) -> Message:
-    group, instance_id = change.group, request.group_instance_id
+    group = change.group
+    instance_id = request.group_instance_id
     member_id = request.member_id or change.store.classic.random_uuid()
     if change.config.consumer_migration_policy == "disabled" and not group.classic_count:
         raise GroupError(ErrorCode.INCONSISTENT_GROUP_PROTOCOL)
@@ -91,7 +92,8 @@ def _join(
         raise GroupError(ErrorCode.INCONSISTENT_GROUP_PROTOCOL) from None
     if not request.member_id and instance_id is not None and instance_id in group.instances:
         change.take_over(group.instances[instance_id], member_id)
-    if (existing := group.members.get(member_id)) is not None:
+    existing = group.members.get(member_id)
+    if existing is not None:
         metadata.instance_id = existing.instance_id
         metadata.rack_id = metadata.rack_id or existing.rack_id
         metadata.server_assignor = existing.server_assignor
@@ -108,13 +110,15 @@ def _join(
     )
     # If this join has replaced the last member of the new protocol, the group becomes a classic one again.
     downgrade_if_classic(change, group.epoch)
-    if (classic := change.store.classic.groups.get(group.group_id)) is not None:
+    classic = change.store.classic.groups.get(group.group_id)
+    if classic is not None:
         response.protocol_name = classic.protocol
     return response
 
 
 def _sync(change: GroupTransition, request: SyncGroupRequest, version: int) -> Message:
-    group, member_id = change.group, request.member_id
+    group = change.group
+    member_id = request.member_id
     if version >= 5 and None in (request.protocol_type, request.protocol_name):
         raise GroupError(ErrorCode.INCONSISTENT_GROUP_PROTOCOL)
     classic = _validated(group, request)
@@ -137,7 +141,8 @@ def _sync(change: GroupTransition, request: SyncGroupRequest, version: int) -> M
 
 
 def _heartbeat(change: GroupTransition, request: HeartbeatRequest) -> Message:
-    group, member_id = change.group, request.member_id
+    group = change.group
+    member_id = request.member_id
     _validated(group, request)
     change.start_session(member_id)
     if group.classic_count == len(group.members):  # no other kind of heartbeat will move the group on

@@ -157,7 +157,8 @@ class GroupTransition:
 
     def refresh(self, cause: Cause | None = None) -> None:
         """Bump the group's epoch if there is a cause, or if its topics have changed."""
-        group, store = self.group, self.store
+        group = self.group
+        store = self.store
         if cause is None and group.refreshed_at == store.metadata_epoch:
             return
         has_other_matches, is_resolved = self._resolve_patterns()
@@ -175,7 +176,8 @@ class GroupTransition:
 
         Returns whether any stored result has changed, and whether all patterns are resolved.
         """
-        group, image = self.group, self.store.image
+        group = self.group
+        image = self.store.image
         group.patterns = {
             regex: compiled for regex, compiled in group.patterns.items() if regex in group.regexes
         }
@@ -190,12 +192,14 @@ class GroupTransition:
                 except GroupError:
                     continue  # Apache Kafka accepted it as coordinator: its stored topics stay
                 budget -= group.patterns[regex].setup_cost
-            if (pattern := group.patterns.get(regex)) is not None:
+            pattern = group.patterns.get(regex)
+            if pattern is not None:
                 budget = pattern.step(budget)
             if pattern is None or pattern.untried:
                 is_resolved = False
                 continue
-            if (topics := visible_matches(group, regex, pattern.matches, image)) != group.resolved.get(regex):
+            topics = visible_matches(group, regex, pattern.matches, image)
+            if topics != group.resolved.get(regex):
                 changed[regex] = ConsumerGroupRegularExpressionValue(
                     topics=topics, version=image.offset, timestamp=self.update.now.wall
                 )
@@ -206,19 +210,22 @@ class GroupTransition:
 
     def assignor(self) -> str:
         """Return the name of the assignor in effect."""
-        preferred, enabled = self.group.preferred_assignor, self.config.consumer_assignors
+        preferred = self.group.preferred_assignor
+        enabled = self.config.consumer_assignors
         return preferred if preferred is not None and preferred in enabled else enabled[0]
 
     def assign(self) -> None:
         """Compute a new target if the last is outdated, at most once in an assignment interval (KIP-1263)."""
-        group, now = self.group, self.update.now
+        group = self.group
+        now = self.update.now
         is_recent = 0 <= now.wall - group.target_timestamp < self.config.consumer_assignment_interval_ms
         if group.target_epoch >= group.epoch or (is_recent and group.target_timestamp):
             return
         members = {}
         topic_ids: dict[Hashable, tuple[Uuid, ...]] = {}
         for member_id, member in group.members.items():
-            if (key := _subscription(member)) not in topic_ids:
+            key = _subscription(member)
+            if key not in topic_ids:
                 topic_ids[key] = self.topic_ids(member_id)
             previous = group.targets.get(member_id, ())
             members[member_id] = MemberSubscription(

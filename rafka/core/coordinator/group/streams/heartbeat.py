@@ -46,8 +46,11 @@ class StreamsHeartbeat:
         self, write: StreamsWriter, request: StreamsGroupHeartbeatRequest, config: GroupConfig
     ) -> None:
         self._write = write
-        self._store, self._group, self._update = write.store, write.group, write.update
-        self._request, self._member_id = request, request.member_id
+        self._store = write.store
+        self._group = write.group
+        self._update = write.update
+        self._request = request
+        self._member_id = request.member_id
         self._joins = request.member_epoch == JOIN_EPOCH
         self._config = config
         self._configured = configured_topology(write.group, write.store)
@@ -58,7 +61,9 @@ class StreamsHeartbeat:
         """Write the records and return the response. `owned` is the tasks that the member reports, if it reports
         them.
         """
-        store, group, config = self._store, self._group, self._config
+        store = self._store
+        group = self._group
+        config = self._config
         if group.is_empty and config.streams_initial_rebalance_delay_ms:
             store.set_timer(group, _INITIAL_DELAY, config.streams_initial_rebalance_delay_ms, self._update)
         self._replace_static()
@@ -98,7 +103,8 @@ class StreamsHeartbeat:
 
     def _replace_static(self) -> None:
         """Pass the records of a static member that has left to its successor."""
-        group, write = self._group, self._write
+        group = self._group
+        write = self._write
         former = group.static_members.get(self._request.instance_id or "", self._member_id)
         if group.tasks_of(former).epoch == STATIC_LEAVE_EPOCH:
             member = group.members[former]
@@ -146,7 +152,8 @@ class StreamsHeartbeat:
             self._write.next_epoch(metadata, Cause(TOPICS_CHANGED))
 
     def _take_offsets(self) -> None:
-        group, request = self._group, self._request
+        group = self._group
+        request = self._request
         for kept, sent in (
             (group.task_offsets, request.task_offsets),
             (group.task_end_offsets, request.task_end_offsets),
@@ -161,7 +168,8 @@ class StreamsHeartbeat:
 
     def _update_target(self) -> str | None:
         """Bring the target assignment up to date, or return the name of the setting that delays it."""
-        group, wall_ms = self._group, self._update.now.wall
+        group = self._group
+        wall_ms = self._update.now.wall
         if self._store.has_timer(group, _INITIAL_DELAY):
             return "streams.initial.rebalance.delay.ms"
         if group.target_metadata.assignment_epoch >= group.metadata.epoch:
@@ -190,7 +198,8 @@ class StreamsHeartbeat:
         return None
 
     def _reconcile(self, owned: TaskRoles | None) -> MemberTasks:
-        group, member_id = self._group, self._member_id
+        group = self._group
+        member_id = self._member_id
         is_blocked = partial(group.is_blocked, member_id)
         tasks = before = group.tasks_of(member_id)
         if self._joins:  # it runs nothing, and may have moved to a process that has some of its tasks
@@ -230,7 +239,8 @@ class StreamsHeartbeat:
 
     def _asks_for_description(self) -> bool:
         """Decide whether this member is the one to send the description of the topology."""
-        store, group = self._store, self._group
+        store = self._store
+        group = self._group
         is_current = group.members[self._member_id].topology_epoch == group.topology.epoch
         if group.description is not None or not is_current or store.has_timer(group, _DESCRIPTION_BACKOFF):
             return False
@@ -252,7 +262,8 @@ def _updated(
     if request.rebalance_timeout_ms >= 0:
         member.rebalance_timeout_ms = request.rebalance_timeout_ms
     if request.topology is not None:
-        member.topology_epoch, member.user_endpoint = request.topology.epoch, None
+        member.topology_epoch = request.topology.epoch
+        member.user_endpoint = None
     if request.user_endpoint is not None:
         member.user_endpoint = Endpoint(host=request.user_endpoint.host, port=request.user_endpoint.port)
     if request.client_tags is not None:

@@ -44,7 +44,8 @@ class DisklessService:
     """Takes over the diskless partitions that this node is to lead. It is created with the first diskless topic."""
 
     def __init__(self, node: NodeContext, tiering: TieringService) -> None:
-        settings, out = node.settings, node.out
+        settings = node.settings
+        out = node.out
         self._node = node
         self._tiering = tiering
         self._interval_ns = settings.number(TAIL_INTERVAL) * MS
@@ -91,7 +92,8 @@ class DisklessService:
 
     def problem(self, partition: Partition, now: Now) -> str:
         """Return why a partition has taken no records for some time; "" if it is healthy."""
-        replay, stored = self.replays.get(partition), partition.stored
+        replay = self.replays.get(partition)
+        stored = partition.stored
         if replay is not None and (replay.is_failing or now.mono > replay.began_at + STALLED_NS):
             return f"it is offline until its log is rebuilt: {replay.problem or 'that is still under way'}"
         if stored is not None and (stored.is_failing or stored.is_stalled(now)):
@@ -138,7 +140,8 @@ class DisklessService:
 
     def on_log_moved(self, partition: Partition) -> None:
         """Put new records into the next bundle."""
-        stored, log = partition.stored, partition.log
+        stored = partition.stored
+        log = partition.log
         if stored is None or log.is_offline or log.is_damaged:
             self.on_leadership(partition)
         elif stored.end_offset < log.durable_offset:
@@ -177,14 +180,17 @@ class DisklessService:
 
     def _changes_visited(self, now: Now) -> None:
         if self._changed and self._changes.is_idle:
-            changed, self._changed = self._changed, {}
+            changed = self._changed
+            self._changed = {}
             self._changes.begin(changed, now)
         else:
             self._read_next(now)
 
     def _visit(self, partition: Partition, now: Now) -> int:
         """Start, advance or end the rebuilding of a partition's log. Return the estimated CPU time in nanoseconds."""
-        node, log, replay = self._node, partition.log, self.replays.get(partition)
+        node = self._node
+        log = partition.log
+        replay = self.replays.get(partition)
         is_here = node.partitions.of_log(log) is partition
         # `partition.stored` tracks the commits to the object store. It is set only while the rebuilt log is valid.
         if not is_here or log.is_offline or log.is_damaged:
@@ -274,7 +280,8 @@ class DisklessService:
         """Upload early if one of these topics is diskless, and has a new erasure that is not complete."""
         image = self._node.image
         for name in topics:
-            topic, erasures = image.topic(name), image.erasures.get(name)
+            topic = image.topic(name)
+            erasures = image.erasures.get(name)
             if topic is None or erasures is None or not is_diskless(image.own_config(name)):
                 continue
             is_new = len(erasures.entries) != self._erasure_counts.get(topic.topic_id)
