@@ -15,7 +15,7 @@ from typing import NamedTuple
 
 from rafka.client.batches.reader import ConsumerBatch
 from rafka.client.blocking import Admin, Consumer, Producer
-from rafka.client.errors import ClientError, NotAuthorized, NotThere
+from rafka.client.errors import ClientError, CommitFailed, NotAuthorized, NotThere
 from rafka.client.network.network_client import NetworkClient
 from rafka.client.offsets import LATEST, Position, TopicPartition
 from rafka.client.positions import (
@@ -272,6 +272,8 @@ class KafkaInput:
         self._writer = _TopicWriter(cluster, task, self._stack, name)
         self._consumer: Consumer
         self._is_assigned = False
+        self._settled: dict[TopicPartition, int] = {}
+        """The positions that `commit_skipped` need not commit: where reading began, or what is committed."""
 
     def join(self, lookup: OffsetLookup, context: ConnectorContext) -> None:
         self._context = context
@@ -450,8 +452,9 @@ class KafkaInput:
         stored |= sink_positions
         for partition, position in sink_positions.items():
             group_position = group_positions.get(partition)
-            if position.leader_epoch < 0 and group_position and group_position.offset == position.offset:
+            if position.leader_epoch < 0 and group_position and group_position.offset >= position.offset:
                 # The group's offset is committed after each write, and has the epoch that the sink does not store.
+                # It is ahead of the sink's offset if transaction markers follow the last record.
                 stored[partition] = position._replace(leader_epoch=group_position.leader_epoch)
         starts = {partition: Position(start.offset) for partition, start in (self._starts or {}).items()}
         for partition, resumption in self._resumptions(stored, topic_tag).items():
@@ -480,6 +483,7 @@ class KafkaInput:
                 )
                 offset, leader_epoch = firsts[partition], -1
             consumer.seek(partition, offset, leader_epoch)
+            self._settled[partition] = offset
         if sink_offsets is None:
             self._report_failover(consumer, group_positions)
 
@@ -578,6 +582,19 @@ class KafkaInput:
 
     def commit(self, offsets: Mapping[TopicPartition, int]) -> None:
         self._consumer.commit(offsets)
+        self._settled.update(offsets)
+
+    def commit_skipped(self) -> None:
+        partitions = self._consumer.assignment() if self._is_assigned else []
+        positions = {partition: self._consumer.position(partition) for partition in partitions}
+        moved = {
+            partition: offset
+            for partition, offset in positions.items()
+            if offset > self._settled.get(partition, offset)
+        }
+        if moved:
+            with suppress(CommitFailed):  # the partitions' next owner will do it
+                self.commit(moved)
 
     def forward(self, records: Sequence[EncodedRecord]) -> None:
         self._writer.prepare(records)

@@ -295,6 +295,7 @@ def run_sink(run: TaskRun, topics: SinkInput) -> None:
             if is_drained(run, topics, gathering.waiting, has_read=has_read):
                 break
         gathering.write()
+        topics.commit_skipped()
 
 
 def run_copy(run: TaskRun, topics: SinkInput) -> None:
@@ -332,5 +333,7 @@ def is_drained(run: TaskRun, topics: SinkInput, waiting: int, *, has_read: bool)
     may_end = run.draining.is_set() and not has_read
     if not (may_end or run.is_lag_due()) or (lag := topics.lag()) is None:
         return False
+    if not waiting:
+        topics.commit_skipped()
     run.progress.lag = {"records": lag + waiting}
     return may_end and lag == 0

@@ -97,6 +97,9 @@ class MemoryInput:
     def forward(self, records: Sequence[EncodedRecord]) -> None:
         self.produced += records
 
+    def commit_skipped(self) -> None:
+        pass
+
     def lag(self) -> int | None:
         return len(self._unread)
 

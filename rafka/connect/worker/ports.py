@@ -63,6 +63,9 @@ class SinkInput(Protocol):
     def forward(self, records: Sequence[EncodedRecord]) -> None:
         """Store records, and the offsets of all that was polled, in one transaction."""
 
+    def commit_skipped(self) -> None:
+        """Move the group past transaction markers and aborted records. All that was polled must be written."""
+
     def lag(self) -> int | None:
         """Return the number of offsets that have yet to be polled; None before the first assignment."""
 
