@@ -27,10 +27,15 @@ class PollProgress:
     def watch(self, records: list[T]) -> list[T]:
         """Note a poll, and return its records for the application."""
         self._earlier_errors = _current_errors()
-        if self._records is not None:
-            self._records.stop_watching()
-        self._records = _PolledRecords(records) if records else None
-        return self._records or records
+        if (previous := self._records) is not None:
+            # Break the reference cycle with the iterator, so that the records are freed promptly.
+            previous.is_watched = False
+            previous.iterator = None
+        watched = _PolledRecords(records)
+        watched.is_watched = bool(records)
+        watched.iterator = None
+        self._records = watched
+        return watched or records
 
     def is_interrupted(self) -> bool:
         """Whether an exception, a signal or an early end of the application's loop has cut the work short."""
@@ -57,13 +62,15 @@ class PollProgress:
 class _PolledRecords(list[T]):
     """A list that remembers its iterator. That reveals an interruption whose exception the application has caught."""
 
-    _iterator: Iterator[T] | None = None
-    _is_watched = True
+    __slots__ = ("is_watched", "iterator")  # one such list is made for every poll
+    is_watched: bool
+    iterator: Iterator[T] | None
 
     def __iter__(self) -> Iterator[T]:
         iterator = super().__iter__()
-        if self._is_watched and (self._iterator is None or self.is_partly_read):
-            self._iterator = iterator
+        # A copy that was made with `type(records)(…)`, as by `dataclasses.asdict`, has no attributes.
+        if getattr(self, "is_watched", False) and (self.iterator is None or self.is_partly_read):
+            self.iterator = iterator
         return iterator
 
     def __reduce__(self) -> tuple[Any, ...]:
@@ -72,26 +79,25 @@ class _PolledRecords(list[T]):
     @property
     def is_partly_read(self) -> bool:
         """Whether a loop over the records has begun, and no loop has reached the last record."""
-        return length_hint(self._iterator) > 0
+        return length_hint(self.iterator) > 0
 
     @property
     def is_exhausted(self) -> bool:
         """Whether a loop has gone past the last record. Such an iterator is pickled without a position."""
-        return self._iterator is not None and not self._iterator.__reduce__()[2:]
-
-    def stop_watching(self) -> None:
-        """Break the reference cycle with the iterator, so that the records are freed promptly."""
-        self._is_watched = False
-        self._iterator = None
+        return self.iterator is not None and not self.iterator.__reduce__()[2:]
 
 
 def _current_errors() -> tuple[BaseException | None, BaseException | None]:
     """Return the exception that is being handled, and the uncaught one that an exit handler would find."""
-    return sys.exception(), vars(sys).get("last_value")
+    return sys.exception(), sys.__dict__.get("last_value")
 
 
 def _is_in_except(frame: FrameType) -> bool:
-    """Whether a frame that handles an exception is in `except`, as opposed to `finally`. Only its bytecode tells."""
+    """Whether a frame that handles an exception is in `except`, as opposed to `finally`. Only its bytecode tells.
+
+    After a complete loop, `finally` may see the failure to store what the loop has collected, whereas an `except`
+    clause is how many programs end their polling. Bytecode that is not recognised counts as `finally`, which is safe.
+    """
     opnames = [step.opname for step in dis.get_instructions(frame.f_code) if step.offset <= frame.f_lasti]
     for opname, following in reversed(list(pairwise(opnames))):
         if opname == "CHECK_EXC_MATCH":

@@ -111,8 +111,12 @@ class ClientMachine:
             return MonoNs(0)
         if self.is_closed:
             return None
-        deadlines = [self.cluster.deadline(), self.scripts.deadline(), self._due()]
-        return min((due for due in deadlines if due is not None), default=None)
+        # This runs after every call of the application, and a loop is much cheaper than `min` over a generator.
+        earliest = self.cluster.deadline()
+        for due in (self.scripts.deadline(), self._due()):
+            if due is not None and (earliest is None or due < earliest):
+                earliest = due
+        return earliest
 
     def abandon(self) -> None:
         """Close all links at once. Pending operations fail with Closed."""

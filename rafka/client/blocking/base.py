@@ -36,13 +36,14 @@ class BlockingClient(Generic[M]):
         clock: ClientClock = SYSTEM.now,
         remake: Callable[[M], M] = lambda _: refuse_fork("this client"),
     ) -> None:
+        self.machine = machine
+        """The state machine, which the driver's lock guards.
+
+        In a forked child, `_do` replaces it. Code that runs before `_do` must therefore use `_runtime.machine`.
+        """
         self._now = clock
         self._runtime = ClientRuntime(machine, clock, remake)
-
-    @property
-    def machine(self) -> M:
-        """The state machine, which the driver's lock guards."""
-        return self._runtime.machine
+        self._last_driver = self._runtime.driver
 
     @property
     def _driver(self) -> ApplicationDriver:
@@ -62,7 +63,7 @@ class BlockingClient(Generic[M]):
 
     def _close(self, *, is_clean: bool) -> None:
         try:
-            if not self.machine.is_closed:
+            if not self._runtime.machine.is_closed:
                 ending = self._do(lambda: self._start_close(is_clean=is_clean))
                 self._driver.wait(ending, None if is_clean else CLOSE_S)
         finally:
@@ -73,7 +74,11 @@ class BlockingClient(Generic[M]):
 
     def _do(self, operation: Callable[[], T]) -> T:
         """Call the machine under the lock, and schedule a turn."""
-        return self._runtime.driver.call(operation)
+        driver = self._runtime.driver
+        if driver is not self._last_driver:
+            self.machine = self._runtime.machine
+            self._last_driver = driver
+        return driver.call(operation)
 
     def _wait(self, operation: Callable[[], Pending[T]]) -> T:
         """Start an operation and wait for its result."""

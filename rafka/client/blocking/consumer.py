@@ -21,7 +21,6 @@ from rafka.client.settings import (
     topic_names,
 )
 from rafka.client.share.records import AcknowledgeKind, ShareRecord
-from rafka.core.types import Now
 
 if TYPE_CHECKING:
     from rafka.client.share.machine import ShareConsumerMachine
@@ -91,8 +90,7 @@ class Consumer(BlockingClient[ConsumerMachine]):
     def __next__(self) -> ConsumerRecord:
         """Return the next record; it counts as processed once the one after it is asked for."""
         while True:
-            records = self.poll(None, max_records=1)
-            if records:
+            if records := self.poll(None, max_records=1):
                 return records[0]
 
     def poll(self, timeout_s: float | None = None, max_records: int | None = None) -> list[ConsumerRecord]:
@@ -100,15 +98,15 @@ class Consumer(BlockingClient[ConsumerMachine]):
 
         The records of earlier polls now count as processed. Rebalance callbacks run in this call.
         """
-        return self._poll(lambda machine, now: machine.poll(now, max_records), timeout_s)
+        return self._poll(lambda: self.machine.poll(self._now(), max_records), timeout_s)
 
     def poll_batches(self, timeout_s: float | None = None) -> list[ConsumerBatch]:
         """Like `poll`, but return all records that were fetched, in batches and without an object for each."""
-        return self._poll(lambda machine, now: machine.poll_batches(now), timeout_s)
+        return self._poll(lambda: self.machine.poll_batches(self._now()), timeout_s)
 
-    def _poll(self, take: Callable[[ConsumerMachine, Now], list[T]], timeout_s: float | None) -> list[T]:
+    def _poll(self, take: Callable[[], list[T]], timeout_s: float | None) -> list[T]:
         began, may_wait = None, True
-        while not (records := self._runtime.call(take)):
+        while not (records := self._do(take)):
             began = began or self._now()
             if self._run_callback():
                 may_wait = True
@@ -144,11 +142,11 @@ class Consumer(BlockingClient[ConsumerMachine]):
 
     def assignment(self) -> list[TopicPartition]:
         """Return the assigned partitions."""
-        return self._do(self.machine.assignment)
+        return self._do(self._runtime.machine.assignment)
 
     def notices(self) -> list[Notice]:
         """Return the changes of the assignment (Assigned, Revoked, Lost) since the last call."""
-        return self._do(self.machine.notices)
+        return self._do(self._runtime.machine.notices)
 
     def pause(self, partitions: Iterable[TopicPartition]) -> None:
         """Stop returning records of these partitions until `resume`."""
@@ -304,7 +302,7 @@ class ShareConsumer(BlockingClient["ShareConsumerMachine"]):
 
     def assignment(self) -> list[TopicPartition]:
         """Return the partitions that this member fetches from. Other members may have them too."""
-        return self._do(self.machine.assignment)
+        return self._do(self._runtime.machine.assignment)
 
     def accept(self, record: ShareRecord) -> None:
         """Mark a record as processed, in the explicit acknowledgement mode."""

@@ -16,7 +16,6 @@ from rafka.client.producer.machine import ProducerMachine
 from rafka.client.settings import (
     ProducerOptions,
 )
-from rafka.core.types import Now
 
 if TYPE_CHECKING:
     from rafka.client.blocking.consumer import Consumer
@@ -77,10 +76,10 @@ class Producer(BlockingClient[ProducerMachine]):
     ) -> Delivery:
         """Buffer a record for sending, waiting only while the buffer is full. `confirmed` gives the result."""
         return self._buffered(
-            lambda machine, now, reservation: machine.send(
+            lambda reservation=None: self.machine.send(
                 topic,
                 value,
-                now,
+                self._now(),
                 key=key,
                 headers=headers,
                 partition=partition,
@@ -125,21 +124,21 @@ class Producer(BlockingClient[ProducerMachine]):
             topic, keys, values, headers, self._now().wall if timestamps is None else timestamps
         )
         return self._buffered(
-            lambda machine, now, reservation: machine.send_batch(
-                topic, records, partition, now, reservation=reservation
+            lambda reservation=None: self.machine.send_batch(
+                topic, records, partition, self._now(), reservation=reservation
             )
         )
 
-    def _buffered(self, send: Callable[[ProducerMachine, Now, Reservation | None], D]) -> D:
+    def _buffered(self, send: Callable[..., D]) -> D:
         """Hand records to the machine, after waiting in line if the buffer is full."""
         try:
-            return self._runtime.call(lambda machine, now: send(machine, now, None))
+            return self._do(send)
         except BufferFull as full:
             size_bytes = full.size_bytes
         reservation = Reservation()
         try:
             self._wait(partial(self.machine.room, size_bytes, reservation))
-            return self._runtime.call(lambda machine, now: send(machine, now, reservation))
+            return self._do(partial(send, reservation))
         finally:
             self._do(partial(self.machine.cancel, reservation))
 
@@ -153,7 +152,7 @@ class Producer(BlockingClient[ProducerMachine]):
 
         Raises ClientError if a record has failed whose delivery the caller has not kept.
         """
-        self._wait(self.machine.flush)
+        self._wait(self._runtime.machine.flush)
         self._check_failures(is_final=False)
 
     @contextmanager
@@ -166,7 +165,7 @@ class Producer(BlockingClient[ProducerMachine]):
         Raises: TransactionAborted (try again), CommitUnknown, Fenced (close the producer), TimedOut (nothing
         began).
         """
-        manager, transaction = self.machine.transactions, None
+        manager, transaction = self._runtime.machine.transactions, None
         self._do(manager.check_none_open)  # the consumer's records belong to that transaction
         if consumer is not None:
             consumer.machine.check_transactional()
@@ -174,7 +173,7 @@ class Producer(BlockingClient[ProducerMachine]):
             self._wait(lambda: manager.ready(self._now()))
             transaction = self._do(manager.begin)
             yield transaction
-            consumed = None if consumer is None else consumer._do(consumer.machine.consumed)  # noqa: SLF001
+            consumed = None if consumer is None else consumer._do(consumer._runtime.machine.consumed)  # noqa: SLF001
             self._wait(lambda: manager.commit(transaction, consumed))
         except BaseException as error:
             if transaction is not None:

@@ -22,7 +22,6 @@ from rafka.client.drivers.system import ClientClock, now, seconds_left
 from rafka.client.drivers.thread import ThreadDriver
 from rafka.client.machine import ApplicationMachine
 from rafka.client.outputs import Pending
-from rafka.core.types import Now
 
 EXIT_FLUSH_S = 5.0
 """The time that all clients together have for their buffered records. Docker kills a process 10 s after SIGTERM."""
@@ -30,7 +29,6 @@ FORK_WAIT_S = 1.0
 """The longest that a fork waits for a client's thread to end its turn."""
 
 
-T = TypeVar("T")
 M = TypeVar("M", bound=ApplicationMachine)
 
 
@@ -59,12 +57,6 @@ class ClientRuntime(Generic[M]):
         if self._driver.pid != os.getpid():
             self._restart()
         return self._driver
-
-    def call(self, operation: Callable[[M, Now], T]) -> T:
-        """Call the machine under the lock, with the time. This looks for a fork only once, which is a system call."""
-        if self._driver.pid != os.getpid():
-            self._restart()
-        return self._driver.call(lambda: operation(self._machine, self._clock()))
 
     def close(self, close_client: Callable[[], None]) -> None:
         """Run the client's closing procedure as soon as that is safe. A child never closes its parent's client."""

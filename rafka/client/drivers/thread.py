@@ -88,7 +88,8 @@ class ThreadDriver(ClientDriver):
                 try:
                     return operation()
                 finally:
-                    self.schedule_turn()
+                    if self._armed:  # 0 means that a turn is due already
+                        self.schedule_turn()
         finally:
             if self._postponed:
                 self._run_postponed()

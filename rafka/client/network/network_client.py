@@ -250,10 +250,14 @@ class NetworkClient:
 
     def deadline(self) -> MonoNs | None:
         """Return the time of the next tick."""
-        if self._failed or any(link.unsent for link in self._links.values()):
+        if self._failed:
             return MonoNs(0)
-        deadlines = [due for link in self._links.values() if (due := link.next_due()) is not None]
-        deadlines += [call.due for call in self._anywhere]
+        deadlines = [call.due for call in self._anywhere] if self._anywhere else []
+        for link in self._links.values():
+            if link.unsent:
+                return MonoNs(0)
+            if (due := link.next_due()) is not None:
+                deadlines.append(due)
         if self._anywhere and not self._has_general_link():
             deadlines.append(min(self._dial_after.get(node, MonoNs(0)) for node in self._candidates()))
         if self._metadata is None and (self._is_stale or self._tracked):

@@ -113,11 +113,13 @@ class ScriptRunner:
 
     def deadline(self) -> MonoNs | None:
         """Return the time of the next tick."""
+        if not self._running:
+            return None
         deadlines = [
             running.due if running.wakes_at is None else min(running.due, running.wakes_at)
             for running in self._running.values()
         ]
-        return min(deadlines) if deadlines else None
+        return min(deadlines)
 
     def _advance(self, script: RunningScript[T], reply: object, now: Now) -> None:
         """Run a script until it yields or ends."""

@@ -3,6 +3,7 @@
 import math
 import sys
 from functools import partial
+from unittest import mock
 
 import pytest
 
@@ -89,3 +90,13 @@ def test_a_list_of_topics_and_the_largest_limits_work(live, own, interface):
     assert [record.value for record in interface.run(steps)] == [b"a"]
     with native.Client(live.native, **largest()) as client:
         assert client.append(own, "b", partition=0).first == 1
+
+
+def test_the_machine_of_a_client_can_be_assigned_and_patched(live, own):
+    with Producer(live.bootstrap) as producer:
+        machine = producer.machine
+        with mock.patch.object(producer, "machine") as double:
+            assert producer.enqueue(own, "a") is double.send.return_value
+        assert producer.machine is machine
+        producer.machine = machine
+        assert producer.send(own, "b").offset == 0

@@ -1,6 +1,7 @@
-"""All six kinds of writer in the workers of real servers and pools, which are stopped with SIGTERM.
+"""All six kinds of writer and reader in the workers of real servers and pools, which are stopped with SIGTERM.
 
-The Kafka producers linger for longer than a test takes, so only the end of a worker sends their records.
+The Kafka producers linger for longer than a test takes, so only the end of a worker sends their records. Each
+reader has finished its first poll, and is in the middle of its second, when the worker ends.
 """
 
 import http.client
@@ -14,13 +15,69 @@ from contextlib import closing, contextmanager, suppress
 
 import pytest
 
+from rafka.client import Admin, Producer
 from tests.client.interfaces import until
 
 JOBS = 8
 KINDS = [
     f"{protocol} {style}" for protocol in ("kafka", "native") for style in ("blocking", "asyncio", "trio")
 ]
-WORK = """
+READ = """
+    import asyncio, atexit, threading, trio
+    from contextlib import closing, suppress
+    JOBS, readers = TOPIC + "-jobs", []
+    all_busy, is_ending = threading.Barrier(7, timeout=60), threading.Event()
+
+    def process(records):
+        for record in records:
+            if record.offset == 5:
+                all_busy.wait()
+                is_ending.wait()
+                raise InterruptedError
+
+    def poll_four(reader):
+        return reader.poll(1, 4) if hasattr(reader, "machine") else reader.poll(1, limit=4)
+
+    def consumer_of(module, group):
+        return module.Consumer(KAFKA, JOBS, group_id=group, auto_offset_reset="earliest")
+
+    def read_blocking(reader):
+        with suppress(InterruptedError), closing(reader):
+            while True:
+                process(poll_four(reader))
+
+    async def read_async(reader):
+        with suppress(InterruptedError):
+            async with reader:
+                while True:
+                    process(await poll_four(reader))
+
+    async def read_native(module, group):
+        async with module.Client(NATIVE) as connection:
+            await read_async(connection.join(group, JOBS))
+
+    def start_readers():
+        for kind, read in {
+            "kafka-blocking": lambda group: read_blocking(consumer_of(client, group)),
+            "kafka-asyncio": lambda group: asyncio.run(read_async(consumer_of(client.aio, group))),
+            "kafka-trio": lambda group: trio.run(read_async, consumer_of(client.on_trio, group)),
+            "native-blocking": lambda group: read_blocking(appender.join(group, JOBS)),
+            "native-asyncio": lambda group: asyncio.run(read_native(native.aio, group)),
+            "native-trio": lambda group: trio.run(read_native, native.on_trio, group),
+        }.items():
+            readers.append(threading.Thread(target=read, args=[f"{TOPIC}-{kind}"], daemon=True))
+            readers[-1].start()
+        all_busy.wait()
+
+    @atexit.register
+    def stop_readers(**_):
+        is_ending.set()
+        for reader in readers:
+            reader.join()
+"""
+WORK = (
+    READ
+    + """
     import asyncio, trio
     import rafka.client.aio, rafka.client.on_trio, rafka.native.aio, rafka.native.on_trio
     producer = client.Producer(KAFKA, linger_ms=100_000)
@@ -36,6 +93,8 @@ WORK = """
         trio.run(write, native.on_trio.Client(NATIVE), f"native trio {job}")
 
     def work_blocking(job):
+        if int(job) == 0:
+            start_readers()
         producer.enqueue(TOPIC, f"kafka blocking {job}")
         appender.enqueue(TOPIC, f"native blocking {job}")
 
@@ -45,6 +104,7 @@ WORK = """
         work_on_trio(job)
         work_blocking(job)
 """
+)
 WSGI = """
     def app(environ, start_response):
         work(environ["PATH_INFO"][1:])
@@ -64,6 +124,7 @@ ASGI = """
         with producer, appender:
             async with async_producer, async_appender:
                 yield
+                stop_readers()
 
     async def handle(request):
         job = request.path_params["job"]
@@ -77,9 +138,19 @@ ASGI = """
 """
 
 
-def assert_each_record_is_stored_once(live, topic):
+@pytest.fixture(autouse=True)
+def jobs(live, own):
+    live.create_topic(f"{own}-jobs", 1)
+    with Producer(live.bootstrap) as producer:
+        producer.send_batch(f"{own}-jobs", [b"job"] * 10)
+
+
+def assert_all_is_stored_and_only_finished_polls_are_committed(live, topic):
     stored = Counter(value.decode() for _, value in live.records(topic))
     assert stored == Counter(f"{kind} {job}" for kind in KINDS for job in range(JOBS))
+    with Admin(live.bootstrap) as admin:
+        offsets = {kind: admin.group_offsets(f"{topic}-{kind.replace(' ', '-')}") for kind in KINDS}
+    assert offsets == {kind: {(f"{topic}-jobs", 0): 4} for kind in KINDS}
 
 
 @contextmanager
@@ -124,13 +195,14 @@ def test_a_web_server(live, own, write_app, tmp_path, application, command):
             with closing(http.client.HTTPConnection(*listener.getsockname(), timeout=60)) as connection:
                 connection.request("GET", f"/{job}")
                 assert connection.getresponse().status == 200
-    assert_each_record_is_stored_once(live, own)
+    assert_all_is_stored_and_only_finished_polls_are_committed(live, own)
 
 
 @pytest.mark.long
 def test_the_prefork_pool_of_celery(live, own, run_app, tmp_path):
     program = f"""
-        from celery import Celery
+        from celery import Celery, signals
+        signals.worker_process_shutdown.connect(stop_readers)
         app = Celery(broker="filesystem://")
         app.conf.broker_transport_options = dict.fromkeys(["data_folder_in", "data_folder_out"], "queue")
 
@@ -148,7 +220,7 @@ def test_the_prefork_pool_of_celery(live, own, run_app, tmp_path):
     options = "--pool prefork --concurrency 2 --max-tasks-per-child 3 --without-mingle --without-gossip"
     with serving(f"celery --app app worker {options}", tmp_path):
         until(lambda: len(list(tmp_path.glob("done-*"))) == JOBS)
-    assert_each_record_is_stored_once(live, own)
+    assert_all_is_stored_and_only_finished_polls_are_committed(live, own)
 
 
 @pytest.mark.long_cases("spawn", "forkserver")
@@ -160,9 +232,12 @@ def test_multiprocessing(live, own, run_app, method):
         def work_until_sigterm(done):
             signal.signal(signal.SIGTERM, lambda *_: sys.exit())
             work(0)
-            done.release()
-            while True:
-                time.sleep(0.05)
+            try:
+                done.release()
+                while True:
+                    time.sleep(0.05)
+            finally:
+                stop_readers()
 
         if __name__ == "__main__":
             context = multiprocessing.get_context({method!r})
@@ -178,4 +253,4 @@ def test_multiprocessing(live, own, run_app, method):
                 pool.join()
     """
     run_app(WORK, program)
-    assert_each_record_is_stored_once(live, own)
+    assert_all_is_stored_and_only_finished_polls_are_committed(live, own)
