@@ -223,7 +223,8 @@ class ConsumerMachine(ClientMachine):
     def _reading(self, state: AssignedPartition) -> AssignedPartition:
         """Note that the current poll reads from a partition, and move the partition behind the others."""
         self._checkpoint.note_reading(state)
-        self._assigned[state.place] = self._assigned.pop(state.place)  # rotate, for fairness
+        if len(self._assigned) > 1:
+            self._assigned[state.place] = self._assigned.pop(state.place)  # rotate, for fairness
         return state
 
     def readable(self, now: Now) -> Pending[None]:

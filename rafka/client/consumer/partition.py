@@ -104,15 +104,16 @@ def take_records(limit: int, states: Iterable[AssignedPartition]) -> list[Consum
     taken: list[ConsumerRecord] = []
     for state in states if limit > 0 else ():
         try:
-            while state.has_records and len(taken) < limit:
-                rows = state.peek(limit - len(taken))
-                state.advance(len(rows))
+            while rows := state.peek(limit):
+                count = len(rows)
+                state.advance(count)
                 taken += records_at(state.place, rows)
+                limit -= count
+                if not limit:
+                    return taken
         except ClientError:
             if not taken:
                 raise
-        if len(taken) >= limit:
-            break
     return taken
 
 

@@ -6,7 +6,7 @@ from collections.abc import Callable
 from typing import TYPE_CHECKING
 
 from rafka.core.shape import value
-from rafka.core.types import MonoNs, Now, WallMs
+from rafka.core.types import Now
 
 if TYPE_CHECKING:
     from rafka.core.machine import Entropy
@@ -16,7 +16,7 @@ ClientClock = Callable[[], Now]
 
 def now() -> Now:
     """Read both clocks."""
-    return Now(MonoNs(time.monotonic_ns()), WallMs(time.time_ns() // 1_000_000))
+    return Now(time.monotonic_ns(), time.time_ns() // 1_000_000)
 
 
 class ClientEntropy:

@@ -28,7 +28,7 @@ READ = """
     JOBS, readers = TOPIC + "-jobs", []
     all_busy, is_ending = threading.Barrier(7, timeout=60), threading.Event()
 
-    def process(records):
+    def handle_poll(records):
         for record in records:
             if record.offset == 5:
                 all_busy.wait()
@@ -44,13 +44,13 @@ READ = """
     def read_blocking(reader):
         with suppress(InterruptedError), closing(reader):
             while True:
-                process(poll_four(reader))
+                handle_poll(poll_four(reader))
 
     async def read_async(reader):
         with suppress(InterruptedError):
             async with reader:
                 while True:
-                    process(await poll_four(reader))
+                    handle_poll(await poll_four(reader))
 
     async def read_native(module, group):
         async with module.Client(NATIVE) as connection:
