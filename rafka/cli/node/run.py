@@ -13,7 +13,7 @@ from rafka.cli.build_info import about
 from rafka.cli.command import Command
 from rafka.cli.imports import load
 from rafka.cli.options import DEFAULT_BOOTSTRAP, read_pairs, refuse_idle, with_data_dir, with_settings
-from rafka.cli.settings.sources import read_settings, with_config
+from rafka.cli.settings.sources import ENVIRONMENT, read_settings, with_config
 from rafka.cli.web.run_options import console_of, with_console
 from rafka.core.config.security.sasl import INITIAL_USERS
 from rafka.core.errors import ConfigError, RafkaError
@@ -256,6 +256,8 @@ def run(  # noqa: PLR0913 – one parameter for each option
     if options["native"] is not None or options["websocket"] is not None:
         settings = load("rafka.cli.node.native").native_settings(settings, options)
         options |= {"listen": DEFAULT_BOOTSTRAP, "advertise": None}
+    if ENVIRONMENT in sources and workers == 1 and not options["testing"]:
+        _format_container(settings, options)
     with _format_advised(settings, options), _make_advised():
         code = launcher.run(
             settings=settings,
@@ -273,6 +275,23 @@ def run(  # noqa: PLR0913 – one parameter for each option
             **_callbacks(settings, options, on_ready),
         )
     ctx.exit(code)
+
+
+def _format_container(settings: Mapping[str, str], options: Mapping[str, Any]) -> None:
+    """Format the empty directory of a cluster's node, as Kafka's container images do."""
+    from rafka.core.config.quorum import is_clustered
+    from rafka.io.broker import settings_of
+    from rafka.io.first_start import format_at_first_start, is_first_start
+    from rafka.io.log_output import open_log_output
+
+    path = _data_dir(settings, options["data_dir"])
+    if is_clustered(settings) and is_first_start(path):
+        node_settings = settings_of(
+            settings, *(options[name] for name in ("data_dir", "listen", "advertise", "node_id"))
+        )
+        format_at_first_start(
+            path, node_settings, open_log_output(options["log_level"], options["log_format"])
+        )
 
 
 def _check_addresses(listen: str, advertise: str | None) -> None:

@@ -10,30 +10,45 @@ Sources: Kafka's `KafkaDockerWrapper`; `libkafka.sh` of Bitnami's image.
 
 import re
 from collections.abc import Callable, Mapping
+from pathlib import Path
 
 from rafka.core.config.broker import BROKER_SETTINGS
 from rafka.core.config.quorum import CLUSTER_ID
 from rafka.core.config.setting import nearest
 from rafka.core.config.settings import setting_of
 from rafka.core.config.unserved import unserved
+from rafka.core.errors import ConfigError
 
 APACHE, BITNAMI = "KAFKA_", "KAFKA_CFG_"
 CLUSTER_IDS = ("CLUSTER_ID", "KAFKA_KRAFT_CLUSTER_ID")
 UNRELATED = re.compile(r"_(OPTS|VERSION|HOME|SERVICE_HOST|PORT)$|_(JMX|LOG4J|SERVICE_PORT|PORT_\d+)_")
 """Variables for the JVM, and those that Kubernetes sets for a service named kafka: not worth a warning."""
+OF_SCRIPTS = re.compile(
+    r"KAFKA_(SSL_(KEY|KEYSTORE|TRUSTSTORE)_(FILENAME|CREDENTIALS)|TLS_(TYPE|TRUSTSTORE_FILE|(.+_)?CLIENT_AUTH)"
+    r"|CLIENT_(USERS|PASSWORDS)|(INTER_BROKER|CONTROLLER)_(USER|PASSWORD)|CERTIFICATE_PASSWORD|INITIAL_CONTROLLERS)"
+)
+"""The variables that `image_scripts.py` reads."""
+OF_CLIENTS = (f"{BITNAMI}MAX_REQUEST_SIZE", f"{BITNAMI}MAX_PARTITION_FETCH_BYTES")
+"""Bitnami's image writes these into the configuration of its own console clients."""
 
 
 def read_environment(variables: Mapping[str, str], warn: Callable[[str], None]) -> dict[str, str]:
     """Return the broker settings among the variables. `warn` gets a sentence about each variable that is skipped."""
     settings: dict[str, str] = {}
+    variables = with_file_variables(variables)
     for variable in sorted(variables, key=lambda candidate: (candidate.startswith(BITNAMI), candidate)):
         text = variables[variable]
-        if not text.strip():
+        if OF_SCRIPTS.fullmatch(variable):
             continue
         if variable in CLUSTER_IDS:
             settings[CLUSTER_ID] = text
+        elif variable in OF_CLIENTS:
+            warn(f"{variable} is ignored: it is a setting of clients")
         elif variable.startswith(BITNAMI):
-            settings[_name_of(variable.removeprefix(BITNAMI))] = text
+            # Bitnami keeps the underscore in the listener names SASL_SSL and SASL_PLAINTEXT.
+            name = _name_of(variable.removeprefix(BITNAMI))
+            renamed = re.sub(r"^(listener\.name\.sasl)\.(ssl|plaintext)\.", r"\1_\2.", name)
+            settings[renamed if setting_of(renamed) else name] = text
         elif variable.startswith(APACHE):
             name = _name_of(variable.removeprefix(APACHE))
             if setting_of(name) is not None or unserved(name) is not None:
@@ -42,6 +57,24 @@ def read_environment(variables: Mapping[str, str], warn: Callable[[str], None]) 
                 hint = nearest(name, BROKER_SETTINGS)
                 warn(f"{variable} is ignored: {name} is no broker setting" + (f" ({hint})" if hint else ""))
     return settings
+
+
+def with_file_variables(variables: Mapping[str, str]) -> dict[str, str]:
+    """Return the variables that are not empty. As in Bitnami's image, NAME_FILE may name a file with NAME's value."""
+    resolved = {variable: text for variable, text in variables.items() if text.strip()}
+    for variable in list(resolved):
+        name = variable.removesuffix("_FILE")
+        if name != variable and (OF_SCRIPTS.fullmatch(name) or name == f"{BITNAMI}SASL_ENABLED_MECHANISMS"):
+            resolved[name] = file_text(variable, Path(resolved.pop(variable)))
+    return resolved
+
+
+def file_text(variable: str, path: Path) -> str:
+    """Read the file that a variable names, without its last line ends. Raises ConfigError."""
+    try:
+        return path.read_text("utf-8", "replace").rstrip("\n")
+    except OSError as error:
+        raise ConfigError(variable, str(path), f"cannot be read: {error.strerror}") from None
 
 
 def _name_of(variable: str) -> str:

@@ -2,7 +2,7 @@
 
 import os
 import re
-from collections.abc import Callable, Iterable
+from collections.abc import Callable, Iterable, Sequence
 
 import click
 
@@ -31,7 +31,7 @@ with_config = click.option(
 
 
 def read_settings(
-    sources: Iterable[str], pairs: Iterable[tuple[str, str]], warn: Callable[[str], None]
+    sources: Sequence[str], pairs: Iterable[tuple[str, str]], warn: Callable[[str], None]
 ) -> dict[str, str]:
     """Merge all sources and resolve references. Raises ConfigError.
 
@@ -45,6 +45,11 @@ def read_settings(
     for layer in [*(_read(source, warn) for source in sources), dict(pairs)]:
         named = {ALIASES.get(name, name) for name in layer}
         merged = {name: text for name, text in merged.items() if ALIASES.get(name, name) not in named} | layer
+    if ENVIRONMENT in sources:
+        from rafka.cli.settings.image_scripts import warn_of_unread_files, with_image_settings
+
+        merged = with_image_settings(merged, os.environ, warn)
+        warn_of_unread_files(sources, warn)
     resolved = with_references_resolved(merged)
     # A setting under REFERENCE_OF holds a reference that the parent of a `--workers` process has already resolved.
     # A worker's settings were resolved by its parent.

@@ -18,7 +18,7 @@ FLAGS: Final = ("required", "requisite", "sufficient", "optional")
 FORM: Final = 'write: LoginModule required username="…" password="…";'
 _TOKEN: Final = re.compile(
     r"""[\x00-\x20]++ | //[^\r\n]*+ | /\*.*?\*/
-    | (?P<sign>[=;])
+    | (?P<sign>[=;{}])
     | (?P<word>[\w.$-]++)
     | (?P<quoted>"(?:[^"\\\r\n]|\\.)*+" | '(?:[^'\\\r\n]|\\.)*+')""",
     re.VERBOSE | re.DOTALL,
@@ -49,10 +49,44 @@ def parse_jaas(text: str, setting: str = "sasl.jaas.config") -> JaasEntry:
         raise ConfigError(setting, "[hidden]", str(error), FORM) from None
 
 
+def parse_jaas_file(text: str, path: str) -> dict[str, list[JaasEntry]]:
+    """Read the login modules of each section `Name { … };` of a JAAS file. Raises ConfigError."""
+    sections: dict[str, list[JaasEntry]] = {}
+    section: list[JaasEntry] | None = None
+    pending: list[tuple[str, str, int]] = []
+    try:
+        for token in _tokens(text):
+            kind, _, position = token
+            if kind in ("text", "="):
+                pending.append(token)
+            elif section is None and kind == "{" and len(pending) == 1:
+                section = sections.setdefault(pending.pop()[1], [])
+            elif section is not None and kind == ";":
+                section.append(_entry(iter([*pending, ("end", "", position)])))
+                pending = []
+            elif not pending and kind in ((";", "end") if section is None else ("}",)):
+                section = None
+            else:
+                raise ConfigError(
+                    path, "[hidden]", f"a brace or semicolon is missing at character {position + 1}"
+                )
+    except ValueError as error:
+        raise ConfigError(path, "[hidden]", str(error), FORM) from None
+    return sections
+
+
 def format_jaas(module: str, options: Mapping[str, str]) -> str:
-    """Write a login module whose option names are words."""
-    pairs = "".join(f' {name}="{text.translate(_QUOTING)}"' for name, text in options.items())
+    """Write a login module."""
+    pairs = "".join(f" {_word(name)}={_quoted(text)}" for name, text in options.items())
     return f"{module} required{pairs};"
+
+
+def _word(text: str) -> str:
+    return text if re.fullmatch(r"[\w.$-]+", text) else _quoted(text)
+
+
+def _quoted(text: str) -> str:
+    return f'"{text.translate(_QUOTING)}"'
 
 
 def _entry(tokens: Iterator[tuple[str, str, int]]) -> JaasEntry:
@@ -70,7 +104,7 @@ def _entry(tokens: Iterator[tuple[str, str, int]]) -> JaasEntry:
         expect("=", "`=`")
         entry.options[name] = expect("text", "a value")
         kind, name, position = next(tokens)
-    if kind == "=":
+    if kind not in (";", "end"):
         raise ValueError(f"the value around character {position + 1} needs quotes")
     if kind == ";":
         expect("end", "only one login module is allowed: the end")
@@ -78,7 +112,7 @@ def _entry(tokens: Iterator[tuple[str, str, int]]) -> JaasEntry:
 
 
 def _tokens(text: str) -> Iterator[tuple[str, str, int]]:
-    """Yield the kind ("text", "=", ";" or "end"), content and position of each token."""
+    """Yield the kind ("text", "end" or a sign), content and position of each token."""
     position = 0
     while position < len(text):
         token = _TOKEN.match(text, position)

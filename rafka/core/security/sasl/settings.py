@@ -21,7 +21,7 @@ from rafka.core.security.sasl.credentials import initial_users
 from rafka.core.security.sasl.jaas import JaasEntry, parse_jaas
 from rafka.core.shape import value
 
-_MODULES: Final = {
+LOGIN_MODULES: Final = {
     PLAIN: "org.apache.kafka.common.security.plain.PlainLoginModule",
     "SCRAM": "org.apache.kafka.common.security.scram.ScramLoginModule",
     OAUTHBEARER: "org.apache.kafka.common.security.oauthbearer.OAuthBearerLoginModule",
@@ -88,13 +88,13 @@ class MechanismScope:
         entry = parse_jaas(text, name)
         if _is_for(entry, self.mechanism):
             return entry.options
-        if name not in self.settings.given and any(_is_for(entry, mechanism) for mechanism in _MODULES):
+        if name not in self.settings.given and any(_is_for(entry, mechanism) for mechanism in LOGIN_MODULES):
             return {}  # the value is shared, and meant for another mechanism
         raise self.error(JAAS_CONFIG, f"{self.mechanism} needs the login module {_module_of(self.mechanism)}")
 
 
 def _module_of(mechanism: str) -> str:
-    return _MODULES[mechanism.partition("-")[0]]
+    return LOGIN_MODULES[mechanism.partition("-")[0]]
 
 
 def _is_for(entry: JaasEntry, mechanism: str) -> bool:
@@ -198,7 +198,7 @@ def _passwords(scope: MechanismScope) -> dict[str, str]:
         raise scope.error(JAAS_CONFIG, "a user's password is empty")
     if scope.mechanism == PLAIN:
         if not users:
-            hint = f'set it to: {_MODULES[PLAIN]} required user_alice="her password";'
+            hint = f'set it to: {LOGIN_MODULES[PLAIN]} required user_alice="her password";'
             raise scope.error(JAAS_CONFIG, "PLAIN has no users", hint)
         return users
     if scope.mechanism == OAUTHBEARER or scope.listener not in scope.settings.membership.controller_names:

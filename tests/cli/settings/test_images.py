@@ -1,0 +1,234 @@
+"""Environments that were written for Apache's, Confluent's and Bitnami's Kafka images."""
+
+import json
+import shutil
+import subprocess
+import sys
+from pathlib import Path
+
+import pytest
+
+from rafka.cli.settings import image_scripts
+from rafka.cli.settings.environment import read_environment
+from rafka.core.config.settings import Settings
+from rafka.core.errors import ConfigError
+from rafka.core.security.sasl.jaas import parse_jaas_file
+from rafka.core.security.sasl.settings import sasl_listeners
+from rafka.io.broker import tls_of
+from rafka.tls.authority import init_directory
+from tests.cli.command import in_process
+from tests.cli.members import Member
+from tests.cli.process import ENVIRONMENT, until
+
+PLAIN_MODULE = "org.apache.kafka.common.security.plain.PlainLoginModule"
+
+
+@pytest.fixture
+def settings_from(tmp_path, monkeypatch):
+    """Return the settings for variables without their prefix KAFKA_, in an image whose root is `tmp_path`."""
+    monkeypatch.setattr(image_scripts, "ROOT", tmp_path)
+    defaults = {"listeners": "PLAINTEXT://:9092", "log.dirs": str(tmp_path / image_scripts.OWN_DATA)}
+
+    def read(**short_variables):
+        variables = {f"KAFKA_{name}": str(text) for name, text in short_variables.items()}
+        read.warnings = []
+        given = defaults | read_environment(variables, read.warnings.append)
+        return Settings.from_pairs(image_scripts.with_image_settings(given, variables, read.warnings.append))
+
+    return read
+
+
+def put(path, text=""):
+    path.parent.mkdir(parents=True, exist_ok=True)
+    path.write_text(text)
+    return path
+
+
+def test_listeners_are_derived_unless_the_default_covers_them(settings_from):
+    protocols = "A:PLAINTEXT,B:PLAINTEXT"
+    two = settings_from(
+        ADVERTISED_LISTENERS="A://kafka:1,B://[::1]:2", LISTENER_SECURITY_PROTOCOL_MAP=protocols
+    )
+    assert two.given["listeners"] == "A://0.0.0.0:1,B://0.0.0.0:2"
+    assert settings_from(ADVERTISED_LISTENERS="PLAINTEXT://kafka:1").listeners[0].port == 9092
+
+
+def test_settings_of_clients_and_of_kafka_3_only_warn(settings_from):
+    settings = settings_from(CFG_MAX_REQUEST_SIZE=9, CFG_INTER_BROKER_PROTOCOL_VERSION="3.9")
+    assert "setting of clients" in settings_from.warnings[0]
+    assert "Kafka 4 has removed it" in settings.warnings[0]
+
+
+def test_a_volume_of_kafka_is_used_unless_rafka_has_its_own_data(settings_from, tmp_path):
+    volume = put(tmp_path / "bitnami/kafka/data/meta.properties").parent
+    assert settings_from().log_dirs == str(volume)
+    own = put(tmp_path / "var/lib/rafka/data/meta.properties").parent
+    assert settings_from().log_dirs == str(own)
+    assert "is not used" in settings_from.warnings[0]
+
+
+def test_apaches_stores_and_password_files(settings_from, tmp_path):
+    secrets = put(tmp_path / "etc/kafka/secrets/creds", "secret\n").parent
+    credentials = {f"SSL_{part}_CREDENTIALS": "creds" for part in ("KEY", "KEYSTORE", "TRUSTSTORE")}
+    stores = {"SSL_KEYSTORE_FILENAME": "k.jks", "SSL_TRUSTSTORE_FILENAME": "t.jks"}
+    given = settings_from(LISTENERS="SSL://:1", **stores, **credentials).revealed()
+    assert (given["ssl.keystore.location"], given["ssl.truststore.location"]) == (
+        f"{secrets}/k.jks",
+        f"{secrets}/t.jks",
+    )
+    assert {given[f"ssl.{part}.password"] for part in ("key", "keystore", "truststore")} == {"secret"}
+    assert settings_from.warnings == []
+
+
+def test_bitnamis_stores_require_client_certificates_by_default(settings_from, tmp_path):
+    tls = init_directory(tmp_path / "tls")
+    key_pair = Path(tls.server_settings()["ssl.keystore.location"])
+    for name, source in {
+        "keystore.pem": key_pair,
+        "keystore.key": key_pair,
+        "truststore.pem": tls.ca,
+    }.items():
+        put(tmp_path / f"opt/bitnami/kafka/config/certs/kafka.{name}", source.read_text())
+    settings = settings_from(CFG_LISTENERS="SSL://:1", TLS_TYPE="PEM")
+    assert tls_of(settings) is not None
+    assert settings.of_listener("SSL", "ssl.client.auth") == "required"
+
+
+@pytest.mark.parametrize(
+    "variables",
+    [
+        {"TLS_CLIENT_AUTH": "required"},
+        {"TLS_CLIENT_AUTH": "required", "CFG_SSL_CLIENT_AUTH": "none"},
+        {"TLS_CLIENT_AUTH": "none", "CFG_SSL_CLIENT_AUTH": "required"},
+        {"TLS_CLIENT_AUTH": "none", "TLS_SASL_SSL_CLIENT_AUTH": "required"},
+        {"CFG_LISTENER_NAME_SASL_SSL_SSL_CLIENT_AUTH": "required"},
+    ],
+)
+def test_a_demand_for_client_certificates_always_applies(settings_from, variables):
+    settings = settings_from(CFG_LISTENERS="SASL_SSL://:1", **variables)
+    assert settings.of_listener("SASL_SSL", "ssl.client.auth") == "required"
+
+
+def test_a_demand_that_cannot_be_read_is_refused(settings_from, tmp_path):
+    for variables in ({"TLS_CLIENT_AUTH": "true"}, {"TLS_CLIENT_AUTH_FILE": tmp_path / "missing"}):
+        with pytest.raises(ConfigError, match="KAFKA_TLS_CLIENT_AUTH"):
+            settings_from(CFG_LISTENERS="SSL://:1", **variables)
+
+
+def test_a_jaas_file_has_the_users_of_each_listener(settings_from, tmp_path):
+    text = f"""KafkaServer {{ // all listeners
+        {PLAIN_MODULE} required user_alice="a}};";
+    }};
+    b.KafkaServer {{ {PLAIN_MODULE} required "user_b@x"="b"; }};
+    Client {{}};"""
+    settings = settings_from(
+        LISTENERS="A://:1,B://:2",
+        LISTENER_SECURITY_PROTOCOL_MAP="A:SASL_PLAINTEXT,B:SASL_PLAINTEXT",
+        SASL_ENABLED_MECHANISMS="PLAIN",
+        OPTS=f"-Xmx1g -Djava.security.auth.login.config={put(tmp_path / 'jaas.conf', text)}",
+    )
+    users = [listener.mechanisms["PLAIN"].passwords for listener in sasl_listeners(settings).values()]
+    assert users == [{"alice": "a};"}, {"b@x": "b"}]
+
+
+@pytest.mark.parametrize(
+    "text", ["A {", "A { M required p=planted }", "A { ; };", "}", "A { M required p=; };"]
+)
+def test_a_malformed_jaas_file_is_refused_without_its_text(text):
+    with pytest.raises(ConfigError) as refusal:
+        parse_jaas_file(text, "file")
+    assert "planted" not in str(refusal.value)
+
+
+class Container(Member):
+    """A node that has only environment variables, and that nobody formats."""
+
+    def start(self, voters, **variables):
+        settings = self.settings | {
+            "controller.quorum.voters": [f"{node.id}@{node.controller}" for node in voters]
+        }
+        for name, value in settings.items():
+            text = ",".join(value) if isinstance(value, list) else str(value)
+            variables[f"KAFKA_{name.upper().replace('.', '_')}"] = text
+        self.ready.unlink(missing_ok=True)
+        command = [sys.executable, "-m", "rafka", "run", "--config", "env:", "--console", "none"]
+        command += ["--data-dir", self.data, "--ready-file", self.ready]
+        with self.log_output.open("wb") as log:
+            self.process = subprocess.Popen(command, env=ENVIRONMENT | variables, stdout=log, stderr=log)
+
+    def waits(self):
+        until(
+            lambda: "waiting for the other nodes" in self.said or self.process.poll() is not None, "it waits"
+        )
+        assert self.process.poll() is None, self.said
+
+    def lose_disk(self):
+        self.kill()
+        shutil.rmtree(self.data)
+
+
+@pytest.fixture
+def containers(tmp_path, request):
+    def make(*roles):
+        nodes = [Container(tmp_path, node_id, role, {}) for node_id, role in enumerate(roles, 1)]
+        for node in nodes:
+            request.addfinalizer(node.kill)
+        return nodes
+
+    return make
+
+
+def parts(node):
+    described = in_process("quorum", "describe", "--json", "--bootstrap", node.client)
+    return sorted(row["part"] for row in json.loads(described.stdout)["replicas"]) if described.stdout else []
+
+
+def test_three_voters_form_one_cluster_and_a_lost_disk_forms_no_other(containers):
+    first, second, third = voters = containers(*["broker,controller"] * 3)
+    for node in (first, second):
+        node.start(voters)
+        node.waits()
+    second.kill()
+    for node in (second, third):
+        node.start(voters)
+    for node in voters:
+        node.serve()
+    until(lambda: parts(first) == ["leader", "voter", "voter"], "all three vote")
+    first.lose_disk()
+    first.start(voters)
+    until(lambda: "observer" in parts(second), "the empty node follows without a vote")
+    assert "a voter is running" in first.said
+
+
+def test_a_broker_and_a_controller_with_tls_and_bitnamis_users(containers, tmp_path):
+    controller, broker = containers("controller", "broker")
+    tls = init_directory(tmp_path / "tls")
+    variables = {
+        "KAFKA_CFG_LISTENER_SECURITY_PROTOCOL_MAP": "CONTROLLER:SASL_SSL,PLAINTEXT:SASL_PLAINTEXT",
+        "KAFKA_CFG_SASL_MECHANISM_CONTROLLER_PROTOCOL": "PLAIN",
+        "KAFKA_CLIENT_USERS": "alice,bob",
+        "KAFKA_CLIENT_PASSWORDS_FILE": str(put(tmp_path / "passwords", "a-pw;b-pw\n")),
+        "KAFKA_CONTROLLER_PASSWORD": "c-pw",
+        "KAFKA_INTER_BROKER_PASSWORD": "i-pw",
+    }
+    for node in (controller, broker):
+        node.settings |= tls.server_settings()
+    controller.start([controller], **variables)
+    controller.waits()
+    broker.start([controller], **variables)
+    broker.serve()
+    for mechanism, password, code in (
+        ("PLAIN", "b-pw", 0),
+        ("SCRAM-SHA-256", "b-pw", 0),
+        ("PLAIN", "a-pw", 1),
+    ):
+        login = f"security.protocol=SASL_PLAINTEXT\nsasl.mechanism={mechanism}\nsasl.username=bob\n"
+        file = put(tmp_path / "client.properties", f"{login}sasl.password={password}\n")
+        assert (
+            in_process("topic", "list", "--bootstrap", broker.client, "--command-config", file).returncode
+            == code
+        )
+    controller.lose_disk()
+    controller.start([controller], **variables)
+    controller.waits()
+    assert not controller.data.exists()
