@@ -10,11 +10,13 @@ from starlette.responses import Response
 from starlette.routing import Route
 from starlette.types import ASGIApp
 
+from rafka.client.errors import ClientError
 from rafka.formats.http_error import HttpError
 from rafka.schemas.client import RegistryClient
 from rafka.web.clients import Caller, CallerPool, ClusterAccess
-from rafka.web.json_api import CallerRoute, json_app, json_response
+from rafka.web.json_api import CallerRoute, http_error, json_app, json_response
 from rafka.web.registry.lending import LentRegistry
+from rafka.web.rest import v2
 from rafka.web.rest.call import RestCall
 from rafka.web.rest.routes import ROUTES, RestRoute, openapi
 
@@ -61,14 +63,31 @@ def rest_app(
             return json_response(result, route.status)
         return Response(status_code=route.status) if result is None else result
 
+    async def answer_v2(route: RestRoute, request: Request, caller: Caller) -> ASGIApp:
+        try:
+            return await answer(route, request, caller)
+        except ClientError as error:
+            if http_error(error).code == 40403:
+                raise HttpError(v2.TOPIC_NOT_FOUND, str(error)) from error
+            raise
+
     routes = [
         Route(
-            route.path,
+            prefix + route.path,
             CallerRoute(pool, partial(answer, route)),
             methods=[route.method],
             max_body_size=route.body_bytes_max,
         )
+        for prefix in ("", "/kafka")  # Confluent's brokers serve the API below /kafka
         for route in ROUTES
+    ]
+    for path in v2.PRODUCE_PATHS:
+        endpoint = CallerRoute(pool, partial(answer_v2, RestRoute("POST", path, v2.produce)))
+        routes.append(Route(path, endpoint, methods=["POST"], max_body_size=v2.BODY_BYTES_MAX))
+    routes += [
+        Route(path, partial(v2.refuse, replacement), methods=["GET", "POST", "DELETE"])
+        for segment, replacement in v2.REPLACEMENTS.items()
+        for path in (f"/{segment}", f"/{segment}/{{rest:path}}")
     ]
     pages = {"/": {"openapi": "/openapi.json", "topics": "/v3/clusters/-/topics"}, "/openapi.json": openapi()}
     routes += [Route(path, json_response(content), methods=["GET"]) for path, content in pages.items()]

@@ -1,7 +1,7 @@
 """Produces the records in a request's body, and reports on each in order while more of the body arrives."""
 
 import asyncio
-from collections.abc import AsyncIterator, Iterator
+from collections.abc import AsyncIterator, Iterable, Iterator
 from contextlib import asynccontextmanager, suppress
 from typing import NamedTuple
 from uuid import UUID
@@ -81,6 +81,25 @@ async def produce_batch(call: RestCall) -> JsonObject:
         "successes": [result for result in results if result["error_code"] == 200],
         "failures": [result for result in results if result["error_code"] != 200],
     }
+
+
+async def produce_if_all_valid(call: RestCall, entries: list[JsonObject]) -> list[JsonObject]:
+    """Produce parsed records, and return their reports. Raises HttpError, before any is sent, if one is invalid."""
+    records = []
+    for count, entry in enumerate(entries, 1):
+        record = await _check(call, "NewRecord", entry)
+        if isinstance(record, _Report):
+            raise HttpError(record.fields["error_code"], record.fields["message"])
+        records.append(record)
+        if count % RECORDS_PER_TURN == 0:
+            await asyncio.sleep(0)
+    values = _schema_values(records)
+    encoded = await call.registry.encode_batch(values) if call.registry else {}
+    for value in values:
+        encoded[value] = await _serialized(call, value, encoded)
+    async with _producing(call) as producer:
+        reports = [await _enqueue(call, producer, record, encoded) for record in records]
+        return [await _result(call, producer, report) for report in reports]
 
 
 class _ProduceStream:
@@ -218,13 +237,7 @@ async def _enqueue_all(
     call: RestCall, producer: Producer, records: list[_CheckedRecord | _Report]
 ) -> list[_Report]:
     """Enqueue records in order. Their data is serialized together, because a call to a worker is slow."""
-    values = [
-        content
-        for record in records
-        if isinstance(record, _CheckedRecord)
-        for content, _ in record.payloads.values()
-        if isinstance(content, SchemaValue)
-    ]
+    values = _schema_values(records)
     encoded = await call.registry.encode_batch(values) if call.registry else {}
     return [
         record if isinstance(record, _Report) else await _enqueue(call, producer, record, encoded)
@@ -232,21 +245,35 @@ async def _enqueue_all(
     ]
 
 
+def _schema_values(records: Iterable[_CheckedRecord | _Report]) -> list[SchemaValue]:
+    return [
+        content
+        for record in records
+        if isinstance(record, _CheckedRecord)
+        for content, _ in record.payloads.values()
+        if isinstance(content, SchemaValue)
+    ]
+
+
+async def _serialized(
+    call: RestCall, payload: bytes | SchemaValue, encoded: dict[SchemaValue, bytes]
+) -> bytes:
+    """Return a payload's bytes. A value that `encoded` lacks is encoded by itself, which raises its error."""
+    if not isinstance(payload, SchemaValue):
+        return payload
+    assert call.registry is not None
+    return encoded.get(payload) or await call.registry.encode(
+        payload.value, payload.schema_id, payload.message, payload.subject
+    )
+
+
 async def _enqueue(
     call: RestCall, producer: Producer, record: _CheckedRecord, encoded: dict[SchemaValue, bytes]
 ) -> _Report:
-    async def serialized(payload: bytes | SchemaValue) -> bytes:
-        if not isinstance(payload, SchemaValue):
-            return payload
-        assert call.registry is not None
-        return encoded.get(payload) or await call.registry.encode(
-            payload.value, payload.schema_id, payload.message, payload.subject
-        )
-
     try:
         contents, fields, headers = {}, {}, record.headers
         for side, (content, about) in record.payloads.items():
-            contents[side] = await serialized(content)
+            contents[side] = await _serialized(call, content, encoded)
             if isinstance(content, SchemaValue):
                 # Readers prefer a header to a prefix, so one copied from another record must be replaced.
                 header = None

@@ -486,3 +486,54 @@ def test_an_id_is_that_of_the_context_which_has_the_topics_subject(http, topic):
     assert report["value"]["schema_id"] == 2
     produce(http, topic, {"partition_id": 1, "value": {"data": False}})
     assert read(http, topic, partition_id=1)[0][-2:] == [True, False]
+
+
+def post_v2(http, path, kind, body):
+    content = body if isinstance(body, str) else json.dumps(body)
+    headers = {"content-type": f"application/vnd.kafka.{kind}.v2+json; charset=utf-8"}
+    return http.post(http.base_url.join(f"/topics/{path}"), content=content, headers=headers)
+
+
+def test_v2_produces_json_binary_and_avro(http, topic):
+    path = f"{topic}/partitions/1"
+    answer = post_v2(http, path, "json", '{"records": [{"key": "k", "value": {"n": 1.50}}, {"value": "s"}]}')
+    offsets = [{"partition": 1, "offset": offset, "error_code": None, "error": None} for offset in (0, 1)]
+    assert ok(answer) == {"offsets": offsets, "key_schema_id": None, "value_schema_id": None}
+    assert answer.headers["content-type"] == "application/vnd.kafka.v2+json"
+    ok(post_v2(http, topic, "binary", {"records": [{"value": "dGV4dA==", "partition": 1}]}))
+    first = ok(post_v2(http, path, "avro", {"value_schema": '"int"', "records": [{"value": 7}]}))
+    ok(post_v2(http, path, "avro", {"value_schema_id": first["value_schema_id"], "records": [{"value": 8}]}))
+    page = http.get(http.base_url.join(f"/kafka/v3/clusters/-/topics/{topic}/records"))
+    assert [record["value"]["data"] for record in ok(page)["data"]] == [{"n": 1.5}, '"s"', "text", 7, 8]
+    assert '{"n":1.50}' in page.text
+
+
+def test_v2_produces_nothing_if_a_record_is_invalid(http, topic):
+    one = {"value": 1}
+    for path, kind, body, error_code in (
+        ("missing", "json", {"records": [one]}, 40401),
+        (topic, "json", {"records": [one, one | {"partition": 2}]}, 40402),
+        (topic, "json", {"records": [one, 1]}, 400),
+        (topic, "json", {"records": []}, 422),
+        (topic, "json", "{", 400),
+        (topic, "xml", {"records": [one]}, 415),
+        (topic, "binary", {"records": [{"value": "dGV4dA=="}, {"value": "?"}]}, 400),
+        (topic, "avro", {"records": [one]}, 42202),
+    ):
+        assert post_v2(http, path, kind, body).json()["error_code"] == error_code, body
+    assert post_v2(
+        http, topic, "avro", {"value_schema": '"int"', "records": [one, {"value": "x"}]}
+    ).is_client_error
+    assert read(http, topic)[0] == []
+
+
+def test_v2_reports_a_refused_record_and_names_the_replacements_of_other_routes(http, topic):
+    answer = ok(post_v2(http, topic, "json", {"records": [{"value": "x" * 2_000_000}, {"value": 1}]}))
+    assert [result["error_code"] for result in answer["offsets"]] == [50002, None]
+    for method, path in (
+        ("GET", "/topics"),
+        ("GET", "/topics/t"),
+        ("POST", "/consumers/g"),
+        ("GET", "/brokers"),
+    ):
+        assert "/v3/clusters/-/" in http.request(method, http.base_url.join(path)).json()["message"]
