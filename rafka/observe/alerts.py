@@ -69,6 +69,11 @@ ALERTS: Final = (
         "`rafka health` names them. Start a broker that has an in-sync replica.",
     ),
     AlertRule(
+        "RafkaUnderMinIsr", "sum by (job) (rafka_partitions_under_min_isr{JOB}) > 0", "1m", "critical",
+        "{{ $value }} partitions refuse writes, because too few replicas are in sync.",
+        "`rafka health` names them. Start the stopped broker, or find the slow one.",
+    ),
+    AlertRule(
         "RafkaUnderReplicated", "sum by (job) (rafka_partitions_under_replicated{JOB}) > 0", "10m", "warning",
         "{{ $value }} partitions have a replica that is not in sync.",
         "`rafka health` names them. Look for a stopped or slow broker.",

@@ -33,7 +33,7 @@ BUILD = Metric(
 READY = Metric(
     "rafka_ready",
     GAUGE,
-    "1 if every partition that this broker leads accepts writes, else 0.",
+    "1 if the node serves and can write to all of its logs, else 0. Too few in-sync replicas do not change it.",
     kafka="`BrokerState`",
 )
 DISK_HANG = Metric(
@@ -286,6 +286,30 @@ UNDER_REPLICATED = Metric(
     GAUGE,
     "Partitions that this broker leads and that have an out-of-sync replica.",
     kafka="`UnderReplicatedPartitions`",
+)
+UNDER_MIN_ISR = Metric(
+    "rafka_partitions_under_min_isr",
+    GAUGE,
+    "Partitions that this broker leads and that have fewer in-sync replicas than min.insync.replicas.",
+    kafka="`UnderMinIsrPartitionCount`",
+)
+ISR_SHRINKS = Metric(
+    "rafka_isr_shrinks_total",
+    COUNTER,
+    "Times that a partition which this broker leads has lost in-sync replicas.",
+    kafka="`IsrShrinksPerSec`",
+)
+ISR_EXPANSIONS = Metric(
+    "rafka_isr_expansions_total",
+    COUNTER,
+    "Times that a partition which this broker leads has gained in-sync replicas.",
+    kafka="`IsrExpandsPerSec`",
+)
+UNCLEAN_ELECTIONS = Metric(
+    "rafka_unclean_elections_total",
+    COUNTER,
+    "Unclean elections that have made this broker a leader.",
+    kafka="`UncleanLeaderElectionsPerSec`",
 )
 WITHOUT_LEADER = Metric(
     "rafka_partitions_without_leader",

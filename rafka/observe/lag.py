@@ -46,7 +46,7 @@ def put_lag(page: Page, node: Node, pairs_max: int) -> CpuSteps[None]:
             pairs[pair].unknown += 1
         else:
             pairs[pair].measured.append(lag)
-        if (records := _records(node, offset, image.isr, lag)) is not None:
+        if (records := lag_in_records(node, offset, image.isr, lag)) is not None:
             pairs[pair].records.append(records)
     rows = {}
     for pair, topic_lag in pairs.items():
@@ -101,9 +101,10 @@ def _samples(lag: _TopicLag) -> tuple[float | None, ...]:
     )
 
 
-def _records(
+def lag_in_records(
     node: Node, committed: ReadOffset, isr: tuple[int, ...], measured: OffsetLag | None
 ) -> int | None:
+    """Return the lag at an offset from the local replica, or else as last measured; None if it is unknown."""
     topic, index, offset = committed
     partition = node.partitions.find(topic, index)
     if partition is not None and (node.image.node_id in isr or measured is None):

@@ -14,6 +14,7 @@ from rafka.core.api import APIS
 from rafka.core.coordinator.group.classic import GroupState
 from rafka.core.errors import ErrorCode
 from rafka.core.log.traffic import Traffic
+from rafka.core.metadata.partition_image import PartitionImage
 from rafka.core.metadata.topics.names import TRANSACTION_STATE
 from rafka.core.node.node import Node
 from rafka.core.raft.roles import Follower, Leader
@@ -142,21 +143,37 @@ def _put_traffic(page: Page, shown: Mapping[str, Traffic]) -> CpuSteps[None]:
 
 def put_replication(page: Page, node: Node) -> CpuSteps[None]:
     """Add the state of the cluster as this node's metadata shows it."""
-    under_replicated = without_leader = 0
+    under_replicated = under_min_isr = without_leader = 0
     for topic in list(node.image.topics.values()):
         without_leader += topic.count_leaderless()
         for partition in topic.partitions_on(node.image.node_id):
             if partition.leader == node.image.node_id:
-                settled_replicas = len(partition.replicas) - len(partition.adding_replicas)
-                if len(partition.isr) < settled_replicas:
-                    under_replicated += 1
+                minimum = node.image.log_config(topic.name).min_insync_replicas
+                under_replicated += is_under_replicated(partition)
+                under_min_isr += spare_replicas(partition, minimum) < 0
         yield PARTITION_NS * len(topic.partitions)
     page.one(of.UNDER_REPLICATED, under_replicated)
+    page.one(of.UNDER_MIN_ISR, under_min_isr)
+    page.one(of.ISR_SHRINKS, node.publisher.isr_shrinks)
+    page.one(of.ISR_EXPANSIONS, node.publisher.isr_expansions)
+    page.one(of.UNCLEAN_ELECTIONS, node.publisher.unclean_elections)
     page.one(of.WITHOUT_LEADER, without_leader)
     # The known leader's id would not do, because it outlives the leader until the next election.
     role = node.quorum.raft.role
     follows = isinstance(role, Follower) and role.has_fetched and not role.is_overdue
     page.one(of.KNOWN_CONTROLLERS, int(follows or isinstance(role, Leader)))
+
+
+def is_under_replicated(partition: PartitionImage) -> bool:
+    """Return whether a replica is out of sync. The replicas that a reassignment is adding do not count."""
+    return len(partition.isr) < len(partition.replicas) - len(partition.adding_replicas)
+
+
+def spare_replicas(partition: PartitionImage, min_insync_replicas: int) -> int:
+    """Return how many in-sync replicas a partition may lose before it refuses acks=all; negative if it does."""
+    return len(partition.isr) - min(
+        min_insync_replicas, len(partition.replicas) - len(partition.adding_replicas)
+    )
 
 
 def put_codecs(page: Page, work: Mapping[tuple[str, int, str], CodecCounters]) -> None:

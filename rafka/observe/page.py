@@ -37,6 +37,8 @@ class Page:
         self._openmetrics = openmetrics
         self._lines: list[str] = []
         self._metric: Metric | None = None
+        self.values: dict[str, float] = {}
+        """The value of each family that `one` has added, by name."""
 
     @property
     def content_type(self) -> str:
@@ -64,6 +66,7 @@ class Page:
         """Add a family of one sample without labels."""
         self.begin(metric)
         self.sample(number)
+        self.values[metric.name] = number
 
     def histogram(
         self, counts: dict[int, int], total: float, bounds: Sequence[tuple[int, str]], *texts: str

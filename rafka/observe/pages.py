@@ -19,6 +19,7 @@ from rafka.observe.authentication import put_authentication
 from rafka.observe.catalogue import Metric
 from rafka.observe.clients import put_clients
 from rafka.observe.disk import VolumeSpace, put_disk
+from rafka.observe.kafka_names import put_kafka_names
 from rafka.observe.lag import put_lag, put_mirrors
 from rafka.observe.node import (
     LAGS_PER_TOPIC,
@@ -51,7 +52,7 @@ Process = Sequence[tuple[Metric, float]]
 CodecWork = Mapping[tuple[str, int, str], CodecCounters]
 INDEX = b"""/metrics  metrics for Prometheus
 /healthz  200: the broker's event loop is running
-/readyz   200: every partition led here accepts writes; else 503, with the reasons
+/readyz   200: the node serves, and can write to all of its logs; else 503, with the reasons
 /readyz/in-sync  200: as /readyz, and every replica here is in sync
 """
 KINDS = ("file", "directory")
@@ -139,6 +140,8 @@ class Pages:
         yield from put_tiering(page, self._node, now)
         put_backup(page, self._node, now)
         put_scrub(page, self._node, now)
+        if self._node.settings.given.get("metrics.kafka.names.enable") == "true":
+            yield from put_kafka_names(page, self._node)
         for metric, number in process:
             page.one(metric, number)
         return page

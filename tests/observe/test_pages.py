@@ -182,3 +182,45 @@ def test_a_broker_counts_a_controller_only_while_it_hears_from_it():
     fleet.until(lambda: not has_controller())
     fleet.apart.clear()
     fleet.until(has_controller)
+
+
+def samples(world):
+    lines = (line.rpartition(" ") for line in get(world, "/metrics")[1].splitlines() if line[0] != "#")
+    return {series: float(number) for series, _, number in lines}
+
+
+def test_a_partition_below_its_minimum_shows_under_both_names():
+    cluster = Cluster(metrics_kafka_names_enable="true")
+    Producer(cluster, 1).ask(cluster.topic("t", [1, 2], min_insync_replicas="2"), b"v")
+    labels = '{topic="t",partition="0"}'
+    alarms = ["rafka_partitions_under_min_isr", "kafka_server_replicamanager_underminisrpartitioncount"]
+    alarms += [f"kafka_cluster_partition_underminisr{labels}", "rafka_isr_shrinks_total"]
+    leader, follower = samples(cluster[1]), samples(cluster[2])
+    assert [leader[name] for name in alarms] == [0, 0, 0, 0]
+    for once in (f"kafka_topic_partition_current_offset{labels}", 'kafka_topic_partitions{topic="t"}'):
+        assert (leader[once], follower.get(once)) == (1, None)
+    cluster.stop(2)
+    cluster.wait(60_000, step=1000)
+    assert [samples(cluster[1])[name] for name in alarms] == [1, 1, 1, 1]
+    cluster.start(2)
+    cluster.wait(5000)
+    assert [samples(cluster[1])[name] for name in (*alarms, "rafka_isr_expansions_total")] == [0, 0, 0, 1, 1]
+
+
+def test_an_unclean_election_is_counted_by_the_new_leader():
+    cluster = Cluster(compares=False)
+    cluster.topic("t", [1, 2], unclean_leader_election_enable="true")
+    for step, node_id in ((cluster.stop, 2), (cluster.stop, 1), (cluster.start, 2)):
+        step(node_id)
+        cluster.wait(60_000, step=1000)
+    assert [samples(cluster[node_id])["rafka_unclean_elections_total"] for node_id in (2, 3)] == [1, 0]
+
+
+def test_kafkas_names_have_the_lag_of_each_partition_and_are_off_by_default():
+    assert not any(name.startswith("kafka_") for name in samples(World()))
+    world = Groups(metrics_kafka_names_enable="true")
+    client = world.connect()
+    for _ in range(10):
+        produce(world, client, "t")
+    world.commit("g", 3)
+    assert samples(world)['kafka_consumergroup_lag{consumergroup="g",topic="t",partition="0"}'] == 7

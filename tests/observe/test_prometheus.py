@@ -87,8 +87,8 @@ def killed(node):
 
 
 @contextmanager
-def lost_replica(site, replicas):
-    with Topic(site.scraped, replicas), killed(site.unscraped):
+def lost_replica(site, replicas, **settings):
+    with Topic(site.scraped, replicas, **settings), killed(site.unscraped):
         yield
 
 
@@ -294,11 +294,12 @@ FAULTS = {
     "RafkaDiskHangs": hanging_disk,
     "RafkaNotReady": failing_writes,
     "RafkaDown": lambda site: killed(site.single),
+    "RafkaUnderMinIsr": lambda site: lost_replica(site, (2, 3), min_insync_replicas="2"),
     "RafkaUnderReplicated": lambda site: lost_replica(site, (2, 3)),
     "RafkaPartitionsWithoutLeader": lambda site: lost_replica(site, (3,)),
     "RafkaNoController": lambda site: killed(site.controller),
 }
-CAUSES = {"RafkaBackupBehind": {"RafkaStoreFailing"}}
+CAUSES = {"RafkaBackupBehind": {"RafkaStoreFailing"}, "RafkaUnderMinIsr": {"RafkaUnderReplicated"}}
 """The alerts that accompany another one, because they name its cause."""
 
 

@@ -396,6 +396,12 @@ BROKER_SETTINGS: dict[str, Setting] = table(
         high=10_000,
     ),
     Setting(
+        "metrics.kafka.names.enable",
+        ConfigType.BOOLEAN,
+        "false",
+        "Whether /metrics also has series with the names of Kafka's JMX exporter and of kafka_exporter. Rafka only.",
+    ),
+    Setting(
         "metrics.client.series.max",
         ConfigType.INT,
         "10000",

@@ -192,6 +192,8 @@ class MetadataDelta:
     """Whether a client quota may have changed; it is reset once the services have seen it."""
     is_unseen: bool = field(default=True, eq=False)
     """Whether the image has changed since the node last looked at these lists."""
+    isr_growths: list[int] = field(factory=list, eq=False)
+    """The change in size of the ISR, for each entry of `led` that this node leads."""
 
     @property
     def affects_partitions(self) -> bool:
@@ -202,6 +204,7 @@ class MetadataDelta:
         """Empty the delta."""
         for entries in (self.created, self.deleted, self.configured, self.led, self.unclean, self.brokers):
             entries.clear()
+        self.isr_growths.clear()
 
 
 @mutable(eq=True)
@@ -490,6 +493,8 @@ class Image:
         after = topic.partitions[record.partition_id] = changed_partition(before, record)
         self._reindex(topic, before.index, before.replicas, after.replicas)
         self.changes.led.append((topic, record.partition_id))
+        if after.leader == self.node_id:
+            self.changes.isr_growths.append(len(after.isr) - len(before.isr))
         if record.leader_recovery_state == RECOVERING:
             self.changes.unclean.append((topic, record.partition_id))
 

@@ -49,6 +49,10 @@ class MetadataPublisher:
     _replies: list[Reply] = field(factory=list)
     """The controller's replies that wait until all logs have been opened or deleted."""
     _has_ended: bool = False
+    isr_shrinks: int = 0
+    """This and the next two fields count changes of the partitions that this node leads, for the metrics."""
+    isr_expansions: int = 0
+    unclean_elections: int = 0
 
     def begin(self, now: Now) -> None:
         """Apply the whole image, once start-up has opened the logs."""
@@ -69,6 +73,11 @@ class MetadataPublisher:
         if not changes.affects_partitions:
             self.services.metadata_changed([], now)
             return
+        self.isr_shrinks += sum(growth < 0 for growth in changes.isr_growths)
+        self.isr_expansions += sum(growth > 0 for growth in changes.isr_growths)
+        self.unclean_elections += sum(
+            topic.partitions[index].leader == image.node_id for topic, index in changes.unclean
+        )
         takes_turns = self._takes_turns()
         for topic in changes.deleted:
             self._delete(topic.name, now, at_once=not takes_turns)
