@@ -16,6 +16,7 @@ from tests.kubernetes.control_plane import PACKAGES as KUBERNETES
 from tests.matrix.support import HERE, js_program, make
 from tests.sdk.javascript import package
 from tests.sdk.support import ROOT
+from tests.security.kdc import PACKAGES as KERBEROS
 
 SERVICES = [
     ("postgresql", "postgresql"),
@@ -25,6 +26,7 @@ SERVICES = [
     ("rabbitmq", "rabbitmq-server"),
     ("seaweedfs", "seaweedfs"),
     KUBERNETES,
+    KERBEROS,
 ]
 JUDGES = ("industries/quickfix", "industries/hapi")
 STEPS = {

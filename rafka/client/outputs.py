@@ -2,7 +2,7 @@
 
 A driver performs the outputs that `drain` returns. It answers Dial with `connected` or `lost`. Transmit and HangUp have
 no answer, and no event of a link follows its HangUp. Settled reports that an awaited result is done. A `lost` link
-needs no HangUp. FetchToken, which only OAUTHBEARER causes, is answered with `token_fetched` or `failed`.
+needs no HangUp. FetchToken, which OAUTHBEARER and GSSAPI cause, is answered with `token_fetched` or `failed`.
 """
 
 from typing import Generic, Self, TypeVar
@@ -152,7 +152,7 @@ class HangUp:
 
 @value
 class FetchToken:
-    """Get a bearer token for a login on this link."""
+    """Get a bearer token or a Kerberos ticket for a login on this link."""
 
     link: int
 

@@ -205,7 +205,20 @@ class TokenFetched:
         return f"TokenFetched({self.peer!r})"
 
 
+@value
+class KerberosEvaluated:
+    """The Kerberos library has evaluated a message of a connection's login."""
+
+    conn: ConnId
+    answer: str = ""
+    """The message for the client, in hexadecimal."""
+    user: str = ""
+    """The user's name, once it is proven."""
+    failure: str = ""
+
+
+LoginEvent = KeysFetched | TokenFetched | KerberosEvaluated
 DiskEvent = Written | Synced | Loaded | Done | Listed | Measured | Failed
 NetEvent = Listening | Connected | Dialled | Received | Filled | Disconnected
 PeerEvent = Answered | Unanswered
-Event = DiskEvent | NetEvent | Requested | PlainProduce | PeerEvent | Terminated | KeysFetched | TokenFetched
+Event = DiskEvent | NetEvent | Requested | PlainProduce | PeerEvent | Terminated | LoginEvent

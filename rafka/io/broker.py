@@ -30,7 +30,7 @@ from rafka.core.config.quorum import BROKER, CLUSTER_ID, EVERYWHERE
 from rafka.core.config.remote.store import STORE_URL
 from rafka.core.config.remote.tiering import UPLOADS
 from rafka.core.config.security.encryption import uses_encryption
-from rafka.core.config.security.sasl import INITIAL_USERS
+from rafka.core.config.security.sasl import ENABLED_MECHANISMS, GSSAPI, INITIAL_USERS
 from rafka.core.config.setting import entries
 from rafka.core.config.settings import Settings
 from rafka.core.effects import Note
@@ -259,7 +259,7 @@ def _serve(
     if record is None:
         node = Node(settings, identity, SystemEntropy(), codecs)
         server = serving(node, settings)
-        machine = with_oauth(server, node)
+        machine = with_login_helpers(server, node)
         return _drive(driver, _with_metrics(machine, server, driver, choice.name), server, reporter, tls)
     from rafka.io.recorder import begin
     from rafka.io.recording_files import RecordingVolumeFull
@@ -276,7 +276,7 @@ def _serve(
         node = Node(settings, identity, recorder.entropy, codecs)
         server = serving(node, settings)
         detector = SecretDetector(node, server.protocol, key_path(settings, record.directory))
-        machine = with_oauth(recorder.around(server, detector), node)
+        machine = with_login_helpers(recorder.around(server, detector), node)
         return _drive(driver, _with_metrics(machine, server, driver, choice.name), server, reporter, tls)
     finally:
         recorder.close()
@@ -361,14 +361,24 @@ def serving(node: Node, settings: Settings) -> Server[KafkaProtocol]:
     return server
 
 
-def with_oauth(machine: Machine, node: Node) -> Machine:
-    """Wrap a broker's machine in the fetcher of keys and tokens, if it uses OAUTHBEARER. Raises: ConfigError."""
+def with_login_helpers(machine: Machine, node: Node) -> Machine:
+    """Wrap a broker's machine in the parts of GSSAPI and OAUTHBEARER that do I/O, if needed. Raises: ConfigError."""
     authentication = services_of(node.context)["authentication"]
+    if authentication is not None and _offers_kerberos(node.settings):
+        from rafka.io.kerberos import KerberosEvaluator
+
+        machine = KerberosEvaluator(machine, node.settings, authentication.kerberos)
     if authentication is None or not authentication.uses_oauth:
         return machine
     from rafka.io.oauth import OAuthRefresher
 
     return OAuthRefresher(machine, node.settings, authentication)
+
+
+def _offers_kerberos(settings: Settings) -> bool:
+    return any(
+        name.endswith(ENABLED_MECHANISMS) and GSSAPI in text.upper() for name, text in settings.given.items()
+    )
 
 
 def check_object_store(settings: Settings, notes: LogOutput) -> None:
@@ -476,6 +486,10 @@ def settings_of(
         from rafka.core.security.sasl.settings import check_sasl
 
         check_sasl(settings, SystemEntropy())
+    if _offers_kerberos(settings):
+        from rafka.io.kerberos import acceptors_of
+
+        acceptors_of(settings)  # checks the library and the keytabs
     return with_keys(settings, settings.log_dirs or data_dir)
 
 

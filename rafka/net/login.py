@@ -42,7 +42,7 @@ class ConnectionLogin:
     def begin(self, mechanism: str) -> None:
         """Begin an exchange of an offered mechanism."""
         self.mechanism = mechanism
-        self._exchange = self.node.exchange(self.listener, mechanism)
+        self._exchange = self.node.exchange(self.conn, self.listener, mechanism)
 
     def step(self, message: bytes, now: Now) -> tuple[bytes, Subject | None]:
         """Return the answer, and the subject once it is proven. Raises LoginFailure or LoginDeferred."""

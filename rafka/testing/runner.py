@@ -21,7 +21,7 @@ from rafka.core.machine import Machine
 from rafka.core.node.node import Node, NodeIdentity
 from rafka.core.node.startup import CANNOT_START, SERVING
 from rafka.core.types import MonoNs, Now, WallMs
-from rafka.io.broker import check_object_store, serving, tls_of, with_keys, with_oauth, with_store
+from rafka.io.broker import check_object_store, serving, tls_of, with_keys, with_login_helpers, with_store
 from rafka.io.drivers.selection import choose
 from rafka.io.entropy import SystemEntropy
 from rafka.io.kafka_directory import take_over_from_kafka
@@ -131,7 +131,9 @@ class Runner:
             server.node = wrap(self._node)
             self._harness = Harness(server, clock)
             self._driver = choice.driver(self._note)
-            self._machine = with_store(with_oauth(self._harness, self._node), self._node, self._driver)
+            self._machine = with_store(
+                with_login_helpers(self._harness, self._node), self._node, self._driver
+            )
         except BaseException:
             directory.close()
             raise

@@ -107,7 +107,9 @@ def source_settings(source: OtherCluster) -> dict[str, str | None]:
     if (security := source.security) is None:
         return settings
     if security.needs_token or security.is_set("sasl.tokenauth"):
-        raise RafkaError("a mirror logs in by password or certificate, because a token would expire")
+        raise RafkaError(
+            "a mirror logs in by password or certificate, because a token or ticket would expire"
+        )
     settings |= {name: text for name, text in security.properties.items() if name in LOGIN_SETTINGS}
     settings["security.protocol"] = security.protocol
     settings["sasl.mechanism"] = security.mechanism or None

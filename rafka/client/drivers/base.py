@@ -36,7 +36,7 @@ class ClientDriver(ABC):
         """The time of the next turn, unless an event comes first."""
         self._providers = providers_of(machine.settings.security)
         self._hosts: dict[int, str] = {}
-        """The host of each link that is connecting."""
+        """The host of each link, for TLS and Kerberos."""
         self._channels: dict[int, ClientTlsChannel] = {}
 
     def turn(self) -> None:
@@ -78,7 +78,7 @@ class ClientDriver(ABC):
 
     def on_connected(self, link: int) -> None:
         """Handle an established connection."""
-        host = self._hosts.pop(link, None)
+        host = self._hosts.get(link)
         if self._providers.tls is not None and host is not None:
             self._channels[link] = self._providers.tls.open(host)
             self._send(link, b"")  # the handshake begins even if the machine waits for a greeting
@@ -111,7 +111,10 @@ class ClientDriver(ABC):
                 self._hang_up(link)
             case FetchToken(link):
                 threading.Thread(
-                    target=self._fetch_token, args=(link,), name="rafka-token", daemon=True
+                    target=self._fetch_token,
+                    args=(link, self._hosts.get(link, "")),
+                    name="rafka-token",
+                    daemon=True,
                 ).start()
 
     def _send(self, link: int, data: Buffer) -> None:
@@ -120,11 +123,10 @@ class ClientDriver(ABC):
         elif link in self._channels and (encrypted := self._channels[link].encrypt(data)):
             self._transmit(link, encrypted)
 
-    def _fetch_token(self, link: int) -> None:
+    def _fetch_token(self, link: int, host: str) -> None:
         """Get a token, in a thread of its own: a slow identity provider delays no other link."""
-        assert self._providers.tokens is not None
         try:
-            event = partial(self.machine.token_fetched, link, self._providers.tokens.token())
+            event = partial(self.machine.token_fetched, link, self._providers.token(host))
         except ClientError as error:
             event = partial(self.machine.failed, link, error)
         self._call_from_thread(partial(self._deliver, event))

@@ -36,12 +36,12 @@ class DirectConnection:
         self.session = ClientSession(client_id)
         self._host = address[0]
         self._security = security
-        self._tls = self._tokens = None
+        self._tls = self._token_for = None
         if security is not None:
             from rafka.client.drivers.security import providers_of
 
             providers = providers_of(security)
-            self._tls, self._tokens = providers.tls, providers.tokens
+            self._tls, self._token_for = providers.tls, providers.token
         self._throttled_until_s = 0.0
         self.socket = socket.create_connection(address, timeout_s)
         self.socket.setsockopt(socket.IPPROTO_TCP, socket.TCP_NODELAY, 1)
@@ -89,7 +89,7 @@ class DirectConnection:
         if self._security is not None and self._security.mechanism:
             from rafka.client.drivers.system import ClientEntropy, now
 
-            token = "" if self._tokens is None else self._tokens.token()
+            token = "" if self._token_for is None else self._token_for(self._host)
             self.session.authenticate(self._security.login(token, ClientEntropy(), now().mono))
             self._finish_setup()
 

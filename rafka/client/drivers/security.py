@@ -15,14 +15,25 @@ class SecurityProviders:
         """Supplies TLS contexts. None without TLS."""
         self.tokens = None
         """Supplies bearer tokens. None without OAUTHBEARER."""
+        self._kerberos = None
         if security is not None and security.uses_tls:
             from rafka.client.drivers.tls import TlsConnector
 
             self.tls = TlsConnector(security)
-        if security is not None and security.needs_token:
+        if security is not None and security.mechanism == "GSSAPI":
+            from rafka.client.drivers.kerberos import KerberosInitiator
+
+            self._kerberos = KerberosInitiator(security)
+        elif security is not None and security.needs_token:
             from rafka.client.drivers.oauth import TokenSource
 
             self.tokens = TokenSource(security)
+
+    def token(self, host: str) -> str:
+        """Return the token for a login at a broker, or "" if none is needed. It may block. Raises ClientError."""
+        if self._kerberos is not None:
+            return self._kerberos.token(host)
+        return "" if self.tokens is None else self.tokens.token()
 
 
 _SHARED: "WeakKeyDictionary[ClientSecurity, SecurityProviders]" = WeakKeyDictionary()

@@ -16,6 +16,7 @@ from rafka.core.api.api_versions_response import ApiVersionsResponse
 from rafka.core.api.describe_configs_request import DescribeConfigsRequest, DescribeConfigsResource
 from rafka.core.api.describe_configs_response import DescribeConfigsResponse
 from rafka.core.config import resolve
+from rafka.core.config.security.sasl import BROKER_MECHANISM, CONTROLLER_MECHANISM, GSSAPI
 from rafka.core.config.settings import judge_setting
 from rafka.core.config.topic import TOPIC_SETTINGS
 from rafka.core.errors import ConfigError, RafkaError
@@ -63,6 +64,10 @@ def cluster_findings(side: MirrorSide) -> MirrorProcedure[list[MoveFinding]]:
 
 def setting_findings(node: str, settings: Mapping[str, str]) -> Iterator[MoveFinding]:
     """Yield a finding for each of a node's settings that Rafka refuses or ignores."""
+    for name in (BROKER_MECHANISM, CONTROLLER_MECHANISM):
+        if settings.get(name, "").strip().upper() == GSSAPI:
+            detail = f"{name}={GSSAPI}: only clients can log in with Kerberos (use SCRAM or certificates between nodes)"
+            yield MoveFinding(ItemKind.NODE, node, FAILS, detail)
     for name in sorted(settings):
         try:
             if warning := judge_setting(name, settings):

@@ -30,6 +30,10 @@ SCOPE: Final = f"{OAUTH}scope"
 EXTENSIONS: Final = f"{OAUTH}extensions"
 URLENCODE: Final = f"{OAUTH}header.urlencode"
 ENDPOINT_TIMEOUTS: Final = ("sasl.login.connect.timeout.ms", "sasl.login.read.timeout.ms")
+KERBEROS_SERVICE: Final = "sasl.kerberos.service.name"
+KERBEROS_PRINCIPAL: Final = "sasl.kerberos.principal"
+KERBEROS_KEYTAB: Final = "sasl.kerberos.keytab"
+KERBEROS_NAMES: Final = (KERBEROS_SERVICE, KERBEROS_PRINCIPAL, KERBEROS_KEYTAB)
 HOST_CHECK: Final = "ssl.endpoint.identification.algorithm"
 CONTEXT: Final = "ssl.context"
 
@@ -46,6 +50,7 @@ NAMES: Final = (
     EXTENSIONS,
     CONTEXT,
     *PASSWORD_NAMES,
+    *KERBEROS_NAMES,
     *ENDPOINT_NAMES,
     *TLS_SETTINGS,
 )
@@ -79,7 +84,9 @@ FIXED: Final = {
     f"{OAUTH}grant.type": ("client_credentials",),
 }
 """Settings with the values, or class names without their package, that describe what the client does anyway."""
-LOGIN_MODULES: Final = ("PlainLoginModule", "ScramLoginModule", "OAuthBearerLoginModule")
+LOGIN_MODULES: Final = ("PlainLoginModule", "ScramLoginModule", "OAuthBearerLoginModule", "Krb5LoginModule")
+KERBEROS_FLAGS: Final = ("useKeyTab", "useTicketCache", "storeKey", "doNotPrompt", "renewTGT", "debug")
+"""Options of Krb5LoginModule that have no counterpart: the client uses a keytab if it has one, else the cache."""
 JAAS_OPTIONS: Final = {
     "username": USERNAME,
     "password": PASSWORD,
@@ -87,6 +94,9 @@ JAAS_OPTIONS: Final = {
     "clientId": CLIENT_ID,
     "clientSecret": CLIENT_SECRET,
     "scope": SCOPE,
+    "serviceName": KERBEROS_SERVICE,
+    "principal": KERBEROS_PRINCIPAL,
+    "keyTab": KERBEROS_KEYTAB,
     **{name: OAUTH + name for name in TLS_SETTINGS},
 }
 _SECURITY: Final = re.compile(r"(enable\.)?(security|sasl|ssl|https)\.|config\.providers")
@@ -124,8 +134,6 @@ def _translate(name: str, content: object) -> Iterator[tuple[str, object]]:
         return
     elif ALIASES.get(name, name) in NAMES:
         yield ALIASES.get(name, name), content
-    elif name.startswith("sasl.kerberos."):
-        raise ConfigError(name, HIDDEN, "GSSAPI (Kerberos) is not supported")
     else:
         hint = nearest(name, [*NAMES, *ALIASES, JAAS])
         raise ConfigError(name, HIDDEN, "no security setting of this client", hint or "remove it")
@@ -137,6 +145,8 @@ def _jaas_options(text: str) -> Iterator[tuple[str, str]]:
         raise ConfigError(JAAS, HIDDEN, f"{entry.module} is not supported", " or ".join(LOGIN_MODULES))
     extensions = []
     for option, content in entry.options.items():
+        if option in KERBEROS_FLAGS and entry.module.endswith("Krb5LoginModule"):
+            continue
         if option.startswith("extension_"):
             extensions.append(f"{option.removeprefix('extension_')}={content}".replace(",", r"\,"))
         elif option not in JAAS_OPTIONS:

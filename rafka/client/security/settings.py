@@ -10,6 +10,7 @@ from typing import Final
 
 from rafka.client.security import properties as names
 from rafka.core.config.security.listeners import PLAINTEXT, PROTOCOLS, TLS_PROTOCOLS
+from rafka.core.config.security.sasl import GSSAPI
 from rafka.core.config.security.secret import HIDDEN
 from rafka.core.errors import ConfigError
 from rafka.core.machine import Entropy
@@ -20,7 +21,7 @@ from rafka.core.types import MonoNs
 OAUTHBEARER: Final = "OAUTHBEARER"
 MECHANISMS: Final = ("PLAIN", *SCRAM_MECHANISMS, OAUTHBEARER)
 ALTERNATIVES: Final = (
-    (names.PASSWORD_NAMES, (names.BEARER,), names.ENDPOINT_NAMES),
+    (names.PASSWORD_NAMES, (names.BEARER,), names.ENDPOINT_NAMES, names.KERBEROS_NAMES),
     ((names.CONTEXT,), tuple(names.TLS_SETTINGS)),
     (("ssl.truststore.location",), ("ssl.truststore.certificates",)),
     (("ssl.keystore.location",), ("ssl.keystore.key",), ("ssl.key.location",)),
@@ -63,9 +64,12 @@ class ClientSecurity:
                     names.PROTOCOL, self.protocol, f"does not use {name}", f"set it to {wanted}"
                 )
         self.uses_tls = self.protocol in TLS_PROTOCOLS
-        self.mechanism = self._choice(names.MECHANISM, MECHANISMS, "") if "SASL" in self.protocol else ""
+        self.mechanism = (
+            self._choice(names.MECHANISM, (*MECHANISMS, GSSAPI), "") if "SASL" in self.protocol else ""
+        )
         """The SASL mechanism, or "" without SASL."""
-        self.needs_token = self.mechanism == OAUTHBEARER
+        self.needs_token = self.mechanism in (OAUTHBEARER, GSSAPI)
+        """Whether the driver must get a bearer token or a Kerberos ticket for each login."""
         if self.mechanism:
             self._check_credentials()
         self._extensions = self._read_extensions()
@@ -85,6 +89,8 @@ class ClientSecurity:
     @property
     def advice(self) -> str:
         """The things to check after a broker has refused the credentials."""
+        if self.mechanism == GSSAPI:
+            return "the broker's log has the reason; check the clocks, and the broker's keytab"
         if self.needs_token:
             return "check the token's expiry, issuer and audience"
         if self.is_set(names.IS_DELEGATED):
@@ -128,7 +134,9 @@ class ClientSecurity:
     def _check_credentials(self) -> None:
         needed: tuple[str, ...]
         allowed: tuple[str, ...]
-        if not self.needs_token:
+        if self.mechanism == GSSAPI:
+            needed, allowed = (), names.KERBEROS_NAMES
+        elif not self.needs_token:
             needed = (names.USERNAME, names.PASSWORD)
             allowed = needed if self.mechanism == "PLAIN" else names.PASSWORD_NAMES
         elif names.ENDPOINT in self._given or names.CLIENT_ID in self._given:

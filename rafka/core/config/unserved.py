@@ -29,9 +29,6 @@ _REFUSED = {
     security.providers= ssl.engine.factory.class= ssl.keymanager.algorithm=SunX509 ssl.provider=
     ssl.secure.random.implementation= ssl.trustmanager.algorithm=PKIX
     """,
-    "GSSAPI (Kerberos) is not supported": """
-    sasl.kerberos.
-    """,
     "a node gets its OAuth token with a client secret or from a file, not with a signed assertion": """
     sasl.oauthbearer.assertion.
     """,
@@ -88,6 +85,9 @@ _HARMLESS = {
     """,
     "a node renews its own token on a fixed schedule": """
     sasl.login.connect.timeout.ms sasl.login.read.timeout.ms sasl.login.refresh. sasl.login.retry.
+    """,
+    "a node only accepts Kerberos tickets, for the principal in sasl.jaas.config": """
+    sasl.kerberos.kinit.cmd sasl.kerberos.min.time.before.relogin sasl.kerberos.service.name sasl.kerberos.ticket.
     """,
     "the scope of a token grants nothing": """
     sasl.oauthbearer.scope.claim.name

@@ -11,7 +11,7 @@ from functools import cache
 from typing import Any, Final
 
 from rafka.core.client_identity import ClientIdentity
-from rafka.core.events import KeysFetched, Requested, TokenFetched
+from rafka.core.events import LoginEvent, Requested
 from rafka.core.replication.partition import Partition
 from rafka.core.shape import mutable
 from rafka.core.types import ConnId, Now
@@ -55,8 +55,8 @@ class Hooks:
     """A connection has logged in by SASL for the first time. The string is the mechanism."""
     on_login_failed: tuple[Callable[[ClientIdentity, str, str, Now], None], ...] = ()
     """A login was refused. The strings are the mechanism and the reason."""
-    on_fetched: tuple[Callable[[KeysFetched | TokenFetched, Now], None], ...] = ()
-    """An OAuth issuer has sent its signing keys, or a token for this node."""
+    on_fetched: tuple[Callable[[LoginEvent, Now], None], ...] = ()
+    """An OAuth issuer has sent its signing keys or a token for this node, or the Kerberos library has answered."""
     on_decision: tuple[Callable[[Requested, ClientIdentity, Now], Any], ...] = ()
     """The controller is about to decide a request.
 

@@ -32,6 +32,7 @@ from rafka.core.events import (
     DiskEvent,
     Event,
     Failed,
+    KerberosEvaluated,
     KeysFetched,
     Listening,
     Requested,
@@ -351,7 +352,7 @@ class Node:
             case Listening():
                 self.out.owners.pop(event.token, None)
                 self.startup.listening(event, now)
-            case KeysFetched() | TokenFetched():
+            case KeysFetched() | TokenFetched() | KerberosEvaluated():
                 for hook in self.hooks.on_fetched:
                     hook(event, now)
             case Terminated():

@@ -50,6 +50,7 @@ from rafka.core.events import (
     Event,
     Failed,
     Filled,
+    KerberosEvaluated,
     KeysFetched,
     Listed,
     Listening,
@@ -104,6 +105,7 @@ _OTHERS: dict[str, type] = {
         Terminated,
         KeysFetched,
         TokenFetched,
+        KerberosEvaluated,
     )
 }
 

@@ -23,7 +23,7 @@ from rafka.core.api.sasl_authenticate_response import SaslAuthenticateResponse
 from rafka.core.api.sasl_handshake_request import SaslHandshakeRequest
 from rafka.core.api.sasl_handshake_response import SaslHandshakeResponse
 from rafka.core.api_rules import API_KEYS
-from rafka.core.config.security.sasl import LOGIN_TIMEOUT, MECHANISMS, RECEIVE_SIZE
+from rafka.core.config.security.sasl import GSSAPI, LOGIN_TIMEOUT, MECHANISMS, RECEIVE_SIZE
 from rafka.core.effects import Close, Reply
 from rafka.core.errors import ErrorCode
 from rafka.core.machine import NEVER, Alarm
@@ -171,7 +171,7 @@ class SaslAuthenticator:
         reply = Reply(self.conn, request.correlation, response)
         if name not in offered:
             response.error_code = ErrorCode.UNSUPPORTED_SASL_MECHANISM
-            shown = name if name in (*MECHANISMS, "GSSAPI") else "an unknown mechanism"
+            shown = name if name in (*MECHANISMS, GSSAPI) else "an unknown mechanism"
             self._refuse(f"the client asks for {shown}, not for {' or '.join(offered)}", reply, now)
             return
         self._state, self._valid_until = SaslState.EXCHANGE, 0
@@ -197,8 +197,10 @@ class SaslAuthenticator:
         response = SaslAuthenticateResponse(auth_bytes=answer, session_lifetime_ms=lifetime_ms)
         if subject is not None:
             response.revoked_at_ms = self.protocol.node.revoked_at_ms(subject)
+        # Unlike the other mechanisms, GSSAPI has no answer to its last message.
+        bare_answer = None if subject is not None and self.login.mechanism == GSSAPI else answer
         self.protocol.node.out.effects.append(
-            Reply(self.conn, correlation, answer if self._is_bare else response)
+            Reply(self.conn, correlation, bare_answer if self._is_bare else response)
         )
 
     def _accept(self, subject: Subject, now: Now) -> int:
@@ -225,7 +227,8 @@ class SaslAuthenticator:
         """Evaluate the message again soon. At the time limit, close without an error, so that the client retries."""
         if now.mono < self._deadline:
             self._state = SaslState.DEFERRED
-            self._arm(self._evaluate, min(now.mono + POLL_NS, self._deadline))
+            pause_ns = MS if self.login.mechanism == GSSAPI else POLL_NS  # Kerberos answers within a turn
+            self._arm(self._evaluate, min(now.mono + pause_ns, self._deadline))
             return
         self._ignored += 1
         self.login.report("timed_out", reason, now)

@@ -53,7 +53,7 @@ def test_a_later_source_drops_what_it_replaces():
         ),
         ({"security.protocol": "SASL_SSL sasl.password=hunter2"}, "not supported"),
         ({"security.protocol": "SASL_SSL"}, "sasl.mechanism=: a value is required"),
-        (SASL | {"sasl.mechanisms": "GSSAPI"}, "GSSAPI: not supported"),
+        (SASL | {"sasl.mechanisms": "NTLM"}, "NTLM: not supported"),
         (SASL, "needs sasl.username"),
         (SASL | {"sasl.pasword": "hunter2"}, "did you mean sasl.password"),
         (

@@ -513,7 +513,7 @@ def test_v2_produces_nothing_if_a_record_is_invalid(http, topic):
     for path, kind, body, error_code in (
         ("missing", "json", {"records": [one]}, 40401),
         (topic, "json", {"records": [one, one | {"partition": 2}]}, 40402),
-        (topic, "json", {"records": [one, 1]}, 400),
+        (topic, "json", {"records": [one, 1]}, 422),
         (topic, "json", {"records": []}, 422),
         (topic, "json", "{", 400),
         (topic, "xml", {"records": [one]}, 415),

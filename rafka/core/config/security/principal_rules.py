@@ -36,8 +36,8 @@ def parse_rules(text: str) -> list[PrincipalRule]:
                 f"{text[position : position + 60]} is neither DEFAULT nor RULE:pattern/replacement/[LU]"
             )
         if rule_match[1] is not None:
-            pattern = _compiled(rule_match[1])
-            rules.append(PrincipalRule(pattern, _template(rule_match[2], pattern), rule_match[3]))
+            pattern = java_pattern(rule_match[1])
+            rules.append(PrincipalRule(pattern, java_template(rule_match[2], pattern), rule_match[3]))
         elif rule_match[0].startswith("DEFAULT"):
             rules.append(PrincipalRule(re.compile(r"(?s)\A.*"), r"\g<0>", ""))
         position = rule_match.end()
@@ -55,7 +55,7 @@ def mapped_name(rules: Sequence[PrincipalRule], subject: str) -> str | None:
     return None
 
 
-def _compiled(pattern: str) -> re.Pattern[str]:
+def java_pattern(pattern: str) -> re.Pattern[str]:
     """Translate a Java pattern and compile it. Raises ValueError for syntax that is not supported."""
 
     def translate(token: re.Match[str]) -> str:
@@ -76,7 +76,7 @@ def _compiled(pattern: str) -> re.Pattern[str]:
         raise ValueError(f"{pattern} is not a supported regular expression: {error}") from None
 
 
-def _template(replacement: str, pattern: re.Pattern[str]) -> str:
+def java_template(replacement: str, pattern: re.Pattern[str]) -> str:
     """Translate Java's replacement. A reference to a missing group number is literal text, as in Kafka."""
 
     def translate(token: re.Match[str]) -> str:

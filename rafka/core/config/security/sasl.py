@@ -10,6 +10,8 @@ from rafka.core.config.setting import Check, ConfigType, Setting, entries
 PLAIN: Final = "PLAIN"
 OAUTHBEARER: Final = "OAUTHBEARER"
 MECHANISMS: Final = (PLAIN, "SCRAM-SHA-256", "SCRAM-SHA-512", OAUTHBEARER)
+"""The mechanisms that need no further library."""
+GSSAPI: Final = "GSSAPI"
 SASL_PROTOCOL_IDS: Final = (2, 3)
 """The numbers of SASL_PLAINTEXT and SASL_SSL in a registration."""
 
@@ -18,6 +20,7 @@ JAAS_CONFIG: Final = "sasl.jaas.config"
 INITIAL_USERS: Final = "sasl.scram.initial.users"
 BROKER_MECHANISM: Final = "sasl.mechanism.inter.broker.protocol"
 CONTROLLER_MECHANISM: Final = "sasl.mechanism.controller.protocol"
+KERBEROS_RULES: Final = "sasl.kerberos.principal.to.local.rules"
 RECEIVE_SIZE: Final = "sasl.server.max.receive.size"
 LOGIN_TIMEOUT: Final = "sasl.server.timeout.ms"
 FAILURE_DELAY: Final = "connection.failed.authentication.delay.ms"
@@ -33,15 +36,24 @@ SWEEP_INTERVAL: Final = "delegation.token.expiry.check.interval.ms"
 
 def _mechanisms(text: str) -> str | None:
     for name in entries(text.upper()) or ("an empty value",):
-        if name not in MECHANISMS:
-            unsupported = "GSSAPI (Kerberos)" if name == "GSSAPI" else name
-            return f"{unsupported} is not supported: use {', '.join(MECHANISMS[:-1])} or {MECHANISMS[-1]}"
+        if name not in (*MECHANISMS, GSSAPI):
+            return f"{name} is not supported: use {', '.join(MECHANISMS)} or {GSSAPI}"
     return None
 
 
 def wrong_with_mechanism(text: str) -> str | None:
     """Return the error in the name of one mechanism, or None."""
     return "must name one mechanism" if "," in text else _mechanisms(text)
+
+
+def _kerberos_rules(text: str) -> str | None:
+    from rafka.core.config.security.kerberos_rules import parse_kerberos_rules
+
+    try:
+        parse_kerberos_rules(text)
+    except ValueError as error:
+        return str(error)
+    return None
 
 
 def _url(text: str) -> str | None:
@@ -86,8 +98,15 @@ SASL_ROWS: Final = (
         JAAS_CONFIG,
         ConfigType.PASSWORD,
         None,
-        "The users of the PLAIN mechanism, and the credentials with which this node authenticates to "
+        "The users of PLAIN, the keytab of GSSAPI, and the credentials with which this node authenticates to "
         "other nodes.",
+    ),
+    _row(
+        KERBEROS_RULES,
+        ConfigType.LIST,
+        "DEFAULT",
+        "The rules that turn a Kerberos principal into a user name. The first rule that applies is used.",
+        check=_kerberos_rules,
     ),
     Setting(
         INITIAL_USERS,

@@ -10,9 +10,9 @@ from collections import Counter
 from typing import TYPE_CHECKING, Final
 
 from rafka.core.client_identity import UserGroups
-from rafka.core.config.security.sasl import OAUTHBEARER, PLAIN
+from rafka.core.config.security.sasl import GSSAPI, OAUTHBEARER, PLAIN
 from rafka.core.config.settings import Settings
-from rafka.core.events import KeysFetched, TokenFetched
+from rafka.core.events import KerberosEvaluated, KeysFetched, LoginEvent
 from rafka.core.machine import Alarm, Entropy
 from rafka.core.metadata.credentials.lookup import (
     has_expired,
@@ -28,6 +28,7 @@ from rafka.core.node.context import NodeContext
 from rafka.core.node.routing.router import Router
 from rafka.core.security.sasl.client import SaslCredentials
 from rafka.core.security.sasl.credentials import password_record, signing_key, token_hmac
+from rafka.core.security.sasl.kerberos import KerberosLogins
 from rafka.core.security.sasl.login import LoginDeferred, LoginFailure, ServerMechanism, Subject
 from rafka.core.security.sasl.scram import SCRAM_MECHANISMS, ScramMechanism
 from rafka.core.security.sasl.server import OAuthBearerServer, PlainServer, ScramServer
@@ -59,6 +60,7 @@ class Authentication:
         self.outcomes: Counter[tuple[str, str, str]] = Counter()
         """The number of logins, by listener, mechanism and outcome."""
         self.validators: dict[str, JwtValidator] = {}
+        self.kerberos = KerberosLogins()
         self._entropy = entropy
         self._users: dict[tuple[str, str], ScramDirectory] = {}
         self._alarms: dict[ConnId, Alarm] = {}
@@ -68,7 +70,7 @@ class Authentication:
                     from rafka.core.security.sasl import jwt
 
                     self.validators[listener.name] = jwt.JwtValidator(mechanism.jwt)
-                elif name != PLAIN:
+                elif name in SCRAM_MECHANISMS:
                     self._users[listener.name, name] = ScramDirectory(
                         SCRAM_MECHANISMS[name], mechanism.passwords, settings, image, router, entropy
                     )
@@ -78,10 +80,12 @@ class Authentication:
         """Whether this node needs keys or tokens from an issuer."""
         return bool(self.validators) or any(login.mechanism == OAUTHBEARER for login in self.logins.values())
 
-    def exchange(self, listener: SaslListener, mechanism: str) -> ServerMechanism:
+    def exchange(self, conn: ConnId, listener: SaslListener, mechanism: str) -> ServerMechanism:
         """Begin an exchange of a mechanism that the listener offers."""
         if mechanism == PLAIN:
             return PlainServer(listener.mechanisms[PLAIN].passwords)
+        if mechanism == GSSAPI:
+            return self.kerberos.begin(conn, listener.name)
         if mechanism == OAUTHBEARER:
             return OAuthBearerServer(
                 _BearerCheck(self.validators[listener.name], self.sessions.image).validate
@@ -122,12 +126,15 @@ class Authentication:
             self.out.alarms.clear(self._alarms.pop(conn))
 
     def on_disconnected(self, conn: ConnId, _now: Now) -> None:
-        """Forget the deadline of a connection's login."""
+        """Forget a connection's unfinished login."""
+        self.kerberos.forget(conn)
         self.clear_alarm(conn)
 
-    def on_fetched(self, event: KeysFetched | TokenFetched, now: Now) -> None:
-        """Store a token issuer's signing keys, or this node's own bearer token, which have just been fetched."""
-        if isinstance(event, KeysFetched):
+    def on_fetched(self, event: LoginEvent, now: Now) -> None:
+        """Store a token issuer's signing keys, this node's own bearer token, or a result of the Kerberos library."""
+        if isinstance(event, KerberosEvaluated):
+            self.kerberos.evaluated(event)
+        elif isinstance(event, KeysFetched):
             for key_id, reason in self.validators[event.listener].update(event.document, now)[
                 :KEYS_LOGGED_MAX
             ]:

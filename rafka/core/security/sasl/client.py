@@ -56,6 +56,13 @@ class ClientMechanism(Protocol):
         """Return the next message, or None if the login is complete. Raises LoginRefused."""
 
 
+class KerberosToken(str):
+    """The token that a driver fetches for GSSAPI. It has no text, but carries the exchange that the driver began."""
+
+    __slots__ = ("exchange",)
+    exchange: ClientMechanism
+
+
 class PlainClient:
     """PLAIN: one message with the password."""
 
@@ -132,6 +139,8 @@ class OAuthBearerClient:
 
 def mechanism_of(credentials: SaslCredentials, entropy: Entropy) -> ClientMechanism:
     """Begin the exchange that the credentials name."""
+    if isinstance(credentials.secret, KerberosToken):
+        return credentials.secret.exchange
     if credentials.mechanism in SCRAM_MECHANISMS:
         return ScramClient(credentials, entropy.bytes(18).hex())
     return (PlainClient if credentials.mechanism == "PLAIN" else OAuthBearerClient)(credentials)

@@ -10,7 +10,7 @@ import attrs
 from rafka.core.config.quorum import BROKER
 from rafka.core.config.security import sasl as names
 from rafka.core.config.security.listeners import BROKER_PEER, CONTROLLER_PEER, override_name
-from rafka.core.config.security.sasl import GROUP_DELIMITERS, JAAS_CONFIG, OAUTH, OAUTHBEARER, PLAIN
+from rafka.core.config.security.sasl import GROUP_DELIMITERS, GSSAPI, JAAS_CONFIG, OAUTH, OAUTHBEARER, PLAIN
 from rafka.core.config.security.secret import HIDDEN
 from rafka.core.config.setting import entries
 from rafka.core.config.settings import Settings
@@ -25,6 +25,7 @@ LOGIN_MODULES: Final = {
     PLAIN: "org.apache.kafka.common.security.plain.PlainLoginModule",
     "SCRAM": "org.apache.kafka.common.security.scram.ScramLoginModule",
     OAUTHBEARER: "org.apache.kafka.common.security.oauthbearer.OAuthBearerLoginModule",
+    GSSAPI: "com.sun.security.auth.module.Krb5LoginModule",
 }
 _USER: Final = "user_"
 """The prefix of the JAAS options that define users, as in user_alice="secret"."""
@@ -157,6 +158,9 @@ def peer_credentials(settings: Settings) -> dict[str, SaslCredentials]:
 
 
 def _credentials(scope: MechanismScope) -> SaslCredentials:
+    if scope.mechanism == GSSAPI:
+        hint = f"choose another mechanism with {names.BROKER_MECHANISM} or {names.CONTROLLER_MECHANISM}"
+        raise scope.error(JAAS_CONFIG, "nodes cannot log in to each other with Kerberos", hint)
     options = scope.jaas_options()
     why = f"this node needs a login for the listener {scope.listener} of other nodes"
     if scope.mechanism == OAUTHBEARER:
@@ -187,6 +191,9 @@ def _listener(settings: Settings, name: str) -> SaslListener:
 
 
 def _mechanism(scope: MechanismScope) -> MechanismSettings:
+    if scope.mechanism == GSSAPI and not all(map(scope.jaas_options().get, ("keyTab", "principal"))):
+        hint = f'set it to: {LOGIN_MODULES[GSSAPI]} required keyTab="…" principal="kafka/host@REALM";'
+        raise scope.error(JAAS_CONFIG, "Kerberos needs a keytab and a principal", hint)
     jwt = _jwt(scope) if scope.mechanism == OAUTHBEARER else None
     return MechanismSettings(int(scope.text(names.REAUTH)), _passwords(scope), jwt)
 

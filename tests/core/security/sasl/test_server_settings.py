@@ -38,10 +38,11 @@ def test_a_mechanisms_value_wins_over_its_listeners_and_the_general_one():
 @pytest.mark.parametrize(
     ("pairs", "words"),
     [
-        ({"sasl.enabled.mechanisms": "PLAIN,GSSAPI"}, "Kerberos"),
-        ({"sasl.kerberos.service.name": "kafka"}, "Kerberos"),
-        ({"listener.name.a.gssapi.sasl.jaas.config": "planted"}, "Kerberos"),
-        ({"listener.name.a.gssapi.sasl.kerberos.service.name": "kafka"}, "Kerberos"),
+        ({"sasl.enabled.mechanisms": "PLAIN,NTLM"}, "NTLM is not supported"),
+        ({"listener.name.a.ntlm.sasl.jaas.config": "planted"}, "NTLM is not supported"),
+        ({"sasl.enabled.mechanisms": "GSSAPI"}, "needs a keytab"),
+        ({"sasl.kerberos.principal.to.local.rules": "RULE:[1:$2]"}, "may use only"),
+        ({"sasl.kerberos.principal.to.local.rules": "RULE:a/b/"}, "neither DEFAULT"),
         ({"sasl.enabled.mechanisms": "PLAIN"}, "PLAIN has no users"),
         ({"sasl.jaas.config": "com.example.Ldap required password=planted;"}, "ScramLoginModule"),
         ({"sasl.server.callback.handler.class": "com.example.Ldap"}, "no classes"),
