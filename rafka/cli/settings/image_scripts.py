@@ -44,7 +44,7 @@ def with_image_settings(
     if initial_controllers := entries(variables.get("KAFKA_INITIAL_CONTROLLERS", "")):
         # The directory ids are left out. A voter that came back with its old id and an empty disk could lose metadata.
         voters = {VOTERS: ",".join(voter.rpartition(":")[0] for voter in initial_controllers)}
-        if settings.get("node.id") in map(str, static_voters(voters)):
+        if settings.get("node.id", "") in map(str, static_voters(voters)):
             settings = voters | settings
     if "KAFKA_ADVERTISED_LISTENERS" in variables and not {"KAFKA_LISTENERS", f"{BITNAMI}LISTENERS"} & set(
         variables
