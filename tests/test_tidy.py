@@ -368,6 +368,17 @@ def test_programs_read_and_write_records_through_the_client(package):
     assert private_record_requests(package) == []
 
 
+def test_commands_leave_the_building_of_requests_to_the_client(package):
+    """import-linter cannot match the end of a module's name, so this contract is a test."""
+    assert [
+        name
+        for name, tree in package.items()
+        if name.startswith("rafka.cli.") and not name.startswith(("rafka.cli.network.", "rafka.cli.bench."))
+        for node in nodes(tree, ast.ImportFrom)
+        if node.module.startswith("rafka.core.api.") and node.module.endswith("_request")
+    ] == []
+
+
 def test_a_private_record_request_is_found():
     sources = {
         "rafka.client.batches": "FetchRequest()",

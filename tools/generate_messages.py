@@ -114,6 +114,9 @@ OURS: dict[str, list[Json]] = {
         {"name": "Damage", "type": "string", "tag": 10_004, "versions": "2+", "ignorable": True},
         {"name": "IsUnloaded", "type": "bool", "tag": 10_005, "versions": "2+", "ignorable": True},
     ],
+    "CreatableTopic": [
+        {"name": "Origins", "type": "[]string", "tag": 10_000, "versions": "5+", "ignorable": True}
+    ],
     "DescribeLogDirsResult": [
         {"name": "HangMs", "type": "int64", "tag": 10_000, "versions": "2+", "ignorable": True}
     ],
@@ -131,13 +134,17 @@ OURS: dict[str, list[Json]] = {
         {"name": "ProducerSnapshot", "type": "bytes", "tag": 10_000, "versions": "6+", "ignorable": True}
     ],
     "MetadataRequest": [
-        {"name": "WithHistory", "type": "bool", "tag": 10_000, "versions": "10+", "ignorable": True}
+        {"name": "WithHistory", "type": "bool", "tag": 10_000, "versions": "10+", "ignorable": True},
+        {"name": "WithProtections", "type": "bool", "tag": 10_001, "versions": "10+", "ignorable": True},
     ],
     "MetadataResponseTopic": [
         {"name": "EarlierIds", "type": "[]uuid", "tag": 10_000, "versions": "10+", "ignorable": True},
         {"name": "IsMirrored", "type": "bool", "tag": 10_001, "versions": "10+", "ignorable": True},
         {"name": "FailoverEpoch", "type": "int32", "tag": 10_002, "versions": "10+", "ignorable": True},
         {"name": "FirstUndoneEpoch", "type": "int32", "tag": 10_003, "versions": "10+", "ignorable": True},
+        {"name": "Origins", "type": "[]string", "tag": 10_004, "versions": "10+", "ignorable": True},
+        {"name": "IsEncrypted", "type": "bool", "tag": 10_005, "versions": "10+", "ignorable": True},
+        {"name": "IsPreserved", "type": "bool", "tag": 10_006, "versions": "10+", "ignorable": True},
     ],
     "OffsetCommitRequestPartition": [
         {

@@ -10,10 +10,10 @@ from rafka.cli.network.errors import TRANSIENT, check
 from rafka.cli.network.retry import until_ready
 from rafka.cli.options import with_broker
 from rafka.cli.terminal.output import show_json, show_rows
+from rafka.client.admin_requests import update_features_request
+from rafka.client.network.topology import metadata_request
 from rafka.core.api.api_versions_response import ApiVersionsResponse
-from rafka.core.api.metadata_request import MetadataRequest, MetadataRequestTopic
 from rafka.core.api.metadata_response import MetadataResponse
-from rafka.core.api.update_features_request import FeatureUpdateKey, UpdateFeaturesRequest
 from rafka.core.api.update_features_response import UpdateFeaturesResponse
 from rafka.core.config.setting import nearest
 from rafka.core.errors import ErrorCode, RafkaError
@@ -119,11 +119,8 @@ def _left_behind(bootstrap: str, wanted: Mapping[str, int]) -> list[str]:
     warnings = dict(row for name, row in _LEFT_BEHIND.items() if wanted.get(name) == 0)
     if not warnings:
         return []
-    topics = [MetadataRequestTopic(name=name) for name in warnings]
     with BrokerConnection(bootstrap) as connection:
-        answer = connection.call(
-            MetadataRequest(topics=topics, allow_auto_topic_creation=False), MetadataResponse
-        )
+        answer = connection.call(metadata_request(warnings), MetadataResponse)
     applicable = []
     for topic in answer.topics:
         warning = warnings[topic.name or ""]
@@ -160,10 +157,7 @@ def update_levels(
     bootstrap: str, wanted: Mapping[str, int], way: UpgradeType, *, dry_run: bool = False
 ) -> dict[str, int]:
     """Change feature levels at once, and return all levels as they were. Raises RafkaError."""
-    updates = [
-        FeatureUpdateKey(feature=name, max_version_level=n, upgrade_type=way) for name, n in wanted.items()
-    ]
-    request = UpdateFeaturesRequest(feature_updates=updates, validate_only=dry_run)
+    request = update_features_request(wanted, way, validate_only=dry_run)
     with BrokerConnection(bootstrap) as connection:
         levels = dict.fromkeys(ADVERTISED_FEATURES, 0) | _levels(_described(connection))
         for name in wanted:

@@ -3,6 +3,8 @@
 Ongoing reassignments are shown but are no problem. Exit codes: 0 healthy, 1 unhealthy, 2 usage error.
 """
 
+from itertools import starmap
+
 import attrs
 import click
 
@@ -15,6 +17,8 @@ from rafka.cli.network.scripts import run
 from rafka.cli.options import Seconds, with_bootstrap, with_json
 from rafka.cli.terminal.output import show_json
 from rafka.cli.terminal.text import printable
+from rafka.client.protections import unencrypted_text
+from rafka.client.reports.coverage import hidden_parts, unencrypted_copies
 from rafka.client.reports.health import ClusterHealth, cluster_health
 from rafka.client.reports.lineage.graph import MIRROR, LineageGraph
 from rafka.client.reports.lineage.survey import LineageDetail
@@ -22,6 +26,7 @@ from rafka.client.reports.lineage.text import trouble_text
 from rafka.client.reports.probes.service import ServiceFaults
 from rafka.client.reports.problems import caveats, notices, problems, summary
 from rafka.client.reports.replication import BELOW_MIN, BELOW_MIN_RACKS, LEADERLESS, UNDER_REPLICATED
+from rafka.core.errors import RafkaError
 
 UNHEALTHY = 1
 ANSWER_S = 10.0
@@ -47,11 +52,23 @@ ANSWER_S = 10.0
     is_flag=True,
     help="Also fail if a pipeline, view, transform, application or mirror has stopped or is stuck.",
 )
+@click.option(
+    "--strict",
+    "is_strict",
+    is_flag=True,
+    help="Also fail for an unencrypted copy of an encrypted topic, a wrong backup store, or hidden programs.",
+)
 @with_bootstrap
 @with_json
 @click.pass_context
 def health(
-    ctx: click.Context, *, wait_s: float, counts_programs: bool, bootstrap: str, as_json: bool
+    ctx: click.Context,
+    *,
+    wait_s: float,
+    counts_programs: bool,
+    is_strict: bool,
+    bootstrap: str,
+    as_json: bool,
 ) -> None:
     """Check the controllers, brokers, disks and transactions, and that every partition is replicated and served.
 
@@ -76,21 +93,43 @@ def health(
         program_troubles = _program_troubles(graph) if counts_programs else []
         if not (report.is_healthy and program_troubles and timer.wait(program_troubles[0])):
             break
+    warnings = list(starmap(unencrypted_text, unencrypted_copies(graph).items()))
+    if (counts_programs or is_strict) and not report.unreachable:
+        warnings += _coverage_warnings(bootstrap, graph)
+    if report.has_wrong_backup_store and (is_strict or counts_programs):
+        program_troubles.append("a broker has the wrong store for the backup")
+    if is_strict:
+        program_troubles, warnings = [*program_troubles, *warnings], []
     is_healthy = report.is_healthy and not program_troubles
     troubles += program_troubles
     stopped = [part for part in graph.parts() if part.is_troubled]
     if as_json:
         programs = {"programs": list(map(attrs.asdict, stopped))} if stopped else {}
         dropped = {"dead_letters": graph.warnings} if graph.warnings else {}
-        show_json(as_data(report, troubles) | {"healthy": is_healthy} | programs | dropped)
+        warned = {"warnings": warnings} if warnings else {}
+        show_json(as_data(report, troubles) | {"healthy": is_healthy} | programs | dropped | warned)
     else:
         lines = [*(troubles or [summary(report)]), *notices(report)]
         if not counts_programs:
             # The notices have already named the mirrors.
             lines += [printable(trouble_text(part)) for part in stopped if part.kind != MIRROR]
-        lines += [printable(f"warning: {warning}") for warning in graph.warnings]
+        lines += [printable(f"warning: {warning}") for warning in (*graph.warnings, *warnings)]
         click.echo("\n".join(lines))
     ctx.exit(0 if is_healthy else UNHEALTHY)
+
+
+def _coverage_warnings(bootstrap: str, graph: LineageGraph) -> list[str]:
+    """Say so if the user's permissions may have kept programs or copies out of the lineage."""
+    try:
+        with BrokerConnection(bootstrap, ANSWER_S) as connection:
+            hidden = ", ".join(run(connection, lambda topology: hidden_parts(topology, graph)))
+    except RafkaError as error:
+        return [f"hidden programs could not be ruled out: {error}"]
+    return (
+        [f"your permissions may hide some {hidden}, so a stopped program may be missing here"]
+        if hidden
+        else []
+    )
 
 
 def _program_troubles(graph: LineageGraph) -> list[str]:

@@ -17,6 +17,11 @@ from rafka.cli.network.scripts import run
 from rafka.cli.node.voters import rewrite
 from rafka.cli.options import with_broker
 from rafka.cli.terminal.output import show_json, show_rows, uuid_text
+from rafka.client.admin_requests import (
+    add_raft_voter_request,
+    describe_cluster_request,
+    remove_raft_voter_request,
+)
 from rafka.client.errors import meaning
 from rafka.client.reports.quorum import (
     ELECTION_ERRORS,
@@ -26,13 +31,11 @@ from rafka.client.reports.quorum import (
     describe_quorum,
     tolerance_text,
 )
-from rafka.core.api.add_raft_voter_request import AddRaftVoterRequest, Listener
 from rafka.core.api.add_raft_voter_response import AddRaftVoterResponse
-from rafka.core.api.describe_cluster_request import DescribeClusterRequest
 from rafka.core.api.describe_cluster_response import DescribeClusterResponse
-from rafka.core.api.remove_raft_voter_request import RemoveRaftVoterRequest
 from rafka.core.api.remove_raft_voter_response import RemoveRaftVoterResponse
 from rafka.core.errors import ErrorCode, RafkaError
+from rafka.core.message.base import Message
 from rafka.formats.address import join_address, split_address
 from rafka.formats.timestamps import iso
 
@@ -163,15 +166,11 @@ def add_voter(wire: BrokerConnection, node: int, address: str | None = None) -> 
             raise RafkaError(why)
 
 
-def _addition(status: QuorumStatus, observer: QuorumReplica, address: str | None) -> AddRaftVoterRequest:
+def _addition(status: QuorumStatus, observer: QuorumReplica, address: str | None) -> Message:
     listener, _, _ = status.listeners[status.leader_id]
     host, port = _registered(status, observer.node_id) if address is None else split_address(address)
-    return AddRaftVoterRequest(
-        cluster_id=None,
-        timeout_ms=answer_ms(),
-        voter_id=observer.node_id,
-        voter_directory_id=observer.directory_id,
-        listeners=[Listener(name=listener, host=host, port=port)],
+    return add_raft_voter_request(
+        observer.node_id, observer.directory_id, (listener, host, port), answer_ms()
     )
 
 
@@ -190,7 +189,7 @@ def remove_voter(wire: BrokerConnection, node: int) -> bool:
             "first start or remove the silent voters"
         )
     directory_id = voter.directory_id
-    request = RemoveRaftVoterRequest(cluster_id=None, voter_id=node, voter_directory_id=directory_id)
+    request = remove_raft_voter_request(node, directory_id)
     answer = until_ready(
         lambda: wire.call(request, RemoveRaftVoterResponse), _code, ELECTION_ERRORS, TIMEOUT_S
     )
@@ -225,9 +224,7 @@ def _registered(status: QuorumStatus, node: int) -> tuple[str, int]:
     why = f"node {node} has not registered a controller listener"
     with BrokerConnection(join_address(host, port)) as connection:
         while True:
-            answer = connection.call(
-                DescribeClusterRequest(endpoint_type=CONTROLLERS), DescribeClusterResponse
-            )
+            answer = connection.call(describe_cluster_request(CONTROLLERS), DescribeClusterResponse)
             check(answer.error_code, "the controllers", answer.error_message)
             for controller in answer.brokers:
                 if controller.broker_id == node:

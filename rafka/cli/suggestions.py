@@ -70,7 +70,7 @@ def topics(ctx: click.Context, param: click.Parameter, incomplete: str) -> list[
 def groups(ctx: click.Context, param: click.Parameter, incomplete: str) -> list[CompletionItem]:
     """Suggest the consumer groups; each node names those that it coordinates."""
     from rafka.cli.network.connection import BrokerConnection
-    from rafka.core.api.list_groups_request import ListGroupsRequest
+    from rafka.client.admin_requests import list_groups_request
     from rafka.core.api.list_groups_response import ListGroupsResponse
     from rafka.core.types import is_lineage_group
     from rafka.formats.address import join_address
@@ -84,7 +84,7 @@ def groups(ctx: click.Context, param: click.Parameter, incomplete: str) -> list[
                 with BrokerConnection(join_address(node.host, node.port), TIMEOUT_S) as connection:
                     names += [
                         group.group_id
-                        for group in connection.call(ListGroupsRequest(), ListGroupsResponse).groups
+                        for group in connection.call(list_groups_request(), ListGroupsResponse).groups
                         if not is_lineage_group(group.group_id, group.protocol_type)
                     ]
     except (RafkaError, click.ClickException):
@@ -102,13 +102,11 @@ def profiles(ctx: click.Context, param: click.Parameter, incomplete: str) -> lis
 
 def _described(bootstrap: str) -> "MetadataResponse":
     from rafka.cli.network.connection import BrokerConnection
-    from rafka.core.api.metadata_request import MetadataRequest
+    from rafka.client.network.topology import metadata_request
     from rafka.core.api.metadata_response import MetadataResponse
 
     with BrokerConnection(bootstrap, TIMEOUT_S) as connection:
-        return connection.call(
-            MetadataRequest(topics=None, allow_auto_topic_creation=False), MetadataResponse
-        )
+        return connection.call(metadata_request(None), MetadataResponse)
 
 
 def _bootstrap(ctx: click.Context) -> str:

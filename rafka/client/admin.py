@@ -9,6 +9,15 @@ from collections.abc import Callable, Iterable, Mapping
 from functools import partial
 from typing import TYPE_CHECKING, Final, TypeVar
 
+from rafka.client.admin_requests import (
+    SettingStep,
+    create_partitions_request,
+    create_topics_request,
+    delete_groups_request,
+    delete_topics_request,
+    describe_configs_request,
+    incremental_alter_configs_request,
+)
 from rafka.client.errors import BrokerError, ClientError, Unanswered, check, check_exists
 from rafka.client.group.coordinator import CoordinatorClient
 from rafka.client.machine import ClientMachine
@@ -29,11 +38,8 @@ from rafka.client.reports.descriptions import (
 from rafka.client.reports.groups import describe_any_group, is_share_group
 from rafka.client.script import RequestStep, Steps, call, persist
 from rafka.client.security.acls import create_acls, delete_acls, describe_acls
-from rafka.core.api.create_partitions_request import CreatePartitionsRequest, CreatePartitionsTopic
 from rafka.core.api.create_partitions_response import CreatePartitionsResponse
-from rafka.core.api.create_topics_request import CreatableTopic, CreatableTopicConfig, CreateTopicsRequest
 from rafka.core.api.create_topics_response import CreateTopicsResponse
-from rafka.core.api.delete_groups_request import DeleteGroupsRequest
 from rafka.core.api.delete_groups_response import DeleteGroupsResponse
 from rafka.core.api.delete_records_request import (
     DeleteRecordsPartition,
@@ -41,15 +47,8 @@ from rafka.core.api.delete_records_request import (
     DeleteRecordsTopic,
 )
 from rafka.core.api.delete_records_response import DeleteRecordsResponse
-from rafka.core.api.delete_topics_request import DeleteTopicsRequest, DeleteTopicState
 from rafka.core.api.delete_topics_response import DeleteTopicsResponse
-from rafka.core.api.describe_configs_request import DescribeConfigsRequest, DescribeConfigsResource
 from rafka.core.api.describe_configs_response import DescribeConfigsResponse
-from rafka.core.api.incremental_alter_configs_request import (
-    AlterableConfig,
-    AlterConfigsResource,
-    IncrementalAlterConfigsRequest,
-)
 from rafka.core.api.incremental_alter_configs_response import IncrementalAlterConfigsResponse
 from rafka.core.api.list_groups_request import ListGroupsRequest
 from rafka.core.api.list_groups_response import ListGroupsResponse
@@ -95,11 +94,9 @@ class AdminMachine(ClientMachine):
         configs: Mapping[str, str] | None = None,
     ) -> Pending[None]:
         """Create a topic; -1 takes the broker's default."""
-        pairs = [CreatableTopicConfig(name=key, value=text) for key, text in (configs or {}).items()]
-        wanted = CreatableTopic(
-            name=name, num_partitions=partitions, replication_factor=replication_factor, configs=pairs
+        request = create_topics_request(
+            name, partitions, replication_factor, (configs or {}).items(), REQUEST_MS
         )
-        request = CreateTopicsRequest(topics=[wanted], timeout_ms=REQUEST_MS)
 
         def once() -> Steps[None]:
             response = yield from call(request, CreateTopicsResponse)
@@ -110,9 +107,7 @@ class AdminMachine(ClientMachine):
 
     def delete_topic(self, name: str, now: Now) -> Pending[None]:
         """Delete a topic with all its records."""
-        request = DeleteTopicsRequest(
-            topics=[DeleteTopicState(name=name)], topic_names=[name], timeout_ms=REQUEST_MS
-        )
+        request = delete_topics_request([name], REQUEST_MS)
 
         def once() -> Steps[None]:
             response = yield from call(request, DeleteTopicsResponse)
@@ -123,8 +118,7 @@ class AdminMachine(ClientMachine):
 
     def create_partitions(self, name: str, count: int, now: Now) -> Pending[None]:
         """Increase a topic's number of partitions to `count`."""
-        topic = CreatePartitionsTopic(name=name, count=count, assignments=None)
-        request = CreatePartitionsRequest(topics=[topic], timeout_ms=REQUEST_MS)
+        request = create_partitions_request(name, count, REQUEST_MS)
 
         def once() -> Steps[None]:
             response = yield from call(request, CreatePartitionsResponse)
@@ -186,10 +180,7 @@ class AdminMachine(ClientMachine):
         """Return the configs of a topic. With `kind=GROUP` or `kind=BROKER`, `name` is a group or a broker id."""
 
         def once() -> Steps[dict[str, ConfigEntry]]:
-            resource = DescribeConfigsResource(
-                resource_type=kind, resource_name=name, configuration_keys=None
-            )
-            request = DescribeConfigsRequest(resources=[resource])
+            request = describe_configs_request(kind, [name])
             response = yield from self._at_resource(kind, name, request, DescribeConfigsResponse)
             (result,) = response.results
             check_exists(result.error_code, name, result.error_message)
@@ -207,13 +198,12 @@ class AdminMachine(ClientMachine):
     ) -> Pending[None]:
         """Set configs atomically. None resets a config to its default."""
         configs = [
-            AlterableConfig(name=key, config_operation=DELETE if text is None else SET, value=text)
+            SettingStep(name=key, config_operation=DELETE if text is None else SET, value=text)
             for key, text in changes.items()
         ]
-        resource = AlterConfigsResource(resource_type=kind, resource_name=name, configs=configs)
 
         def once() -> Steps[None]:
-            request = IncrementalAlterConfigsRequest(resources=[resource])
+            request = incremental_alter_configs_request(kind, name, configs)
             response = yield from self._at_resource(kind, name, request, IncrementalAlterConfigsResponse)
             (result,) = response.responses
             check_exists(result.error_code, name, result.error_message)
@@ -362,7 +352,7 @@ class AdminMachine(ClientMachine):
 
         def once() -> Steps[None]:
             node = yield from group.coordinator()
-            request = DeleteGroupsRequest(groups_names=[group_id])
+            request = delete_groups_request(group_id)
             response = yield from call(request, DeleteGroupsResponse, node=node)
             (result,) = response.results
             check(result.error_code, f"group {group_id}", result.error_message)

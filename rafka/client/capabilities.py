@@ -10,6 +10,7 @@ from rafka.core.metadata.capabilities import Capability
 from rafka.core.metadata.features import RELEASE_0_3, RELEASE_FEATURE, is_unfinalized, supported_in
 
 SORTED_VIEW_STATE: Final = Capability("views with sorted state", RELEASE_0_3)
+UNFINISHED_VIEWS: Final = Capability("records of unfinished statements in the catalogue of views", 400)
 TOMBSTONE_REPORTS: Final = Capability("lineage records that say whether a sink applies tombstones", 400)
 
 

@@ -1,11 +1,12 @@
 """Reads the definitions and the rows of continuous SQL queries, with nothing but an ordinary client.
 
 A view is a query whose result table is kept up to date in a compacted topic. The definitions of all continuous
-queries are in the compacted topic `_rafka_views`, the catalog. Its keys are:
+queries are in the compacted topic `_rafka_views`, the catalog, or in a team's own (`catalogs.py`). Its keys are:
 
     NAME             the definition of a query
     NAME/next        a new version of the query, while that is being built
     retired/PREFIX   a version that is no longer needed, until its group and its topics have been deleted
+    NAME/unfinished  a query whose topics are being created or deleted, so that the statement can be repeated
 
 Release 0.2.0 ignores all but the first kind.
 """
@@ -19,15 +20,18 @@ from typing import Any, Final
 
 import attrs
 
+from rafka.client.catalogs import team_topics
 from rafka.client.errors import check_exists
 from rafka.client.network.discovery import fetch_metadata
-from rafka.client.network.topology import Topology
+from rafka.client.network.topology import Topology, metadata_request
 from rafka.client.offsets import EARLIEST, LATEST, TopicPartition, ask_leaders
 from rafka.client.reports.records import fetch_batches
-from rafka.client.script import Steps
+from rafka.client.script import Steps, call
+from rafka.core.api.metadata_response import MetadataResponse
 from rafka.core.errors import ErrorCode, RafkaError
 from rafka.core.record.compression import Codecs
 from rafka.core.record.reader import Headers, RecordRow
+from rafka.core.security.acl.model import AclOperation, is_allowed
 
 VIEWS_TOPIC: Final = "_rafka_views"
 APPLICATION_PREFIX: Final = "_rafka_view-"
@@ -36,6 +40,7 @@ DETAILS_HEADER: Final = "rafka.sql.details"
 REPLACEMENT_HEADER: Final = "rafka.sql.replacement"
 ERASURE_HEADER: Final = "rafka.sql.erasure"
 NEXT_SUFFIX: Final = "/next"
+UNFINISHED_SUFFIX: Final = "/unfinished"
 RETIRED_PREFIX: Final = "retired/"
 JSON_FORMAT, AVRO_FORMAT = "json", "avro"
 ANY_FIELD: Final = "*"
@@ -295,6 +300,8 @@ class CatalogContents:
     """The new versions of queries that have since been dropped or replaced by another."""
     retired: list[str] = attrs.Factory(list)
     """The names of the groups and topics that are to be deleted. Each also stands for the topics NAME-*."""
+    unfinished: dict[str, ViewDefinition] = attrs.Factory(dict)
+    """The queries whose creation or removal has begun. A removal stores the ids of the topics to delete."""
 
     def versions_to_run(self) -> list[ViewDefinition]:
         versions = []
@@ -413,17 +420,40 @@ def read_last_failure(topology: Topology, codecs: Codecs, view: ViewDefinition) 
 
 
 def read_definitions(topology: Topology, codecs: Codecs) -> Steps[list[ViewDefinition]]:
-    """Return the continuous queries of a cluster by name. Raises BrokerError."""
-    return list((yield from read_catalog(topology, codecs)).definitions.values())
+    """Return the continuous queries of all catalogs that the user may read, by name. Raises BrokerError."""
+    # If there is none, the shared catalog tells whether the reason is a missing permission.
+    catalogs = (yield from read_catalogs(topology, codecs)) or {
+        "": (yield from read_catalog(topology, codecs))
+    }
+    by_name = {
+        view.name: view for contents in reversed(catalogs.values()) for view in contents.definitions.values()
+    }
+    return [by_name[name] for name in sorted(by_name)]
 
 
-def read_catalog(topology: Topology, codecs: Codecs) -> Steps[CatalogContents]:
-    """Return the contents of the catalog, without the records that are invalid. Raises BrokerError."""
+def read_catalogs(topology: Topology, codecs: Codecs) -> Steps[dict[str, CatalogContents]]:
+    """Return the contents of the catalogs that the user may read, by team. Raises BrokerError."""
+    request = metadata_request(None)
+    request.include_topic_authorized_operations = True
+    metadata = yield from call(request, MetadataResponse)
+    readable = (
+        topic.name or ""
+        for topic in metadata.topics
+        if is_allowed(AclOperation.READ, topic.topic_authorized_operations)
+    )
+    catalogs = {}
+    for team, topic in team_topics(VIEWS_TOPIC, readable).items():
+        catalogs[team] = yield from read_catalog(topology, codecs, topic)
+    return catalogs
+
+
+def read_catalog(topology: Topology, codecs: Codecs, topic: str = VIEWS_TOPIC) -> Steps[CatalogContents]:
+    """Return the contents of a catalog, without the records that are invalid. Raises BrokerError."""
     contents = CatalogContents()
-    (metadata,) = (yield from fetch_metadata([VIEWS_TOPIC], topology)).topics
+    (metadata,) = (yield from fetch_metadata([topic], topology)).topics
     if metadata.error_code == ErrorCode.UNKNOWN_TOPIC_OR_PARTITION:
         return contents
-    records = LatestRecords(VIEWS_TOPIC)
+    records = LatestRecords(topic)
     yield from records.refresh(topology, codecs)
     rows = {key.decode(errors="replace"): row for (_, key), row in records.rows.items()}
     # In this order, a query's definition comes before its replacement.
@@ -434,6 +464,8 @@ def read_catalog(topology: Topology, codecs: Codecs) -> Steps[CatalogContents]:
             continue
         elif key == view.name:
             contents.definitions[key] = view
+        elif key == view.name + UNFINISHED_SUFFIX:
+            contents.unfinished[view.name] = view
         elif key == f"{view.name}{NEXT_SUFFIX}" and (replacement := ViewReplacement.of(view, headers)):
             current = contents.definitions.get(view.name)
             if current and current.application == replacement.replaces:

@@ -1,12 +1,13 @@
 """The connection settings of a pipeline's cluster, and helpers that create the topics a pipeline needs."""
 
-from collections.abc import Mapping
+from collections.abc import Mapping, Sequence
 from typing import Any
 
 import attrs
 
 from rafka.client.blocking import Admin, Consumer, Producer
 from rafka.client.errors import BrokerError, NotThere
+from rafka.client.protections import create_derived_topic
 from rafka.client.security.settings import ClientSecurity
 from rafka.core.errors import ErrorCode
 
@@ -45,13 +46,20 @@ class ConnectCluster:
         return self.options() | options
 
 
-def ensure_topic(admin: Admin, name: str, partitions: int, configs: Mapping[str, str]) -> None:
-    """Create a topic unless it exists, which then needs no right to create. Raises ClientError."""
+def ensure_topic(
+    admin: Admin, name: str, partitions: int, configs: Mapping[str, str], origins: Sequence[str] = ()
+) -> None:
+    """Create a topic unless it exists, which then needs no right to create. Raises ClientError.
+
+    `origins` are the topics whose data it will hold.
+    """
     try:
         admin.describe_topic(name)
     except NotThere:
         try:
-            admin.create_topic(name, partitions, configs=configs)
+            admin.perform(
+                lambda _: create_derived_topic(name, origins, partitions, configs), f"creating topic {name}"
+            )
         except BrokerError as error:
             if error.code == ErrorCode.POLICY_VIOLATION:
                 remedy = "Create the topic beforehand within the limit, or have the limit raised."

@@ -4,7 +4,7 @@ from base64 import b64encode
 from collections.abc import Mapping
 
 from rafka.core.config.quorum import CONTROLLER_NAMES
-from rafka.core.config.security.authorization import AUTHORIZER, STANDARD_AUTHORIZER, SUPER_USERS
+from rafka.core.config.security.authorization import AUTHORIZER, NODE_USER, STANDARD_AUTHORIZER, SUPER_USERS
 from rafka.core.config.security.listeners import PROTOCOLS, TLS_PROTOCOLS
 from rafka.core.config.security.sasl import (
     BROKER_MECHANISM,
@@ -18,7 +18,7 @@ from rafka.core.security.sasl.scram import ITERATIONS_MIN, SCRAM_MECHANISMS
 from rafka.io.entropy import SystemEntropy
 
 ADMIN = "admin"
-NODE = "rafka-node"
+NODE = NODE_USER
 """The user as which nodes log in at each other."""
 PROTOCOL = "SASL_SSL"
 PROTOCOL_MAP = "listener.security.protocol.map"

@@ -42,7 +42,7 @@ class DirectoryStore:
         folders = path.parents[: name.count("/") + 1]
         with self._errors():
             for folder in reversed(folders[:-1]):
-                folder.mkdir(exist_ok=True)
+                folder.mkdir(0o770, exist_ok=True)  # a backup holds the secrets of the metadata log
             try:
                 with draft.open("xb") as file:
                     file.writelines(chunks)

@@ -16,6 +16,7 @@ from rafka.core.config.broker import BROKER_SETTINGS, PER_BROKER
 from rafka.core.config.free_space import AUTOMATIC, MIN_FREE_BYTES
 from rafka.core.config.racks import CLUSTER_WIDE
 from rafka.core.config.remote.store import BACKUP_SETTINGS, STORE_URL, backup_url_setting
+from rafka.core.config.security.authorization import NODE_USER
 from rafka.core.config.settings import ALIASES, Settings, setting_of
 from rafka.core.errors import ConfigError
 from rafka.core.shape import value
@@ -31,8 +32,6 @@ METRICS_PORT: Final = 9644
 DATA, CERTIFICATES = "/var/lib/rafka", "/etc/rafka/tls"
 EXTERNAL_CERTIFICATES: Final = "/etc/rafka/external-tls"
 HTTPS_PORT: Final = 443
-NODE_USER: Final = "rafka-node"
-"""The super user as whom the nodes and the operator log in. Only the listeners between nodes know it."""
 PASSWORD_VARIABLE: Final = "NODE_PASSWORD"  # noqa: S105
 _PROVIDERS: Final = {
     "config.providers": "env",

@@ -8,6 +8,7 @@ from collections.abc import Iterable, Mapping
 from hashlib import sha256
 from typing import Final
 
+from rafka.client.safety import danger_of_changing_login, danger_of_deleting
 from rafka.contents.checks import (
     TENANT_KEYS,
     checked_mirror,
@@ -29,7 +30,7 @@ from rafka.formats.settings.errors import SettingError
 from rafka.formats.settings.reader import suggestion
 from rafka.operator.access import OPTIONAL_KEYS, ClientAccess
 from rafka.operator.api import NamespaceApi, at, secret_text
-from rafka.operator.cluster import NODE_USER, ManagedCluster
+from rafka.operator.cluster import ManagedCluster
 from rafka.operator.manifests import MANAGED_BY, digest
 from rafka.operator.objects import is_managed, new_password
 from rafka.operator.resources import (
@@ -105,10 +106,10 @@ def declare(
 ) -> OperatorSteps[Declaration]:
     """Read a resource. Only a RafkaUser needs `access`. Raises SettingError, Obstacle and ApiFailure."""
     kind, name = CONTENT_KINDS[resource["kind"]], name_in_cluster(resource)
-    if kind == "topic" and (name in BROKERS_TOPICS or prefix_of(name)):
+    if kind == "topic" and (danger_of_deleting(name) or name in BROKERS_TOPICS or prefix_of(name)):
         raise SettingError((), f"the topic {name} belongs to the brokers or to a tenant")
-    if kind == "user" and name == NODE_USER:
-        raise SettingError((), f"{name} is the nodes' own user")
+    if kind == "user" and (danger := danger_of_changing_login(name)):
+        raise SettingError((), danger)
     if is_marked(resource, DELETE):
         # To delete, declare nothing and allow pruning under the resource's name.
         kinds: tuple[ContentKind, ...] = ("user", "acl", "quota") if kind == "user" else (kind,)

@@ -15,6 +15,7 @@ from typing import TypeVar
 from duckdb import DuckDBPyConnection, DuckDBPyRelation
 from duckdb.sqltypes import DuckDBPyType
 
+from rafka.formats.shown_text import FORMULA
 from rafka.serdes.plain import JSON
 from rafka.sql.carriers import FLOATING, INTEGERS, with_scalars
 from rafka.sql.columns import quoted
@@ -22,7 +23,6 @@ from rafka.sql.columns import quoted
 T = TypeVar("T")
 PAGE_ROWS = 2048
 _EXACT = INTEGERS | {"decimal", "bignum"}
-_FORMULA_STARTS = ("=", "+", "-", "@")
 _STRING_OR_NOT_FINITE = re.compile(r'("(?:[^"\\]++|\\.)*+")|NaN|-?Infinity')
 """Matches a JSON string (group 1), so that it can be skipped, or a NaN or an infinity outside any string."""
 _ISO = r"regexp_replace(strftime({}, '%Y-%m-%dT%H:%M:%S.%fZ'), '000Z$', 'Z')"
@@ -103,8 +103,7 @@ def _for_parquet(column: str, kind: DuckDBPyType) -> str:
 
 def _csv_text(text: str) -> str:
     """Quote a text, also for the spreadsheets that split at semicolons, and keep it from being a formula."""
-    is_risky = text.startswith(("\t", "\r")) or text.lstrip().startswith(_FORMULA_STARTS)
-    return quoted(f"'{text}" if is_risky else text)
+    return quoted(f"'{text}" if FORMULA.match(text) else text)
 
 
 def _once_complete(pages: Iterator[Sequence[TextRow]]) -> Iterator[Sequence[TextRow]]:

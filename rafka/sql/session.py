@@ -19,6 +19,7 @@ import duckdb
 from rafka.client.views import ViewDefinition
 from rafka.core.errors import RafkaError
 from rafka.formats.compatibility import behaves_like_0_2
+from rafka.formats.shown_text import printable_lines
 from rafka.sql.columns import quoted
 from rafka.sql.records import SchemaReaders
 from rafka.sql.results import QueryResult
@@ -259,9 +260,11 @@ def sql_session(text: str, memory_bytes: int) -> Iterator[SqlSession]:
                 if "(BLOB" in str(error)
                 else ""
             )
-            raise RafkaError(f"{error}{hint}") from None
+            raise RafkaError(printable_lines(f"{error}{hint}")) from None
         except duckdb.Error as error:
-            raise RafkaError(str(error)) from None
+            raise RafkaError(printable_lines(str(error))) from None
+        except RecursionError:
+            raise RafkaError("the query is nested too deeply: split its longest expression") from None
         except RuntimeError as error:
             if str(error) == "Query interrupted":  # all that DuckDB tells of a signal
                 raise KeyboardInterrupt from None

@@ -4,14 +4,8 @@ An operation is a generator. It first prepares what it needs, such as a mirror, 
 yield is the operation itself, which raises a RafkaError if the operation is refused.
 """
 
-from contextlib import contextmanager, nullcontext
 from functools import partial
-from types import SimpleNamespace
-from unittest.mock import patch
 
-from rafka.cli.backup import new_topic
-from rafka.cli.backup import topics as restore_command
-from rafka.client import make_producer
 from rafka.client.errors import check
 from rafka.client.mirrors.failover import fail_over, promote
 from rafka.client.script import call
@@ -23,16 +17,17 @@ from rafka.core.api.alter_partition_reassignments_request import (
 from rafka.core.api.alter_partition_reassignments_response import AlterPartitionReassignmentsResponse
 from rafka.core.backup.catalogue import read_catalogue, read_sources
 from rafka.core.config.combinations import KINDS_LOST, SWITCHED_OFF, SWITCHED_ON, TopicKind, TopicOperation
-from rafka.core.config.restoring import RESTORE_CLIENT_ID
 from rafka.core.metadata.image import BROKER
 from rafka.core.node.backup.restore import plan_restoration
 from rafka.core.node.quorum.config import DIRECTORY
 from rafka.core.raft.voters import NO_VOTERS
+from rafka.operations.backup.topics import TopicRestore, restore_topics
 from rafka.sim.backup.oracle import perform_at_once
 from rafka.sim.world.disk import SimDisk
 from tests.combinations.model import ABORTED, PartitionModel
 from tests.combinations.scenario import SETTINGS_OF
 from tests.mirrors.test_reversal import follow_back
+from tests.operations.simulated import SimulatedSession, no_progress, reader_of
 
 NEEDS_TWO_NODES = (TopicOperation.MOVE_REPLICA, TopicOperation.ADD_REPLICA)
 
@@ -135,48 +130,13 @@ def restore_cluster(scenario):
 
 
 def restore_topic(scenario):
-    """Run the code of `rafka restore --topic`, with simulated clients in place of its blocking ones."""
     catalogue, site = _back_up(scenario), scenario.site
-    admin = SimpleNamespace(
-        list_topics=partial(site.admin, "list_topics"),
-        describe_configs=partial(site.admin, "describe_configs"),
-        alter_configs=partial(site.admin, "alter_configs"),
-        create_topic=lambda name, partitions, replicas, configs: site.admin(
-            "create_topic", name, partitions=partitions, replication_factor=replicas, configs=configs
-        ),
-    )
-
-    @contextmanager
-    def producer(*_):
-        enqueued = []
-        yield SimpleNamespace(enqueue=lambda *arguments, **fields: enqueued.append((arguments, fields)))
-
-        def produce(machine, client):
-            for delivery in [
-                machine.send(*arguments, client.now, **fields) for arguments, fields in enqueued
-            ]:
-                yield delivery
-                delivery.result()
-
-        site.run(make_producer, produce, client_id=RESTORE_CLIENT_ID)
-
     yield
-    reader = SimpleNamespace(run=lambda script: perform_at_once(script, scenario.world.store))
     names = {scenario.stored_name: f"{scenario.prefix}restored"}
-    clock = SimpleNamespace(
-        time=lambda: site.hosts[0].process.now.wall / 1000,
-        sleep=lambda seconds: scenario.world.pass_time(int(seconds * 1000)),
-    )
-    with (
-        patch.object(new_topic, "time", clock),
-        patch.multiple(
-            restore_command,
-            admin_of=lambda _: nullcontext(admin),
-            _producer=producer,
-            live_erasures=lambda *_: [],
-        ),
-    ):
-        (restored,) = restore_command.restore_topics(reader, catalogue, catalogue.points[-1], names, "", [])
+    with SimulatedSession(site) as session:
+        (restored,) = restore_topics(
+            session, reader_of(site), catalogue, catalogue.points[-1], TopicRestore(names), no_progress
+        )
     assert any("mirror.state" in note for note in restored.notes) == (TopicKind.MIRRORED in scenario.kinds)
     scenario.topic = "restored"
     scenario.kinds.discard(TopicKind.MIRRORED)

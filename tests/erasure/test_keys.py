@@ -4,11 +4,11 @@ import json
 
 import pytest
 
-from rafka.cli.erasure.documents import DocumentIndex, SchemaRules, flattened
 from rafka.cli.erasure.key_file import keys_in_file
-from rafka.cli.erasure.matching import KeyMatcher, WantedKey
-from rafka.cli.erasure.search import SAMPLE_KEYS_MAX, KeySample
 from rafka.formats.stream import InputError
+from rafka.operations.erasure.documents import DocumentIndex, SchemaRules, flattened
+from rafka.operations.erasure.matching import KeyMatcher, WantedKey
+from rafka.operations.erasure.search import SAMPLE_KEYS_MAX, KeySample
 
 DOCUMENTS = ['{"id":7}', '{"id":8}']
 

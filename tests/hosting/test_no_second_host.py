@@ -20,7 +20,7 @@ STARTS = (
     r"|multiprocessing\.Pool|subprocess\.(run|call|check_\w+)|os\.(fork|system|\w*spawn\w*)"
 )
 OTHER_STARTS = {
-    "cli/backup/trial_broker.py": "a broker that ends with the command, and is never restarted",
+    "operations/backup/trial_broker.py": "a broker that ends with the command, and is never restarted",
     "cli/cluster/processes.py": "nodes that outlive the command",
     "cli/main.py": "the command itself, where a process cannot be replaced",
     "cli/up/launch_plan.py": "one run of the project's checks",

@@ -10,13 +10,13 @@ from types import SimpleNamespace
 
 import pytest
 
-from rafka.cli.backup import trial
-from rafka.cli.backup.store import BackupReader
 from rafka.core.backup.metadata import image_of
 from rafka.core.backup.reads import BackupError, delete
 from rafka.core.metadata.image import BROKER
 from rafka.core.metadata.records import encode
 from rafka.core.stored.config_record import ConfigRecord
+from rafka.operations.backup import trial
+from rafka.operations.backup.reader import BackupReader
 from tests.cli.command import in_process
 from tests.clients.support import PATIENCE, until
 from tests.objects.test_backup import rafka
@@ -90,8 +90,8 @@ def test_a_trial_names_a_missing_key(backup, tmp_path):
 def test_a_trial_fails_with_the_cause_if_the_broker_cannot_serve(backup, tmp_path, monkeypatch, file, cause):
     write = trial._write_data_dir
 
-    def write_and_empty_a_file(reader, restoration, folder):
-        size_bytes = write(reader, restoration, folder)
+    def write_and_empty_a_file(reader, restoration, folder, progress_of):
+        size_bytes = write(reader, restoration, folder, progress_of)
         next(folder.glob(f"data/{file}")).write_bytes(b"")
         return size_bytes
 

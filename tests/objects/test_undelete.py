@@ -9,7 +9,6 @@ from contextlib import ExitStack
 import pytest
 from confluent_kafka import Consumer, Producer, TopicPartition
 
-from rafka.cli.backup import new_topic, topics, undelete
 from rafka.cli.network import credentials
 from rafka.client import Admin, ShareConsumer
 from rafka.client import Producer as OwnProducer
@@ -22,6 +21,7 @@ from rafka.core.errors import ErrorCode, RafkaError
 from rafka.core.record.builder import build_batch
 from rafka.hosting.ports import steady_port
 from rafka.io.storage.datadir import random_uuid, uuid_text
+from rafka.operations.backup import new_topic, topics, undelete
 from tests.cli.command import in_process
 from tests.clients.support import PATIENCE, until
 from tests.objects.test_backup import rafka
@@ -163,14 +163,14 @@ def test_other_writers_are_reported_where_a_topic_cannot_be_closed(site, monkeyp
     assert "other producers have written 1 record to open" in site.restore("open", "--at", point)
 
 
-def test_an_unfinished_restore_at_new_offsets_stays_closed_until_it_is_deleted(site, monkeypatch):
+def test_an_unfinished_restore_at_new_offsets_stays_closed_until_it_is_repeated(site, monkeypatch):
     site.admin.create_topic("half")
     site.produce("half", [b"old"])
     point = site.point()
     site.delete("half")
     with monkeypatch.context() as patches:
         patches.setattr(topics, "_fill", interrupt)
-        assert "delete the unfinished half" in site.restore("half", "--at", point, code=1)
+        assert "repeat the command to finish half" in site.restore("half", "--at", point, code=1)
     assert site.refusals("half") == RETRIABLE
     assert "half" in site.run("topic", "list")
     assert "waits for `rafka restore --topic`" in in_process("health", "-b", site.bootstrap).stdout
@@ -179,8 +179,7 @@ def test_an_unfinished_restore_at_new_offsets_stays_closed_until_it_is_deleted(s
     assert "Only a topic that" in site.run(
         "topic", "config", "other", f"--set=restore.in.progress={mark}", code=1
     )
-    assert "`rafka topic delete half`" in site.restore("half", "--at", point, code=1)
-    site.admin.delete_topic("half")
+    assert "`rafka topic delete half`" in site.restore("half", "--at", point, "--keep-offsets", code=1)
     assert "half has 1 record" in site.restore("half", "--at", point)
 
 

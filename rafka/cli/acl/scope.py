@@ -12,13 +12,12 @@ from rafka.cli.network.connection import BrokerConnection
 from rafka.cli.network.pool import ConnectionPool
 from rafka.cli.network.scripts import explained_errors
 from rafka.cli.tenant.membership import chosen_tenant
+from rafka.client.admin_requests import describe_acls_request
 from rafka.client.blocking import Admin
-from rafka.core.api.describe_acls_request import DescribeAclsRequest
 from rafka.core.api.describe_acls_response import DescribeAclsResponse
 from rafka.core.errors import RafkaError
 from rafka.core.metadata.capabilities import GROUP_ACLS
 from rafka.core.security.acl.model import Acl, AclFilter
-from rafka.core.security.acl.wire import filter_fields
 from rafka.core.shape import value
 from rafka.core.tenant.image import Tenant
 from rafka.core.tenant.names import prefix_of_principal
@@ -81,7 +80,7 @@ def _lacks(broker: BrokerConnection, acl: Acl) -> bool:
 
     An error does not count as lacking, since the new ACLs may have removed the client's right to describe ACLs.
     """
-    response = broker.call(DescribeAclsRequest(**filter_fields(AclFilter(*acl))), DescribeAclsResponse)
+    response = broker.call(describe_acls_request(AclFilter(*acl)), DescribeAclsResponse)
     return not (response.resources or response.error_code)
 
 

@@ -12,8 +12,7 @@ from typing import Final
 import click
 
 from rafka.cli.backup.folders import folders
-from rafka.cli.backup.point_search import advising_earlier_point
-from rafka.cli.backup.store import BackupReader, gap_notes, given_settings, point_at, with_store, with_time
+from rafka.cli.backup.store import given_settings, with_store, with_time
 from rafka.cli.broker.configs import ConfigTarget, alter
 from rafka.cli.command import CommandGroup
 from rafka.cli.network.connection import BrokerConnection
@@ -22,6 +21,7 @@ from rafka.cli.network.scripts import run
 from rafka.cli.options import Seconds, refuse_idle, with_broker, with_json
 from rafka.cli.terminal.output import show_json, show_listing
 from rafka.cli.terminal.progress import ProgressLine
+from rafka.cli.terminal.signals import exit_on_sigterm
 from rafka.cli.timestamps import read_duration
 from rafka.client.reports.storage.backup import backup_text, backup_warnings, describe_backup, is_late
 from rafka.core.api.describe_backup_response import DescribeBackupResponse
@@ -39,6 +39,8 @@ from rafka.core.record.batch import Batch
 from rafka.core.script import Script
 from rafka.formats.timestamps import iso
 from rafka.formats.units import counted, size_text
+from rafka.operations.backup.point_search import advising_earlier_point
+from rafka.operations.backup.reader import BackupReader, gap_notes, point_at
 
 POLL_S: Final = 0.1
 SEGMENT_BYTES: Final = 16 << 20
@@ -277,9 +279,10 @@ def verify(  # noqa: PLR0913 – one parameter for each option
     with advising_earlier_point(reader, catalogue, point):
         state = reader.run(read_state(point))
         if starts:
-            from rafka.cli.backup.trial import run_trial
+            from rafka.operations.backup.trial import run_trial
 
-            trial = run_trial(settings, catalogue, point, work_dir)
+            with exit_on_sigterm():
+                trial = run_trial(settings, catalogue, point, work_dir, ProgressLine)
             size_bytes = trial.size_bytes
         else:
             trial, size_bytes = None, _check_batches(reader, point, state.cuts)

@@ -10,7 +10,7 @@ from typing import Final
 
 import click
 
-from rafka.cli.backup.store import BackupReader, given_settings, with_store
+from rafka.cli.backup.store import given_settings, with_store
 from rafka.cli.command import Command
 from rafka.cli.options import with_json
 from rafka.cli.terminal.output import Size, show_listing
@@ -27,6 +27,7 @@ from rafka.core.metadata.topics.names import REMOTE_EXTENTS
 from rafka.core.shape import field, mutable
 from rafka.core.store.extents import folder_of
 from rafka.formats.timestamps import iso
+from rafka.operations.backup.reader import BackupReader
 
 COLUMNS: Final = (
     "folder",

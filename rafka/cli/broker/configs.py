@@ -9,13 +9,12 @@ from rafka.cli.network.connection import BrokerConnection
 from rafka.cli.network.missing_topics import check_topic_result
 from rafka.cli.options import F, read_pairs, suggested, with_settings
 from rafka.cli.terminal.output import show_json, show_table
-from rafka.core.api.describe_configs_request import DescribeConfigsRequest, DescribeConfigsResource
-from rafka.core.api.describe_configs_response import DescribeConfigsResourceResult, DescribeConfigsResponse
-from rafka.core.api.incremental_alter_configs_request import (
-    AlterableConfig,
-    AlterConfigsResource,
-    IncrementalAlterConfigsRequest,
+from rafka.client.admin_requests import (
+    SettingStep,
+    describe_configs_request,
+    incremental_alter_configs_request,
 )
+from rafka.core.api.describe_configs_response import DescribeConfigsResourceResult, DescribeConfigsResponse
 from rafka.core.api.incremental_alter_configs_response import IncrementalAlterConfigsResponse
 from rafka.core.errors import RafkaError
 from rafka.formats.units import setting_in_base_unit
@@ -80,10 +79,8 @@ def describe(
     wire: BrokerConnection, resource: ConfigTarget, keys: list[str] | None = None
 ) -> list[DescribedConfig]:
     """Return the settings `keys` of a resource, or all of its settings if `keys` is None. Raises RafkaError."""
-    requested = DescribeConfigsResource(
-        resource_type=resource.kind, resource_name=resource.name, configuration_keys=keys
-    )
-    (result,) = wire.call(DescribeConfigsRequest(resources=[requested]), DescribeConfigsResponse).results
+    request = describe_configs_request(resource.kind, [resource.name], keys)
+    (result,) = wire.call(request, DescribeConfigsResponse).results
     check_topic_result(wire, result.error_code, str(resource), result.error_message)
     return result.configs
 
@@ -109,20 +106,20 @@ def alter(wire: BrokerConnection, resource: ConfigTarget, changes: ConfigChanges
     check_topic_result(wire, code, str(resource), message)
 
 
-def steps_of(changes: ConfigChanges) -> list[AlterableConfig]:
+def steps_of(changes: ConfigChanges) -> list[SettingStep]:
     """Return the operations that make the changes."""
     return [
-        AlterableConfig(name=key, config_operation=DELETE if text is None else SET, value=text)
+        SettingStep(name=key, config_operation=DELETE if text is None else SET, value=text)
         for key, text in changes.items()
     ]
 
 
 def apply_steps(
-    wire: BrokerConnection, resource: ConfigTarget, steps: list[AlterableConfig]
+    wire: BrokerConnection, resource: ConfigTarget, steps: list[SettingStep]
 ) -> tuple[int, str | None]:
     """Apply all operations or none, and return the error code and its message. Raises RafkaError."""
-    requested = AlterConfigsResource(resource_type=resource.kind, resource_name=resource.name, configs=steps)
-    answer = wire.call(IncrementalAlterConfigsRequest(resources=[requested]), IncrementalAlterConfigsResponse)
+    request = incremental_alter_configs_request(resource.kind, resource.name, steps)
+    answer = wire.call(request, IncrementalAlterConfigsResponse)
     return answer.responses[0].error_code, answer.responses[0].error_message
 
 

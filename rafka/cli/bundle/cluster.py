@@ -5,6 +5,11 @@ Each public function is a script: a generator that yields requests, is sent thei
 
 from rafka.cli.health import as_data
 from rafka.client.admin import BROKER, TOPIC
+from rafka.client.admin_requests import (
+    describe_configs_request,
+    describe_log_dirs_request,
+    list_groups_request,
+)
 from rafka.client.errors import ClientError, check
 from rafka.client.network.discovery import fetch_metadata
 from rafka.client.network.topology import Topology
@@ -12,11 +17,8 @@ from rafka.client.reports.health import cluster_health
 from rafka.client.reports.lag import group_lag
 from rafka.client.reports.problems import problems
 from rafka.client.script import Steps, call
-from rafka.core.api.describe_configs_request import DescribeConfigsRequest, DescribeConfigsResource
 from rafka.core.api.describe_configs_response import DescribeConfigsResponse, DescribeConfigsResult
-from rafka.core.api.describe_log_dirs_request import DescribeLogDirsRequest
 from rafka.core.api.describe_log_dirs_response import DescribeLogDirsResponse
-from rafka.core.api.list_groups_request import ListGroupsRequest
 from rafka.core.api.list_groups_response import ListGroupsResponse
 from rafka.core.config.security.secret import HIDDEN
 
@@ -62,7 +64,7 @@ def settings(node: int, _topology: Topology) -> Steps[dict[str, str | None]]:
 
 def disks(node: int, _topology: Topology) -> Steps[dict[str, object]]:
     """Return a broker's directories, with the size of each replica."""
-    response = yield from call(DescribeLogDirsRequest(topics=None), DescribeLogDirsResponse, node=node)
+    response = yield from call(describe_log_dirs_request(), DescribeLogDirsResponse, node=node)
     check(response.error_code, f"broker {node}")
     return {
         result.log_dir: {
@@ -81,7 +83,7 @@ def disks(node: int, _topology: Topology) -> Steps[dict[str, object]]:
 
 def groups(node: int, topology: Topology) -> Steps[object]:
     """Return the groups that a broker coordinates."""
-    listing = yield from call(ListGroupsRequest(), ListGroupsResponse, node=node)
+    listing = yield from call(list_groups_request(), ListGroupsResponse, node=node)
     check(listing.error_code, "the groups")
     details: dict[str, dict[str, object]] = {
         group.group_id: {"type": group.group_type, "state": group.group_state} for group in listing.groups
@@ -98,12 +100,8 @@ def groups(node: int, topology: Topology) -> Steps[object]:
 
 
 def _configs(kind: int, names: list[str], node: int | None) -> Steps[list[DescribeConfigsResult]]:
-    resources = [
-        DescribeConfigsResource(resource_type=kind, resource_name=name, configuration_keys=None)
-        for name in names
-    ]
     return (
-        yield from call(DescribeConfigsRequest(resources=resources), DescribeConfigsResponse, node=node)
+        yield from call(describe_configs_request(kind, names), DescribeConfigsResponse, node=node)
     ).results
 
 

@@ -13,13 +13,12 @@ from rafka.cli.network.scripts import run
 from rafka.cli.options import suggested, with_broker
 from rafka.cli.terminal.output import show_json, show_listing, show_table
 from rafka.cli.terminal.text import printable
+from rafka.client.admin_requests import delete_groups_request, list_groups_request
 from rafka.client.offsets import TopicPartition
 from rafka.client.reports.descriptions import MemberDescription, RebalanceDescription
 from rafka.client.reports.groups import GROUP_TYPES, SHARE
 from rafka.client.reports.lag import GroupLag, group_lag
-from rafka.core.api.delete_groups_request import DeleteGroupsRequest
 from rafka.core.api.delete_groups_response import DeletableGroupResult, DeleteGroupsResponse
-from rafka.core.api.list_groups_request import ListGroupsRequest
 from rafka.core.api.list_groups_response import ListGroupsResponse
 from rafka.core.errors import ErrorCode, RafkaError
 from rafka.core.grouping import grouped
@@ -116,7 +115,7 @@ def lag_of(cluster: ConnectionPool, name: str, *, skips_offline: bool) -> GroupL
 def listed(cluster: ConnectionPool) -> Iterator[tuple[str, str, str, str]]:
     """Ask every broker for the groups that it coordinates: name, state, type and protocol. Raises RafkaError."""
     for node in cluster.nodes:
-        answer = cluster.node(node).call(ListGroupsRequest(), ListGroupsResponse)
+        answer = cluster.node(node).call(list_groups_request(), ListGroupsResponse)
         check(answer.error_code, f"node {node}", None)
         for listing in answer.groups:
             if not is_lineage_group(listing.group_id, listing.protocol_type):
@@ -247,7 +246,7 @@ def delete(*, names: tuple[str, ...], bootstrap: str, as_json: bool) -> None:
 
 def delete_one(cluster: ConnectionPool, name: str) -> DeletableGroupResult:
     """Ask the group's coordinator to delete it; return its answer."""
-    request = DeleteGroupsRequest(groups_names=[name])
+    request = delete_groups_request(name)
     coordinator = CoordinatorConnection(cluster, name)
     return coordinator.ask(
         request, DeleteGroupsResponse, lambda response: response.results[0].error_code

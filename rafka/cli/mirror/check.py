@@ -31,6 +31,7 @@ from rafka.core.config.topic import MIRRORING
 from rafka.core.errors import RafkaError
 from rafka.core.grouping import grouped
 from rafka.core.metadata.mirrors.model import Mirror
+from rafka.operations.promotion import erasure_findings
 
 ANSWER_TIMEOUT_S: Final = 5
 """How long each question is retried. The report goes on without an answer."""
@@ -51,12 +52,15 @@ def move_findings(
         clusters.run(need_source(status), ANSWER_TIMEOUT_S)
         # The source is read first, so that what is copied in between does not count as missing.
         source = clusters.run(take_inventory(MirrorSide.SOURCE, moved), ANSWER_TIMEOUT_S)
+        # A move that waits gets the erasures too, unless the mirror is paused.
+        gets_erasures = waits and status.state == MIRRORING
+        erasures = [] if gets_erasures else clusters.run(erasure_findings(status, topics), ANSWER_TIMEOUT_S)
     except (RafkaError, click.UsageError) as error:
         return [*mirror_findings(status), *_target_findings(clusters, status, topics, str(error))]
     target = _target_inventory(clusters, [topic.name for topic in moved.values()])
     copied = {topic.name.removeprefix(mirror.prefix) for topic in status.topics}
     comparison = MoveComparison(mirror, moved, copied, source, target, is_whole=not topics, waits=waits)
-    return [*mirror_findings(status), *_with_programs(clusters, comparison)]
+    return [*mirror_findings(status), *erasures, *_with_programs(clusters, comparison)]
 
 
 def findings_of_reversal(

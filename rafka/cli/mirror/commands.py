@@ -74,6 +74,7 @@ from rafka.core.regex.pattern import Pattern
 from rafka.core.shape import evolve
 from rafka.formats.units import counted, without_unit
 from rafka.net.compression import Compression
+from rafka.operations.promotion import PromotionChoices, check_promotion, promote_mirror, run_checks
 
 FIRST_ROUND_POLLS = 200
 """The most times that `create` and `alter` poll for the brokers' first contact with the source."""
@@ -163,22 +164,6 @@ def _report(status: MirrorStatus, verb: str, *, as_json: bool) -> None:
         return
     click.echo(f"{verb} mirror {status.name}: {counted(len(status.topics), 'topic')}")
     warn(status.own_problems)
-
-
-def _checked(checks: Iterable[MirrorProcedure[None]], *, force: bool) -> MirrorProcedure[None]:
-    """Run all checks and raise one error with all their reasons, since --force overrides them together.
-
-    With `force`, print each reason as a warning instead.
-    """
-    reasons = []
-    for check in checks:
-        try:
-            yield from check
-        except moves.NeedsForce as refusal:
-            reasons.append(str(refusal))
-    if reasons and not force:
-        raise RafkaError(". Also, ".join(reasons))
-    warn([f"--force overrides this refusal: {reason}" for reason in reasons])
 
 
 def _unmatched(status: MirrorStatus) -> list[str]:
@@ -367,7 +352,7 @@ def resume(*, name: str, truncate: bool, timeout: float, bootstrap: str, as_json
     """Resume the mirror NAME, and clear its reports of records that it has missed."""
     with clusters_of(bootstrap) as clusters:
         before = clusters.run(status_of(name))
-        status = clusters.run(_change(name, MirrorAction.RESUME))
+        status = clusters.run(_change(name, MirrorAction.RESUME, awaits_source=truncate))
         warn(f"cleared: {notice}" for notice in before.notices if notice not in before.own_notices)
         if truncate:
             show_rewound(name, clusters.run(rewind.truncate(name, Compression()), timeout), as_json=as_json)
@@ -443,26 +428,20 @@ def promote(  # noqa: PLR0913 – the options of a command
     """
     with clusters_of(bootstrap, source) as clusters:
         find_source(clusters, name)
-        checks = (
-            moves.need_unfrozen(name, topics),
-            omissions.need_whole_copy(name, topics, int(time.time() * 1000)),
-            omissions.need_all_topics(name, topics),
-        )
+        choices = PromotionChoices(topics, int(still_for * 1000), force, needs_all_groups=not listed_groups)
+        now_ms = int(time.time() * 1000)
         before = clusters.run(status_of(name))
         if dry_run:
             show_findings(
                 name, move_findings(clusters, before, topics, waits=True), as_json=as_json, is_dry_run=True
             )
-            clusters.run(_checked(checks, force=force), timeout)
+            warn(clusters.run(check_promotion(name, choices, now_ms), timeout))
             return
         programs = programs_at(clusters, before, topics, with_source=True)
         if not as_json:
             show_programs(programs)
-        clusters.run(_checked(checks, force=force), timeout)
-        procedure = moves.promote(
-            name, topics, int(still_for * 1000), needs_all_groups=not listed_groups, awaits_groups=not force
-        )
-        done = clusters.run(procedure, timeout + still_for)
+        done, warnings = clusters.run(promote_mirror(name, choices, now_ms), timeout + still_for)
+        warn(warnings)
         findings = findings_after(clusters, before, topics, with_source=True)
     show_stopped(
         name,
@@ -619,7 +598,7 @@ def reverse(  # noqa: PLR0913 – the options of a command
         findings = findings_of_reversal(clusters, name, settings, topics, timeout)
         if dry_run:
             show_findings(name, findings, as_json=as_json, is_dry_run=True)
-        clusters.run(_checked([earlier_records], force=force), timeout)
+        warn(clusters.run(run_checks([earlier_records], is_forced=force), timeout))
         if dry_run:
             return
         done = clusters.run(rewind.reverse(name, settings, topics, Compression()), timeout)

@@ -10,6 +10,7 @@ from rafka.client.mirrors.procedure import MirrorSide, at
 from rafka.client.mirrors.status import MirrorStatus, MirrorTopicStatus
 from rafka.core.config.topic import MIRRORING
 from rafka.core.errors import RafkaError
+from rafka.core.metadata.mirrors.model import PAUSED
 from rafka.formats.units import counted
 
 GROUPS_TIMEOUT_S: Final = 5
@@ -49,6 +50,8 @@ def lag_report(
     lag = sum(max(partition.source_end_offset - cut, 0) for partition, cut in pairs)
     more = f"{counted(lag, 'offset')} after the point" if is_consistent else f"{lag} offsets more"
     warnings = [f"the source had at least {more}"] if lag else []
+    if lag or before.state == PAUSED or before.problems:
+        warnings.append("the source's latest erasures may be missing here: repeat them with `rafka erase`")
     lag_ms = max((partition.lag_ms for partition, _ in pairs), default=-1)
     if lag_ms < 0:
         return FailoverReport({"known_lag": lag, "lag_seconds": None}, warnings=warnings)

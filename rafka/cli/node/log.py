@@ -224,7 +224,7 @@ def repair(path: Path, *, drop_damaged: bool, cut: bool, keep_in: Path | None, a
             assert keep_in is not None
             lost = (cut_log if cut else drop_batches)(path, report, keep_in)
         else:
-            reopen(path)
+            reopen(path, keeps_receipts=True)
     if as_json:
         result: dict[str, Any] = {"log": path.name, "is_cut": report.is_damaged and cut}
         if option:
@@ -498,7 +498,7 @@ def drop_batches(path: Path, report: "LogReport", keep_in: Path) -> list[range]:
     plan = RepairPlan(path, report)
     shutil.copytree(path, keep_in / path.name)
     plan.apply()
-    reopen(path)
+    reopen(path, keeps_receipts=True)
     for offset in sorted(plan.markers.rebuilt):
         click.echo(f"rebuilt: a transaction's marker at offset {offset}", err=True)
     for batch in plan.markers.doubtful:
@@ -561,7 +561,7 @@ def cut_at_damage(path: Path, report: "LogReport") -> None:
     (path / "leader-epoch-checkpoint").unlink(missing_ok=True)
 
 
-def reopen(path: Path) -> "Log":
+def reopen(path: Path, *, keeps_receipts: bool = False) -> "Log":
     """Open a log as the broker does, close it, and return it. Raises RafkaError if that cannot be done."""
     from rafka.core.config import LogConfig
     from rafka.core.log.directory import IDENTITY, topic_id_in
@@ -574,7 +574,9 @@ def reopen(path: Path) -> "Log":
     identity = real / IDENTITY
     topic_id = topic_id_in(identity.read_bytes()) if identity.exists() else None
     out = Outbox()
-    opened = Log(File(real.name), out, LogConfig(), (topic_id or ZERO_UUID, partition_of(real)))
+    opened = Log(
+        File(real.name), out, LogConfig(receipts=keeps_receipts), (topic_id or ZERO_UUID, partition_of(real))
+    )
     files = ReadWriteRunner(str(real.parent))
     files.run(opened.recover())
     if not opened.is_offline:

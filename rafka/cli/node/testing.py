@@ -54,6 +54,9 @@ class ControlledLauncher:
         data_dir = settings.get("log.dirs") or settings.get("log.dir") or data_dir
         if data_dir is not None:
             refuse_downgrade(settings, data_dir.strip())
+            if self._options["sasl"]:
+                warning = "the test controls ask for no login, so --testing-sasl does not protect the data directory"
+                notes(Note("warning", "setting", {"what": warning}))
         check_ready_file(ready_file)
         broker: ServedDeployment
         if self._nodes > 1:

@@ -89,7 +89,11 @@ def _replacing(path: Path) -> Iterator[Path]:
     path = path.resolve()
     draft = path.with_name(f".{path.name}.{os.getpid()}")
     try:
+        if is_replacement := path.exists():
+            draft.touch(0o600)
         yield draft
+        if is_replacement:
+            draft.chmod(path.stat().st_mode & 0o777)
         draft.replace(path)
     finally:
         draft.unlink(missing_ok=True)

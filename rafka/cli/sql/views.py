@@ -21,16 +21,18 @@ from rafka.cli.network.pool import ConnectionPool
 from rafka.cli.sql.reading import ReadingBounds, SpoolFiller
 from rafka.cli.terminal.output import show_json, show_table
 from rafka.client.blocking import Admin
-from rafka.client.errors import NotAuthorized
+from rafka.client.catalogs import team_topics
 from rafka.client.reports.views import REBUILDING, ViewStatus
-from rafka.client.views import VIEWS_TOPIC, CatalogContents, SourceSchemas, ViewDefinition
+from rafka.client.views import VIEWS_TOPIC, SourceSchemas, ViewDefinition, read_catalogs
 from rafka.core.errors import RafkaError
 from rafka.formats.compatibility import behaves_like_0_2
 from rafka.formats.units import size_text
+from rafka.net.compression import Compression
 from rafka.sql.records import SchemaReaders
 from rafka.sql.session import THREAD_BYTES, TableChoices, sql_session
 from rafka.sql.statement import LATEST
 from rafka.sql.views.catalog import ViewCatalog, ViewStatement, view_statement
+from rafka.sql.views.changes import create_query, drop_query, replace_view
 
 __all__ = ["execute", "run_all", "view_statement", "views_in", "warn_of_stale_views"]
 
@@ -45,19 +47,16 @@ def _catalog(bootstrap: str) -> Iterator[ViewCatalog]:
 
 
 def views_in(cluster: ConnectionPool, bootstrap: str) -> dict[str, ViewDefinition]:
-    """Return the views of a cluster, if the user may see that it has any."""
-    if VIEWS_TOPIC not in cluster.topics:
+    """Return the views in all catalogs that the user may read. Of two with one name, the selected catalog's counts."""
+    topics = team_topics(VIEWS_TOPIC, cluster.topics)
+    if not topics:
         return {}
     with _catalog(bootstrap) as catalog:
-        try:
-            return {
-                name: definition for name, definition in catalog.definitions().items() if definition.is_view
-            }
-        except NotAuthorized:
-            click.echo(
-                f"warning: without Read on {VIEWS_TOPIC}, a view is read as a topic of changes", err=True
-            )
-            return {}
+        catalogs = catalog.session.perform(read_catalogs, Compression())
+    for team in sorted(topics.keys() - catalogs.keys()):
+        _warn(f"without Read on {topics[team]}, a view is read as a topic of changes")
+    teams = sorted(catalogs, key=lambda team: (team == catalog.team, not team))
+    return {view.name: view for team in teams for view in catalogs[team].definitions.values() if view.is_view}
 
 
 def warn_of_stale_views(topics: Collection[str], views: dict[str, ViewDefinition], bootstrap: str) -> None:
@@ -67,8 +66,11 @@ def warn_of_stale_views(topics: Collection[str], views: dict[str, ViewDefinition
         names |= more
     if not names:
         return
+    statuses = []
     with _catalog(bootstrap) as catalog:
-        statuses = catalog.statuses(catalog.contents(), names, is_brief=True)
+        for contents in catalog.session.perform(read_catalogs, Compression()).values():
+            if own_names := names.intersection(contents.definitions):
+                statuses += catalog.statuses(contents, own_names, is_brief=True)
     for status in statuses:
         if status.is_hidden and status.state != "broken":
             continue
@@ -104,7 +106,7 @@ def execute(
         if verb == "show":
             _show(catalog.statuses(contents, definitions), as_json=form == "json")
         elif statement.is_explained:
-            view = _defined(statement, cluster, choices, definitions, keep_ms)
+            view = _defined(statement, cluster, choices, views_in(cluster, bootstrap), keep_ms)
             _explain(catalog.with_allowed_state(view), as_json=form == "json")
         elif verb == "explain":
             if existing is None:
@@ -113,18 +115,19 @@ def execute(
         elif verb in ("drop", "stop"):
             # The verb "drop" is DROP VIEW, and "stop" is DROP INSERT INTO. `is_lenient` means IF EXISTS or IF NOT
             # EXISTS.
+            existing = existing or contents.unfinished.get(name)
             if existing and existing.is_view == (verb == "drop"):
-                catalog.drop(existing)
+                drop_query(catalog, name)
                 _report(name, "dropped", as_json=form == "json")
             elif existing or not statement.is_lenient:
                 raise RafkaError(f"there is no {_label(name, is_view=verb == 'drop')}: SHOW VIEWS lists them")
         elif existing is None or (verb == "replace" and existing.is_view):
-            view = _defined(statement, cluster, choices, definitions, keep_ms)
+            view = _defined(statement, cluster, choices, views_in(cluster, bootstrap), keep_ms)
             if existing:
-                _replace(catalog, contents, view)
+                warnings = replace_view(catalog, contents, view)
             else:
-                catalog.add(view, is_compacted=bool(statement.primary_key))
-            for warning in _warnings(catalog, view):
+                warnings = create_query(catalog, view, is_compacted=bool(statement.primary_key))
+            for warning in (*warnings, *_warnings(catalog, view)):
                 _warn(warning)
             _report(name, "replacing" if existing else "created", as_json=form == "json")
             if not will_run and catalog.active_groups().isdisjoint(
@@ -152,27 +155,6 @@ def _explain(view: ViewDefinition, *, as_json: bool) -> None:
     else:
         show_table(
             ("part", "keeps", "grows"), [[part, content, growth.phrase] for part, content, growth in states]
-        )
-
-
-def _replace(catalog: ViewCatalog, contents: CatalogContents, version: ViewDefinition) -> None:
-    """Store a new version of a view, if the queries that read the view can follow it."""
-    from rafka.sql.views.evolution import check_readers, has_same_keys, with_stable_keys
-
-    current = contents.definitions[version.name]
-    if version.format != current.format:
-        raise RafkaError(
-            f"{current.name} has the format {current.format.upper()}, on which its readers rely:"
-            f" write FORMAT {current.format.upper()}, or drop the view first"
-        )
-    version = with_stable_keys(current, version)
-    check_readers(catalog, contents, version)
-    catalog.replace(version)
-    for topic in catalog.incomplete_sources(version):
-        _warn(f"{topic} may have lost old records, which the new version of {version.name} will not count")
-    if not has_same_keys(current, version):
-        _warn(
-            f"the rows of {version.name} get other keys: a sink that follows the view must start again with a new table"
         )
 
 
@@ -215,14 +197,13 @@ def _defined(
     statement: ViewStatement,
     cluster: ConnectionPool,
     choices: TableChoices,
-    definitions: dict[str, ViewDefinition],
+    views: dict[str, ViewDefinition],
     keep_ms: int | None,
 ) -> ViewDefinition:
     """Build the definition of a new continuous query, with column types sampled from its topics."""
     from rafka.sql.views.planner import definition_of
     from rafka.sql.views.syntax import refuse
 
-    views = {name: definition for name, definition in definitions.items() if definition.is_view}
     with sql_session(statement.query, THREAD_BYTES) as session:
         session.choose_topics(list(cluster.topics), choices, views)
         if files := [path for path in session.statement.tables if path[0].lower() not in session.tables]:

@@ -21,9 +21,9 @@ from rafka.cli.options import F, with_broker, with_settings
 from rafka.cli.terminal.output import show_json, show_listing, show_plain, show_table
 from rafka.cli.terminal.text import printable
 from rafka.cli.timestamps import read_duration
+from rafka.client.admin_requests import SettingStep
 from rafka.client.reports.tenants import TenantDescription, describe_tenants
 from rafka.core.api.describe_configs_response import DescribeConfigsResponse
-from rafka.core.api.incremental_alter_configs_request import AlterableConfig
 from rafka.core.client_identity import ANONYMOUS
 from rafka.core.config.security.tenants import wrong_with_tenant
 from rafka.core.config.setting import nearest
@@ -260,23 +260,21 @@ def _read_settings(pairs: Sequence[str], keys: Sequence[str]) -> configs.ConfigC
     return {key: without_unit(text) if text and "byte" in key else text for key, text in changes.items()}
 
 
-def _additions(users: list[str], admins: list[str]) -> list[AlterableConfig]:
+def _additions(users: list[str], admins: list[str]) -> list[SettingStep]:
     return _list_steps(
         configs.APPEND, users=users + [admin for admin in admins if admin != ANONYMOUS], admins=admins
     )
 
 
-def _list_steps(operation: int, **lists: list[str]) -> list[AlterableConfig]:
+def _list_steps(operation: int, **lists: list[str]) -> list[SettingStep]:
     return [
-        AlterableConfig(name=key, config_operation=operation, value=principals_text(principals))
+        SettingStep(name=key, config_operation=operation, value=principals_text(principals))
         for key, principals in lists.items()
         if principals
     ]
 
 
-def _alter(
-    bootstrap: str, name: str, steps: list[AlterableConfig], harmless: ErrorCode | None = None
-) -> bool:
+def _alter(bootstrap: str, name: str, steps: list[SettingStep], harmless: ErrorCode | None = None) -> bool:
     """Apply the steps. Return False if they fail with the error `harmless`, and raise RafkaError for any other."""
     with BrokerConnection(bootstrap) as connection:
         code, message = configs.apply_steps(connection, configs.ConfigTarget(TENANT, name), steps)

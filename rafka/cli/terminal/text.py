@@ -1,14 +1,14 @@
 """Text measured in terminal cells: East Asian characters take two, combining marks none."""
 
 import os
-import re
 import sys
 from collections.abc import Iterable
 from unicodedata import category, east_asian_width
 
 import click
 
-CONTROL = re.compile("[\x00-\x1f\x7f-\x9f\u2028\u2029]")
+from rafka.formats.shown_text import printable as printable  # noqa: PLC0414
+
 SYMBOLS = "─…▁█"
 
 
@@ -27,11 +27,6 @@ def padded(text: str, width: int, *, right: bool = False) -> str:
     """Fill a text with spaces up to a width. right: align it to the right."""
     spaces = " " * (width - width_of(text))
     return spaces + text if right else text + spaces
-
-
-def printable(text: str) -> str:
-    """Write control characters as escapes, so that a name can neither break a row nor command the terminal."""
-    return CONTROL.sub(lambda match: repr(match[0])[1:-1], text)
 
 
 def wrapped(pieces: Iterable[str], width: int) -> list[str]:

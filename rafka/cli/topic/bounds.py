@@ -14,8 +14,8 @@ from rafka.cli.network.pool import ConnectionPool
 from rafka.cli.network.scripts import perform
 from rafka.cli.options import with_broker
 from rafka.cli.terminal.output import show_json, show_table
+from rafka.client.admin_requests import describe_configs_request
 from rafka.client.reports.tenants import tenant_settings
-from rafka.core.api.describe_configs_request import DescribeConfigsRequest, DescribeConfigsResource
 from rafka.core.api.describe_configs_response import DescribeConfigsResponse
 from rafka.core.config.security.topic_bounds import (
     BOUND_SETTINGS,
@@ -118,13 +118,8 @@ def _row(bound: TopicBound) -> list[str]:
 def _topic_values(cluster: ConnectionPool, names: list[str]) -> Iterator[tuple[str, Mapping[str, str]]]:
     """Yield each topic with its numbers of partitions and replicas, and some of its settings. Raises RafkaError."""
     topics = {topic.name or "": topic.partitions for topic in cluster.described.topics if topic.partitions}
-    resources = [
-        DescribeConfigsResource(resource_type=configs.TOPIC, resource_name=name, configuration_keys=names)
-        for name in sorted(topics.keys() - BROKERS_TOPICS)
-    ]
-    for result in cluster.any.call(
-        DescribeConfigsRequest(resources=resources), DescribeConfigsResponse
-    ).results:
+    request = describe_configs_request(configs.TOPIC, sorted(topics.keys() - BROKERS_TOPICS), names)
+    for result in cluster.any.call(request, DescribeConfigsResponse).results:
         if result.error_code != ErrorCode.UNKNOWN_TOPIC_OR_PARTITION:  # deleted since it was listed
             check(result.error_code, result.resource_name, result.error_message)
             partitions = topics[result.resource_name]

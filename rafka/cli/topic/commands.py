@@ -14,12 +14,12 @@ from rafka.cli.options import read_pairs, suggested, with_broker, with_new_topic
 from rafka.cli.terminal.output import show_json, uuid_text
 from rafka.cli.topic.patterns import TopicPatterns
 from rafka.cli.topic.requests import create_topic, delete_topics
+from rafka.client.admin_requests import create_partitions_request
 from rafka.client.network.topology import metadata_request
-from rafka.core.api.create_partitions_request import CreatePartitionsRequest, CreatePartitionsTopic
+from rafka.client.safety import danger_of_adding_partitions, danger_of_deleting
 from rafka.core.api.create_partitions_response import CreatePartitionsResponse
 from rafka.core.api.metadata_response import MetadataResponse
 from rafka.core.errors import ErrorCode, RafkaError
-from rafka.core.metadata.topics.names import CONSUMER_OFFSETS, is_internal
 
 KEYS_MOVE = (
     "warning: keys go to other partitions now, so a key's newer records may be read before its older ones"
@@ -141,11 +141,10 @@ def alter(*, name: str, partitions: int, bootstrap: str, as_json: bool) -> None:
 
     Partitions cannot be removed again, and keys map to different partitions afterwards.
     """
-    if is_internal(name):
-        raise RafkaError(f"{name} is an internal topic: coordinators rely on its partition count")
-    wanted = CreatePartitionsTopic(name=name, count=partitions, assignments=None)
+    if danger := danger_of_adding_partitions(name):
+        raise RafkaError(danger)
     with BrokerConnection(bootstrap) as connection:
-        request = CreatePartitionsRequest(topics=[wanted], timeout_ms=answer_ms())
+        request = create_partitions_request(name, partitions, answer_ms())
         (altered,) = connection.call(request, CreatePartitionsResponse).results
         check_topic_result(connection, altered.error_code, name, altered.error_message)
     if as_json:
@@ -261,9 +260,8 @@ def delete(
 
     wanted = TopicPatterns(names, is_regex=regex)
     for name in wanted.names:
-        if is_internal(name) and not force:
-            lost = "the committed offsets of every group" if name == CONSUMER_OFFSETS else "coordinator state"
-            raise RafkaError(f"{name} is an internal topic that holds {lost}: add --force to delete it")
+        if not force and (danger := danger_of_deleting(name)):
+            raise RafkaError(f"{danger}: add --force to delete it")
     with BrokerConnection(bootstrap) as connection:
         topics = expanded(connection, wanted, may_be_empty=if_exists)
         # Under --json, standard error is kept for the one line of an error.

@@ -1,24 +1,23 @@
 """`rafka erase`: remove the records of some keys from every copy of some topics, and report on each copy.
 
 An erasure is one stored request to remove records, which the brokers then carry out. A copy is any place where the
-records are kept, such as a replica, the object store or a view. `rafka.cli.erasure` does the work for keys; this
+records are kept, such as a replica, the object store or a view. `rafka.operations.erasure` does the work for keys; this
 module has the options, and the modes that only deal with one topic's list of erasures.
 """
 
 import binascii
 import os
 from base64 import b64decode
+from functools import partial
 from pathlib import Path
 from typing import TYPE_CHECKING, Any, BinaryIO
 
 import click
 from click.core import ParameterSource
 
-from rafka.cli.backup.erasures import read_list
+from rafka.cli.backup.erasures import exported_fields, read_list
 from rafka.cli.command import Command
 from rafka.cli.erasure.key_file import keys_in_file
-from rafka.cli.erasure.matching import KeyMatcher, WantedKey
-from rafka.cli.erasure.outcome import UNCHECKED, ErasureOutcome
 from rafka.cli.erasure.report import (
     copy_fields,
     earlier_runs,
@@ -28,26 +27,29 @@ from rafka.cli.erasure.report import (
     warnings_of,
     write_report,
 )
-from rafka.cli.erasure.status import topic_status
-from rafka.cli.erasure.topics import WaitLimit, await_copies
-from rafka.cli.erasure.walk import ErasureChoices, LineageErasure
-from rafka.cli.lineage import known_lineage
-from rafka.cli.network.pool import ConnectionPool
-from rafka.cli.network.scripts import perform
+from rafka.cli.network import credentials
+from rafka.cli.network.session import CommandSession, session_of
 from rafka.cli.options import need_writable, refuse_idle, suggested, with_broker
 from rafka.cli.records.produce import read_encoding
 from rafka.cli.terminal.output import json_of, show_json
 from rafka.cli.terminal.text import printable
-from rafka.cli.web.options import with_registry
-from rafka.client.erasure import adopt_erasures, list_erasures
+from rafka.cli.web.options import registry_login, with_registry
 from rafka.core.errors import RafkaError
 from rafka.formats.compatibility import behaves_like_0_2
 from rafka.formats.stream import InputError
 from rafka.formats.timestamps import duration_ms
 from rafka.hosting.extras import missing_extra
+from rafka.operations.erasure.lists import export_list, import_list
+from rafka.operations.erasure.matching import KeyMatcher, WantedKey
+from rafka.operations.erasure.outcome import UNCHECKED, ErasureOutcome
+from rafka.operations.erasure.status import topic_status
+from rafka.operations.erasure.topics import await_copies
+from rafka.operations.erasure.walk import ErasureChoices, LineageErasure
+from rafka.operations.session import WaitLimit
+from rafka.sql.views.catalog import ViewCatalog
 
 if TYPE_CHECKING:
-    from rafka.cli.erasure.registry import KeyRegistry
+    from rafka.operations.erasure.registry import KeyRegistry
 
 PENDING = 3
 """The exit code while a copy may still have the records."""
@@ -175,7 +177,8 @@ def erase(  # noqa: PLR0913 – one parameter for each option
         raise click.UsageError("give exactly one of --key (or --keys-from), --status, --export and --import")
     if key_file is None:
         refuse_idle(ctx, ("key_column", "encoding"), "--keys-from")
-    limit = WaitLimit((0 if is_status else 60_000) if wait_ms is None else wait_ms)
+    if wait_ms is None:
+        wait_ms = 0 if is_status else 60_000
     if has_keys:
         wanted = [
             _wanted_key(key, f"--key {number}", is_base64)._replace(text=key)
@@ -186,7 +189,7 @@ def erase(  # noqa: PLR0913 – one parameter for each option
                 _wanted_key(key, label, is_base64)
                 for label, key in _read_keys(key_file, key_column, encoding)
             ]
-        _erase_keys(bootstrap, list(dict.fromkeys(topics)), wanted, limit, as_json=as_json, **key_options)
+        _erase_keys(bootstrap, list(dict.fromkeys(topics)), wanted, wait_ms, as_json=as_json, **key_options)
         return
     refuse_idle(ctx, _KEY_OPTIONS.split(), "--key or --keys-from")
     if len(topics) != 1:
@@ -194,17 +197,20 @@ def erase(  # noqa: PLR0913 – one parameter for each option
     (topic,) = topics
     is_like_0_2 = behaves_like_0_2()
     listed = None if saved is None else read_list(saved)
-    with ConnectionPool(bootstrap, [topic]) as cluster:
+    with session_of(bootstrap, [topic]) as cluster:
         if is_export:
-            topic_id, erasures = perform(cluster, list_erasures, topic)
-            click.echo(json_of({"topic": topic, "topic_id": topic_id.hex(), "erasures": erasures}))
+            click.echo(json_of(exported_fields(topic, export_list(cluster, topic))))
             return
-        count = 0 if listed is None else perform(cluster, adopt_erasures, topic, *listed)
-        count, copies = await_copies(cluster, topic, count, limit)
-        outcome = topic_status(cluster, topic, copies)
+        count = 0 if listed is None else import_list(cluster, topic, listed)
+        count, copies = await_copies(cluster, topic, count, WaitLimit(cluster, wait_ms))
+        outcome = topic_status(cluster, topic, copies, partial(_catalog, cluster))
     if is_like_0_2:
         outcome.only_warn_of(copy.name for copy in outcome.remaining if copy.state == UNCHECKED)
     _show_status(topic, count, outcome, as_json=as_json)
+
+
+def _catalog(cluster: CommandSession, team: str) -> ViewCatalog:
+    return ViewCatalog(cluster.admin, cluster.bootstrap, team=team, security=credentials.current())
 
 
 def _wanted_key(text: str, label: str, is_base64: bool) -> WantedKey:
@@ -229,7 +235,7 @@ def _erase_keys(  # noqa: PLR0913 – one parameter for each option
     bootstrap: str,
     topics: list[str],
     keys: list[WantedKey],
-    limit: WaitLimit,
+    wait_ms: int,
     *,
     is_exact: bool,
     registry_url: str | None,
@@ -267,10 +273,11 @@ def _erase_keys(  # noqa: PLR0913 – one parameter for each option
         counts_records=report_path is not None,
         confirmed=confirmed,
         only_warns_of_other_copies=is_like_0_2,
+        wait_ms=wait_ms,
     )
-    with ConnectionPool(bootstrap, topics or None) as cluster:
-        cluster_id = cluster.described.cluster_id
-        erasure = LineageErasure(cluster, known_lineage(bootstrap), matcher, choices, limit)
+    with session_of(bootstrap, topics) as cluster:
+        cluster_id = cluster.pool.described.cluster_id
+        erasure = LineageErasure(cluster, matcher, choices, partial(_catalog, cluster))
         topics = topics or erasure.find_topics()
         outcome = erasure.run(topics)
     fields = report_fields(outcome, topics, keys) | {"dry_run": is_dry_run}
@@ -296,12 +303,13 @@ def _unknown_copies(outcome: ErasureOutcome, confirmed: tuple[str, ...]) -> list
 
 def _registry(url: str, authority: str | None) -> "KeyRegistry | None":
     try:
-        from rafka.cli.erasure.registry import KeyRegistry
+        from rafka.cli.records.transcoding import PATIENCE_S
+        from rafka.operations.erasure.registry import KeyRegistry
     except ModuleNotFoundError as error:
         if click.get_current_context().get_parameter_source("registry_url") is ParameterSource.ENVIRONMENT:
             return None  # the variable may be meant for other commands
         raise RafkaError(missing_extra(error, "schemas")) from error
-    return KeyRegistry(url, authority)
+    return KeyRegistry(url, *registry_login(url, authority), PATIENCE_S)
 
 
 def _show_status(topic: str, count: int, outcome: ErasureOutcome, *, as_json: bool) -> None:

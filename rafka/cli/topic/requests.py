@@ -4,9 +4,8 @@ from collections.abc import Iterable, Sequence
 
 from rafka.cli.network.connection import BrokerConnection
 from rafka.cli.network.retry import answer_ms
-from rafka.core.api.create_topics_request import CreatableTopic, CreatableTopicConfig, CreateTopicsRequest
+from rafka.client.admin_requests import create_topics_request, delete_topics_request
 from rafka.core.api.create_topics_response import CreatableTopicResult, CreateTopicsResponse
-from rafka.core.api.delete_topics_request import DeleteTopicsRequest, DeleteTopicState
 from rafka.core.api.delete_topics_response import DeletableTopicResult, DeleteTopicsResponse
 from rafka.formats.units import setting_in_base_unit
 
@@ -19,21 +18,12 @@ def create_topic(
     settings: Iterable[tuple[str, str]],
 ) -> CreatableTopicResult:
     """Ask for a new topic, with the broker's default for a count that is None. The result may be a refusal."""
-    wanted = CreatableTopic(
-        name=name,
-        num_partitions=partitions or -1,
-        replication_factor=replicas or -1,
-        configs=[
-            CreatableTopicConfig(name=key, value=setting_in_base_unit(key, text)) for key, text in settings
-        ],
-    )
-    return wire.call(
-        CreateTopicsRequest(topics=[wanted], timeout_ms=answer_ms()), CreateTopicsResponse
-    ).topics[0]
+    configs = [(key, setting_in_base_unit(key, text)) for key, text in settings]
+    request = create_topics_request(name, partitions or -1, replicas or -1, configs, answer_ms())
+    return wire.call(request, CreateTopicsResponse).topics[0]
 
 
 def delete_topics(wire: BrokerConnection, names: Sequence[str]) -> list[DeletableTopicResult]:
     """Ask for the deletion of topics. Each result may be a refusal."""
-    states = [DeleteTopicState(name=name) for name in names]
-    request = DeleteTopicsRequest(topics=states, topic_names=list(names), timeout_ms=answer_ms())
+    request = delete_topics_request(names, answer_ms())
     return wire.call(request, DeleteTopicsResponse).responses

@@ -13,12 +13,8 @@ from rafka.cli.network.retry import answer_ms
 from rafka.cli.options import suggested, with_broker
 from rafka.cli.terminal.output import show_json, show_rows
 from rafka.cli.timestamps import read_moment
+from rafka.client.admin_requests import delete_records_request
 from rafka.client.offsets import EARLIEST, LATEST
-from rafka.core.api.delete_records_request import (
-    DeleteRecordsPartition,
-    DeleteRecordsRequest,
-    DeleteRecordsTopic,
-)
 from rafka.core.api.delete_records_response import DeleteRecordsResponse
 from rafka.core.errors import RafkaError
 
@@ -135,11 +131,7 @@ def _targets(
 
 def _delete_records(cluster: ConnectionPool, name: str, targets: Mapping[PartitionKey, int]) -> None:
     for node, partitions in by_leader(cluster, targets).items():
-        asked = [
-            DeleteRecordsPartition(partition_index=partition[1], offset=targets[partition])
-            for partition in partitions
-        ]
-        topic = DeleteRecordsTopic(name=name, partitions=asked)
-        request = DeleteRecordsRequest(topics=[topic], timeout_ms=answer_ms())
+        by_index = {partition[1]: targets[partition] for partition in partitions}
+        request = delete_records_request(name, by_index, answer_ms())
         for result in cluster.node(node).call(request, DeleteRecordsResponse).topics[0].partitions:
             check(result.error_code, f"{name}-{result.partition_index}", None)

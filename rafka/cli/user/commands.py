@@ -16,18 +16,17 @@ from rafka.cli.records.options import at_most_one
 from rafka.cli.terminal.output import show_json, show_listing
 from rafka.cli.terminal.text import printable
 from rafka.cli.user.passwords import FORMATS, choose_password, private_file, settings_text
+from rafka.client.admin_requests import describe_user_scram_credentials_request
 from rafka.client.drivers.system import ClientEntropy
+from rafka.client.safety import danger_of_changing_login
 from rafka.client.security import users
 from rafka.client.security.properties import MECHANISM, PASSWORD, USERNAME
 from rafka.core.api.alter_user_scram_credentials_response import AlterUserScramCredentialsResponse
-from rafka.core.api.describe_user_scram_credentials_request import (
-    DescribeUserScramCredentialsRequest,
-    UserName,
-)
 from rafka.core.api.describe_user_scram_credentials_response import DescribeUserScramCredentialsResponse
 from rafka.core.errors import ErrorCode, RafkaError
 from rafka.core.message import Message
 from rafka.core.security.sasl.scram import ITERATIONS_MAX, ITERATIONS_MIN, SCRAM_MECHANISMS
+from rafka.operations.strictness import tolerated
 
 
 class PasswordOptions(TypedDict):
@@ -136,6 +135,7 @@ def password(name: str, **options: Unpack[PasswordOptions]) -> None:
     """Change the password of the user NAME. Open connections last until `rafka user revoke`."""
     with ConnectionPool(options["bootstrap"], []) as cluster:
         current = _existing(cluster, name)
+        _check_login_change(name)
         wanted = {
             mechanism: current.get(mechanism, ITERATIONS_MIN)
             for mechanism in options["mechanisms"] or current
@@ -163,6 +163,7 @@ def delete(*, names: tuple[str, ...], mechanisms: tuple[str, ...], bootstrap: st
     with ConnectionPool(bootstrap, []) as cluster:
         by_user = {name: set(_existing(cluster, name)) for name in names}
         for name, stored in by_user.items():
+            _check_login_change(name)
             if missing := set(mechanisms) - stored:
                 raise RafkaError(f"{printable(name)} has no credential for {min(missing)}")
             if (
@@ -183,6 +184,11 @@ def delete(*, names: tuple[str, ...], mechanisms: tuple[str, ...], bootstrap: st
     else:
         part = f"{' and '.join(mechanisms)} of " if mechanisms else ""
         click.echo(f"deleted {part}{printable(', '.join(by_user))}")
+
+
+def _check_login_change(name: str) -> None:
+    if danger := tolerated(danger_of_changing_login(name)):
+        click.echo(f"warning: {danger}", err=True)
 
 
 def _warn_of_survivors(cluster: ConnectionPool, deleted: list[str]) -> None:
@@ -247,7 +253,7 @@ def _describe(
 
     If `node` is given, only that broker is asked, without retries.
     """
-    request = DescribeUserScramCredentialsRequest(users=[] if name is None else [UserName(name=name)])
+    request = describe_user_scram_credentials_request(name)
 
     def ask() -> DescribeUserScramCredentialsResponse:
         return (cluster.any if node is None else cluster.node(node)).call(

@@ -15,17 +15,19 @@ from rafka.cli.terminal.output import show_json, show_listing, show_plain
 from rafka.cli.terminal.text import printable
 from rafka.cli.timestamps import read_duration
 from rafka.cli.user.passwords import private_file, settings_text
+from rafka.client.admin_requests import (
+    create_delegation_token_request,
+    describe_delegation_token_request,
+    expire_delegation_token_request,
+    renew_delegation_token_request,
+)
 from rafka.client.security.properties import IS_DELEGATED, MECHANISM, PASSWORD, USERNAME
-from rafka.core.api.create_delegation_token_request import CreatableRenewers, CreateDelegationTokenRequest
 from rafka.core.api.create_delegation_token_response import CreateDelegationTokenResponse
-from rafka.core.api.describe_delegation_token_request import DescribeDelegationTokenRequest
 from rafka.core.api.describe_delegation_token_response import (
     DescribedDelegationToken,
     DescribeDelegationTokenResponse,
 )
-from rafka.core.api.expire_delegation_token_request import ExpireDelegationTokenRequest
 from rafka.core.api.expire_delegation_token_response import ExpireDelegationTokenResponse
-from rafka.core.api.renew_delegation_token_request import RenewDelegationTokenRequest
 from rafka.core.api.renew_delegation_token_response import RenewDelegationTokenResponse
 from rafka.core.errors import ErrorCode, RafkaError
 from rafka.core.security.sasl.scram import SCRAM_MECHANISMS
@@ -81,16 +83,7 @@ def create(
     A client authenticates with SCRAM, using the token's id as the user name, its HMAC as the password, and
     tokenauth=true.
     """
-    request = CreateDelegationTokenRequest(
-        renewers=[
-            CreatableRenewers(principal_type="User", principal_name=renewer.removeprefix("User:"))
-            for renewer in renewers
-        ],
-        max_lifetime_ms=lifetime or -1,
-    )
-    if owner is not None:
-        request.owner_principal_type = "User"
-        request.owner_principal_name = owner.removeprefix("User:")
+    request = create_delegation_token_request(owner, renewers, lifetime or -1)
     with ConnectionPool(bootstrap, []) as cluster, ExitStack() as stack:
         write = None
         if output is not None:
@@ -142,7 +135,7 @@ def list_tokens(*, bootstrap: str, as_json: bool) -> None:
 def renew(*, token_id: str, period: int | None, bootstrap: str, as_json: bool) -> None:
     """Move the expiry of the token ID, at most to the end of its lifetime."""
     with ConnectionPool(bootstrap, []) as cluster:
-        request = RenewDelegationTokenRequest(hmac=_hmac_of(cluster, token_id), renew_period_ms=period or -1)
+        request = renew_delegation_token_request(_hmac_of(cluster, token_id), period or -1)
         response = cluster.persist(lambda: cluster.any.call(request, RenewDelegationTokenResponse))
     _check(response.error_code)
     _show({"id": token_id, "expires": iso(response.expiry_timestamp_ms)}, as_json=as_json)
@@ -154,7 +147,7 @@ def renew(*, token_id: str, period: int | None, bootstrap: str, as_json: bool) -
 def expire(*, token_id: str, bootstrap: str, as_json: bool) -> None:
     """End the token ID and its open connections."""
     with ConnectionPool(bootstrap, []) as cluster:
-        request = ExpireDelegationTokenRequest(hmac=_hmac_of(cluster, token_id), expiry_time_period_ms=-1)
+        request = expire_delegation_token_request(_hmac_of(cluster, token_id))
         _check(cluster.persist(lambda: cluster.any.call(request, ExpireDelegationTokenResponse)).error_code)
         _await_brokers(cluster, token_id, exists=False)
     _show({"expired": token_id}, as_json=as_json)
@@ -171,7 +164,7 @@ def _settings(token_id: str, hmac: str, servers: str) -> str:
 
 
 def _tokens(cluster: ConnectionPool, node: int | None = None) -> dict[str, DescribedDelegationToken]:
-    request = DescribeDelegationTokenRequest(owners=None)
+    request = describe_delegation_token_request()
     response = (cluster.any if node is None else cluster.node(node)).call(
         request, DescribeDelegationTokenResponse
     )

@@ -38,7 +38,6 @@ from rafka.client.mirrors.rewind import (
     need_able_to_follow,
     replicated_ends,
     save_lost,
-    saved_name,
     truncate_logs,
 )
 from rafka.client.mirrors.status import MirrorStatus, MirrorTopicStatus
@@ -49,7 +48,7 @@ from rafka.client.script import Steps, call
 from rafka.core.api.alter_mirror_request import AlteredMirrorTopic
 from rafka.core.api.metadata_response import MetadataResponse
 from rafka.core.config.topic import MIRROR_SOURCE, STOPPED, STOPPING
-from rafka.core.metadata.mirrors.model import Mirror
+from rafka.core.metadata.mirrors.model import Mirror, saved_name
 from rafka.core.record.compression import Codecs
 from rafka.core.shape import field, value
 from rafka.core.tenant.names import prefix_of

@@ -9,7 +9,6 @@ separate topic, and the groups that have read them are moved back to the cut. Se
 from collections import Counter
 from collections.abc import Collection, Mapping, Sequence
 from typing import Final
-from zlib import crc32
 
 from rafka.client.batches.fetch import FetchedBatch
 from rafka.client.batches.produce import produce_request
@@ -68,9 +67,8 @@ from rafka.core.config.remote.tiering import DISKLESS, IS_TIERED
 from rafka.core.config.security.encryption import ENCRYPTION_KEY
 from rafka.core.config.setting import INT32_MAX, INT64_MAX
 from rafka.core.config.topic import MIRRORING, RECEIPTS, STOPPED, kinds_in
-from rafka.core.errors import ErrorCode
-from rafka.core.metadata.mirrors.model import SAVED_SUFFIX, MirrorAction, MirrorFact
-from rafka.core.metadata.topics.names import LENGTH_MAX
+from rafka.core.errors import ErrorCode, RafkaError
+from rafka.core.metadata.mirrors.model import OTHER_SOURCE, MirrorAction, MirrorFact, saved_name
 from rafka.core.record.builder import Record, build_batch
 from rafka.core.record.compression import Codecs
 from rafka.core.shape import evolve, field, value
@@ -331,6 +329,9 @@ def _once_compared(name: str, revision: int) -> MirrorProcedure[MirrorStatus]:
     left_ms = COMPARISON_WAIT_MS
     while True:
         status = yield from status_of(name, revision=revision)
+        for problem in status.own_problems:
+            if OTHER_SOURCE in problem:
+                raise RafkaError(problem)
         if status.diverged or not status.uncompared or status.state != MIRRORING or left_ms <= 0:
             return status
         left_ms -= POLL_MS
@@ -522,14 +523,6 @@ def save_lost(
     return counts
 
 
-def saved_name(topic: str) -> str:
-    """Return the name of the topic for a topic's saved records. A checksum keeps shortened names apart."""
-    if len(topic + SAVED_SUFFIX) <= LENGTH_MAX:
-        return topic + SAVED_SUFFIX
-    end = f"-{crc32(topic.encode()):08x}{SAVED_SUFFIX}"
-    return topic[: LENGTH_MAX - len(end)] + end
-
-
 def _in_batches(records: list[Record]) -> list[list[Record]]:
     batches: list[list[Record]] = []
     room = 0
@@ -555,6 +548,7 @@ def _create_saved(topology: Topology, topic: str) -> Steps[None]:
     configs |= {f"message.timestamp.{side}.max.ms": str(INT64_MAX) for side in ("before", "after")}
     configs |= {ENCRYPTION_KEY: key} if key else {}
     wanted.name = saved_name(topic)
+    wanted.origins = [topic]
     wanted.configs = [CreatableTopicConfig(name=name, value=text) for name, text in configs.items()]
     yield from _create(topology, wanted)
 

@@ -7,9 +7,9 @@ is Kafka, which syncs before it acknowledges only with `flush.messages=1`. Neith
 from collections.abc import Collection, Iterable, Mapping
 from typing import Literal
 
+from rafka.client.admin_requests import describe_configs_request
 from rafka.client.errors import check, check_exists
 from rafka.client.script import Steps, call
-from rafka.core.api.describe_configs_request import DescribeConfigsRequest, DescribeConfigsResource
 from rafka.core.api.describe_configs_response import DescribeConfigsResponse
 from rafka.core.api.metadata_response import MetadataResponse
 from rafka.core.config.racks import AUTO_LIMIT, LEADER_RACK, MIN_RACKS, RACK_LIMIT
@@ -65,10 +65,8 @@ def rack_rules(metadata: MetadataResponse) -> Steps[RackRules]:
     preferred = {topic: text for topic, key, text in settings if key == LEADER_RACK and text}
     if not configured:
         return RackRules(racks, preferred=preferred)
-    cluster = DescribeConfigsResource(
-        resource_type=BROKER_RESOURCE, resource_name="", configuration_keys=[RACK_LIMIT, AUTO_LIMIT]
-    )
-    response = yield from call(DescribeConfigsRequest(resources=[cluster]), DescribeConfigsResponse)
+    request = describe_configs_request(BROKER_RESOURCE, [""], [RACK_LIMIT, AUTO_LIMIT])
+    response = yield from call(request, DescribeConfigsResponse)
     (result,) = response.results
     values = {config.name: config.value for config in result.configs}
     limit = values.get(RACK_LIMIT)
@@ -107,8 +105,4 @@ def min_in_sync(topics: Collection[str]) -> Steps[dict[str, int]]:
 
 def topic_configs(topics: Collection[str], keys: list[str]) -> Steps[DescribeConfigsResponse]:
     """Ask for some settings of topics."""
-    resources = [
-        DescribeConfigsResource(resource_type=TOPIC_RESOURCE, resource_name=name, configuration_keys=keys)
-        for name in topics
-    ]
-    return call(DescribeConfigsRequest(resources=resources), DescribeConfigsResponse)
+    return call(describe_configs_request(TOPIC_RESOURCE, topics, keys), DescribeConfigsResponse)

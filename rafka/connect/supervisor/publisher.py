@@ -10,6 +10,7 @@ from rafka.client.blocking import Producer
 from rafka.client.errors import ClientError
 from rafka.client.reports.pipelines import REPEAT_MS, STATUS_TOPIC, ConnectorStatus
 from rafka.connect.cluster import ConnectCluster, ensure_state_topic
+from rafka.formats.shown_text import without_record_contents
 
 PUBLISH_EVERY_S = 1.0
 RETRY_S = 10.0
@@ -72,8 +73,14 @@ class StatusPublisher:
             or abs(now_ms - last.reported_ms) > REPEAT_MS
         ]
         deliveries = [
-            producer.enqueue(STATUS_TOPIC, status.encode(), key=status.key, partition=0) for status in due
+            producer.enqueue(STATUS_TOPIC, _public(status).encode(), key=status.key, partition=0)
+            for status in due
         ]
         for status, delivery in zip(due, deliveries, strict=True):
             producer.confirmed(delivery)
             self._sent[status.key] = status
+
+
+def _public(status: ConnectorStatus) -> ConnectorStatus:
+    """Every team reads the status topic, so the whole error is only in the worker's output."""
+    return attrs.evolve(status, error=without_record_contents(status.error))

@@ -20,8 +20,11 @@ from typing import Any, NamedTuple
 import attrs
 
 from rafka.client.blocking import Admin
+from rafka.client.catalogs import STATE_TOPICS, team_topic
 from rafka.client.errors import NotAuthorized, NotThere
+from rafka.client.network.network_client import NetworkClient
 from rafka.client.offsets import EARLIEST, LATEST, TopicPartition
+from rafka.client.protections import borrowed_access, lost_encryption, need_topic_permissions
 from rafka.client.reports.pipelines import (
     STATUS_TOPIC,
     TRANSFORM_LOGS_TOPIC,
@@ -29,14 +32,18 @@ from rafka.client.reports.pipelines import (
     ConnectorStatus,
     connector_statuses,
 )
+from rafka.client.script import Steps
 from rafka.client.views import LatestRecords
 from rafka.connect.cluster import ConnectCluster, ensure_state_topic
 from rafka.connect.errors import SettingError
-from rafka.connect.pipeline.topics import NAME_RULE, RESERVED, TOPIC_NAME
+from rafka.connect.pipeline.topics import NAME_RULE, TOPIC_NAME
 from rafka.connect.settings import SettingsReader
 from rafka.connect.wasm.registry import RegistryOptions
 from rafka.core.errors import RafkaError
+from rafka.core.security.acl.model import AclOperation
 from rafka.net.compression import Compression
+from rafka.operations.strictness import all_tolerated
+from rafka.operations.teams import selected_team
 from rafka.wasm.settings import FUEL, MEMORY_BYTES, MODULE_BYTES_MAX, REGISTRY_INTERFACE
 
 LOGS_TOPIC = TRANSFORM_LOGS_TOPIC
@@ -86,7 +93,7 @@ class TransformDefinition:
                 (), f"{self.name} would write to {self.input}, which it reads: name another topic"
             )
         for topic in written:
-            if RESERVED.fullmatch(topic) or topic in (TRANSFORMS_TOPIC, LOGS_TOPIC):
+            if STATE_TOPICS.fullmatch(topic):
                 raise SettingError((), f"{topic} holds Rafka's own state: name another topic")
 
     @property
@@ -140,11 +147,13 @@ class _PlainReader(SettingsReader):
 
 
 class TransformCatalog:
-    """Reads and changes a cluster's deployed transforms. All methods raise RafkaError."""
+    """Reads and changes the transforms in the catalogue that RAFKA_CATALOG selects. All methods raise RafkaError."""
 
     def __init__(self, cluster: ConnectCluster, admin: Admin) -> None:
         self._cluster, self._admin = cluster, admin
-        self._records = LatestRecords(TRANSFORMS_TOPIC, CATALOG_BYTES_MAX)
+        self._topic = team_topic(TRANSFORMS_TOPIC, selected_team())
+        self._logs_topic = team_topic(LOGS_TOPIC, selected_team())
+        self._records = LatestRecords(self._topic, CATALOG_BYTES_MAX)
         self.definitions: dict[str, TransformDefinition] = {}
         """The transforms by name, as of the last `refresh`."""
         self.unreadable: dict[str, str] = {}
@@ -152,11 +161,9 @@ class TransformCatalog:
 
     def refresh(self) -> None:
         try:
-            self._admin.perform(
-                lambda net: self._records.refresh(net.topology, Compression()), TRANSFORMS_TOPIC
-            )
+            self._admin.perform(lambda net: self._records.refresh(net.topology, Compression()), self._topic)
         except NotThere:
-            self._records = LatestRecords(TRANSFORMS_TOPIC, CATALOG_BYTES_MAX)
+            self._records = LatestRecords(self._topic, CATALOG_BYTES_MAX)
         self.definitions, self.unreadable = {}, {}
         for (_, key), row in sorted(self._records.rows.items()):
             if TRANSFORM_NAME.fullmatch(name := key.decode(errors="replace")):
@@ -184,7 +191,7 @@ class TransformCatalog:
             code = zlib.decompressobj().decompress(b"".join(pieces), MODULE_BYTES_MAX)
             if sha256(code).hexdigest() == definition.sha256:
                 return code
-        raise RafkaError(f"its module in {TRANSFORMS_TOPIC} is damaged: deploy it again")
+        raise RafkaError(f"its module in {self._topic} is damaged: deploy it again")
 
     def deploy(
         self, wanted: TransformDefinition, code: bytes, start: TransformStart | None
@@ -203,7 +210,11 @@ class TransformCatalog:
         self._check_circle(new)
         # Describing the outputs too makes the deployment fail if any topic is missing.
         partitions, *_ = map(self._partitions_of, (new.input, *new.outputs))
-        ensure_state_topic(admin, TRANSFORMS_TOPIC, CONFIGS)
+        admin.perform(
+            lambda net: need_topic_permissions(net.topology, [self._topic], AclOperation.WRITE), self._topic
+        )
+        all_tolerated(self.warnings(new))
+        ensure_state_topic(admin, self._topic, CONFIGS)
         if old is None and start is not None:
             admin.alter_group_offsets(new.group, self._first_offsets(partitions, start))
         packed = zlib.compress(code)
@@ -215,6 +226,16 @@ class TransformCatalog:
         if old is not None:
             self._write(dict.fromkeys(self._keys(f"{old.name}/{old.version}/")))
         return new
+
+    def warnings(self, definition: TransformDefinition) -> list[str]:
+        """Return the ways in which a transform takes its input out of the reach of ACLs or of encryption."""
+
+        def look_up(net: NetworkClient) -> Steps[list[str]]:
+            inputs, outputs = [definition.input], definition.outputs
+            borrowed = yield from borrowed_access(net.topology, inputs, outputs)
+            return borrowed + (yield from lost_encryption(net.topology, inputs, outputs))
+
+        return self._admin.perform(look_up, f"the topics of {definition.name}")
 
     def _first_offsets(
         self, partitions: list[TopicPartition], start: TransformStart
@@ -290,7 +311,7 @@ class TransformCatalog:
 
     def _log_partitions(self) -> list[TopicPartition]:
         with suppress(NotThere):
-            return self._partitions_of(LOGS_TOPIC)
+            return self._partitions_of(self._logs_topic)
         return []
 
     def _partitions_of(self, topic: str) -> list[TopicPartition]:
@@ -314,7 +335,7 @@ class TransformCatalog:
 
     def _write(self, records: dict[bytes, bytes | None]) -> None:
         with self._cluster.producer(allow_auto_create_topics=False) as producer:
-            producer.send_batch(TRANSFORMS_TOPIC, records.values(), keys=records, partition=0)
+            producer.send_batch(self._topic, records.values(), keys=records, partition=0)
 
 
 def _pause_key(definition: TransformDefinition) -> bytes:

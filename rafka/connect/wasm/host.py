@@ -11,10 +11,14 @@ from collections.abc import Callable
 from contextlib import suppress
 from functools import partial
 from pathlib import Path
+from typing import NamedTuple
 
 import attrs
 
+from rafka.client.blocking import Admin
+from rafka.client.catalogs import team_topic
 from rafka.client.errors import AuthenticationFailed, ClientError, NotAuthorized
+from rafka.client.protections import look_up_protections
 from rafka.client.reports.lineage.record import RETIRED, TRANSFORM, ProgramRecord
 from rafka.client.reports.pipelines import ConnectorStatus
 from rafka.connect.cluster import ConnectCluster, ensure_state_topic
@@ -27,6 +31,7 @@ from rafka.connect.wasm.registry import RegistryOptions
 from rafka.connect.worker.task import ConnectTask
 from rafka.core.errors import RafkaError
 from rafka.hosting.supervisor import TURN_S, Supervisor
+from rafka.operations.teams import selected_team
 
 RETRY_S, CLOSE_TIMEOUT_S = 2.0, 5.0
 """The pause after a failure, and how long the last log lines may take to be written at shutdown."""
@@ -96,37 +101,62 @@ class _Follower:
         self._complaints = complaints
 
 
+class _LogLine(NamedTuple):
+    transform: str
+    input: str
+    text: str
+    wall_ms: int
+
+
 class _LogPublisher:
-    """Writes lines to LOGS_TOPIC, under their transforms' names. While it cannot, they are only printed."""
+    """Writes lines to the logs topic, under their transforms' names. While it cannot, they are only printed."""
 
     def __init__(self, cluster: ConnectCluster, log: Callable[[str], None]) -> None:
         self._cluster, self._log = cluster, log
-        self._lines: queue.Queue[tuple[str, str, int]] = queue.Queue(LINES_MAX)
+        self._topic = team_topic(LOGS_TOPIC, selected_team())
+        self._lines: queue.Queue[_LogLine] = queue.Queue(LINES_MAX)
         self.closing = threading.Event()
         self.thread = threading.Thread(target=self._publish, daemon=True)
         self.thread.start()
 
-    def add(self, name: str, line: str) -> None:
-        self._log(f"{name}: {line}")
+    def add(self, definition: TransformDefinition, line: str) -> None:
+        self._log(f"{definition.name}: {line}")
         with suppress(queue.Full):
-            self._lines.put_nowait((name, line, time.time_ns() // 1_000_000))
+            self._lines.put_nowait(
+                _LogLine(definition.name, definition.input, line, time.time_ns() // 1_000_000)
+            )
 
     def _publish(self) -> None:
         has_complained = False
         while not self.closing.is_set():
             try:
-                with self._cluster.admin() as admin:
-                    ensure_state_topic(admin, LOGS_TOPIC, LOGS_CONFIGS)
-                with self._cluster.producer(allow_auto_create_topics=False) as producer:
+                with (
+                    self._cluster.admin() as admin,
+                    self._cluster.producer(allow_auto_create_topics=False) as producer,
+                ):
+                    ensure_state_topic(admin, self._topic, LOGS_CONFIGS)
                     while not self.closing.wait(TURN_S) or self._lines.qsize():
                         if lines := [self._lines.get() for _ in range(self._lines.qsize())]:
-                            names, texts, times = zip(*lines, strict=True)
-                            producer.send_batch(LOGS_TOPIC, texts, keys=names, partition=0, timestamps=times)
+                            names, _, texts, times = zip(*self._publishable(admin, lines), strict=True)
+                            producer.send_batch(self._topic, texts, keys=names, partition=0, timestamps=times)
             except ClientError as error:
                 if not has_complained:
                     self._log(f"warning: `rafka transform logs` will lack lines for now: {error}")
                 has_complained = True
                 self.closing.wait(RETRY_S)
+
+    def _publishable(self, admin: Admin, lines: list[_LogLine]) -> list[_LogLine]:
+        """A module may print its records, so the lines about an encrypted input go only to an encrypted topic."""
+        topics = {self._topic, *(line.input for line in lines)}
+        protections = admin.perform(
+            lambda cluster: look_up_protections(cluster.topology, topics), "the topics' keys"
+        )
+        encrypted = {name for name, protection in protections.items() if protection.is_encrypted}
+        if self._topic in encrypted:
+            return lines
+        notice = f"see the worker's output: the input is encrypted, and {self._topic} has no encryption.key"
+        notices = {line.transform: line._replace(text=notice) for line in lines if line.input in encrypted}
+        return [*(line for line in lines if line.input not in encrypted), *notices.values()]
 
 
 class TransformHost(Supervisor):
@@ -230,11 +260,11 @@ class TransformHost(Supervisor):
             WORKER_BYTES + definition.memory,
         )
         pipeline = ConnectPipeline(module, text, name, memory_bytes, (task,))
-        log = partial(self._note, definition.name, f"{name} {task.role}: ")
+        log = partial(self._note, definition, f"{name} {task.role}: ")
         worker = ConnectorProcess(pipeline, 0, attrs.evolve(self._settings, log=log), self._selector)
         self.statuses[:] = [*(status for status in self.statuses if status.pipeline != name), worker.status]
         log(f"starting with module {definition.sha256[:12]}")
         return worker
 
-    def _note(self, name: str, prefix: str, line: str) -> None:
-        self._logs.add(name, line.removeprefix(prefix))
+    def _note(self, definition: TransformDefinition, prefix: str, line: str) -> None:
+        self._logs.add(definition, line.removeprefix(prefix))

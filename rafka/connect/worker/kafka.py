@@ -166,8 +166,18 @@ class _TopicWriter:
             configs = {"cleanup.policy": "compact"} if writes and writes.compact else {}
             if self._limit > 1 << 20:
                 configs[MESSAGE_BYTES] = str(self._limit)
-            ensure_topic(self.admin, topic, (writes and writes.partitions) or -1, configs)
+            ensure_topic(
+                self.admin, topic, (writes and writes.partitions) or -1, configs, self._origins(topic)
+            )
             self._known.add(topic)
+
+    def _origins(self, topic: str) -> Sequence[str]:
+        """Return the topics whose protections a new topic needs. A source's dead letters need those of its output."""
+        task = self._task
+        if task.reads:
+            return task.reads.topic
+        is_for_rejected = topic in (task.dead_letters, f"connect-{task.pipeline}-rejected")
+        return [task.writes.topic, *sorted(self._known)] if task.writes and is_for_rejected else ()
 
     def enqueue(self, records: Sequence[EncodedRecord]) -> list[BatchDelivery]:
         """Hand records to the producer as columns, in the order of each topic, and return their deliveries."""

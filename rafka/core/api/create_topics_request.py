@@ -46,7 +46,14 @@ class CreatableTopicConfig(Message):
 
 
 class CreatableTopic(Message):
-    __slots__ = ("name", "num_partitions", "replication_factor", "assignments", "configs")
+    __slots__ = (
+        "name",
+        "num_partitions",
+        "replication_factor",
+        "assignments",
+        "configs",
+        "origins",
+    )
     VERSIONS = range(2, 8)
     FLEXIBLE_FROM = 5
     SCHEMA: ClassVar[Schema] = (
@@ -55,6 +62,7 @@ class CreatableTopic(Message):
         ("replication_factor", "int16", None, "0+", "", "", 0, False),
         ("assignments", "[]struct", CreatableReplicaAssignment, "0+", "", "", (), False),
         ("configs", "[]struct", CreatableTopicConfig, "0+", "", "", (), False),
+        ("origins", "[]string", None, "5+", "", "10000:5+", (), True),
     )
 
     def __init__(
@@ -65,6 +73,7 @@ class CreatableTopic(Message):
         replication_factor: int = 0,
         assignments: list[CreatableReplicaAssignment] | None = None,
         configs: list[CreatableTopicConfig] | None = None,
+        origins: list[str] | None = None,
     ) -> None:
         self.name: str = name
         self.num_partitions: int = num_partitions
@@ -73,6 +82,7 @@ class CreatableTopic(Message):
             [] if assignments is None else assignments
         )
         self.configs: list[CreatableTopicConfig] = [] if configs is None else configs
+        self.origins: list[str] = [] if origins is None else origins
 
 
 class CreateTopicsRequest(Message):

@@ -34,6 +34,7 @@ class MetadataRequest(Message):
         "include_cluster_authorized_operations",
         "include_topic_authorized_operations",
         "with_history",
+        "with_protections",
     )
     API_KEY: ClassVar[int] = 3
     VERSIONS = range(0, 14)
@@ -44,6 +45,7 @@ class MetadataRequest(Message):
         ("include_cluster_authorized_operations", "bool", None, "8-10", "", "", False, False),
         ("include_topic_authorized_operations", "bool", None, "8+", "", "", False, False),
         ("with_history", "bool", None, "10+", "", "10000:10+", False, True),
+        ("with_protections", "bool", None, "10+", "", "10001:10+", False, True),
     )
 
     def __init__(
@@ -54,9 +56,11 @@ class MetadataRequest(Message):
         include_cluster_authorized_operations: bool = False,
         include_topic_authorized_operations: bool = False,
         with_history: bool = False,
+        with_protections: bool = False,
     ) -> None:
         self.topics: list[MetadataRequestTopic] | None = [] if isinstance(topics, Unset) else topics
         self.allow_auto_topic_creation: bool = allow_auto_topic_creation
         self.include_cluster_authorized_operations: bool = include_cluster_authorized_operations
         self.include_topic_authorized_operations: bool = include_topic_authorized_operations
         self.with_history: bool = with_history
+        self.with_protections: bool = with_protections

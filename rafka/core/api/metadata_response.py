@@ -87,6 +87,9 @@ class MetadataResponseTopic(Message):
         "is_mirrored",
         "failover_epoch",
         "first_undone_epoch",
+        "origins",
+        "is_encrypted",
+        "is_preserved",
     )
     VERSIONS = range(0, 14)
     FLEXIBLE_FROM = 9
@@ -101,6 +104,9 @@ class MetadataResponseTopic(Message):
         ("is_mirrored", "bool", None, "10+", "", "10001:10+", False, True),
         ("failover_epoch", "int32", None, "10+", "", "10002:10+", 0, True),
         ("first_undone_epoch", "int32", None, "10+", "", "10003:10+", 0, True),
+        ("origins", "[]string", None, "10+", "", "10004:10+", (), True),
+        ("is_encrypted", "bool", None, "10+", "", "10005:10+", False, True),
+        ("is_preserved", "bool", None, "10+", "", "10006:10+", False, True),
     )
 
     def __init__(
@@ -116,6 +122,9 @@ class MetadataResponseTopic(Message):
         is_mirrored: bool = False,
         failover_epoch: int = 0,
         first_undone_epoch: int = 0,
+        origins: list[str] | None = None,
+        is_encrypted: bool = False,
+        is_preserved: bool = False,
     ) -> None:
         self.error_code: int = error_code
         self.name: str | None = name
@@ -127,6 +136,9 @@ class MetadataResponseTopic(Message):
         self.is_mirrored: bool = is_mirrored
         self.failover_epoch: int = failover_epoch
         self.first_undone_epoch: int = first_undone_epoch
+        self.origins: list[str] = [] if origins is None else origins
+        self.is_encrypted: bool = is_encrypted
+        self.is_preserved: bool = is_preserved
 
 
 class MetadataResponse(Message):

@@ -34,6 +34,8 @@ LAST_FAILOVER: Final = "rafka.history.failover"
 """The names of the two ConfigRecords that store a topic's history; see `topics/histories.py`."""
 DISCARDED_EPOCHS: Final = "rafka.history.discarded."
 """With a partition's index, the name of the ConfigRecord that lists its undone failovers; see `mirrors/discards.py`."""
+ORIGINS: Final = "rafka.origins"
+"""The name of the ConfigRecord that lists where a derived topic's data comes from; see `topics/origins.py`."""
 TIERING_END: Final = "rafka.tiering.ended"
 """The name of the ConfigRecord that says when a topic's tiering was switched off; see `topics/tiering_ends.py`."""
 STORE_FACTS: Final = 119

@@ -190,7 +190,7 @@ def open_data_dir(
             raise DataDirError(path, f"{why}: correct cluster.id, or choose another directory")
         if stored is None:
             _need_space(path)
-        _make_dirs(path)
+        _make_dirs(path, _DATA_DIR_MODE)
         _need_write(path)
         lock = _lock(path)
         try:
@@ -247,7 +247,7 @@ def format_data_dir(
     with _explained(path):
         _need_unformatted(path, cluster_id, node_id, files)
         _need_space(path)
-        _make_dirs(path)
+        _make_dirs(path, _DATA_DIR_MODE)
         _need_write(path)
         lock = _lock(path)
         try:
@@ -394,7 +394,11 @@ def properties(text: str) -> dict[str, str]:
 # ---- writes ----------------------------------------------------------------------------------------
 
 
-def _make_dirs(path: str) -> None:
+_DATA_DIR_MODE = 0o750
+"""The metadata log holds password hashes and the passwords of mirrors, so other local users get no access."""
+
+
+def _make_dirs(path: str, mode: int = 0o777) -> None:
     """Make the directory and its missing parents; each new name is durable on return."""
     if os.path.isdir(path):
         return
@@ -402,7 +406,7 @@ def _make_dirs(path: str) -> None:
     if parent != path:
         _make_dirs(parent)
     with contextlib.suppress(FileExistsError):
-        os.mkdir(path)
+        os.mkdir(path, mode)
     _sync_names(parent)
 
 

@@ -2,8 +2,7 @@
 
 import re
 import secrets
-import time
-from collections.abc import Collection, Iterable, Mapping
+from collections.abc import Collection, Iterable, Mapping, Sequence
 from contextlib import suppress
 from math import inf
 from typing import Any, NamedTuple
@@ -12,9 +11,11 @@ import attrs
 
 from rafka.client.blocking import Admin, Producer
 from rafka.client.capabilities import SORTED_VIEW_STATE, is_usable
+from rafka.client.catalogs import team_topic
 from rafka.client.errors import BrokerError, NotAuthorized, NotThere
 from rafka.client.offsets import EARLIEST, LATEST, TopicPartition
 from rafka.client.positions import TopicAncestry, look_up_histories
+from rafka.client.protections import create_derived_topic, need_topic_permissions
 from rafka.client.reports.views import ViewStatus, broken_views, view_statuses
 from rafka.client.script import call
 from rafka.client.views import (
@@ -34,14 +35,18 @@ from rafka.client.views import (
 )
 from rafka.core.api.api_versions_response import ApiVersionsResponse
 from rafka.core.errors import ErrorCode, RafkaError
+from rafka.core.metadata.capabilities import Capability
 from rafka.core.metadata.features import release_in, versions_request
+from rafka.core.security.acl.model import AclOperation
 from rafka.net.compression import Compression
+from rafka.operations.session import AdminSession, ClusterSession
+from rafka.operations.teams import selected_team
 
 LOOK_S = 1.0
 """How often a runner reads the definitions."""
 STOP_S = 90
 """How long DROP waits for the instances to stop. It is longer than a dead instance stays in its group."""
-_COMPACTED = {"cleanup.policy": "compact"}
+COMPACTED = {"cleanup.policy": "compact"}
 _GAP = r"(?:\s|--[^\n]*+|/\*.*?\*/)"
 """Matches one piece of white space or one comment. Each space in the patterns below stands for any number of them."""
 _NAME = r'(?P<name>"[^"]+"|[\w.-]+)'
@@ -109,8 +114,8 @@ class CatalogRecord(NamedTuple):
     def retiring(cls, prefix: str) -> "CatalogRecord":
         return cls(RETIRED_PREFIX + prefix, b"{}")
 
-    def enqueue(self, producer: Producer) -> None:
-        producer.enqueue(VIEWS_TOPIC, self.value, key=self.key.encode(), headers=self.headers)
+    def enqueue(self, producer: Producer, topic: str) -> None:
+        producer.enqueue(topic, self.value, key=self.key.encode(), headers=self.headers)
 
 
 def view_statement(text: str) -> ViewStatement | None:
@@ -143,22 +148,28 @@ def view_statement(text: str) -> ViewStatement | None:
 
 
 class ViewCatalog:
-    """The continuous queries of a cluster. `options` are client settings. All methods raise RafkaError."""
+    """The continuous queries in one catalog. `changes.py` creates and drops them. All methods raise RafkaError.
 
-    def __init__(self, admin: Admin, bootstrap: str, **options: Any) -> None:
+    `options` are client settings. Without a `team`, RAFKA_CATALOG selects the catalog.
+    """
+
+    def __init__(self, admin: Admin, bootstrap: str, *, team: str | None = None, **options: Any) -> None:
         self.admin = admin
-        self._bootstrap = bootstrap
-        self._options = options
+        self.session: ClusterSession = AdminSession(admin, bootstrap, options)
+        self.team = selected_team() if team is None else team
+        self.topic = team_topic(VIEWS_TOPIC, self.team)
 
     def contents(self) -> CatalogContents:
-        return self.admin.perform(lambda cluster: read_catalog(cluster.topology, Compression()), VIEWS_TOPIC)
+        return self.admin.perform(
+            lambda cluster: read_catalog(cluster.topology, Compression(), self.topic), self.topic
+        )
 
     def settled_contents(self) -> CatalogContents:
         """Return the contents with every transaction that has been committed, even if it is not yet visible."""
-        partition = TopicPartition(VIEWS_TOPIC, 0)
+        partition = TopicPartition(self.topic, 0)
         end = self.admin.list_offsets({partition: LATEST})[partition].offset
         while self.stable_ends([partition])[partition] < end:
-            time.sleep(0.2)
+            self.session.sleep(0.2)
         return self.contents()
 
     def stable_ends(self, partitions: Collection[TopicPartition]) -> Mapping[TopicPartition, int]:
@@ -182,23 +193,7 @@ class ViewCatalog:
         )
 
     def producer(self, **options: Any) -> Producer:
-        return Producer(self._bootstrap, **self._options, **options)
-
-    def add(self, view: ViewDefinition, *, is_compacted: bool = False) -> None:
-        """Create a query's topics and store its definition. Of two views with one name, the first to create the
-        topic wins. `is_compacted` applies to the new topic of an INSERT.
-        """
-        self._ensure(VIEWS_TOPIC, 1, _COMPACTED)
-        if view.failed_topic in self.admin.list_topics():
-            raise RafkaError(
-                f"there is a topic {view.failed_topic} already: {view.name} needs that name for records that fail"
-            )
-        # Without a declared key, the readers of an INSERT's topic may rely on every change, and others may write to it.
-        settings = _COMPACTED if view.is_view or is_compacted else self._retention_of_sources(view)
-        if not self._ensure(view.name, view.partitions, settings) and view.is_view:
-            raise RafkaError(f"there is a topic {view.name} already: a view needs a name of its own")
-        self._ensure(view.failed_topic, 1, {})
-        self.write(CatalogRecord.of(self._as_stored(view)))
+        return self.session.producer(**options)
 
     def replace(self, version: ViewDefinition, *, stops_current: bool = False) -> ViewDefinition:
         """Store a new version of an existing query, in place of any other new version, and return it as stored.
@@ -209,10 +204,12 @@ class ViewCatalog:
         contents = self.contents()
         if (current := contents.definitions.get(version.name)) is None:
             raise RafkaError(f"{version.name} has been dropped")
-        self._ensure(version.name, version.partitions, _COMPACTED)  # a broken view may have lost its topics
-        self._ensure(version.failed_topic, 1, {})
+        self.session.perform(need_topic_permissions, [self.topic], AclOperation.WRITE)
+        # A broken view may have lost its topics.
+        self.ensure_topic(version.name, version.partitions, COMPACTED, version.source_topics)
+        self.ensure_topic(version.failed_topic, 1, {}, version.source_topics)
         phase = ReplacementPhase.FINISHING if stops_current else ReplacementPhase.BUILDING
-        replacement = ViewReplacement(self._as_stored(version), current.application, phase)
+        replacement = ViewReplacement(self.as_stored(version), current.application, phase)
         records = [CatalogRecord.of_replacement(replacement)]
         if superseded := contents.replacements.get(version.name):
             records.append(CatalogRecord.retiring(superseded.version.application))
@@ -243,10 +240,12 @@ class ViewCatalog:
 
     def create_staged_topic(self, version: ViewDefinition) -> None:
         """Create the topic for a new version's rows, with the partitions and the record size of the query's topic."""
-        settings = _COMPACTED.copy()
+        settings = COMPACTED.copy()
         if record_bytes := self.settings(version.name).get("max.message.bytes"):
             settings["max.message.bytes"] = record_bytes
-        self._ensure(version.staged_topic, len(self.partitions([version.name])), settings)
+        self.ensure_topic(
+            version.staged_topic, len(self.partitions([version.name])), settings, version.source_topics
+        )
 
     def partitions(self, topics: Iterable[str]) -> list[TopicPartition]:
         return [
@@ -274,24 +273,27 @@ class ViewCatalog:
         """Return a new query with stores that release 0.2.0 can read, if the cluster may still return to it."""
         if not view.has_sorted_state:
             return view
+        return attrs.evolve(view, has_sorted_state=self.may_store(SORTED_VIEW_STATE))
+
+    def may_store(self, capability: Capability) -> bool:
+        """Whether the upgrade that has brought a capability is finalized."""
         versions = self.admin.perform(
             lambda _: call(versions_request(), ApiVersionsResponse), "the cluster's release"
         )
         # Apache Kafka has no upgrade of Rafka to wait for.
-        is_allowed = release_in(versions) is None or is_usable(SORTED_VIEW_STATE, versions)
-        return attrs.evolve(view, has_sorted_state=is_allowed)
+        return release_in(versions) is None or is_usable(capability, versions)
 
-    def _as_stored(self, view: ViewDefinition) -> ViewDefinition:
+    def as_stored(self, view: ViewDefinition) -> ViewDefinition:
         return self._with_topic_ids(self.with_allowed_state(view))
 
     def _with_topic_ids(self, view: ViewDefinition) -> ViewDefinition:
         topics = set(view.source_topics) | ({view.name} if view.is_view else set())
-        deadline = time.monotonic() + STOP_S
+        deadline = self.session.monotonic_s() + STOP_S
         # A broker may not know of the new topic yet.
         while len(histories := self._histories(topics)) < len(topics):
-            if time.monotonic() > deadline:
+            if self.session.monotonic_s() > deadline:
                 raise RafkaError(f"there is no topic {min(topics - histories.keys())}")
-            time.sleep(0.2)
+            self.session.sleep(0.2)
         ids = {topic: history.topic_id.hex() for topic, history in histories.items()}
         return attrs.evolve(view, topic_ids=ids)
 
@@ -316,62 +318,33 @@ class ViewCatalog:
         retentions = (self.retention_ms(source.topic) for source in view.sources.values())
         return max((retention for retention in retentions if retention is not None), default=None)
 
-    def _retention_of_sources(self, view: ViewDefinition) -> dict[str, str]:
-        """Return the settings with which a topic keeps results, which have their sources' times, as long as those."""
-        retention_ms = self.sources_retention_ms(view)
-        return (
-            {}
-            if retention_ms is None
-            else {"retention.ms": "-1" if retention_ms == inf else str(retention_ms)}
-        )
-
-    def drop(self, view: ViewDefinition) -> None:
-        """Stop a query, and delete its state and its failures. A view's topic goes too."""
-        contents = self.contents()
-        if view.is_view and (readers := sorted({reader.name for reader in contents.readers(view.name)})):
-            raise RafkaError(f"{view.name} is read by {', '.join(readers)}: drop that first")
-        applications = [view.application]
-        records = [CatalogRecord(view.name, None)]
-        if replacement := contents.replacements.get(view.name):
-            applications.append(replacement.version.application)
-            records.append(CatalogRecord(view.name + NEXT_SUFFIX, None))
-        self.write(*records)
-        time.sleep(2 * LOOK_S)  # a runner that has just read the definition is not in the group yet
-        if (restored := self.definitions().get(view.name)) and restored.application in applications:
-            self.drop(restored)  # a runner has stored a new version at the same moment
-        view_topics = (view.name, view.failed_topic) if view.is_view else (view.failed_topic,)
-        deadline = time.monotonic() + STOP_S
-        while not all(map(self._delete_state, applications)):
-            if time.monotonic() > deadline:
-                raise RafkaError(
-                    f"{view.name} is dropped, but still runs: when it has stopped, delete the topics "
-                    f"{', '.join(view_topics)} and {view.application}-*"
-                )
-            time.sleep(0.2)
-        for topic in view_topics:
-            with suppress(NotThere):
-                self.admin.delete_topic(topic)
-
     def clean_up(self, contents: CatalogContents) -> None:
         """Delete the groups and topics of the versions that are no longer needed, if they have stopped."""
         new_versions = [replacement.version for replacement in contents.replacements.values()]
         in_use = {view.application for view in (*contents.definitions.values(), *new_versions)}
         for prefix in contents.retired:
-            if prefix not in in_use and self._delete_state(prefix):
+            if prefix not in in_use and self.delete_state(prefix):
                 self.write(CatalogRecord(RETIRED_PREFIX + prefix, None))
         for version in contents.abandoned:
-            if version.application in in_use or self._delete_state(version.application):
+            if version.application in in_use or self.delete_state(version.application):
                 self.write(CatalogRecord(version.name + NEXT_SUFFIX, None))
 
-    def _delete_state(self, prefix: str) -> bool:
+    def delete_state(self, prefix: str) -> bool:
         """Delete a group and the topics that are named after it. Return False if the group still has members."""
         if not self._delete_group(prefix):
             return False
-        for topic in self.admin.list_topics(internal=True):
-            if topic == prefix or topic.startswith(f"{prefix}-"):
-                with suppress(NotThere):
-                    self.admin.delete_topic(topic)
+        for topic in self.state_topics(prefix):
+            with suppress(NotThere):
+                self.admin.delete_topic(topic)
         return True
+
+    def state_topics(self, prefix: str) -> list[str]:
+        """Return the topics that are named after a version's group."""
+        return [
+            topic
+            for topic in self.admin.list_topics(internal=True)
+            if topic == prefix or topic.startswith(f"{prefix}-")
+        ]
 
     def active_groups(self) -> set[str]:
         """Return the names of the groups that have members."""
@@ -411,12 +384,17 @@ class ViewCatalog:
                 raise
         return True
 
-    def _ensure(self, topic: str, partitions: int, settings: dict[str, str]) -> bool:
-        """Create a topic, and return whether it is new."""
+    def ensure_topic(
+        self, topic: str, partitions: int, settings: dict[str, str], origins: Sequence[str]
+    ) -> bool:
+        """Create a topic for the data of `origins`, and return whether it is new."""
         if topic in self.admin.list_topics(internal=True):
             return False
         try:
-            self.admin.create_topic(topic, partitions=partitions, configs=settings)
+            self.admin.perform(
+                lambda _: create_derived_topic(topic, origins, partitions, settings),
+                f"creating topic {topic}",
+            )
         except BrokerError as error:
             if error.code != ErrorCode.TOPIC_ALREADY_EXISTS:
                 raise
@@ -426,5 +404,5 @@ class ViewCatalog:
     def write(self, *records: CatalogRecord) -> None:
         with self.producer() as producer:
             for record in records:
-                record.enqueue(producer)
+                record.enqueue(producer, self.topic)
             producer.flush()

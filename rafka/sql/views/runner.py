@@ -18,7 +18,6 @@ from rafka.client.settings import client_options
 from rafka.client.views import (
     APPLICATION_PREFIX,
     AVRO_FORMAT,
-    VIEWS_TOPIC,
     CatalogContents,
     ReplacementPhase,
     ViewDefinition,
@@ -63,7 +62,8 @@ class ViewRunner:
         self._catalog = catalog
         self._bootstrap = bootstrap
         self._schemas = schemas
-        self._state_dir = state_dir
+        # A runner deletes the state of every query that its catalog lacks, so each catalog needs its own folder.
+        self._state_dir = state_dir / catalog.topic if catalog.team else state_dir
         self._options = options
         self._running: dict[str, _RunningQuery] = {}
         self._switches: dict[str, ViewSwitch] = {}
@@ -79,7 +79,7 @@ class ViewRunner:
     def run(self, until: Event) -> None:
         """Follow the catalog. A query that fails is started again later, and holds up no other."""
         connect = partial(Admin, self._bootstrap, **client_options(self._options))
-        self._registrar = ProgramRegistrar(connect, self._idle_records.copy, [VIEWS_TOPIC])
+        self._registrar = ProgramRegistrar(connect, self._idle_records.copy, [self._catalog.topic])
         try:
             self._follow(self._catalog.contents())
             while not until.wait(LOOK_S):

@@ -279,7 +279,7 @@ def _netted(changes: Sequence[TimedChange]) -> list[TimedChange]:
 
 def write_dead_letter(wiring: Wiring, error: str, about: dict[str, Any], time: int) -> None:
     """Send an error, with the record or row that it is `about`, to the FAILED port."""
-    wiring.context.count_drop("failed", lambda: f"with {error:.200}")
+    wiring.context.count_drop("failed", lambda: "whose error is in the topic of failed records")
     wiring.context.headers = ()
     wiring.outputs.get(FAILED, discard)(None, encode({"error": error[:_LETTER_CHARS_MAX]} | about), time)
 

@@ -151,7 +151,9 @@ class ViewSwitch:
 
     def _store(self, phase: ReplacementPhase) -> None:
         with self._transaction() as producer:
-            CatalogRecord.of_replacement(attrs.evolve(self.replacement, phase=phase)).enqueue(producer)
+            CatalogRecord.of_replacement(attrs.evolve(self.replacement, phase=phase)).enqueue(
+                producer, self._catalog.topic
+            )
 
     def _switch(self) -> None:
         version = self._version
@@ -192,7 +194,7 @@ class ViewSwitch:
                     CatalogRecord.retiring(replaced),
                     CatalogRecord.retiring(version.staged_topic),
                 ):
-                    record.enqueue(producer)
+                    record.enqueue(producer, self._catalog.topic)
         LOG.info("%s: switched to the new version", version.name)
 
 

@@ -15,6 +15,7 @@ from typing import Any, ClassVar
 from rafka.core.backoff import Backoff
 from rafka.core.errors import RafkaError
 from rafka.formats.address import join_address
+from rafka.formats.shown_text import printable_lines
 from rafka.hosting import client_logging
 from rafka.hosting.supervisor import TURN_S, SupervisedChild, Supervisor
 from rafka.io.limits import WORKER_GC, tuned_gc
@@ -108,10 +109,17 @@ def run_workers(
             supervisor.stop(supervisor.children, 2 * STOP_MS / 1000)
 
 
+class _PrintableFormatter(logging.Formatter):
+    """A message may quote a record, whose terminal codes must stay text."""
+
+    def format(self, record: logging.LogRecord) -> str:
+        return printable_lines(super().format(record))
+
+
 def log_to_stderr(speaker: str = "") -> None:
     """Print what applications log, with the time, and let clients log their warnings."""
     handler = logging.StreamHandler()
-    handler.setFormatter(logging.Formatter(f"%(asctime)s {speaker}%(message)s", "%H:%M:%S"))
+    handler.setFormatter(_PrintableFormatter(f"%(asctime)s {speaker}%(message)s", "%H:%M:%S"))
     LOG.handlers, LOG.propagate = [handler], False
     LOG.setLevel(logging.INFO)
     client_logging.is_enabled = True

@@ -155,6 +155,10 @@ def _route(method: str, root: str, path: str, name: str) -> Route:
             if method == "POST":
                 await _read_form(page, is_login=is_login)
             handler: PageHandler = resolve_name(f"rafka.web.console.pages.{name}")
+            if page.settings.masks:
+                from rafka.web.console.masks import inherit_masks
+
+                await inherit_masks(page)
             return await handler(page)
         except RafkaError as error:
             if isinstance(error, AuthenticationFailed) and page.settings.needs_login and not is_login:

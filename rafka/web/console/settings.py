@@ -7,7 +7,8 @@ from typing import TYPE_CHECKING
 
 import attrs
 
-from rafka.client.reports.pipelines import STATUS_TOPIC
+from rafka.client.catalogs import team_topics
+from rafka.client.reports.pipelines import STATUS_TOPIC, TRANSFORM_LOGS_TOPIC
 from rafka.web.clients import ClusterAccess
 
 if TYPE_CHECKING:
@@ -56,10 +57,9 @@ class ConsoleSettings:
     def masks_of(self, topic: str) -> frozenset[str]:
         """Return the case-folded names of the fields that are masked in a topic. A path also masks its last part.
 
-        The status of pipelines has all masks, since an error may quote a record of any topic.
+        The status of pipelines and the logs of transforms have all masks, since they may quote a record of any topic.
         """
         rules = (mask.split(":", 1) if ":" in mask else ("*", mask) for mask in self.masks)
-        names = [
-            name.casefold() for pattern, name in rules if topic == STATUS_TOPIC or fnmatchcase(topic, pattern)
-        ]
+        has_all = topic == STATUS_TOPIC or bool(team_topics(TRANSFORM_LOGS_TOPIC, [topic]))
+        names = [name.casefold() for pattern, name in rules if has_all or fnmatchcase(topic, pattern)]
         return frozenset([*names, *(name.rstrip(".").rpartition(".")[2] for name in names)])

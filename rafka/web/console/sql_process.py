@@ -26,6 +26,7 @@ from rafka.core.record.reader import RecordRow
 from rafka.formats.units import size_text
 from rafka.schemas.errors import RegistryError
 from rafka.schemas.source import SchemaSource
+from rafka.web.console.masks import inherit_masks
 from rafka.web.console.page import PageError, PageRequest
 from rafka.web.console.records.query import RecordQuery
 from rafka.web.console.records.scan import CODECS, FETCH_BYTES, record_runs
@@ -131,11 +132,12 @@ class ConsoleQuery:
     ) -> AsyncGenerator[tuple[int, list[RecordRow]], None]:
         """Yield runs of a topic's committed records, each with its partition."""
         admin = self._page.admin
-        settings = self._page.settings
+        await inherit_masks(page := self._page_of(topic))
+        settings = page.settings
         masked = PageError(f"The topic {topic} has masked fields, so it cannot be queried here.", 403)
         if settings.masks_of(topic):
             raise masked
-        browser = RecordQuery(self._page_of(topic))
+        browser = RecordQuery(page)
         metadata = await self._page.topic(topic)
         partitions = [TopicPartition(topic, partition.partition_index) for partition in metadata.partitions]
         ends = await admin.perform(stable_offsets, partitions)

@@ -8,6 +8,7 @@ from typing import Any
 
 import attrs
 
+from rafka.core.config.setting import INT32_MAX
 from rafka.core.record.builder import Record
 from rafka.formats.http_error import HttpError
 from rafka.formats.json_fields import JsonObject, json_object, optional, required
@@ -25,6 +26,8 @@ from rafka.schemas.subjects import (
 from rafka.web.registry.records import SubjectVersion
 
 LATEST = -1
+_LEAP_MIN = 500
+"""More leader epochs than elections usually take between two new schemas. Skipping ids without need is harmless."""
 _GLOBAL = in_context(GLOBAL_CONTEXT)
 
 
@@ -42,6 +45,10 @@ class RegistryImage:
     """The leader epoch of the record before `end`, or -1."""
     max_ids: dict[str, int] = attrs.Factory(dict)
     """The highest schema id ever used, by context."""
+    id_epochs: dict[str, int] = attrs.Factory(dict)
+    """The leader epoch in which that id was given out, by context."""
+    leader_epoch: int = -1
+    """The topic's present leader epoch, or -1."""
     subjects: dict[str, dict[int, SubjectVersion]] = attrs.Factory(dict)
     configs: dict[str | None, JsonObject] = attrs.Factory(dict)
     modes: dict[str | None, str] = attrs.Factory(dict)
@@ -121,6 +128,16 @@ class RegistryImage:
     def max_id(self, context: str) -> int:
         return self.max_ids.get(context, 0)
 
+    def next_id(self, context: str) -> int:
+        """Return the id for a new schema.
+
+        A restore or a failover can lose schemas whose ids clients have cached. Both skip leader epochs, and the ids
+        then skip as far.
+        """
+        epochs = max(self.leader_epoch, self.last_epoch) - self.id_epochs.get(context, 0)
+        following = self.max_id(context) + 1
+        return following + epochs if _LEAP_MIN <= epochs <= INT32_MAX // 2 - following else following
+
     def referrers(self, subject: str, version: int | None, *, deleted: bool) -> Iterator[SubjectVersion]:
         """Yield the versions that reference one version of a subject, or (None) any."""
         for versions in self.subjects.values():
@@ -190,7 +207,8 @@ class RegistryImage:
         self.contexts |= {entry.context} - {DEFAULT_CONTEXT}
 
     def _note_id(self, context: str, schema_id: int) -> None:
-        self.max_ids[context] = max(self.max_id(context), schema_id)
+        if schema_id > self.max_id(context):
+            self.max_ids[context], self.id_epochs[context] = schema_id, self.last_epoch
 
     def _remove(self, subject: str, version: int) -> None:
         if (old := self.subjects.get(subject, {}).pop(version, None)) is None:

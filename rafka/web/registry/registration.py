@@ -188,7 +188,7 @@ class SchemaCandidate:
         for content in spellings:
             if existing := image.alike(context, content):
                 return SubjectVersion(subject, following, existing.schema_id, content)
-        return SubjectVersion(subject, following, image.max_id(context) + 1, spellings[0])
+        return SubjectVersion(subject, following, image.next_id(context), spellings[0])
 
     async def _imported(self, schema_id: int, version: int) -> SubjectVersion:
         """Return an imported version. Its text and guid stay as they are, except that a Protobuf descriptor is

@@ -8,11 +8,13 @@ The methods do no I/O themselves. They return generators of requests (`Steps`), 
 """
 
 from collections.abc import Callable
+from itertools import groupby
 from typing import TypeVar
 
 import attrs
 
 from rafka.client.admin import REQUEST_MS, TOPIC
+from rafka.client.admin_requests import describe_configs_request
 from rafka.client.batches.fetch import FetchPosition, batches_in, fetch_partition
 from rafka.client.batches.writer import BatchWriter
 from rafka.client.consumer.completed_fetch import records_in
@@ -23,7 +25,6 @@ from rafka.client.offsets import EARLIEST, Position, TopicPartition, ask_leaders
 from rafka.client.script import Steps, call, persist
 from rafka.core.api.create_topics_request import CreatableTopic, CreatableTopicConfig, CreateTopicsRequest
 from rafka.core.api.create_topics_response import CreateTopicsResponse
-from rafka.core.api.describe_configs_request import DescribeConfigsRequest, DescribeConfigsResource
 from rafka.core.api.describe_configs_response import DescribeConfigsResponse
 from rafka.core.errors import CorruptRecord, ErrorCode
 from rafka.core.record.builder import Record
@@ -73,12 +74,14 @@ class SchemasTopic:
             while True:
                 position = Position(image.end, image.last_epoch)
                 records, after, end = yield from self._fetch(topology, topic_id, position)
+                if after.offset > image.end:
+                    image.last_epoch = after.leader_epoch
                 for record in records:
                     if record.offset >= image.end and (reason := image.apply(record)):
                         self.warn(f"{self.name}: the record at offset {record.offset} is skipped: {reason}")
-                if after.offset > image.end:  # another script may be ahead
-                    image.end, image.last_epoch = after.offset, after.leader_epoch
+                image.end = max(image.end, after.offset)  # another script may be ahead
                 if image.end >= end:
+                    image.leader_epoch = topology.epoch(self.name, 0)
                     self._images[topic_id] = image, wall_ms
                     return topic_id, image
 
@@ -157,10 +160,8 @@ class SchemasTopic:
         """Refuse a topic that would lose or reorder schemas."""
         if len(topology.topics[self.name].leaders) > 1:
             raise ClientError(f"{self.name} has several partitions: use a topic with one")
-        resource = DescribeConfigsResource(
-            resource_type=TOPIC, resource_name=self.name, configuration_keys=["cleanup.policy"]
-        )
-        response = yield from call(DescribeConfigsRequest(resources=[resource]), DescribeConfigsResponse)
+        request = describe_configs_request(TOPIC, [self.name], ["cleanup.policy"])
+        response = yield from call(request, DescribeConfigsResponse)
         policies = response.results[0].configs  # none without the permission
         if any("delete" in (policy.value or "") for policy in policies):
             raise ClientError(
@@ -180,7 +181,7 @@ class SchemasTopic:
     def _fetch(
         self, topology: Topology, topic_id: Uuid, position: Position
     ) -> Steps[tuple[list[Record], Position, int]]:
-        """Return records, the position after them, and the high watermark."""
+        """Return records of one leader epoch, the position after them, and the high watermark."""
         offset = position.offset
         wanted = FetchPosition(
             TopicPartition(self.name, 0), topic_id, offset, last_epoch=position.leader_epoch
@@ -192,7 +193,8 @@ class SchemasTopic:
             raise Unanswered(f"{self.name} was truncated")
         try:
             batches = batches_in(fetched.records, offset, None, fetched.high_watermark)
-            records, after = records_in(batches, position, Compression())
+            epochs = groupby(batches, lambda batch: batch.header.leader_epoch)
+            records, after = records_in(next((same for _, same in epochs), ()), position, Compression())
         except CorruptRecord as error:
             raise ClientError(f"{self.name} is damaged at offset {offset}: {error}") from error
         if after.offset <= offset < fetched.high_watermark:

@@ -3,6 +3,8 @@
 The docstring of each handler is published as its summary in the OpenAPI description.
 """
 
+import logging
+
 from starlette.responses import Response
 
 from rafka.client.admin import REQUEST_MS
@@ -14,6 +16,7 @@ from rafka.client.reports.descriptions import (
     TopicDescription,
     describe_topic,
 )
+from rafka.client.safety import danger_of_adding_partitions, danger_of_deleting
 from rafka.core.api.create_topics_request import (
     CreatableReplicaAssignment,
     CreatableTopic,
@@ -26,6 +29,7 @@ from rafka.core.api.list_partition_reassignments_response import ListPartitionRe
 from rafka.core.api.metadata_response import MetadataResponse
 from rafka.formats.http_error import HttpError
 from rafka.formats.json_fields import JsonObject, json_object, optional, required
+from rafka.operations.strictness import UnsafeChange, tolerated
 from rafka.web.json_api import integer, json_body, json_response, short
 from rafka.web.rest.call import RestCall
 from rafka.web.rest.configs import setting_text
@@ -82,13 +86,23 @@ async def create_topic(call: RestCall) -> Response:
 async def add_partitions(call: RestCall) -> JsonObject:
     """Increase a topic's number of partitions."""
     count = required(await json_body(call.request, fields_of("PartitionCount")), "partitions_count", int)
+    _check_change(danger_of_adding_partitions(call.name("topic_name")))
     await call.caller.admin.create_partitions(call.name("topic_name"), count)
     return _described(call, call.topic) | {"partitions_count": count}
 
 
 async def delete_topic(call: RestCall) -> None:
     """Delete a topic with all its records."""
+    _check_change(danger_of_deleting(call.name("topic_name")))
     await call.caller.admin.delete_topic(call.name("topic_name"))
+
+
+def _check_change(danger: str | None) -> None:
+    try:
+        if tolerated(danger):
+            logging.getLogger(__name__).warning("a request changes a topic of the brokers: %s", danger)
+    except UnsafeChange as error:
+        raise HttpError(403, f"{error}.") from None
 
 
 async def list_partitions(call: RestCall) -> JsonObject:

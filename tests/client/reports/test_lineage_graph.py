@@ -1,7 +1,6 @@
 """Lineage without a cluster: the stored form of records, the merge into a graph, and the graph's wording."""
 
 import hashlib
-from types import SimpleNamespace
 
 import pytest
 
@@ -19,6 +18,7 @@ from rafka.client.reports.lineage.report import lineage_graph
 from rafka.client.reports.lineage.survey import DeployedTransform, LineageSurvey
 from rafka.client.reports.lineage.text import cluster_tree, topic_tree, trouble_text, usage_text
 from rafka.client.reports.probes.prober import BrokerProber
+from rafka.core.api.metadata_response import MetadataResponseTopic
 from rafka.net.compression import Compression
 
 NOW_MS = 1_000_000
@@ -41,7 +41,9 @@ def application(inputs, outputs, **fields):
 def graph_of(records, hidden=(), **answers):
     survey = LineageSurvey(BrokerProber(Topology()), Compression())
     names = {topic for record in records.values() for topic in record.topics} | set(answers.get("forks", ()))
-    survey.topics = {name: SimpleNamespace(topic_id=topic_id(name)) for name in names - set(hidden)}
+    survey.topics = {
+        name: MetadataResponseTopic(name=name, topic_id=topic_id(name)) for name in names - set(hidden)
+    }
     survey.records = {group: with_tags(record, tags_of(record.topics)) for group, record in records.items()}
     vars(survey).update(answers)
     return lineage_graph(survey, NOW_MS)

@@ -178,3 +178,15 @@ def test_a_removed_id_stays_used_after_compaction():
         if record.value is not None:
             reloaded.apply(record)
     assert (reloaded.subjects, reloaded.max_id(".")) == ({}, 9)
+
+
+def test_ids_skip_as_far_as_the_leader_epochs_of_a_restore():
+    def register(epoch):
+        image.leader_epoch = epoch
+        new = SubjectVersion(f"s{epoch}", 1, image.next_id("."), SchemaContent("AVRO", str(epoch)))
+        image.last_epoch = epoch
+        image.apply(new.record())
+        return new.schema_id
+
+    image = RegistryImage()
+    assert list(map(register, [0, 3, 1003, 1004])) == [1, 2, 1003, 1004]

@@ -6,6 +6,8 @@ from typing import Final
 
 import attrs
 
+from rafka.client.protections import TopicProtections
+
 TOPIC, SYSTEM, MIRROR, VIEW, INSERT, GROUP, SHARE_GROUP = (
     "topic",
     "system",
@@ -88,6 +90,7 @@ class LineageGraph:
 
     def __init__(self) -> None:
         self.nodes: dict[str, LineageNode] = {}
+        self.protections: dict[str, TopicProtections] = {}
         self.warnings: list[str] = []
         """A sentence for each share group whose dead letters the brokers drop."""
         self.unchecked: dict[str, str] = {}

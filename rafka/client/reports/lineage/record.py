@@ -32,9 +32,10 @@ from rafka.core.api.offset_commit_response import OffsetCommitResponse
 from rafka.core.api.offset_fetch_response import OffsetFetchResponse, OffsetFetchResponseGroup
 from rafka.core.errors import ErrorCode
 from rafka.core.metadata.features import versions_request
-from rafka.core.security.acl.model import AclOperation
+from rafka.core.security.acl.model import AclOperation, is_allowed
 from rafka.core.types import LINEAGE_SUFFIX
 from rafka.formats.secret_text import hide_secrets
+from rafka.formats.shown_text import without_record_contents
 
 PIPELINE, TRANSFORM, APPLICATION = "pipeline", "transform", "application"
 RETIRED: Final = "retired"
@@ -54,8 +55,6 @@ RETENTION_VERSION_MAX: Final = 4
 TOPIC_FIELDS: Final = ("inputs", "dead_letters", "outputs", "internal")
 HIDDEN_TOPIC: Final = "(hidden or deleted topic)"
 _TAG_IN_TEXT: Final = re.compile(r"<topic ([\w-]{8})>")
-_QUOTED: Final = re.compile(r"""(?<!\w)(b?)(['"]).*?(?:(?<!\\)\2(?!\w)|$)""")
-"""Matches a quoted string or bytes literal in an error message, even if its closing quote is missing."""
 
 
 @attrs.frozen(kw_only=True)
@@ -102,16 +101,10 @@ def topic_tag(topic_id: bytes) -> str:
     return urlsafe_b64encode(topic_id[-6:]).decode()
 
 
-def is_allowed(operation: AclOperation, authorized_operations: int) -> bool:
-    """Test a bit field of authorized operations. A negative field means that the broker has not reported any."""
-    return authorized_operations < 0 or bool(authorized_operations >> operation & 1)
-
-
 def with_tags(record: ProgramRecord, tags: Mapping[str, str]) -> ProgramRecord:
     """Return the stored form of a record. `tags` has the tags of the topics that exist, by name."""
     # Users who may not read the topics can see the error, so it loses the parts that may quote a record.
-    error = _QUOTED.sub(r"\1\2…\2", record.error.partition("\n")[0][: 4 * ERROR_CHARS_MAX])
-    error = hide_secrets(error)
+    error = hide_secrets(without_record_contents(record.error))
     if tags:
         names = "|".join(map(re.escape, sorted(tags, key=len, reverse=True)))
         error = re.sub(rf"(?<![\w.-])(?:{names})(?!\w)", lambda match: f"<topic {tags[match[0]]}>", error)

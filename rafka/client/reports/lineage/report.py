@@ -12,6 +12,7 @@ import attrs
 
 from rafka.client.mirrors.status import MirrorStatus
 from rafka.client.network.topology import Topology
+from rafka.client.protections import protections_in
 from rafka.client.reports.lineage.graph import (
     DEAD_LETTERS,
     FORK,
@@ -89,6 +90,7 @@ def lineage_graph(survey: LineageSurvey, now_ms: int) -> LineageGraph:
     graph.unchecked = dict(survey.unchecked)
     graph.failures = survey.failures
     graph.warnings = survey.warnings
+    graph.protections = protections_in(survey.topics.values())
     for name in survey.topics:
         graph.add(LineageNode(topic_node_id(name), TOPIC, name))
     programs = dict(_programs(survey))
@@ -150,8 +152,8 @@ def _programs(survey: LineageSurvey) -> Iterator[tuple[str, ProgramRecord]]:
     catalogues = {VIEW: survey.views, TRANSFORM: survey.transforms}
     for group_id, record in records.items():
         kind, _ = _identity(group_id, record.kind)
-        # If the catalogue of this kind was readable and lacks the program, the program has been dropped.
-        was_dropped = catalogues.get(kind) is not None
+        # If all catalogues of this kind were readable and lack the program, the program has been dropped.
+        was_dropped = catalogues.get(kind) is not None and f"{kind}s" not in survey.unchecked
         if record.state != RETIRED and not was_dropped:
             yield group_id, record
 

@@ -14,6 +14,7 @@ from typing import Final, NamedTuple
 
 import attrs
 
+from rafka.client.catalogs import team_topics
 from rafka.client.dead_letters.share_groups import drop_warnings, share_queues
 from rafka.client.errors import ClientError, NotAuthorized, Unanswered, Unsupported, check
 from rafka.client.group.requests import read_offsets
@@ -22,13 +23,19 @@ from rafka.client.network.topology import Topology, metadata_request, tenant_ref
 from rafka.client.offsets import LATEST, TopicPartition, ask_leaders
 from rafka.client.reports.groups import SHARE, describe_any_group
 from rafka.client.reports.lineage.graph import NO_PERMISSION
-from rafka.client.reports.lineage.record import ProgramRecord, is_allowed, newest_record
+from rafka.client.reports.lineage.record import ProgramRecord, newest_record
 from rafka.client.reports.pipelines import TRANSFORMS_TOPIC
 from rafka.client.reports.probes.prober import BrokerProber
 from rafka.client.reports.storage.description import StorageReport, ask_for_storage
 from rafka.client.script import Steps, call
 from rafka.client.share.offsets import start_offsets
-from rafka.client.views import VIEWS_TOPIC, LatestRecords, ViewDefinition, ViewTooLarge, read_definitions
+from rafka.client.views import (
+    VIEWS_TOPIC,
+    LatestRecords,
+    ViewDefinition,
+    ViewTooLarge,
+    read_catalog,
+)
 from rafka.core.api.api_versions_response import ApiVersionsResponse
 from rafka.core.api.describe_cluster_request import DescribeClusterRequest
 from rafka.core.api.describe_cluster_response import DescribeClusterResponse
@@ -43,7 +50,7 @@ from rafka.core.coordinator.group.partitioner import OFFSETS_TOPIC
 from rafka.core.errors import ErrorCode
 from rafka.core.metadata.features import versions_request
 from rafka.core.record.compression import Codecs
-from rafka.core.security.acl.model import AclOperation
+from rafka.core.security.acl.model import AclOperation, is_allowed
 from rafka.core.types import LINEAGE_SUFFIX, is_lineage_group
 
 GROUPS_PER_REQUEST: Final = 200
@@ -100,9 +107,9 @@ class LineageSurvey:
         self.records: dict[str, ProgramRecord] = {}
         """The stored records, by the consumer groups of their programs."""
         self.views: list[ViewDefinition] | None = None
-        """The catalogue of continuous queries, or None if it could not be read."""
+        """The continuous queries in the catalogues, or None if no catalogue could be read."""
         self.transforms: list[DeployedTransform] | None = None
-        """The catalogue of transforms, or None if it could not be read."""
+        """The transforms in the catalogues, or None if no catalogue could be read."""
         self.mirrors: list[MirrorStatus] = []
         self.forks: dict[str, str] = {}
         """The parent of each fork."""
@@ -116,7 +123,7 @@ class LineageSurvey:
     def run(self, detail: LineageDetail) -> Steps[None]:
         """Ask the cluster. Raises ClientError only if the topics cannot be listed."""
         request = metadata_request(None)
-        request.include_topic_authorized_operations = True
+        request.include_topic_authorized_operations = request.with_protections = True
         metadata = yield from call(request, MetadataResponse)
         if refusal := tenant_refusal(metadata):
             raise refusal
@@ -125,14 +132,17 @@ class LineageSurvey:
         self.topics = {topic.name: topic for topic in metadata.topics if topic.name}
 
         yield from self._list_groups(detail)
-        with self._noting("views"):
-            if self._may_read(VIEWS_TOPIC, "views"):
-                self.views = yield from read_definitions(self._topology, self._codecs)
-        with self._noting("transforms"):
-            if self._may_read(TRANSFORMS_TOPIC, "transforms"):
-                catalogue = LatestRecords(TRANSFORMS_TOPIC)
-                yield from catalogue.refresh(self._topology, self._codecs)
-                self.transforms = list(_transforms_in(catalogue))
+        for name in team_topics(VIEWS_TOPIC, self.topics).values():
+            with self._noting("views"):
+                if self._may_read(name, "views"):
+                    contents = yield from read_catalog(self._topology, self._codecs, name)
+                    self.views = [*(self.views or ()), *contents.definitions.values()]
+        for name in team_topics(TRANSFORMS_TOPIC, self.topics).values():
+            with self._noting("transforms"):
+                if self._may_read(name, "transforms"):
+                    catalogue = LatestRecords(name)
+                    yield from catalogue.refresh(self._topology, self._codecs)
+                    self.transforms = [*(self.transforms or ()), *_transforms_in(catalogue)]
         with self._noting("mirrors and forks"):
             yield from self._find_mirrors_and_forks(detail)
         if detail >= LineageDetail.LAG:
@@ -160,10 +170,8 @@ class LineageSurvey:
         self.failures[subject] = reason
 
     def _may_read(self, catalogue: str, subject: str) -> bool:
-        """Whether a catalogue exists and may be read. Asking anyway would put a denial into the audit log."""
-        topic = self.topics.get(catalogue)
-        if topic is None:
-            return False
+        """Whether a catalogue may be read. Asking anyway would put a denial into the audit log."""
+        topic = self.topics[catalogue]
         if not is_allowed(AclOperation.READ, topic.topic_authorized_operations):
             self.unchecked[subject] = NO_PERMISSION
             return False

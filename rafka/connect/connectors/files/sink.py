@@ -26,10 +26,9 @@ from rafka.connect.pipeline.fields import NUMBER, text_of_field
 from rafka.connect.positions import SinkOffset
 from rafka.connect.records import ConnectRecord, SinkBatch, fields_of, from_json, to_bytes, to_json
 from rafka.formats.encoding import MARK, UTF8, detect
+from rafka.formats.shown_text import FORMULA, INNER_FORMULA
 from rafka.syncs import sync_file
 
-FORMULA = ("=", "+", "-", "@", "\t", "\r")
-"""The first characters at which a spreadsheet takes a cell for a formula."""
 HEADER_BYTES_MAX = 1 << 20
 NAME_MAX = 1000
 """The most characters in a field name that may become a column of the CSV header."""
@@ -200,7 +199,7 @@ class FileSink(SinkConnector):
 
     def _cell(self, content: Any) -> str:
         text = "" if content is None else text_of_field(content)
-        is_formula = text.startswith(FORMULA) and not NUMBER.fullmatch(text)
+        is_formula = FORMULA.match(text) and not NUMBER.fullmatch(text.lstrip(" "))
         return f"'{text}" if is_formula and self.settings.escape_formulas else text
 
     def _header(self, head: bytes, wanted: list[str]) -> list[str]:
@@ -217,5 +216,10 @@ class FileSink(SinkConnector):
 
     def _row(self, cells: list[str]) -> bytes:
         text = io.StringIO()
-        csv.writer(text, delimiter=self.settings.delimiter).writerow(cells)
+        hides_formula = self.settings.escape_formulas and any(map(INNER_FORMULA.search, cells))
+        csv.writer(
+            text,
+            delimiter=self.settings.delimiter,
+            quoting=csv.QUOTE_ALL if hides_formula else csv.QUOTE_MINIMAL,
+        ).writerow(cells)
         return text.getvalue().encode(errors="backslashreplace")

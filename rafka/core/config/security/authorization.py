@@ -9,7 +9,10 @@ from rafka.core.shape import value
 AUTHORIZER: Final = "authorizer.class.name"
 SUPER_USERS: Final = "super.users"
 ALLOW_EVERYONE: Final = "allow.everyone.if.no.acl.found"
+STRICT_HOLDS: Final = "legal.hold.needs.cluster.permission"
 STANDARD_AUTHORIZER: Final = "org.apache.kafka.metadata.authorizer.StandardAuthorizer"
+NODE_USER: Final = "rafka-node"
+"""The super user as whom the nodes log in at each other, with --secure and under the operator."""
 
 
 def _principals(text: str) -> list[str]:
@@ -50,6 +53,12 @@ AUTHORIZATION_ROWS: Final = (
         "false",
         "Whether everyone may use a resource that no ACL applies to.",
     ),
+    Setting(
+        STRICT_HOLDS,
+        ConfigType.BOOLEAN,
+        "false",
+        "Whether setting or lifting a legal hold also needs AlterConfigs on the cluster. Rafka only.",
+    ),
 )
 
 
@@ -60,6 +69,7 @@ class AuthorizationSettings:
     is_enabled: bool
     super_users: tuple[str, ...] = ()
     allows_everyone: bool = False
+    has_strict_holds: bool = False
 
 
 def authorization_settings(given: Mapping[str, str]) -> AuthorizationSettings:
@@ -68,6 +78,7 @@ def authorization_settings(given: Mapping[str, str]) -> AuthorizationSettings:
         bool(given.get(AUTHORIZER)),
         tuple(_principals(given.get(SUPER_USERS, ""))),
         given.get(ALLOW_EVERYONE) == "true",
+        given.get(STRICT_HOLDS) == "true",
     )
 
 
@@ -81,6 +92,6 @@ def authorization_warnings(given: Mapping[str, str]) -> tuple[str, ...]:
         )
     return tuple(
         f"{name} does nothing: without {AUTHORIZER} every client may do everything"
-        for name in (SUPER_USERS, ALLOW_EVERYONE)
+        for name in (SUPER_USERS, ALLOW_EVERYONE, STRICT_HOLDS)
         if given.get(name)
     )

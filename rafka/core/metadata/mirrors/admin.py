@@ -31,6 +31,7 @@ from rafka.core.config.setting import entries
 from rafka.core.config.topic import (
     MIRROR_DRILL,
     MIRROR_NAME,
+    MIRROR_ORIGINS,
     MIRROR_STATE,
     MIRRORING,
     READ_ONLY,
@@ -194,9 +195,10 @@ def _alter(request: AlterMirrorRequest, entry: dict[str, str], context: Controll
     for setting in request.settings:
         entry.pop(setting.name, None)
     entry |= requested
-    for name in (TOPIC_PREFIX, SOURCE_CLUSTER):
-        if entry.get(name, "") != before.get(name, "") and (name == TOPIC_PREFIX or before.get(name)):
-            raise _Refused(f"{name} cannot change: create another mirror.", ErrorCode.INVALID_CONFIG)
+    if entry.get(TOPIC_PREFIX, "") != before.get(TOPIC_PREFIX, ""):
+        raise _Refused(f"{TOPIC_PREFIX} cannot change: create another mirror.", ErrorCode.INVALID_CONFIG)
+    if before.get(SOURCE_CLUSTER) and entry.get(SOURCE_CLUSTER) != before[SOURCE_CLUSTER]:
+        return _follow_restored_source(request, entry, context)
     is_rerouted = any(entry.get(name) != before.get(name) for name in (SERVERS, *LOGIN_SETTINGS))
     kept = [name for name in ("sasl.password", "ssl.keystore.key") if name in entry and name not in requested]
     if is_rerouted and kept:  # or whoever may alter a mirror could have its secret sent to any server
@@ -208,6 +210,22 @@ def _alter(request: AlterMirrorRequest, entry: dict[str, str], context: Controll
     if excluded_before - excluded or any(entry.get(name) != before.get(name) for name in _SHAPING_POINTS):
         return without_point(request.name, entry, context.image)
     return []
+
+
+def _follow_restored_source(
+    request: AlterMirrorRequest, entry: dict[str, str], context: ControllerContext
+) -> list[Message]:
+    """Return the records for a source with a new cluster id. The topics' ids still tell it from a foreign cluster."""
+    image, cluster_id = context.image, entry.get(SOURCE_CLUSTER, "")
+    if len(request.settings) > 1 or not re.fullmatch(r"[^\s,]{1,255}", cluster_id):
+        why = f"{SOURCE_CLUSTER} cannot change together with other settings, and must be a cluster's id."
+        raise _Refused(why, ErrorCode.INVALID_CONFIG)
+    _checked(entry, context)
+    records = without_point(request.name, entry, image)
+    for topic in topics_of(image, request.name, MIRRORING, STOPPING, STOPPED):
+        earlier = entries(image.own_config(topic.name).get(MIRROR_ORIGINS, ""))[:-1]
+        records += config_changes(TOPIC, topic.name, {}, {MIRROR_ORIGINS: ",".join([*earlier, cluster_id])})
+    return records
 
 
 def _adopt_copies(request: AlterMirrorRequest, image: Image) -> list[Message]:

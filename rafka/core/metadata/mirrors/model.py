@@ -13,6 +13,7 @@ is then `stopped`: an ordinary, writable topic that remembers where it came from
 from collections.abc import Iterable, Mapping
 from enum import IntEnum, StrEnum
 from typing import Final
+from zlib import crc32
 
 from rafka.core.config.remote.mirror import (
     COPIED_USERS,
@@ -40,7 +41,7 @@ from rafka.core.config.topic import (
 from rafka.core.config.transfers import TRANSFERS, SettingFate
 from rafka.core.metadata.image import TOPIC, Image, TopicImage
 from rafka.core.metadata.opaque_records import config_key
-from rafka.core.metadata.topics.names import BROKERS_TOPICS
+from rafka.core.metadata.topics.names import BROKERS_TOPICS, LENGTH_MAX
 from rafka.core.regex.pattern import Pattern
 from rafka.core.shape import value
 from rafka.core.stored.config_record import ConfigRecord
@@ -72,6 +73,8 @@ SCHEMAS_LEFT_OUT: Final = (
     "the source's _schemas is not mirrored, so a schema registry here cannot decode the copied records: "
     "add the topic to topics.include, or accept this by adding it to topics.exclude"
 )
+OTHER_SOURCE: Final = "the source is now the cluster"
+"""Begins the problem of a mirror that finds another cluster id at its source's address."""
 EPOCHS_AHEAD: Final = 10
 """A mirrored partition's leader epoch is raised this far above the source's, so elections there rarely stall it."""
 
@@ -306,3 +309,11 @@ def is_halted(image: Image, topic: str, index: int) -> bool:
     return bool(
         fact(image, topic, index, MirrorFact.DIVERGED) or fact(image, topic, index, MirrorFact.REWIND)
     )
+
+
+def saved_name(topic: str) -> str:
+    """Return the name of the topic for a topic's saved records. A checksum keeps shortened names apart."""
+    if len(topic + SAVED_SUFFIX) <= LENGTH_MAX:
+        return topic + SAVED_SUFFIX
+    end = f"-{crc32(topic.encode()):08x}{SAVED_SUFFIX}"
+    return topic[: LENGTH_MAX - len(end)] + end

@@ -78,6 +78,15 @@ def plan_topic(wanted: CreatableTopic, context: ControllerContext) -> TopicPlan 
         )
     requested = {config.name: config.value for config in wanted.configs if config.value is not None}
     configs = checked(wanted.name, requested, context)
+    marks: tuple[Message, ...] = ()
+    if wanted.origins:
+        from rafka.core.metadata.topics.origins import inherited_settings, origin_records
+
+        marks = tuple(origin_records(wanted, context.image))
+        protected = checked(wanted.name, {**inherited_settings(wanted, context.image), **requested}, context)
+        # A key that cannot be used now must not stop the program that needs the topic. `rafka health` reports it.
+        if not isinstance(protected, Refusal):
+            configs = protected
     if isinstance(configs, Refusal):
         return configs
     assigned_counts = (len(assignment.broker_ids) for assignment in wanted.assignments)
@@ -99,12 +108,11 @@ def plan_topic(wanted: CreatableTopic, context: ControllerContext) -> TopicPlan 
     ):
         return refusal
     partitions = new_partitions(0, placed, configs, context)
-    marks: tuple[Message, ...] = ()
     if (restore := restore_mark_in(configs.get(RESTORE_MARK))) and restore.keeps_offsets:
         from rafka.core.metadata.topics.restores import continued_history
 
         partitions = [evolve(partition, leader_epoch=restore.first_epoch) for partition in partitions]
-        marks = continued_history(wanted.name, restore, context.image)
+        marks += continued_history(wanted.name, restore, context.image)
     return TopicPlan(TopicImage(wanted.name, _new_topic_id(wanted.name, context), partitions), configs, marks)
 
 

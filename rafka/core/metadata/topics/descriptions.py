@@ -16,12 +16,13 @@ from rafka.core.api.metadata_response import (
     MetadataResponsePartition,
     MetadataResponseTopic,
 )
-from rafka.core.config.topic import MIRROR_STATE, STOPPED
+from rafka.core.config.security.encryption import ENCRYPTION_KEY
+from rafka.core.config.topic import MIRROR_STATE, STOPPED, is_preserved
 from rafka.core.errors import ErrorCode
 from rafka.core.message import Message
 from rafka.core.metadata.authorized_operations import ON_CLUSTER, ON_TOPIC
 from rafka.core.metadata.decision import INT32_MIN, ControllerContext, ControllerResult, Refusal
-from rafka.core.metadata.image import NO_LEADER, TopicImage
+from rafka.core.metadata.image import NO_LEADER, Image, TopicImage
 from rafka.core.metadata.mirrors.discards import discarded_epochs
 from rafka.core.metadata.nodes.addresses import addresses, controller_id, endpoint_of
 from rafka.core.metadata.nodes.directories import is_online
@@ -59,6 +60,8 @@ def metadata(request: MetadataRequest, context: ControllerContext) -> Controller
                 if undone := discarded_epochs(context.image, topic.name, 0):
                     topic.first_undone_epoch = undone[0].first_epoch
                 topic.is_mirrored = context.image.own_config(topic.name).get(MIRROR_STATE, STOPPED) != STOPPED
+    if request.with_protections:
+        _add_protections(topics, context.image)
     brokers = [
         MetadataResponseBroker(node_id=node.node_id, host=node.host, port=node.port, rack=node.rack)
         for node in addresses(context)
@@ -212,3 +215,14 @@ def offline_replicas(partition: PartitionImage, context: ControllerContext) -> l
         if not is_advertised(replica, context)
         or not is_online(partition.directory_of(replica), brokers[replica])
     ]
+
+
+def _add_protections(topics: list[MetadataResponseTopic], image: Image) -> None:
+    from rafka.core.metadata.topics.origins import origins_of
+
+    for topic in topics:
+        if topic.name and topic.error_code == ErrorCode.NONE:
+            overrides = image.own_config(topic.name)
+            topic.origins = origins_of(image, topic.name)
+            topic.is_encrypted = bool(overrides.get(ENCRYPTION_KEY))
+            topic.is_preserved = is_preserved(overrides)

@@ -17,7 +17,7 @@ from rafka.core.message import Message
 from rafka.core.metadata.capabilities import DISKLESS_ERASURES, ERASURES, capability_refusal
 from rafka.core.metadata.decision import ControllerContext, ControllerResult, Refusal
 from rafka.core.metadata.image import TOPIC, Image, TopicImage
-from rafka.core.metadata.mirrors.model import has_copied_hold
+from rafka.core.metadata.mirrors.model import has_copied_hold, saved_name
 from rafka.core.metadata.mirrors.records import with_epoch
 from rafka.core.metadata.opaque_records import ERASURE
 from rafka.core.metadata.topics.fork_origins import FIRST_EPOCH, descendants
@@ -48,13 +48,44 @@ def erase_records(request: EraseRecordsRequest, context: ControllerContext) -> C
     for fork in descendants(image, topic.topic_id):
         passed_on = erasure_records(image, fork, inherited(wanted))
         if passed_on and is_held(image.own_config(fork.name)):
+            # The user may lack the permission to see the fork.
+            named = (
+                "One of its forks" if context.settings.authorization.is_enabled else f"Its fork {fork.name}"
+            )
             message = (
-                f"Its fork {fork.name} is under a legal hold. "
+                f"{named} is under a legal hold. "
                 f"To lift the hold, an authorized user must set {LEGAL_HOLD}=false on the fork."
             )
             return _refused(Refusal(ErrorCode.POLICY_VIOLATION, message))
         records += passed_on
+    records += _for_saved_records(image, topic, wanted)
     return ControllerResult(EraseRecordsResponse(count=count), records)
+
+
+def _for_saved_records(image: Image, topic: TopicImage, wanted: Sequence[Erasure]) -> list[Message]:
+    """Return the records that pass a mirrored topic's new erasures on to the records that it has saved at a truncation.
+
+    `rafka erase` ran at the other cluster, which does not know of those records.
+    """
+    saved = image.topic(saved_name(topic.name))
+    is_mirrored = TopicKind.MIRRORED in kinds_in(image.own_config(topic.name))
+    if saved is None or not is_mirrored or is_held(image.own_config(saved.name)):
+        return []
+    existing = image.erasures.get(topic.name) or Erasures()
+    added = [erasure for erasure in _fitted(wanted, topic) if not existing.has(erasure)]
+    return erasure_records(image, saved, covering_all(added, saved))
+
+
+def covering_all(erasures: Sequence[Erasure], topic: TopicImage) -> list[Erasure]:
+    """Return the erasures of another topic in the form that covers all records that this topic has now."""
+    epoch = 1 + max(partition.leader_epoch for partition in topic.partitions)
+    return [erasure._replace(epoch=epoch, partitions=len(topic.partitions)) for erasure in erasures]
+
+
+def _fitted(erasures: Sequence[Erasure], topic: TopicImage) -> list[Erasure]:
+    return [
+        erasure._replace(partitions=min(erasure.partitions, len(topic.partitions))) for erasure in erasures
+    ]
 
 
 def inherited(erasures: Sequence[Erasure]) -> list[Erasure]:
@@ -79,10 +110,7 @@ def erasures_of(image: Image, topic: str) -> Sequence[Erasure]:
 def erasure_records(image: Image, topic: TopicImage, wanted: Sequence[Erasure]) -> list[Message]:
     """Return the records that add the erasures which a topic lacks, and begin a leader epoch that none covers."""
     existing = image.erasures.get(topic.name) or Erasures()
-    fitted = (
-        erasure._replace(partitions=min(erasure.partitions, len(topic.partitions))) for erasure in wanted
-    )
-    added = [erasure for erasure in dict.fromkeys(fitted) if not existing.has(erasure)]
+    added = [erasure for erasure in dict.fromkeys(_fitted(wanted, topic)) if not existing.has(erasure)]
     if not added:
         return []
     epoch = max(erasure.epoch for erasure in added)

@@ -55,6 +55,7 @@ def plan_fork(wanted: CreatableTopic, context: ControllerContext) -> TopicPlan |
     topic = replaced(
         wanted, configs=[*configs, *(config for config in wanted.configs if config.name != FORK_OF)]
     )
+    topic.origins = [parent.name]
     if not wanted.assignments:
         topic.num_partitions = count
         if wanted.replication_factor == USE_DEFAULT and not is_diskless(parent_overrides):
@@ -72,7 +73,7 @@ def plan_fork(wanted: CreatableTopic, context: ControllerContext) -> TopicPlan |
     image, made = context.image, plan.topic
     partitions = [evolve(partition, leader_epoch=FIRST_EPOCH) for partition in made.partitions]
     erasures = numbered(wanted.name, list(dict.fromkeys(inherited(erasures_of(image, parent.name)))), 1)
-    marks = origin_record(image, wanted.name, parent), *erasures
+    marks = origin_record(image, wanted.name, parent), *erasures, *plan.marks
     return TopicPlan(TopicImage(made.name, made.topic_id, partitions), keyed, marks)
 
 

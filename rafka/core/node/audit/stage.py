@@ -5,6 +5,8 @@ rule that decided it; for a forwarded request, that node is the controller. On t
 also takes the entries that other nodes send.
 """
 
+import json
+from contextlib import suppress
 from hashlib import blake2b
 from typing import Any, Final
 
@@ -26,7 +28,7 @@ from rafka.core.node.routing.stages import StageOrder
 from rafka.core.node.routing.summary import SUCCESS, outcomes, request_summary
 from rafka.core.node.security.peer_requests import PeerRequests
 from rafka.core.plain_produce import PlainProduce
-from rafka.core.record.batch import check
+from rafka.core.record.batch import Header, check
 from rafka.core.record.builder import records_of
 from rafka.core.security.acl.decision import AccessDecision
 from rafka.core.security.acl.model import AclOperation, ResourceType
@@ -44,15 +46,18 @@ from rafka.core.security.audit.entry import (
 )
 from rafka.core.security.audit.limiter import AuditLimiter
 from rafka.core.shape import mutable
-from rafka.core.tenant.names import tenant_name
-from rafka.core.types import ConnId, MonoNs, Now
+from rafka.core.tenant.names import tenant_name, visible_name
+from rafka.core.types import ConnId, MonoNs, Now, Uuid
 
 HOUR_MS: Final = 3_600_000
 FLUSH_NS: Final = 60_000_000_000
 STOP_NS: Final = 1_000_000_000
 """How long a node that stops waits for its last entries."""
 _UNANSWERED_SUMMARY_MAX: Final = 4096
+_KEYS_MAX: Final = 100
 _SUBMISSION_BYTES_MAX: Final = 1 << 20
+_CATALOGUES: Final = ("_rafka_views", "rafka-transforms")
+"""A write to these topics makes a worker copy data, so it is recorded with the names of the views or transforms."""
 ADMINISTRATION: Final = keys_with(FORWARDED) & keys_with(EXCLUSIVE) | {
     API_KEYS[name]
     for name in (
@@ -162,7 +167,23 @@ class AuditStage:
             else:
                 reply(ErrorCode.INVALID_RECORD, now)
             return None
+        elif isinstance(body, ProduceRequest):
+            for topic in body.topic_data:
+                if catalogue := self._catalogue_name(topic.name, topic.topic_id):
+                    entry = _entry(REQUEST, client, "Produce")._replace(
+                        resource_type=ResourceType.TOPIC.label,
+                        resource=shortened(catalogue),
+                        request=shortened(_keys_text(topic.partition_data)),
+                        result="received",
+                    )
+                    self._record(entry, now)
         return request
+
+    def _catalogue_name(self, name: str, topic_id: Uuid) -> str:
+        """Return a topic's name if it holds the definitions of views or transforms, and otherwise ""."""
+        if not name and (topic := self.sender.brokers.image.topic_by_id(topic_id)) is not None:
+            name = topic.name
+        return name if visible_name(name).partition(".")[0] in _CATALOGUES else ""
 
     def answered(self, request: "_Administration", response: Message, now: Now) -> None:
         """Record an administrative request. It is rate-limited only if it has certainly changed nothing."""
@@ -180,9 +201,9 @@ class AuditStage:
         else:
             self._record(entry._replace(request=shortened(entry.request)), now)
 
-    def allows_plain(self, _produce: PlainProduce, _client: ClientIdentity, _now: Now) -> bool:
+    def allows_plain(self, produce: PlainProduce, _client: ClientIdentity, _now: Now) -> bool:
         """See `RequestStage`."""
-        return True
+        return not self._catalogue_name(produce.head.topic, produce.head.topic_id)
 
     def disconnected(self, conn: ConnId) -> None:
         """Record the request of a client that did not wait for its response."""
@@ -246,6 +267,18 @@ def _entry(event: str, client: ClientIdentity, api: str) -> AuditEntry:
     return AuditEntry(
         event, shortened(client.principal), client.host, tenant, shortened(client.client_id or ""), api
     )
+
+
+def _keys_text(partitions: list[Any]) -> str:
+    """Return the keys of a write to a catalogue. The write is not authorized yet, so little of it is read."""
+    batch = partitions[0].records or b"" if len(partitions) == 1 else b""
+    with suppress(CorruptRecord):
+        if len(batch) <= _SUBMISSION_BYTES_MAX:
+            check(memoryview(batch))
+            if Header(batch).count <= _KEYS_MAX:
+                keys = [(record.key or b"").decode(errors="replace") for record in records_of(batch)]
+                return json.dumps({"keys": keys}, separators=(",", ":"))
+    return ""
 
 
 def _submitted(request: ProduceRequest) -> list[bytes]:

@@ -11,11 +11,12 @@ from typing import Final
 from rafka.core.api.metadata_request import MetadataRequest
 from rafka.core.api.metadata_response import MetadataResponse, MetadataResponseTopic
 from rafka.core.config.quorum import address_of
+from rafka.core.config.remote.mirror import SOURCE_CLUSTER
 from rafka.core.effects import ForeignLogin
 from rafka.core.events import Answered, PeerEvent
 from rafka.core.machine import Address, Asker, Outbox
 from rafka.core.message import Message
-from rafka.core.metadata.mirrors.model import Mirror
+from rafka.core.metadata.mirrors.model import OTHER_SOURCE, Mirror
 from rafka.core.node.channels import ForeignChannel
 from rafka.core.node.request_group import RequestGroup
 from rafka.core.shape import field, mutable
@@ -156,7 +157,10 @@ class SourceCluster:
         if outcome.cluster_id == self.own_id:
             return "the source has this cluster's id"
         if self.mirror.source_cluster_id not in ("", outcome.cluster_id):
-            return f"the source is now the cluster {outcome.cluster_id}, not {self.mirror.source_cluster_id}"
+            return (
+                f"{OTHER_SOURCE} {outcome.cluster_id}, not {self.mirror.source_cluster_id}; if it was restored from "
+                f"a backup, alter the mirror with --set {SOURCE_CLUSTER}={outcome.cluster_id}"
+            )
         if any(topic.partitions and topic.topic_id == ZERO_UUID for topic in outcome.topics):
             return "the source's topics have no ids: it must be Kafka 3.1 or later"
         return ""

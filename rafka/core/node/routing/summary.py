@@ -10,14 +10,18 @@ from collections import Counter
 from collections.abc import Iterator
 from typing import Any, Final
 
+from rafka.core.api.alter_mirror_request import AlterMirrorRequest
 from rafka.core.config.broker import BROKER_SETTINGS
 from rafka.core.config.client_metrics import SUBSCRIPTION_SETTINGS
 from rafka.core.config.group import GROUP_SETTINGS
+from rafka.core.config.remote.mirror import MIRROR_SETTINGS
+from rafka.core.config.remote.tiering import FORK_OF
 from rafka.core.config.security.secret import HIDDEN
 from rafka.core.config.setting import ConfigType
 from rafka.core.config.topic import TOPIC_SETTINGS
 from rafka.core.errors import code_of
 from rafka.core.message import Message
+from rafka.core.metadata.mirrors.model import MirrorAction
 from rafka.core.metadata.tenants.settings import TENANT_SETTINGS
 from rafka.core.security.acl.model import AclOperation, AclPermission, PatternType, ResourceType
 from rafka.core.security.audit.entry import shortened
@@ -33,10 +37,11 @@ PUBLIC_SETTINGS: Final = frozenset(
         GROUP_SETTINGS,
         SUBSCRIPTION_SETTINGS,
         TENANT_SETTINGS,
+        MIRROR_SETTINGS,
     )
     for name, setting in table.items()
     if setting.kind is not ConfigType.PASSWORD
-)
+) | {FORK_OF}
 _ACL_CODES: Final[dict[str, Any]] = {
     "resource_type": ResourceType,
     "resource_type_filter": ResourceType,
@@ -85,6 +90,8 @@ def _fields(message: Any) -> dict[str, object]:
             content = [urlsafe_b64encode(uuid).rstrip(b"=").decode() for uuid in content]
         elif name in _ACL_CODES and hasattr(message, "permission_type"):
             content = _ACL_CODES[name](content).label
+        elif name == "action" and isinstance(message, AlterMirrorRequest) and content in list(MirrorAction):
+            content = MirrorAction(content).name.lower()
         elif name == "value" and field_type == "string" and message.name not in PUBLIC_SETTINGS:
             content = HIDDEN
         fields[name] = content

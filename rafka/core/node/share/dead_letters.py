@@ -119,7 +119,7 @@ class DeadLetterWriter(TopicWriter):
         image = self.context.image
         name = prefix_of(self.group_id) + group_config(image, self.group_id).errors_deadletterqueue_topic_name
         topic = self.find_topic(
-            _topic_to_create(name, image.own_config(self.source.topic).get(ENCRYPTION_KEY))
+            _topic_to_create(name, self.source.topic, image.own_config(self.source.topic).get(ENCRYPTION_KEY))
         )
         if topic is None:
             return
@@ -192,14 +192,16 @@ def _misconfiguration(image: Image, group_id: str) -> str | None:
     )
 
 
-def _topic_to_create(name: str, encryption_key: str | None) -> CreatableTopic:
+def _topic_to_create(name: str, origin: str, encryption_key: str | None) -> CreatableTopic:
     configs = [
         CreatableTopicConfig(name=TOPIC_ENABLED, value="true"),
         CreatableTopicConfig(name="message.timestamp.type", value="CreateTime"),
     ]
     if encryption_key and not prefix_of(name):  # a tenant's topics inherit theirs
         configs.append(CreatableTopicConfig(name=ENCRYPTION_KEY, value=encryption_key))
-    return CreatableTopic(name=name, num_partitions=-1, replication_factor=-1, configs=configs)
+    return CreatableTopic(
+        name=name, num_partitions=-1, replication_factor=-1, configs=configs, origins=[origin]
+    )
 
 
 def _size_of(letter: Record) -> int:

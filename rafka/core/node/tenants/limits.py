@@ -2,11 +2,13 @@
 
 from typing import Any, Final
 
+from rafka.core.api.create_topics_request import CreateTopicsRequest
 from rafka.core.api.describe_configs_request import DescribeConfigsRequest
 from rafka.core.api.describe_configs_response import DescribeConfigsResponse
 from rafka.core.api.produce_request import ProduceRequest
 from rafka.core.api_rules import API_KEYS
 from rafka.core.client_identity import ClientIdentity
+from rafka.core.config.remote.tiering import FORK_OF
 from rafka.core.coordinator.group.partitioner import OFFSETS_TOPIC, partition_for
 from rafka.core.events import Requested
 from rafka.core.node.coordinators.table import Coordinators
@@ -66,6 +68,9 @@ class LimitStage:
         elif request.api_key in _CREATE_GROUPS and not self._admits_group(account, body.group_id):
             self.refusals.refuse_at_limit(request, account, GROUPS, now)
             return None
+        elif _creates_fork(body) and account.is_full(STORAGE):
+            self.refusals.refuse_at_limit(request, account, STORAGE, now)
+            return None
         return request
 
     def allows_plain(self, _produce: PlainProduce, client: ClientIdentity, _now: Now) -> bool:
@@ -120,3 +125,9 @@ class LimitStage:
             if result.resource_type == TENANT and not result.error_code and result.resource_name in usage:
                 result.configs += usage_entries(usage[result.resource_name])
         return response
+
+
+def _creates_fork(body: object) -> bool:
+    return isinstance(body, CreateTopicsRequest) and any(
+        config.name == FORK_OF for topic in body.topics for config in topic.configs
+    )

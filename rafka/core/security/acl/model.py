@@ -154,3 +154,8 @@ class AclFilter(NamedTuple):
             and self.host in (None, acl.host)
             and self.permission in (AclPermission.ANY, acl.permission)
         )
+
+
+def is_allowed(operation: AclOperation, authorized_operations: int) -> bool:
+    """Test a bit field of authorized operations. A negative field means that the broker has not reported any."""
+    return authorized_operations < 0 or bool(authorized_operations >> operation & 1)

@@ -12,6 +12,7 @@ from rafka.client.reports.lineage.survey import LineageDetail
 from rafka.client.reports.lineage.text import usage_text
 from rafka.client.reports.records import offsets_at
 from rafka.client.reports.usage import TopicUsage, topic_usage
+from rafka.client.safety import danger_of_deleting
 from rafka.client.script import Steps
 from rafka.core.api.metadata_response import MetadataResponsePartition, MetadataResponseTopic
 from rafka.core.record.schema_id import SCHEMAS_TOPIC
@@ -167,7 +168,7 @@ async def _await_partitions(page: PageRequest, name: str, count: int) -> None:
 
 async def _confirmed_topic_id(page: PageRequest) -> str:
     topic = await page.topic()
-    if topic.is_internal:
+    if topic.is_internal or danger_of_deleting(topic.name or ""):
         raise PageError(
             f"{topic.name} holds the state of the cluster, and the console does not delete it.", 403
         )

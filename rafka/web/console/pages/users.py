@@ -3,6 +3,7 @@
 from starlette.responses import Response
 
 from rafka.client.errors import check
+from rafka.client.safety import danger_of_changing_login
 from rafka.client.security.users import deletion, iterations_by_user, upsertion
 from rafka.core.api.alter_user_scram_credentials_request import AlterUserScramCredentialsRequest
 from rafka.core.api.alter_user_scram_credentials_response import AlterUserScramCredentialsResponse
@@ -10,7 +11,6 @@ from rafka.core.api.describe_user_scram_credentials_request import DescribeUserS
 from rafka.core.api.describe_user_scram_credentials_response import DescribeUserScramCredentialsResponse
 from rafka.core.security.sasl.scram import ITERATIONS_MIN, SCRAM_MECHANISMS
 from rafka.io.entropy import SystemEntropy
-from rafka.io.secure_settings import NODE
 from rafka.web.console.page import PageError, PageRequest
 from rafka.web.console.rendering import url
 
@@ -29,10 +29,8 @@ async def set_password(page: PageRequest) -> Response:
     if not (name and password):
         raise PageError("Enter a name and a password.")
     existing = (await _users(page)).get(name)
-    if existing and name == NODE:
-        raise PageError(
-            f"The nodes log in at each other as {NODE}: another password would stop the cluster.", 409
-        )
+    if existing and (danger := danger_of_changing_login(name)):
+        raise PageError(f"{danger}.", 409)
     if existing and not page.text("replace"):
         raise PageError(f"{name} exists. To change the password, tick “Replace an existing password”.", 409)
     for mechanism, iterations in (existing or dict.fromkeys(SCRAM_MECHANISMS, ITERATIONS_MIN)).items():
@@ -49,7 +47,7 @@ async def delete(page: PageRequest) -> Response:
         effect = f"{name} can no longer log in. Its connections and tokens end. ACLs stay."
         if name == page.session.user:
             effect += " This is your own user."
-        if name == NODE:
+        if danger_of_changing_login(name):
             effect += " The nodes log in at each other as this user, so a cluster stops working."
         return page.confirm("Delete user", effect, url("/users"))
     for mechanism in (await _users(page)).get(name, ()):

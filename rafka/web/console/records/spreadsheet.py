@@ -9,6 +9,7 @@ import re
 from collections.abc import Iterable, Sequence
 from io import StringIO
 
+from rafka.formats.shown_text import FORMULA, INNER_FORMULA
 from rafka.formats.strict_json import json_line
 from rafka.formats.timestamps import iso
 from rafka.schemas.numbers import NUMBER_FORMATS
@@ -21,13 +22,11 @@ DIGITS_MAX = 15
 NUMBER = re.compile(r"-?([0-9.]+)(?:[eE][-+]?[0-9]{1,2})?")
 MONTH = "(?:jan|feb|mar|apr|may|jun|jul|aug|sep|oct|nov|dec)[a-z]{0,6}+"
 NOT_KEPT = re.compile(
-    rf"\s*+[-=+@'\uff1d\uff0b\uff0d\uff20]|[\t\r\n]|\s*+(?:true|false|#[a-z/0]++[!?]?)\s*+$"
+    rf"{FORMULA.pattern}|\s*+'|\n|\s*+(?:true|false|#[a-z/0]++[!?]?)\s*+$"
     rf"|(?=\D*+\d)(?:[-+\d\s.,:/%$€£()]|{MONTH}|[ap]m|e)++$",
     re.IGNORECASE,
 )
 """The beginning of a formula, or all of a text that would become a number, a date, a truth value or an error."""
-INNER_FORMULA = re.compile(r"([;\t\r\n][ \"]*+)(?=[-=+@])")
-"""Where a spreadsheet that expects another separator would begin a cell with a formula."""
 
 
 def csv_head(columns: Sequence[str] | None) -> bytes:

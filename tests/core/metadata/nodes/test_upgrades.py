@@ -44,6 +44,7 @@ NEW_SINCE_0_2 = [
     capabilities.DISKLESS_ERASURES.subject,
     capabilities.DELAYED_RETRIES.subject,
     capabilities.UNDONE_FAILOVERS.subject,
+    capabilities.TOPIC_ORIGINS.subject,
     NEW_FORMAT.subject,
 ]
 

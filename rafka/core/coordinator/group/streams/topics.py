@@ -19,6 +19,7 @@ from rafka.core.coordinator.group.streams.topology import (
 from rafka.core.coordinator.shard import ShardCall, ShardDecision
 from rafka.core.errors import ErrorCode, code_of
 from rafka.core.message import Message
+from rafka.core.message.base import replaced
 from rafka.core.metadata.image import Image
 from rafka.core.security.acl.authorizer import authorizer_of
 from rafka.core.security.acl.model import CLUSTER_NAME, AclOperation, ResourceType
@@ -57,7 +58,9 @@ def create_missing(
         group.creation_error = f"Unauthorized to CREATE on topics {summarized(denied)}."
     elif not store.has_timer(group, _BACKOFF):
         store.set_timer(group, _BACKOFF, _BACKOFF_MS, update)
-        request = CreateTopicsRequest(topics=list(missing), timeout_ms=_TIMEOUT_MS)
+        sources = sorted({name for part in group.topology.subtopologies for name in part.source_topics})
+        topics = [replaced(topic, origins=sources) for topic in missing]
+        request = CreateTopicsRequest(topics=topics, timeout_ms=_TIMEOUT_MS)
         update.calls.append(ShardCall(store.image.node_id, request, _InternalTopicCreation(group)))
 
 

@@ -2,6 +2,7 @@
 
 from typing import Any, Final
 
+from rafka.core.config.topic import LEGAL_HOLD
 from rafka.core.message.base import replaced
 from rafka.core.metadata.decision import INT32_MIN, Refusal
 from rafka.core.metadata.image import GROUP, RECEIPT_FACTS, TOPIC
@@ -45,7 +46,16 @@ def configs(operation: AclOperation, access: RequestAccess, body: Any) -> Any:
             return access.refusal(rights.CLUSTER_ACTION, CLUSTER_NAME)
         resource_type = _CONFIG_RESOURCES.get(resource.resource_type, ResourceType.CLUSTER)
         name = CLUSTER_NAME if resource_type is ResourceType.CLUSTER else resource.resource_name
-        return access.refusal(AccessRight(operation, resource_type), name)
+        if refusal := access.refusal(AccessRight(operation, resource_type), name):
+            return refusal
+        alters_topic = operation is AclOperation.ALTER_CONFIGS and resource_type is ResourceType.TOPIC
+        if (
+            alters_topic
+            and access.policy.settings.authorization.has_strict_holds
+            and any(config.name == LEGAL_HOLD for config in resource.configs)
+        ):
+            return access.refusal(rights.ALTER_CLUSTER_CONFIGS, CLUSTER_NAME)
+        return None
 
     return access.withhold(body, check)
 

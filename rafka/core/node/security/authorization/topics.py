@@ -1,18 +1,20 @@
 """The rules of the APIs that describe, create and delete topics. Each function is an `AccessStep`."""
 
+from collections.abc import Iterable
 from functools import partial
 from typing import Any
 
 from rafka.core.api.describe_topic_partitions_request import TopicRequest
 from rafka.core.config.remote.tiering import FORK_OF
+from rafka.core.config.topic import is_held
 from rafka.core.errors import ErrorCode
 from rafka.core.message.base import replaced
 from rafka.core.metadata.decision import Refusal
 from rafka.core.node.security.authorization import rights
 from rafka.core.node.security.authorization.access import RequestAccess, RequestDeniedError
 from rafka.core.receipts.documents import ProofKind
-from rafka.core.security.acl.model import ResourceType
-from rafka.core.tenant.names import prefix_of
+from rafka.core.security.acl.model import CLUSTER_NAME, AclOperation, ResourceType
+from rafka.core.tenant.names import prefix_of, visible_name
 from rafka.core.types import ZERO_UUID
 
 
@@ -46,13 +48,39 @@ def visible_metadata(access: RequestAccess, response: Any) -> Any:
     elif access.request.api_version == 0:  # to this version, a request without topics asks for all
         names = {topic.name for topic in request.topics} - {topic.name for topic in access.withheld}
         response = replaced(response, topics=[topic for topic in response.topics if topic.name in names])
+    if request.with_protections:
+        # The readers of a topic learn all its origins, because the console needs them to apply their masks.
+        topics = [
+            _with_visible_origins(access, topic)
+            if topic.origins and not access.holds(rights.READ_TOPIC, topic.name)
+            else topic
+            for topic in response.topics
+        ]
+        response = replaced(response, topics=topics)
     return topic_operations(access, response) if request.include_topic_authorized_operations else response
+
+
+def _with_visible_origins(access: RequestAccess, topic: Any) -> Any:
+    prefix = prefix_of(topic.name)
+    origins = [
+        name for name in topic.origins if access.holds(rights.DESCRIBE_TOPIC, prefix + visible_name(name))
+    ]
+    return replaced(topic, origins=origins)
 
 
 def topic_operations(access: RequestAccess, response: Any) -> Any:
     """Report the authorized operations of each topic."""
+    # Kafka does not report that Delete on the cluster allows deleting each topic. Rafka's operations need to know.
+    may_delete_all = getattr(access.request.body, "with_protections", False) and access.holds(
+        rights.DELETE_CLUSTER
+    )
+    through_cluster = may_delete_all << AclOperation.DELETE
     topics = [
-        replaced(topic, topic_authorized_operations=access.operations(ResourceType.TOPIC, topic.name or ""))
+        replaced(
+            topic,
+            topic_authorized_operations=access.operations(ResourceType.TOPIC, topic.name or "")
+            | through_cluster,
+        )
         for topic in response.topics
     ]
     return replaced(response, topics=topics)
@@ -84,13 +112,35 @@ def create(access: RequestAccess, body: Any) -> Any:
     """Withhold the topics that the client may not create, and the forks of those that it may not read."""
 
     def check(topic: Any) -> Refusal | None:
-        parents = (
+        parents = [
             prefix_of(topic.name) + (config.value or "") for config in topic.configs if config.name == FORK_OF
-        )
+        ]
         refusals = (access.refusal(rights.READ_TOPIC, name) for name in parents)
-        return _creation(access, topic) or next(filter(None, refusals), None)
+        return (
+            _creation(access, topic)
+            or next(filter(None, refusals), None)
+            or _new_hold(access, topic, parents)
+        )
 
+    if any(topic.origins for topic in body.topics):
+        body = replaced(body, topics=[_with_visible_origins(access, topic) for topic in body.topics])
     return access.withhold(body, check)
+
+
+def _new_hold(access: RequestAccess, topic: Any, parents: list[str]) -> Refusal | None:
+    """Check the legal hold of a new topic. A fork's hold also stops the erasures of its parent."""
+    if not _sets_hold(topic.configs):
+        return None
+    if access.policy.settings.authorization.has_strict_holds:
+        return access.refusal(rights.ALTER_CLUSTER_CONFIGS, CLUSTER_NAME)
+    if not parents or access.holds(rights.ALTER_TOPIC_CONFIGS, topic.name):
+        return None
+    return access.refusal(rights.ALTER_TOPIC_CONFIGS, parents[0])
+
+
+def _sets_hold(configs: Iterable[Any]) -> bool:
+    """Return whether the settings in a request put a topic under a legal hold."""
+    return any(is_held({config.name: (config.value or "").strip().lower()}) for config in configs)
 
 
 def _creation(access: RequestAccess, topic: Any) -> Refusal | None:

@@ -6,7 +6,6 @@ record was written, and the cluster's defaults may differ. A bound is a limit th
 a tenant puts on a setting, and it may forbid a permissive value.
 """
 
-import time
 from collections import Counter
 from collections.abc import Mapping
 from contextlib import suppress
@@ -16,6 +15,7 @@ import attrs
 
 from rafka.client.blocking import Admin
 from rafka.client.errors import BrokerError, NotThere
+from rafka.client.protections import create_derived_topic
 from rafka.client.settings import CODECS
 from rafka.core.backup.metadata import DISKLESS_REPLICAS, RETENTION
 from rafka.core.config.log import DECOMPRESSED_BYTES_MAX, INT64_MAX
@@ -29,6 +29,7 @@ from rafka.core.metadata.capabilities import CLOSED_RESTORES
 from rafka.core.metadata.image import TopicImage
 from rafka.core.record.builder import Record
 from rafka.formats.units import counted
+from rafka.operations.session import ClusterSession
 
 _POLICY: Final = "cleanup.policy"
 _WHILE_FILLED: Final = {
@@ -56,6 +57,8 @@ class NewTopic:
     own: dict[str, str]
     """The setting overrides of the old topic, which the new one gets at the end."""
     mark: RestoreMark
+    origins: list[str]
+    """The old topic and its own origins, whose masks the new topic needs."""
     is_closed: bool = True
     """Whether the topic has the mark. Apache Kafka and older versions of Rafka refuse it."""
     groups: list[str] = attrs.field(factory=list)
@@ -120,7 +123,8 @@ class NewTopic:
     @property
     def _first_settings(self) -> dict[str, str]:
         """The old topic's settings that the new topic can have from the start, and the mark."""
-        settings = self.own
+        # A hold would keep an interrupted restore from starting again.
+        settings = {name: text for name, text in self.own.items() if name != LEGAL_HOLD}
         if self.mark.keeps_offsets:
             followed = with_fate(self.own, SettingFate.FOLLOWS)
             settings = {name: text for name, text in followed.items() if name not in _SET_LAST}
@@ -143,12 +147,21 @@ class NewTopic:
     def _create_within_bounds(self, admin: Admin, replicas: int) -> None:
         """Create the topic with those of the widest settings that the cluster's or the tenant's bounds allow."""
         partitions, settings = len(self.old.partitions), self._first_settings
+
+        def create(widened: Mapping[str, str]) -> None:
+            admin.perform(
+                lambda _: create_derived_topic(
+                    self.name, self.origins, partitions, {**settings, **widened}, replicas=replicas
+                ),
+                f"creating topic {self.name}",
+            )
+
         try:
-            admin.create_topic(self.name, partitions, replicas, settings | _WHILE_FILLED)
+            create(_WHILE_FILLED)
         except BrokerError as error:
             if error.code != ErrorCode.POLICY_VIOLATION:
                 raise
-            admin.create_topic(self.name, partitions, replicas, settings | {_POLICY: _WHILE_FILLED[_POLICY]})
+            create({_POLICY: _WHILE_FILLED[_POLICY]})
             for name, text in _WHILE_FILLED.items():
                 self._widen(admin, name, text)
 
@@ -162,9 +175,10 @@ class NewTopic:
             return False
         return True
 
-    def suspend_retention(self, admin: Admin) -> None:
+    def suspend_retention(self, session: ClusterSession) -> None:
         """Remember the topic's retention time, which may be the cluster's default, and disable retention by time."""
-        self.retention_ms = self.await_number(admin, RETENTION)
+        admin = session.admin
+        self.retention_ms = self.await_number(session, RETENTION)
         if self.mark.retention_ms is not None:
             self.retention_ms = self.mark.retention_ms
         elif self.mark.keeps_offsets:
@@ -173,19 +187,19 @@ class NewTopic:
             admin.alter_configs(self.name, {RESTORE_MARK: self.mark.text})
         self.is_retention_suspended = self._widen(admin, RETENTION, "-1")
 
-    def await_number(self, admin: Admin, setting: str) -> int:
+    def await_number(self, session: ClusterSession, setting: str) -> int:
         """Return a numeric setting of the new topic. The broker that is asked may not have learned of the topic yet."""
         for _ in range(_METADATA_POLLS):
             with suppress(NotThere):
-                return int(admin.describe_configs(self.name)[setting].value or -1)
-            time.sleep(_METADATA_POLL_S)
+                return int(session.admin.describe_configs(self.name)[setting].value or -1)
+            session.sleep(_METADATA_POLL_S)
         raise RafkaError(f"a broker does not learn of the new topic {self.name}: `rafka health` says why")
 
-    def finish(self, admin: Admin) -> None:
+    def finish(self, admin: Admin, wall_ms: int) -> None:
         """Open the topic with the old topic's settings, except for a retention that would delete records at once."""
         changes = {name: self.own.get(name) for name in (*_WHILE_FILLED, RETENTION)}
         deletes = "delete" in entries(self.own.get(_POLICY, "delete"))
-        has_expired_records = deletes and 0 <= self.retention_ms < time.time() * 1000 - self.oldest_ms
+        has_expired_records = deletes and 0 <= self.retention_ms < wall_ms - self.oldest_ms
         if has_expired_records and not self.is_retention_suspended:
             self.notes.append(
                 f"{self.name} has expired records, which the brokers delete because a bound forbids {RETENTION}=-1: "

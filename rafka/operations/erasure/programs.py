@@ -2,22 +2,22 @@
 
 from collections.abc import Mapping
 
-from rafka.cli.erasure.search import stored_records
-from rafka.cli.network.pool import ConnectionPool
-from rafka.cli.network.scripts import perform
+from rafka.client.catalogs import team_topics
 from rafka.client.group.requests import find_coordinator, offset_fetch_request, read_offsets
 from rafka.client.network.topology import Topology
 from rafka.client.offsets import TopicPartition
-from rafka.client.reports.lineage.graph import LineageGraph, LineageNode, topic_node_id
+from rafka.client.reports.lineage.graph import TOPIC, LineageGraph, LineageNode
 from rafka.client.reports.lineage.record import TRANSFORM
 from rafka.client.reports.pipelines import STATUS_TOPIC, TRANSFORM_LOGS_TOPIC
 from rafka.client.script import Steps, call
 from rafka.core.api.offset_fetch_response import OffsetFetchResponse
+from rafka.operations.erasure.search import stored_records
+from rafka.operations.session import ClusterSession
 
 
-def has_passed(cluster: ConnectionPool, program: LineageNode, offsets: Mapping[TopicPartition, int]) -> bool:
+def has_passed(cluster: ClusterSession, program: LineageNode, offsets: Mapping[TopicPartition, int]) -> bool:
     """Whether a program or a group has committed its work on the records at these offsets. Raises RafkaError."""
-    committed = perform(cluster, _committed_offsets, group_of(program), list(offsets))
+    committed = cluster.perform(_committed_offsets, group_of(program), list(offsets))
     return all(committed.get(partition, -1) > offset for partition, offset in offsets.items())
 
 
@@ -37,7 +37,7 @@ def _committed_offsets(
     }
 
 
-def log_keys(cluster: ConnectionPool, graph: LineageGraph, program: LineageNode) -> dict[str, set[bytes]]:
+def log_keys(cluster: ClusterSession, graph: LineageGraph, program: LineageNode) -> dict[str, set[bytes]]:
     """Return the keys of a program's log and error reports, by topic. Raises RafkaError.
 
     A message can quote a record in any form, so no search could tell which messages are about the person.
@@ -50,9 +50,11 @@ def log_keys(cluster: ConnectionPool, graph: LineageGraph, program: LineageNode)
     def is_error_report(key: bytes, status: bytes) -> bool:
         return key.startswith(status_prefix) and b'"error": ""' not in status
 
+    topics = [node.name for node in graph.nodes.values() if node.kind == TOPIC]
+    tests = dict.fromkeys(team_topics(TRANSFORM_LOGS_TOPIC, topics).values(), is_log_line)
     keys = {}
-    for topic, is_message in ((TRANSFORM_LOGS_TOPIC, is_log_line), (STATUS_TOPIC, is_error_report)):
-        if topic_node_id(topic) in graph.nodes:
+    for topic, is_message in (*tests.items(), (STATUS_TOPIC, is_error_report)):
+        if topic in topics:
             records = (row for _, row in stored_records(cluster, topic))
             keys[topic] = {key for key, text, *_ in records if key and text and is_message(key, text)}
     return keys

@@ -17,16 +17,13 @@ from pathlib import Path
 from tempfile import TemporaryDirectory
 from typing import Final
 
-from rafka.cli.backup.store import BackupReader
-from rafka.cli.backup.trial_broker import DATA, TrialBroker, running_broker
-from rafka.cli.terminal.progress import ProgressLine
-from rafka.cli.terminal.signals import exit_on_sigterm
 from rafka.client.blocking import Admin, Consumer
 from rafka.client.offsets import TopicPartition
 from rafka.client.security.settings import ClientSecurity
 from rafka.core.backup.catalogue import Catalogue
 from rafka.core.backup.metadata import suspend_retention
 from rafka.core.backup.names import PointId
+from rafka.core.backup.protections import suspend_tenant_expiry
 from rafka.core.backup.rows import Cut
 from rafka.core.config.remote.store import STORE_URL
 from rafka.core.config.restoring import RESTORE_MARK
@@ -46,6 +43,9 @@ from rafka.formats.timestamps import iso
 from rafka.formats.units import counted, size_text
 from rafka.io.broker import with_keys
 from rafka.io.storage.datadir import format_data_dir, random_uuid, uuid_text
+from rafka.operations.backup.reader import BackupReader
+from rafka.operations.backup.trial_broker import DATA, TrialBroker, running_broker
+from rafka.operations.progress import ProgressFactory
 
 STALLED_S: Final = 60
 """How long the broker may deliver nothing before the trial fails."""
@@ -79,21 +79,25 @@ class TrialReport:
 
 
 def run_trial(
-    given: Mapping[str, str], catalogue: Catalogue, point: PointId, work_dir: str | None
+    given: Mapping[str, str],
+    catalogue: Catalogue,
+    point: PointId,
+    work_dir: str | None,
+    progress_of: ProgressFactory,
 ) -> TrialReport:
     """Restore a point, serve it and read it. `given` has the settings of the store and of the encryption keys.
 
     Raises RafkaError with the cause if the point cannot be served.
     """
     seconds: dict[str, float] = {}
-    with exit_on_sigterm(), TemporaryDirectory(prefix="rafka-verify-", dir=work_dir) as name:
+    with TemporaryDirectory(prefix="rafka-verify-", dir=work_dir) as name:
         folder = Path(name).absolute()
         reader = BackupReader(given, str(folder / DATA))
         with _timed(seconds, "restore"):
             restoration = reader.run(plan_restoration(catalogue, point, [_NODE_ID]))
             keys = _encryption_keys(given, restoration.image, folder)
             _isolate(restoration.image)
-            size_bytes = _write_data_dir(reader, restoration, folder)
+            size_bytes = _write_data_dir(reader, restoration, folder, progress_of)
         password = secrets.token_hex(16)
         login = ClientSecurity(
             {
@@ -108,7 +112,7 @@ def run_trial(
                 with _timed(seconds, "start"):
                     address = broker.await_address()
                 with _timed(seconds, "read"):
-                    records = _read_partitions(broker, address, login, _partitions(restoration))
+                    records = _read_partitions(broker, address, login, _partitions(restoration), progress_of)
                     groups = _read_groups(address, login)
                     broker.ensure_running()
             except RafkaError as error:
@@ -145,16 +149,19 @@ def _isolate(image: Image) -> None:
     for key in [key for key in image.carried if key[0] == QUOTA]:
         del image.carried[key]
     suspend_retention(image)
+    suspend_tenant_expiry(image)
     for topic in image.topics:
         for name, text in (("retention.bytes", "-1"), (RESTORE_MARK, None)):
             image.apply(ConfigRecord(resource_type=TOPIC, resource_name=topic, name=name, value=text))
 
 
-def _write_data_dir(reader: BackupReader, restoration: Restoration, folder: Path) -> int:
+def _write_data_dir(
+    reader: BackupReader, restoration: Restoration, folder: Path, progress_of: ProgressFactory
+) -> int:
     """Download all records into a new data directory, and return their size."""
     files = restoration.metadata_files(NO_VOTERS)
     format_data_dir(str(folder / DATA), uuid_text(random_uuid()), _NODE_ID, random_uuid(), files)
-    with ProgressLine("restored") as progress:
+    with progress_of("restored") as progress:
         script = restoration.write_logs(
             _NODE_ID, lambda done, total: progress.tell(f"{size_text(done)} of {size_text(total)}")
         )
@@ -180,7 +187,11 @@ def _partitions(restoration: Restoration) -> dict[TopicPartition, Cut]:
 
 
 def _read_partitions(
-    broker: TrialBroker, address: str, login: ClientSecurity, cuts: Mapping[TopicPartition, Cut]
+    broker: TrialBroker,
+    address: str,
+    login: ClientSecurity,
+    cuts: Mapping[TopicPartition, Cut],
+    progress_of: ProgressFactory,
 ) -> int:
     """Read and decode every partition up to its end in the restore point, and return the number of records."""
     records = 0
@@ -188,7 +199,7 @@ def _read_partitions(
         Consumer(
             address, security=login, auto_offset_reset="earliest", isolation_level="read_uncommitted"
         ) as consumer,
-        ProgressLine("read") as progress,
+        progress_of("read") as progress,
     ):
         _check_offsets(consumer, cuts)
         unread = {partition: cut for partition, cut in cuts.items() if cut.start_offset < cut.end_offset}

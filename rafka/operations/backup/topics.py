@@ -2,25 +2,25 @@
 
 The records are read twice. The first pass checks them all, and finds the aborted ones, before anything is created.
 The second pass writes them: with a producer at new offsets, or at their old offsets (`undelete.py`).
+
+The session must have the client id RESTORE_CLIENT_ID, the only one that may use a topic while it is filled.
 """
 
-import time
 from collections.abc import Collection, Iterable, Mapping, Sequence
 from contextlib import ExitStack, suppress
+from itertools import dropwhile
 from typing import Final
 
-from rafka.cli.backup.erasures import live_erasures
-from rafka.cli.backup.new_topic import NewTopic, with_fate
-from rafka.cli.backup.point_search import last_point_with, point_after_deletion, point_with_namesake
-from rafka.cli.backup.store import BackupReader, gap_notes, point_at
-from rafka.cli.backup.undelete import PartitionUndelete, restore_positions
-from rafka.cli.network import credentials
-from rafka.cli.network.admin import admin_of
-from rafka.cli.network.scripts import explained_errors
-from rafka.cli.terminal.progress import ProgressLine
 from rafka.client.blocking import Admin, Producer
-from rafka.client.errors import BrokerError
+from rafka.client.errors import BrokerError, NotAuthorized
 from rafka.client.offsets import LATEST, TopicPartition
+from rafka.client.positions import look_up_histories
+from rafka.client.protections import (
+    create_derived_topic,
+    look_up_protections,
+    need_group_permission,
+    need_topic_permissions,
+)
 from rafka.client.settings import CODECS
 from rafka.core.backup.catalogue import Catalogue
 from rafka.core.backup.choice import topics_left_out
@@ -30,31 +30,41 @@ from rafka.core.backup.group_positions import GroupPositions, read_group_positio
 from rafka.core.backup.metadata import image_of
 from rafka.core.backup.names import PointId
 from rafka.core.backup.points import read_state
+from rafka.core.backup.protections import newest_image, tightened_settings
 from rafka.core.backup.rebatching import Rebatcher
 from rafka.core.backup.replay import ReplayPlan, plan_replay, replay
 from rafka.core.backup.rows import Cut, LogKey
 from rafka.core.config.combinations import TopicOperation, conflicts_of
 from rafka.core.config.restoring import (
     FIRST_EPOCH_MAX,
-    RESTORE_CLIENT_ID,
     RESTORE_MARK,
     RestoreMark,
     restore_mark_in,
 )
-from rafka.core.config.topic import kinds_in
+from rafka.core.config.security.encryption import ENCRYPTION_KEY
+from rafka.core.config.topic import LEGAL_HOLD, kinds_in
 from rafka.core.config.transfers import SettingFate
 from rafka.core.errors import RafkaError
 from rafka.core.metadata.image import Image
 from rafka.core.metadata.topics.histories import EARLIER_IDS_MAX, earlier_ids
 from rafka.core.metadata.topics.names import INTERNAL_TOPICS
+from rafka.core.metadata.topics.origins import origins_of
 from rafka.core.node.quorum.restore_records import EPOCHS_MIN
 from rafka.core.record.batch import Batch
 from rafka.core.script import Script
+from rafka.core.security.acl.model import AclOperation
 from rafka.core.shape import value
 from rafka.core.types import Uuid
 from rafka.formats.timestamps import iso
 from rafka.formats.units import counted
 from rafka.net.compression import Compression
+from rafka.operations.backup.new_topic import NewTopic, with_fate
+from rafka.operations.backup.point_search import last_point_with, point_after_deletion, point_with_namesake
+from rafka.operations.backup.reader import BackupReader, gap_notes, point_at
+from rafka.operations.backup.undelete import PartitionUndelete, restore_positions
+from rafka.operations.erasure.lists import export_list
+from rafka.operations.progress import ProgressFactory
+from rafka.operations.session import ClusterSession
 
 _RECORD_BYTES_MAX: Final = 30 << 20
 _BATCH_BYTES: Final = 256 << 10
@@ -70,10 +80,22 @@ class _BackedUpLogs:
     cuts: list[Cut]
     """The range of offsets of each partition."""
     committed: dict[LogKey, CommittedRecords]
+    progress_of: ProgressFactory
+
+
+@value
+class TopicRestore:
+    """What a restore of topics is to do."""
+
+    names: Mapping[str, str]
+    """The new name of each topic, by its name in the backup."""
+    saved: Sequence[SavedErasures] = ()
+    keeps_offsets: bool = False
+    skipped_groups: Collection[str] = ()
 
 
 def choose_point(
-    reader: BackupReader, catalogue: Catalogue, at_ms: int | None, names: Mapping[str, str], bootstrap: str
+    reader: BackupReader, catalogue: Catalogue, at_ms: int | None, names: Mapping[str, str], admin: Admin
 ) -> PointId:
     """Return the restore point for --keep-offsets. Raises RafkaError.
 
@@ -81,8 +103,7 @@ def choose_point(
     """
     if at_ms is not None:
         return point_at(catalogue, at_ms)
-    with explained_errors(), admin_of(bootstrap) as admin:
-        begun_ms = {mark.point_ms for mark in _marks(admin, names.values()).values() if mark is not None}
+    begun_ms = {mark.point_ms for mark in _marks(admin, names.values()).values() if mark is not None}
     begun = next((point for point in catalogue.points if point.time_ms in begun_ms), None)
     if begun is not None:
         return begun
@@ -110,17 +131,18 @@ def _need_no_better_point(reader: BackupReader, catalogue: Catalogue, point: Poi
 
 
 def restore_topics(
+    session: ClusterSession,
     reader: BackupReader,
     catalogue: Catalogue,
     point: PointId,
-    names: Mapping[str, str],
-    bootstrap: str,
-    saved: Sequence[SavedErasures],
-    *,
-    keeps_offsets: bool = False,
-    skipped_groups: Collection[str] = (),
+    wanted: TopicRestore,
+    progress_of: ProgressFactory,
 ) -> list[NewTopic]:
-    """Create a new topic for each old name, and fill it. Raises RafkaError."""
+    """Create a new topic for each old name, and fill it. Raises RafkaError.
+
+    The result leaves out the topics that an interrupted run has already finished.
+    """
+    names = wanted.names
     state = reader.run(read_state(point))
     image = image_of(state.metadata)
     if (missing := next((old for old in names if old not in image.topics), None)) is not None:
@@ -128,59 +150,131 @@ def restore_topics(
         advice = "check the name, or try another --at" if last is None else f"try --at {iso(last.time_ms)}"
         raise RafkaError(f"the restore point of {iso(point.time_ms)} has no topic {missing}: {advice}")
     new_topics = [_new_topic(image, *old_and_new, point) for old_and_new in names.items()]
+    marks = _marks(session.admin, names.values())
+    new_topics = _without_finished(session, new_topics, marks)
     topics = {topic.old.topic_id: topic for topic in new_topics}
     cuts = [cut for cut in state.cuts if cut.topic_id in topics]
     # Records that `rafka erase` has removed must not come back, so collect the erasures from all sources.
-    saved = [*saved, *live_erasures(bootstrap, (topic.old for topic in new_topics))]
+    saved = [*wanted.saved, *(live for topic in new_topics for live in _live_erasures(session, topic))]
     erasures = reader.run(newest_erasures(catalogue, point, topics, saved))
+    newest = reader.run(newest_image(catalogue))
     for topic_id, topic in topics.items():
         own_cuts = [cut for cut in cuts if cut.topic_id == topic_id]
         topic.notes += gap_notes(reader, point, own_cuts, image)
+        _keep_later_protections(topic, image, newest)
+        age_ms = session.wall_ms() - point.time_ms
         topic.mark = topic.mark._replace(
             erasures=len(erasures.get(topic_id, ())),
-            first_epoch=_first_epoch(topic, own_cuts, point) if keeps_offsets else 0,
+            first_epoch=_first_epoch(topic, own_cuts, age_ms) if wanted.keeps_offsets else 0,
         )
-    with explained_errors(), admin_of(bootstrap) as admin:
-        resumed = _resumed(admin, topics.values())
+    begun = [topic.name for topic in new_topics if _continues(topic, marks)]
     codecs = Compression()
     committed = {cut.key: CommittedRecords(cut, erasures.get(cut.topic_id, ()), codecs) for cut in cuts}
-    logs = _BackedUpLogs(reader, reader.run(plan_replay(point, cuts)), cuts, committed)
+    logs = _BackedUpLogs(reader, reader.run(plan_replay(point, cuts)), cuts, committed, progress_of)
     _study(logs, topics)
     positions = {}
-    for topic_id, topic in topics.items() if keeps_offsets else ():
+    for topic_id, topic in topics.items() if wanted.keeps_offsets else ():
         later = point_after_deletion(reader, catalogue, point, topic_id)
-        positions[topic_id] = reader.run(read_group_positions(topic.old, point, later, codecs))
-    unfinished = list(resumed)
+        stored = reader.run(read_group_positions(topic.old, point, later, codecs))
+        positions[topic_id] = {
+            key: stored[key] for key in stored if key.group_id not in wanted.skipped_groups
+        }
+    for topic_id, topic in topics.items():
+        _check_permissions(session, topic, logs, positions.get(topic_id, {}))
+    _write_topics(session, logs, topics, begun, positions)
+    return new_topics
+
+
+def _write_topics(
+    session: ClusterSession,
+    logs: _BackedUpLogs,
+    topics: Mapping[Uuid, NewTopic],
+    begun: list[str],
+    positions: Mapping[Uuid, GroupPositions],
+) -> None:
+    """Create, fill and open the topics. An interrupted run has created those in `begun`."""
+    admin = session.admin
+    keeps_offsets = all(topic.mark.keeps_offsets for topic in topics.values())
+    unfinished = set(begun)
     try:
-        with (
-            credentials.using(credentials.current(), RESTORE_CLIENT_ID),
-            explained_errors(),
-            admin_of(bootstrap) as admin,
-        ):
-            for topic in new_topics:
-                if topic.name not in resumed:
-                    topic.create(admin)
-                    unfinished.append(topic.name)
-                topic.suspend_retention(admin)
-            if keeps_offsets:
-                _fill_at_old_offsets(logs, topics, admin)
-                _restore_groups(logs, topics, admin, positions, skipped_groups)
-            else:
-                _fill(logs, topics, bootstrap)
-                _notice_other_writers(new_topics, admin)
-            for topic in new_topics:
-                topic.finish(admin)
-                unfinished.remove(topic.name)
+        for topic in topics.values():
+            # At new offsets, nothing shows which of the backup's records the topic already has.
+            starts_again = topic.name in begun and not keeps_offsets
+            if starts_again:
+                admin.delete_topic(topic.name)
+            if starts_again or topic.name not in begun:
+                topic.create(admin)
+                unfinished.add(topic.name)
+            topic.suspend_retention(session)
+        if keeps_offsets:
+            _fill_at_old_offsets(logs, topics, session)
+            _restore_groups(logs, topics, admin, positions)
+        else:
+            _fill(logs, topics, session)
+            _notice_other_writers(topics.values(), admin)
+        for topic in topics.values():
+            topic.finish(admin, session.wall_ms())
+            unfinished.remove(topic.name)
     except RafkaError as error:
         if not unfinished:
             raise
-        remedy = f"delete the unfinished {', '.join(unfinished)} before you try again"
-        if keeps_offsets:
-            remedy = (
-                f"repeat the command to finish {', '.join(unfinished)}, which no client can use until then"
-            )
+        names = ", ".join(sorted(unfinished))
+        remedy = f"delete the unfinished {names} before you try again"
+        if all(topic.is_closed for topic in topics.values()):
+            remedy = f"repeat the command to finish {names}, which no client can use until then"
         raise RafkaError(f"{error}; {remedy}") from error
-    return new_topics
+
+
+def _check_permissions(
+    session: ClusterSession, topic: NewTopic, logs: _BackedUpLogs, positions: GroupPositions
+) -> None:
+    """Raise RafkaError if the user lacks a permission that a later step needs."""
+    cuts = [cut for cut in logs.cuts if cut.topic_id == topic.old.topic_id]
+    needed = [AclOperation.ALTER_CONFIGS, AclOperation.DESCRIBE_CONFIGS]
+    if any(cut.end_offset for cut in cuts):
+        needed.append(AclOperation.WRITE)
+    if topic.mark.keeps_offsets and any(cut.start_offset for cut in cuts):
+        needed.append(AclOperation.DELETE)
+    if positions:
+        needed.append(AclOperation.READ)
+    session.perform(need_topic_permissions, [topic.name], *needed)
+    try:
+        session.admin.perform(
+            lambda _: create_derived_topic(topic.name, (), 1, {}, validate_only=True), topic.name
+        )
+    except BrokerError as error:
+        if isinstance(error, NotAuthorized):  # other refusals depend on the settings, which `NewTopic` adapts
+            raise
+    for group_id in sorted({key.group_id for key in positions}):
+        try:
+            session.perform(need_group_permission, group_id, AclOperation.READ)
+        except RafkaError as error:
+            raise RafkaError(f"{error}: to leave that group out, add --skip-group {group_id}") from error
+
+
+def _live_erasures(session: ClusterSession, topic: NewTopic) -> list[SavedErasures]:
+    """Return the erasures that the running cluster has of a topic's history, or note that they cannot be known."""
+    old = topic.old
+    try:
+        history = session.perform(look_up_histories, [old.name]).get(old.name)
+        live_ids = {history.topic_id, *history.earlier_ids} if history else set()
+        if topic.name != old.name and live_ids.intersection((old.topic_id, *topic.mark.earlier_ids)):
+            return [SavedErasures(old.topic_id, export_list(session, old.name).erasures)]
+        reason = "the cluster no longer has the topic, or hides it"
+    except RafkaError as error:
+        reason = str(error)
+    topic.notes.append(
+        f"erasures of {old.name} that the backup lacks are not applied, unless --erasures gives them: {reason}"
+    )
+    return []
+
+
+def _keep_later_protections(topic: NewTopic, image: Image, newest: Image) -> None:
+    for name, text in tightened_settings(image, newest, topic.old).items():
+        if name == LEGAL_HOLD:
+            topic.own[name] = text
+        if name in (LEGAL_HOLD, ENCRYPTION_KEY):
+            topic.notes.append(f"{topic.old.name} got {name}={text} after the restore point")
 
 
 def _new_topic(image: Image, old: str, name: str, point: PointId) -> NewTopic:
@@ -200,19 +294,25 @@ def _new_topic(image: Image, old: str, name: str, point: PointId) -> NewTopic:
     mark = RestoreMark(
         topic.topic_id, point.time_ms, 0, earlier_ids=tuple(earlier_ids(image, old)[:EARLIER_IDS_MAX])
     )
-    new_topic = NewTopic(name, topic, with_fate(overrides, SettingFate.FOLLOWS, SettingFate.TRANSLATED), mark)
+    new_topic = NewTopic(
+        name,
+        topic,
+        with_fate(overrides, SettingFate.FOLLOWS, SettingFate.TRANSLATED),
+        mark,
+        [old, *origins_of(image, old)],
+    )
     if left_behind := with_fate(overrides, SettingFate.STAYS):
         new_topic.notes.append(f"{name} does not get these settings of {old}: {', '.join(left_behind)}")
     return new_topic
 
 
-def _first_epoch(topic: NewTopic, cuts: list[Cut], point: PointId) -> int:
+def _first_epoch(topic: NewTopic, cuts: list[Cut], age_ms: int) -> int:
     """Return a leader epoch that the old topic has not reached, by the rule for a restored cluster."""
     epochs = [
         *(cut.last_epoch for cut in cuts),
         *(partition.leader_epoch for partition in topic.old.partitions),
     ]
-    age_s = max(int(time.time()) - point.time_ms // 1000, 0)
+    age_s = max(age_ms // 1000, 0)
     return min(max(epochs) + EPOCHS_MIN + age_s, FIRST_EPOCH_MAX)
 
 
@@ -227,29 +327,43 @@ def _marks(admin: Admin, names: Iterable[str]) -> dict[str, RestoreMark | None]:
     return marks
 
 
-def _resumed(admin: Admin, topics: Collection[NewTopic]) -> list[str]:
-    """Return the names of the topics that an interrupted run of this restore has created.
+def _without_finished(
+    session: ClusterSession, topics: list[NewTopic], marks: Mapping[str, RestoreMark | None]
+) -> list[NewTopic]:
+    """Leave out the topics that an interrupted run has opened. It opens them in order, after it has filled all."""
+    if not marks.get(topics[-1].name):
+        return topics
+    protections = session.perform(look_up_protections, marks)
 
-    Raises RafkaError if another topic has one of the new names.
-    """
-    by_name = {topic.name: topic for topic in topics}
-    marks = _marks(admin, by_name)
-    for name, mark in marks.items():
-        wanted = by_name[name].mark
-        if mark is None:
-            raise RafkaError(f"the topic {name} already exists: choose another name, or delete it")
-        is_same = (mark.topic_id, mark.point_ms, mark.erasures) == (
-            wanted.topic_id,
-            wanted.point_ms,
-            wanted.erasures,
+    def is_finished(topic: NewTopic) -> bool:
+        return (
+            topic.name in protections
+            and not marks[topic.name]
+            and topic.old.name in protections[topic.name].origins
         )
-        if not (is_same and mark.keeps_offsets and wanted.keeps_offsets):
-            raise RafkaError(
-                f"the topic {name} has an unfinished restore of {iso(mark.point_ms)}, which this command cannot "
-                f"continue: unless that restore is still running, run `rafka topic delete {name}` first"
-            )
-        by_name[name].mark = mark
-    return list(marks)
+
+    return list(dropwhile(is_finished, topics))
+
+
+def _continues(topic: NewTopic, marks: Mapping[str, RestoreMark | None]) -> bool:
+    """Whether an interrupted run of this restore has created a topic. Raises RafkaError if its name is taken."""
+    name, wanted = topic.name, topic.mark
+    if name not in marks:
+        return False
+    mark = marks[name]
+    if mark is None:
+        raise RafkaError(f"the topic {name} already exists: choose another name, or delete it")
+    is_same = mark.topic_id == wanted.topic_id and mark.keeps_offsets == wanted.keeps_offsets
+    if mark.keeps_offsets:
+        is_same = is_same and (mark.point_ms, mark.erasures) == (wanted.point_ms, wanted.erasures)
+    if not is_same:
+        raise RafkaError(
+            f"the topic {name} has an unfinished restore of {iso(mark.point_ms)}, which this command cannot "
+            f"continue: unless that restore is still running, run `rafka topic delete {name}` first"
+        )
+    if mark.keeps_offsets:
+        topic.mark = mark
+    return True
 
 
 def _study(logs: _BackedUpLogs, topics: Mapping[Uuid, NewTopic]) -> None:
@@ -264,11 +378,11 @@ def _study(logs: _BackedUpLogs, topics: Mapping[Uuid, NewTopic]) -> None:
     logs.reader.run(replay(logs.plan, study))
 
 
-def _fill(logs: _BackedUpLogs, topics: Mapping[Uuid, NewTopic], bootstrap: str) -> None:
+def _fill(logs: _BackedUpLogs, topics: Mapping[Uuid, NewTopic], session: ClusterSession) -> None:
     with ExitStack() as stack:
-        progress = stack.enter_context(ProgressLine("restored"))
+        progress = stack.enter_context(logs.progress_of("restored"))
         producers = {
-            codec: stack.enter_context(_producer(bootstrap, codec))
+            codec: stack.enter_context(_producer(session, codec))
             for codec in {topic.compression for topic in topics.values()}
         }
 
@@ -293,30 +407,37 @@ def _fill(logs: _BackedUpLogs, topics: Mapping[Uuid, NewTopic], bootstrap: str) 
 
 
 def _notice_other_writers(topics: Iterable[NewTopic], admin: Admin) -> None:
-    """Add a note to each topic that could not be closed, and has more records than the restore has written."""
-    for topic in (topic for topic in topics if not topic.is_closed):
+    """Add a note to each open topic that has more records than the restore has written. Refuse such a closed topic."""
+    for topic in topics:
         partitions = [TopicPartition(topic.name, partition.index) for partition in topic.old.partitions]
         ends = admin.list_offsets(dict.fromkeys(partitions, LATEST))
-        if (foreign := sum(end.offset for end in ends.values()) - topic.records) > 0:
+        foreign = sum(end.offset for end in ends.values()) - topic.records
+        if foreign and topic.is_closed:
+            raise RafkaError(f"another restore of {topic.name} has run at the same time")
+        if foreign > 0:
             topic.notes.append(
                 f"other producers have written {counted(foreign, 'record')} to {topic.name} meanwhile, so old "
                 "records may follow new ones: stop the producers, delete the topic, and restore it again"
             )
 
 
-def _fill_at_old_offsets(logs: _BackedUpLogs, topics: Mapping[Uuid, NewTopic], admin: Admin) -> None:
+def _fill_at_old_offsets(
+    logs: _BackedUpLogs, topics: Mapping[Uuid, NewTopic], session: ClusterSession
+) -> None:
     codecs = Compression()
     # Half of the limit leaves room for records that grow when they are compressed.
     sizes = {
-        key: min(_BATCH_BYTES, topic.await_number(admin, "max.message.bytes") // 2)
+        key: min(_BATCH_BYTES, topic.await_number(session, "max.message.bytes") // 2)
         for key, topic in topics.items()
     }
     writers = {}
     for cut in logs.cuts:
         topic = topics[cut.topic_id]
         rebatcher = Rebatcher(sizes[cut.topic_id], CODECS[topic.compression], codecs)
-        writers[cut.key] = PartitionUndelete(admin, TopicPartition(topic.name, cut.partition), rebatcher)
-    with ProgressLine("restored") as progress:
+        writers[cut.key] = PartitionUndelete(
+            session.admin, TopicPartition(topic.name, cut.partition), rebatcher
+        )
+    with logs.progress_of("restored") as progress:
 
         def write(key: LogKey, batches: list[Batch]) -> Script[None]:
             for batch in batches:
@@ -337,19 +458,15 @@ def _restore_groups(
     topics: Mapping[Uuid, NewTopic],
     admin: Admin,
     positions: Mapping[Uuid, GroupPositions],
-    skipped: Collection[str],
 ) -> None:
     for topic_id, topic in topics.items():
         cuts = {cut.partition: cut for cut in logs.cuts if cut.topic_id == topic_id}
-        topic.groups, notes = restore_positions(admin, topic.name, cuts, positions[topic_id], skipped)
+        topic.groups, notes = restore_positions(admin, topic.name, cuts, positions[topic_id])
         topic.notes += notes
 
 
-def _producer(bootstrap: str, compression: str) -> Producer:
-    return Producer(
-        bootstrap,
-        client_id=credentials.client_id(),
-        security=credentials.current(),
+def _producer(session: ClusterSession, compression: str) -> Producer:
+    return session.producer(
         compression_type=compression,
         max_request_size=_RECORD_BYTES_MAX,
         allow_auto_create_topics=False,

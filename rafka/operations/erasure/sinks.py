@@ -4,11 +4,6 @@ from collections.abc import Iterator
 from contextlib import suppress
 from functools import partial
 
-from rafka.cli.erasure.programs import group_of, has_passed
-from rafka.cli.erasure.search import TopicSearch
-from rafka.cli.erasure.topics import WaitLimit
-from rafka.cli.network.pool import ConnectionPool
-from rafka.cli.network.scripts import perform
 from rafka.client.network.discovery import fetch_metadata
 from rafka.client.network.topology import Topology
 from rafka.client.offsets import TopicPartition
@@ -19,20 +14,23 @@ from rafka.client.script import Steps
 from rafka.core.errors import RafkaError
 from rafka.core.metadata.features import RELEASE_0_3
 from rafka.formats.compatibility import selected_release
+from rafka.operations.erasure.programs import group_of, has_passed
+from rafka.operations.erasure.search import TopicSearch
+from rafka.operations.session import ClusterSession, WaitLimit
 
 READ_COMMITTED = 1
 SQL_SINKS = ("sqlite", "postgres", "mysql")
 
 
 def deleting_pipelines(
-    cluster: ConnectionPool, graph: LineageGraph, topic: LineageNode
+    cluster: ClusterSession, graph: LineageGraph, topic: LineageNode
 ) -> Iterator[LineageNode]:
     """Yield the pipelines that apply a topic's tombstones to a database."""
     for read in graph.outgoing(topic.id):
         reader, record = graph.nodes[read.target], None
         if any(graph.nodes[edge.target].kind == SYSTEM for edge in graph.outgoing(reader.id)):
             with suppress(RafkaError):  # an unreadable record proves nothing
-                record = perform(cluster, read_record, group_of(reader))
+                record = cluster.perform(read_record, group_of(reader))
         if record is not None and _applies_tombstones(record):
             yield reader
 
@@ -46,7 +44,7 @@ def _applies_tombstones(record: ProgramRecord) -> bool:
 
 
 def has_applied_tombstones(
-    cluster: ConnectionPool, pipeline: LineageNode, search: TopicSearch, limit: WaitLimit
+    cluster: ClusterSession, pipeline: LineageNode, search: TopicSearch, limit: WaitLimit
 ) -> bool:
     """Whether a pipeline has deleted the rows of all keys that a search has found. A running one is waited for.
 
@@ -58,7 +56,7 @@ def has_applied_tombstones(
     with suppress(RafkaError):  # the user may not see the pipeline's offsets
         if limit.wait_for(is_applied) if pipeline.state == "running" else is_applied():
             return all(
-                perform(cluster, _is_committed, partition, offset)
+                cluster.perform(_is_committed, partition, offset)
                 for (partition, _), offset in search.tombstones.items()
             )
     return False

@@ -5,7 +5,6 @@ from collections.abc import Collection, Iterator, Sequence
 from contextlib import contextmanager, suppress
 from itertools import groupby
 
-from rafka.cli.backup.store import BackupReader
 from rafka.core.backup.catalogue import Catalogue
 from rafka.core.backup.inventory import Inventory
 from rafka.core.backup.metadata import image_of
@@ -17,6 +16,7 @@ from rafka.core.metadata.image import Image
 from rafka.core.metadata.topics.histories import earlier_ids
 from rafka.core.types import Uuid
 from rafka.formats.timestamps import iso
+from rafka.operations.backup.reader import BackupReader
 
 
 def last_point_with(reader: BackupReader, catalogue: Catalogue, names: Collection[str]) -> PointId | None:

@@ -5,21 +5,16 @@ rows (`sql/views/history.py`), and deletes the old version's changelogs, reparti
 definition notes which erasures it includes, so that a later command knows whether the query is clean.
 """
 
-from collections.abc import Collection, Iterator, Mapping
-from contextlib import contextmanager, suppress
+from collections.abc import Callable, Collection, Iterator, Mapping
+from contextlib import suppress
 from functools import partial
+from typing import Protocol
 
-from rafka.cli.erasure.outcome import AGAIN, DONE, NOT_DONE, PENDING, PLANNED, UNCHECKED, CopyOutcome
-from rafka.cli.erasure.programs import has_passed
-from rafka.cli.erasure.search import stored_records
-from rafka.cli.erasure.topics import TopicEraser, WaitLimit
-from rafka.cli.network import credentials
-from rafka.cli.network.admin import admin_of
-from rafka.cli.network.pool import ConnectionPool
-from rafka.cli.network.scripts import perform
-from rafka.client.erasure import erase_before, last_match_ms, list_erasures
+from rafka.client.catalogs import team_topic
+from rafka.client.erasure import erase_before, last_match_ms
 from rafka.client.errors import BrokerError
 from rafka.client.offsets import TopicPartition
+from rafka.client.protections import create_derived_topic, need_topic_permissions
 from rafka.client.reports.lineage.graph import (
     GROUP,
     INSERT,
@@ -31,18 +26,36 @@ from rafka.client.reports.lineage.graph import (
     topic_node_id,
 )
 from rafka.client.reports.topic_scan import offset_ranges
-from rafka.client.views import APPLICATION_PREFIX, ViewDefinition, ViewErasure
-from rafka.core.config.security.erasures import erasure_in
+from rafka.client.views import (
+    APPLICATION_PREFIX,
+    VIEWS_TOPIC,
+    CatalogContents,
+    ViewDefinition,
+    ViewErasure,
+    read_catalogs,
+)
 from rafka.core.config.topic import LEGAL_HOLD
 from rafka.core.errors import RafkaError
-from rafka.sql.views.catalog import ViewCatalog
+from rafka.core.security.acl.model import AclOperation
+from rafka.net.compression import Compression
+from rafka.operations.erasure.outcome import AGAIN, DONE, NOT_DONE, PENDING, PLANNED, UNCHECKED, CopyOutcome
+from rafka.operations.erasure.programs import has_passed
+from rafka.operations.erasure.search import stored_records
+from rafka.operations.erasure.topics import TopicEraser, last_erasure_ms
+from rafka.operations.session import WaitLimit
 
 
-@contextmanager
-def opened_catalog(cluster: ConnectionPool) -> Iterator[ViewCatalog]:
-    """Yield the cluster's catalogue of continuous queries."""
-    with admin_of(cluster.bootstrap_servers) as admin:
-        yield ViewCatalog(admin, cluster.bootstrap_servers, security=credentials.current())
+class QueryCatalog(Protocol):
+    """What an erasure needs from a catalogue of continuous queries. `sql/views/catalog.py` has the real one."""
+
+    def contents(self) -> CatalogContents: ...
+    def settings(self, topic: str) -> dict[str, str | None]: ...
+    def incomplete_sources(self, view: ViewDefinition) -> list[str]: ...
+    def rebuild(self, name: str, erasure: ViewErasure | None = None) -> ViewDefinition: ...
+
+
+CatalogOpener = Callable[[str], QueryCatalog]
+"""Returns the catalogue of a team, or the shared one for ""."""
 
 
 class QueryEraser:
@@ -50,14 +63,19 @@ class QueryEraser:
 
     def __init__(
         self,
-        catalog: ViewCatalog,
+        open_catalog: CatalogOpener,
         graph: LineageGraph,
         node: LineageNode,
         eraser: TopicEraser,
         limit: WaitLimit,
     ) -> None:
-        self._catalog, self._graph, self._node = catalog, graph, node
+        self._graph, self._node = graph, node
         self._eraser, self._cluster, self._limit = eraser, eraser.cluster, limit
+        catalogs = self._cluster.perform(read_catalogs, Compression())
+        self._team = next(
+            (team for team, contents in catalogs.items() if node.name in contents.definitions), ""
+        )
+        self._catalog = open_catalog(self._team)
         self._view = self._current()
 
     @property
@@ -71,6 +89,8 @@ class QueryEraser:
         if sum(edge.role == INTERNAL for edge in self._graph.outgoing(self._node.id)) > 1:
             return self._outcome(NOT_DONE, f"its state has the person: {self._recreating()}")
         if not self._has_failed_records():
+            if erases_outputs and not self._eraser.is_dry_run:
+                self._delete_failed_records()
             return self._outcome(DONE, "it keeps no rows")
         if not erases_outputs:  # unlike a view, this query would not write the other people's failures again
             return self._outcome(
@@ -100,8 +120,13 @@ class QueryEraser:
         # The new version must not read a record that is being erased.
         if not all(self._eraser.await_leaders(topic, self._limit) for topic in sources_ms):
             return self._outcome(PENDING, f"a source's leader does not know of the erasure yet: {AGAIN}")
+        self._cluster.perform(
+            need_topic_permissions, [team_topic(VIEWS_TOPIC, self._team)], AclOperation.WRITE
+        )
         self._delete_failed_records()
-        self._catalog.rebuild(self._view.name, ViewErasure(max(map(self._last_erasure_ms, sources_ms))))
+        self._catalog.rebuild(
+            self._view.name, ViewErasure(max(last_erasure_ms(self._cluster, topic) for topic in sources_ms))
+        )
         return None
 
     def finish(self) -> CopyOutcome:
@@ -122,9 +147,9 @@ class QueryEraser:
         """Return whether the query is free of all erasures of some source topics, and change nothing."""
         view, repeat = self._view, "run `rafka erase` with the keys again"
         until_ms = view.erasure.until_ms if view.erasure else 0
-        if until_ms < max(map(self._last_erasure_ms, sources)):
+        if until_ms < max(last_erasure_ms(self._cluster, topic) for topic in sources):
             why = f"it has not been rebuilt since the last erasure: {repeat}"
-            if any(perform(self._cluster, last_match_ms, topic) > until_ms for topic in sources):
+            if any(self._cluster.perform(last_match_ms, topic) > until_ms for topic in sources):
                 return self._outcome(NOT_DONE, why)
             # An erasure of keys that no record had needs no rebuild.
             return CopyOutcome(self._node.title, UNCHECKED, why, is_certain=False)
@@ -177,7 +202,7 @@ class QueryEraser:
                     return self._outcome(
                         PENDING, f"{reader.title} has yet to read the removal of rows: {AGAIN}"
                     )
-            perform(self._cluster, erase_before, topic, boundary, list(tombstones))
+            self._cluster.perform(erase_before, topic, boundary, list(tombstones))
             self._eraser.accepted[topic] = None
         self._eraser.cleaned_ms[topic] = boundary.time_ms
         return self._outcome(DONE, "rebuilt")
@@ -206,26 +231,24 @@ class QueryEraser:
 
     def _has_failed_records(self) -> bool:
         topic = self._view.failed_topic
-        return topic in self._catalog.admin.list_topics() and any(
-            perform(self._cluster, offset_ranges, topic).values()
+        return topic in self._cluster.admin.list_topics() and any(
+            self._cluster.perform(offset_ranges, topic).values()
         )
 
     def _delete_failed_records(self) -> None:
         """Create the topic of failed records anew. They quote rows, and have no key by which to erase them."""
-        admin, topic = self._catalog.admin, self._view.failed_topic
+        admin, topic = self._cluster.admin, self._view.failed_topic
         if self._has_failed_records():
             admin.delete_topic(topic)
-            with suppress(BrokerError):  # the query's next failure may have created it already
-                admin.create_topic(topic, partitions=1)
-            self._eraser.erase(topic, [self._view.application.encode()])  # to have the journals replaced
-
-    def _last_erasure_ms(self, topic: str) -> int:
-        """Return the controller's time of a topic's last erasure. The user's clock may differ from that one."""
-        _, texts = perform(self._cluster, list_erasures, topic)
-        return max((erasure.time_ms for text in texts if (erasure := erasure_in(text))), default=0)
+        elif topic in admin.list_topics():
+            return
+        # An interrupted run may have deleted the topic.
+        with suppress(BrokerError):  # the query's next failure may have created it already
+            admin.perform(lambda _: create_derived_topic(topic, self._view.source_topics, 1, {}), topic)
+        self._eraser.erase(topic, [self._view.application.encode()])  # to have the journals replaced
 
     def _current(self) -> ViewDefinition:
-        if (view := self._catalog.definitions().get(self._node.name)) is None:
+        if (view := self._catalog.contents().definitions.get(self._node.name)) is None:
             raise RafkaError(f"{self._node.title} has been dropped")
         return view
 

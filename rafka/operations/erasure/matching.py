@@ -9,15 +9,15 @@ from contextlib import suppress
 from typing import TYPE_CHECKING, Final, NamedTuple
 from uuid import UUID
 
-from rafka.cli.erasure.documents import DocumentIndex, FlatDocument, SchemaRules, flattened
 from rafka.core.errors import RafkaError
 from rafka.core.record.reader import Headers
 from rafka.core.record.schema_id import schema_id_of
 from rafka.formats.strict_json import load_json
+from rafka.operations.erasure.documents import DocumentIndex, FlatDocument, SchemaRules, flattened
 from rafka.schemas.wire import SchemaData, schema_data
 
 if TYPE_CHECKING:
-    from rafka.cli.erasure.registry import KeyRegistry
+    from rafka.operations.erasure.registry import KeyRegistry
 
 _LONG_BYTES: Final = 8
 

@@ -2,7 +2,6 @@
 
 from collections.abc import Collection, Iterator, Sequence
 
-from rafka.cli.erasure.outcome import AGAIN, NOT_DONE, CopyOutcome
 from rafka.client.reports.lineage.graph import (
     GROUP,
     INSERT,
@@ -18,6 +17,8 @@ from rafka.client.reports.lineage.graph import (
 from rafka.client.reports.lineage.record import APPLICATION
 from rafka.client.views import APPLICATION_PREFIX
 from rafka.core.tenant.names import prefix_of, visible_name
+from rafka.operations.erasure.lineage import COPY
+from rafka.operations.erasure.outcome import AGAIN, NOT_DONE, CopyOutcome
 
 
 def is_tenants_view(node: LineageNode) -> bool:
@@ -42,7 +43,8 @@ def advice_for(graph: LineageGraph, node: LineageNode) -> str:
         return f"written by {writers}: delete the person there"
     if any(edge.role == INTERNAL for edge in edges):
         return f"it has the state of {writers}, and is deleted with that state"
-    return f"written by {writers}: erase the person's keys in this topic too"
+    verb = "copied from" if all(edge.role == COPY for edge in edges) else "written by"
+    return f"{verb} {writers}: erase the person's keys in this topic too"
 
 
 def copies_elsewhere(
@@ -75,7 +77,6 @@ def unknown_copies(graph: LineageGraph) -> Iterator[CopyOutcome]:
     for subject, reason in graph.gaps.items():
         advice = f"they could not be looked up ({reason}): remove the cause, and {AGAIN}"
         yield CopyOutcome(f"unknown {subject}", NOT_DONE, advice, is_certain=False)
-    # The brokers leave hidden topics and groups out without an error, so any missing permission is a sign of them.
     if NO_PERMISSION in graph.unchecked.values():
         advice = f"the user may not see all views, programs and topics: have an administrator {AGAIN}"
         yield CopyOutcome("hidden copies", NOT_DONE, advice, is_certain=False, is_known=False)

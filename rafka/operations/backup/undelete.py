@@ -4,7 +4,7 @@ Each step can be repeated. A batch is stored only if the log ends where the batc
 goes on at the ends of the logs.
 """
 
-from collections.abc import Collection, Mapping
+from collections.abc import Mapping
 from functools import partial
 from typing import Final
 
@@ -87,16 +87,16 @@ def _append(partition: TopicPartition, batch: bytearray, cluster: NetworkClient)
 
 
 def restore_positions(
-    admin: Admin, topic: str, cuts: Mapping[int, Cut], positions: GroupPositions, skipped: Collection[str]
+    admin: Admin, topic: str, cuts: Mapping[int, Cut], positions: GroupPositions
 ) -> tuple[list[str], list[str]]:
-    """Commit the groups' positions in a restored topic, except for the `skipped` groups. Raises RafkaError.
+    """Commit the groups' positions in a restored topic. Raises RafkaError.
 
     `cuts` are the topic's partitions by index. Return the groups, and notes on those that were ahead of the cuts.
     """
     by_group = grouped(
         ((key.group_id, key.is_share_group), (cuts[key.partition], position))
         for key, position in sorted(positions.items())
-        if key.group_id not in skipped and key.partition in cuts
+        if key.partition in cuts
     )
     notes, running = [], []
     for (group_id, is_share_group), group_positions in by_group.items():

@@ -5,14 +5,8 @@ these two can be judged without the keys. Any other copy cannot, and is never re
 """
 
 from collections.abc import Iterator
+from contextlib import suppress
 
-from rafka.cli.erasure.outcome import BACKUP_OBJECTS, DONE, PENDING, UNCHECKED, CopyOutcome, ErasureOutcome
-from rafka.cli.erasure.topics import TopicEraser, WaitLimit
-from rafka.cli.erasure.unreached import unknown_copies
-from rafka.cli.erasure.views import QueryEraser, opened_catalog
-from rafka.cli.lineage import known_lineage
-from rafka.cli.network.pool import ConnectionPool
-from rafka.cli.network.scripts import perform
 from rafka.client.erasure import BACKUP_LIST, ErasedCopy, erasure_status
 from rafka.client.reports.lineage.graph import (
     FORK,
@@ -20,20 +14,35 @@ from rafka.client.reports.lineage.graph import (
     INSERT,
     SHARE_GROUP,
     VIEW,
-    LineageGraph,
     LineageNode,
     topic_node_id,
 )
 from rafka.client.reports.lineage.record import PIPELINE, TRANSFORM
 from rafka.core.errors import RafkaError
+from rafka.core.metadata.mirrors.model import saved_name
+from rafka.operations.erasure.lineage import lineage_of_copies
+from rafka.operations.erasure.outcome import (
+    BACKUP_OBJECTS,
+    DONE,
+    PENDING,
+    UNCHECKED,
+    CopyOutcome,
+    ErasureOutcome,
+)
+from rafka.operations.erasure.topics import TopicEraser, last_erasure_ms
+from rafka.operations.erasure.unreached import unknown_copies
+from rafka.operations.erasure.views import CatalogOpener, QueryEraser
+from rafka.operations.session import ClusterSession, WaitLimit
 
 
-def topic_status(cluster: ConnectionPool, topic: str, stored: list[ErasedCopy]) -> ErasureOutcome:
+def topic_status(
+    cluster: ClusterSession, topic: str, stored: list[ErasedCopy], open_catalog: CatalogOpener
+) -> ErasureOutcome:
     """Return the state of all copies of a topic. `stored` are its own copies, of which it has none without erasures."""
     outcome = ErasureOutcome()
     outcome.add_stored(stored)
     if stored:
-        for copy in _DownstreamStatus(cluster, known_lineage(cluster.bootstrap_servers), topic).copies():
+        for copy in _DownstreamStatus(cluster, topic, open_catalog).copies():
             outcome.add(copy)
     if BACKUP_LIST in outcome.copies:
         why = "those from before an erasure have the records until they expire"
@@ -44,7 +53,9 @@ def topic_status(cluster: ConnectionPool, topic: str, stored: list[ErasedCopy]) 
 class _DownstreamStatus:
     """The state of everything that has got records from one erased topic."""
 
-    def __init__(self, cluster: ConnectionPool, graph: LineageGraph, topic: str) -> None:
+    def __init__(self, cluster: ClusterSession, topic: str, open_catalog: CatalogOpener) -> None:
+        graph = lineage_of_copies(cluster)
+        self._open_catalog = open_catalog
         self._cluster, self._graph = cluster, graph
         start = topic_node_id(topic)
         self._nodes = graph.downstream_in_order([start]) if start in graph.nodes else []
@@ -76,24 +87,29 @@ class _DownstreamStatus:
         if not sources <= self._clean_topics:
             return _unchecked(node)
         try:
-            with opened_catalog(self._cluster) as catalog:
-                eraser = TopicEraser(self._cluster, is_dry_run=True)
-                query = QueryEraser(catalog, self._graph, node, eraser, WaitLimit(0))
-                copy = _unchecked(node) if query.only_appends else query.status(sources)
+            eraser = TopicEraser(self._cluster, is_dry_run=True)
+            query = QueryEraser(self._open_catalog, self._graph, node, eraser, WaitLimit(self._cluster, 0))
+            copy = _unchecked(node) if query.only_appends else query.status(sources)
         except RafkaError as error:
             return CopyOutcome(node.title, UNCHECKED, str(error), is_certain=False)
         return self._once_stored(copy, node.name) if copy.state == DONE else copy
 
     def _is_fork_of_clean_topic(self, node: LineageNode) -> bool:
-        """Whether the brokers themselves apply the erasures to this topic."""
+        """Whether this is a fork, or a mirror's saved records, and has all erasures of its clean source."""
         sources = (
             self._graph.nodes[edge.source] for edge in self._graph.incoming(node.id) if edge.role == FORK
         )
-        return any(source.name in self._clean_topics for source in sources)
+        source = next((source.name for source in sources if source.name in self._clean_topics), None)
+        if source is None or node.name != saved_name(source):
+            return source is not None
+        # The lists hash a key with different salts, so only the times of their last erasures can be compared.
+        with suppress(RafkaError):
+            return last_erasure_ms(self._cluster, node.name) >= last_erasure_ms(self._cluster, source)
+        return False
 
     def _once_stored(self, copy: CopyOutcome, topic: str) -> CopyOutcome:
         """Return a copy that is done, or a pending one while the brokers are still rewriting its topic."""
-        _, stored = perform(self._cluster, erasure_status, topic)
+        _, stored = self._cluster.perform(erasure_status, topic)
         pending = [replica.name for replica in stored if replica.pending]
         return CopyOutcome(copy.name, PENDING, f"it waits for {', '.join(pending)}") if pending else copy
 

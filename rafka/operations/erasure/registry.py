@@ -2,11 +2,10 @@
 
 import json
 from contextlib import suppress
+from ssl import SSLContext
 
-from rafka.cli.erasure.documents import SchemaRules
-from rafka.cli.records.transcoding import PATIENCE_S
-from rafka.cli.web.options import registry_login
 from rafka.core.errors import RafkaError
+from rafka.operations.erasure.documents import SchemaRules
 from rafka.schemas import operations
 from rafka.schemas.errors import RegistryError
 from rafka.schemas.source import PROTOBUF, SchemaSource
@@ -18,9 +17,8 @@ from rafka.serdes.lookup import SchemaLookup
 class KeyRegistry:
     """A registry's view of record keys. Its errors are RafkaErrors, and never quote a key."""
 
-    def __init__(self, url: str, authority: str | None) -> None:
-        token, tls = registry_login(url, authority)
-        self._lookup = SchemaLookup(url, token, tls, PATIENCE_S, unknown_s=float("inf"))
+    def __init__(self, url: str, token: str, tls: SSLContext | None, patience_s: float) -> None:
+        self._lookup = SchemaLookup(url, token, tls, patience_s, unknown_s=float("inf"))
         self.failure = ""
         """Why the registry is unavailable. It is not asked again, since every record would wait for it."""
 

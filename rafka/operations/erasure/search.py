@@ -5,45 +5,41 @@ from collections.abc import Iterator
 from math import inf
 from typing import Final
 
-from rafka.cli.erasure.matching import KeyMatcher
-from rafka.cli.network.pool import ConnectionPool
-from rafka.cli.network.scripts import perform
+from rafka.client.admin_requests import describe_configs_request
 from rafka.client.network.topology import metadata_request
 from rafka.client.offsets import TopicPartition
-from rafka.client.reports.lineage.record import is_allowed
 from rafka.client.reports.topic_scan import offset_ranges, scan_topic
-from rafka.core.api.describe_configs_request import DescribeConfigsRequest, DescribeConfigsResource
+from rafka.client.script import call
 from rafka.core.api.describe_configs_response import DescribeConfigsResponse
 from rafka.core.api.metadata_response import MetadataResponse
 from rafka.core.metadata.image import TOPIC
 from rafka.core.record.reader import RecordRow
-from rafka.core.security.acl.model import AclOperation
+from rafka.core.security.acl.model import AclOperation, is_allowed
 from rafka.net.compression import Compression
+from rafka.operations.erasure.matching import KeyMatcher
+from rafka.operations.session import ClusterSession
 
 SAMPLE_KEYS_MAX: Final = 10_000
 
 
-def is_compacted(cluster: ConnectionPool, topic: str) -> bool:
+def is_compacted(cluster: ClusterSession, topic: str) -> bool:
     """Whether a topic is compacted, or may be so because the user cannot see its settings. Raises RafkaError."""
-    resource = DescribeConfigsResource(
-        resource_type=TOPIC, resource_name=topic, configuration_keys=["cleanup.policy"]
-    )
-    request = DescribeConfigsRequest(resources=[resource])
-    (result,) = cluster.persist(lambda: cluster.any.call(request, DescribeConfigsResponse)).results
+    request = describe_configs_request(TOPIC, [topic], ["cleanup.policy"])
+    (result,) = cluster.perform(lambda _: call(request, DescribeConfigsResponse)).results
     return all(config.value != "delete" for config in result.configs)
 
 
-def may_read(cluster: ConnectionPool, topic: str) -> bool:
+def may_read(cluster: ClusterSession, topic: str) -> bool:
     """Whether the user may read a topic. Trying it would put a denial into the audit log. Raises RafkaError."""
     request = metadata_request([topic])
     request.include_topic_authorized_operations = True
-    (metadata,) = cluster.persist(lambda: cluster.any.call(request, MetadataResponse)).topics
+    (metadata,) = cluster.perform(lambda _: call(request, MetadataResponse)).topics
     return is_allowed(AclOperation.READ, metadata.topic_authorized_operations)
 
 
-def stored_records(cluster: ConnectionPool, topic: str) -> Iterator[tuple[TopicPartition, RecordRow]]:
+def stored_records(cluster: ClusterSession, topic: str) -> Iterator[tuple[TopicPartition, RecordRow]]:
     """Yield all records of a topic, including those of open and aborted transactions. Raises RafkaError."""
-    return scan_topic(lambda script: perform(cluster, script), topic, Compression())
+    return scan_topic(cluster.perform, topic, Compression())
 
 
 class KeySample:
@@ -98,7 +94,7 @@ class TopicSearch:
         return keyless_share + (1 - keyless_share) * self.sample.foreign_share(origins)
 
 
-def search_topic(cluster: ConnectionPool, topic: str, matcher: KeyMatcher) -> TopicSearch:
+def search_topic(cluster: ClusterSession, topic: str, matcher: KeyMatcher) -> TopicSearch:
     """Read a topic from its start to its present end. Raises RafkaError."""
     search = TopicSearch()
     first_times_ms: dict[TopicPartition, int] = {}
@@ -125,7 +121,7 @@ def search_topic(cluster: ConnectionPool, topic: str, matcher: KeyMatcher) -> To
             else:
                 search.undeleted.add((partition, key))
     shortened = [
-        partition for partition, offsets in perform(cluster, offset_ranges, topic).items() if offsets.start
+        partition for partition, offsets in cluster.perform(offset_ranges, topic).items() if offsets.start
     ]
     search.complete_since_ms = max((first_times_ms.get(partition, inf) for partition in shortened), default=0)
     return search

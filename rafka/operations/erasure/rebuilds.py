@@ -1,12 +1,10 @@
 """Orders the rebuilds of the continuous queries that one erasure affects. `views.py` does each of them."""
 
-from contextlib import ExitStack
-
-from rafka.cli.erasure.outcome import DONE, NOT_DONE, CopyOutcome, ErasureOutcome
-from rafka.cli.erasure.topics import TopicEraser, WaitLimit
-from rafka.cli.erasure.views import QueryEraser, opened_catalog
 from rafka.client.reports.lineage.graph import LineageGraph, LineageNode
-from rafka.sql.views.catalog import ViewCatalog
+from rafka.operations.erasure.outcome import DONE, NOT_DONE, CopyOutcome, ErasureOutcome
+from rafka.operations.erasure.topics import TopicEraser
+from rafka.operations.erasure.views import CatalogOpener, QueryEraser
+from rafka.operations.session import WaitLimit
 
 
 class QueryRebuilds:
@@ -18,6 +16,7 @@ class QueryRebuilds:
         eraser: TopicEraser,
         outcome: ErasureOutcome,
         limit: WaitLimit,
+        open_catalog: CatalogOpener,
         *,
         allows_loss: bool,
         erases_outputs: bool,
@@ -30,8 +29,7 @@ class QueryRebuilds:
         """The state of each topic that may still have the person."""
         self.appending: set[str] = set()
         """The ids of the INSERT queries that only append, whose topics the caller has to erase by key."""
-        self._catalog: ViewCatalog | None = None
-        self._clients = ExitStack()
+        self._open_catalog = open_catalog
 
     def start(self, node: LineageNode) -> bool:
         """Have a query rebuilt once the views that it reads are clean. Return False if no source is erased."""
@@ -51,7 +49,7 @@ class QueryRebuilds:
             self._note(node, CopyOutcome(node.title, DONE, "its sources never had the keys"))
             return True
         self._unfinished[node.name] = NOT_DONE  # in case of an error
-        query = QueryEraser(self._open_catalog(), self._graph, node, self._eraser, self._limit)
+        query = QueryEraser(self._open_catalog, self._graph, node, self._eraser, self._limit)
         if query.only_appends:
             self._outcome.add(query.correct_appending(erases_outputs=self._erases_outputs))
             self.appending.add(node.id)
@@ -70,9 +68,6 @@ class QueryRebuilds:
         for topic in list(self._started):
             self._finish(topic)
 
-    def close(self) -> None:
-        self._clients.close()
-
     def _finish(self, topic: str) -> None:
         if topic in self._started:
             node, query = self._started.pop(topic)
@@ -85,8 +80,3 @@ class QueryRebuilds:
             self._unfinished[node.name] = outcome.state
         else:
             self._unfinished.pop(node.name, None)
-
-    def _open_catalog(self) -> ViewCatalog:
-        if self._catalog is None:
-            self._catalog = self._clients.enter_context(opened_catalog(self._eraser.cluster))
-        return self._catalog

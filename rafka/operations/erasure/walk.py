@@ -6,14 +6,35 @@ A key in a program's output may be somebody else's, so such a topic is only sear
 The command keeps no state: a second run finds out from the cluster what is left to do.
 """
 
-import time
 from collections.abc import Collection, Iterator
-from contextlib import closing, nullcontext, suppress
+from contextlib import nullcontext, suppress
 from math import inf
 from typing import Final, NamedTuple
 
-from rafka.cli.erasure.matching import KeyMatcher
-from rafka.cli.erasure.outcome import (
+from rafka.client.erasure import BACKUP_LIST, keys_found
+from rafka.client.protections import look_up_protections
+from rafka.client.reports.lineage.graph import (
+    FORK,
+    GROUP,
+    INSERT,
+    INTERNAL,
+    NO_PERMISSION,
+    SHARE_GROUP,
+    SYSTEM,
+    TOPIC,
+    VIEW,
+    WRITES,
+    LineageNode,
+    reachable,
+    topic_node_id,
+)
+from rafka.client.reports.lineage.record import APPLICATION, PIPELINE, TRANSFORM
+from rafka.core.errors import RafkaError
+from rafka.core.tenant.names import visible_name
+from rafka.formats.units import counted
+from rafka.operations.erasure.lineage import COPY, lineage_of_copies
+from rafka.operations.erasure.matching import KeyMatcher
+from rafka.operations.erasure.outcome import (
     AGAIN,
     BACKUP_OBJECTS,
     NOT_DONE,
@@ -23,36 +44,14 @@ from rafka.cli.erasure.outcome import (
     ErasureOutcome,
     KeyOccurrence,
 )
-from rafka.cli.erasure.programs import has_passed, log_keys
-from rafka.cli.erasure.rebuilds import QueryRebuilds
-from rafka.cli.erasure.search import TopicSearch, is_compacted, may_read, search_topic
-from rafka.cli.erasure.sinks import deleting_pipelines, has_applied_tombstones
-from rafka.cli.erasure.topics import TopicEraser, WaitLimit, await_copies
-from rafka.cli.erasure.unreached import advice_for, copies_elsewhere, is_tenants_view
-from rafka.cli.network.pool import ConnectionPool
-from rafka.cli.network.scripts import perform
-from rafka.client.erasure import BACKUP_LIST, keys_found
-from rafka.client.reports.lineage.graph import (
-    FORK,
-    GROUP,
-    INSERT,
-    INTERNAL,
-    SHARE_GROUP,
-    SYSTEM,
-    TOPIC,
-    VIEW,
-    WRITES,
-    LineageEdge,
-    LineageGraph,
-    LineageNode,
-    reachable,
-    topic_node_id,
-)
-from rafka.client.reports.lineage.record import APPLICATION, PIPELINE, TRANSFORM
-from rafka.core.errors import RafkaError
-from rafka.core.metadata.mirrors.model import SAVED_SUFFIX
-from rafka.core.tenant.names import visible_name
-from rafka.formats.units import counted
+from rafka.operations.erasure.programs import has_passed, log_keys
+from rafka.operations.erasure.rebuilds import QueryRebuilds
+from rafka.operations.erasure.search import TopicSearch, is_compacted, may_read, search_topic
+from rafka.operations.erasure.sinks import deleting_pipelines, has_applied_tombstones
+from rafka.operations.erasure.topics import TopicEraser, await_copies
+from rafka.operations.erasure.unreached import advice_for, copies_elsewhere, is_tenants_view
+from rafka.operations.erasure.views import CatalogOpener
+from rafka.operations.session import ClusterSession, WaitLimit
 
 REPEAT_MS: Final = 86_400_000
 """Within this time, a run that finds no new record of its keys continues the earlier erasure of these keys."""
@@ -78,6 +77,8 @@ class ErasureChoices(NamedTuple):
     confirmed: Collection[str]
     only_warns_of_other_copies: bool
     """Whether only the named topics, their forks and their views decide if the erasure is done."""
+    wait_ms: int
+    """How long to wait for pending copies in total."""
 
 
 class LineageErasure:
@@ -85,12 +86,13 @@ class LineageErasure:
 
     def __init__(
         self,
-        cluster: ConnectionPool,
-        graph: LineageGraph,
+        cluster: ClusterSession,
         matcher: KeyMatcher,
         choices: ErasureChoices,
-        limit: WaitLimit,
+        open_catalog: CatalogOpener,
     ) -> None:
+        graph = lineage_of_copies(cluster)
+        limit = WaitLimit(cluster, choices.wait_ms)
         self._cluster, self._graph = cluster, graph
         self._matcher, self._choices, self._limit = matcher, choices, limit
         self._eraser = TopicEraser(cluster, choices.is_dry_run)
@@ -106,6 +108,7 @@ class LineageErasure:
             self._eraser,
             self._outcome,
             limit,
+            open_catalog,
             allows_loss=choices.allows_loss,
             erases_outputs=choices.erases_outputs,
         )
@@ -119,11 +122,15 @@ class LineageErasure:
     def find_topics(self) -> list[str]:
         """Return the readable topics that have the keys, or may have them. Raises RafkaError."""
         topics = []
-        for topic in sorted(self._cluster.topics):
-            if not visible_name(topic).startswith("_") and may_read(self._cluster, topic):
-                search = search_topic(self._cluster, topic, self._matcher)
-                if search.record_count or search.similar_count or search.unreadable:
-                    topics.append(topic)
+        for topic in sorted(self._cluster.perform(look_up_protections, None)):
+            if visible_name(topic).startswith("_"):
+                continue
+            if not may_read(self._cluster, topic):
+                self._graph.unchecked["records"] = NO_PERMISSION
+                continue
+            search = search_topic(self._cluster, topic, self._matcher)
+            if search.record_count or search.similar_count or search.unreadable:
+                topics.append(topic)
         return topics
 
     def run(self, topics: list[str]) -> ErasureOutcome:
@@ -131,19 +138,15 @@ class LineageErasure:
         self._topics = topics
         # The lineage lacks all topics if its look-up has failed.
         starts = [self._graph.add(LineageNode(topic_node_id(topic), TOPIC, topic)) for topic in topics]
-        for node_id in self._graph.nodes:
-            # The records that a mirror has saved before a truncation are a partial copy, as a fork is.
-            self._graph.connect(LineageEdge(node_id, node_id + SAVED_SUFFIX, FORK))
         self._certain = set(reachable(starts, self._certain_targets))
         nodes = self._graph.downstream_in_order(starts)
-        with closing(self._rebuilds):
-            for node in nodes:
-                is_only_topic = node.kind == TOPIC and topics == [node.name]
-                with nullcontext() if is_only_topic else self._outcome.noting_failure(node.title):
-                    self._visit(node)
-                if node.kind == TOPIC and self._outcome.is_not_done(node.title):
-                    self._rebuilds.note_unclean(node.name)
-            self._rebuilds.finish_all()
+        for node in nodes:
+            is_only_topic = node.kind == TOPIC and topics == [node.name]
+            with nullcontext() if is_only_topic else self._outcome.noting_failure(node.title):
+                self._visit(node)
+            if node.kind == TOPIC and self._outcome.is_not_done(node.title):
+                self._rebuilds.note_unclean(node.name)
+        self._rebuilds.finish_all()
         for node in nodes:
             if node.kind in (PIPELINE, TRANSFORM) and self._may_have_read_person(node):
                 with self._outcome.noting_failure(f"the log of {node.title}"):
@@ -194,7 +197,9 @@ class LineageErasure:
 
     def _derived_targets(self, node_id: str) -> list[str]:
         """Return the forks and views of a topic, or the topics of a view."""
-        targets = (self._graph.nodes[edge.target] for edge in self._graph.outgoing(node_id))
+        targets = (
+            self._graph.nodes[edge.target] for edge in self._graph.outgoing(node_id) if edge.role != COPY
+        )
         return [target.id for target in targets if target.kind in (TOPIC, VIEW)]
 
     def _seems_clean(self, system: LineageNode) -> bool:
@@ -220,7 +225,7 @@ class LineageErasure:
         for edge in self._graph.incoming(node.id) if self._choices.follows else ():
             writer = self._graph.nodes[edge.source]
             is_copier = writer.kind in (PIPELINE, TRANSFORM, SHARE_GROUP)
-            if edge.role == FORK:
+            if edge.role in (FORK, COPY):
                 origins.append(writer.name)
             elif (is_copier and edge.role != INTERNAL) or (
                 writer.id in self._rebuilds.appending and edge.role == WRITES
@@ -287,7 +292,7 @@ class LineageErasure:
         has_all_keys = len(search.records) == len(keys)
         if not has_all_keys and (search.complete_since_ms or is_compacted(self._cluster, node.name)):
             return
-        limit = WaitLimit(0) if self._choices.is_dry_run else self._limit
+        limit = WaitLimit(self._cluster, 0) if self._choices.is_dry_run else self._limit
         for pipeline in pipelines:
             if has_applied_tombstones(self._cluster, pipeline, search, limit):
                 self._deleted_by_sink.add((node.name, pipeline.id))
@@ -330,7 +335,7 @@ class LineageErasure:
             is_complete = not search.complete_since_ms and not is_compacted(self._cluster, topic)
             return 0 if is_complete and not search.unreadable else inf
         # The person may have returned after the erasure, in records that have been deleted since.
-        earliest_ms = max(time.time() * 1000 - REPEAT_MS, search.complete_since_ms)
+        earliest_ms = max(self._cluster.wall_ms() - REPEAT_MS, search.complete_since_ms)
         return max(times_ms) if len(times_ms) == len(given) and min(times_ms) > earliest_ms else inf
 
     def _search(self, node: LineageNode) -> TopicSearch | None:
@@ -393,7 +398,7 @@ class LineageErasure:
     def _note_occurrences(self, topic: str) -> None:
         search, accepted = self._searches[topic], self._eraser.accepted.get(topic)
         # The brokers also see records that have been trimmed, but are still in their files.
-        verdicts = perform(self._cluster, keys_found, accepted) if accepted else {}
+        verdicts = self._cluster.perform(keys_found, accepted) if accepted else {}
         for position, key in enumerate(self._matcher.keys):
             records = search.records[position] if search else None
             is_found = verdicts.get(key.data) if records is None else bool(records or verdicts.get(key.data))

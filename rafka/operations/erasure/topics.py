@@ -1,13 +1,9 @@
 """Erases keys from single topics, and waits for the brokers to rewrite each copy."""
 
-import time
-from collections.abc import Callable, Collection
-from typing import Final
+from collections.abc import Collection
 
 import attrs
 
-from rafka.cli.network.pool import ConnectionPool
-from rafka.cli.network.scripts import perform
 from rafka.client.erasure import (
     AcceptedErasure,
     ErasedCopy,
@@ -15,31 +11,14 @@ from rafka.client.erasure import (
     erasure_status,
     is_known_to_leaders,
     last_erasures,
+    list_erasures,
 )
-from rafka.core.config.security.erasures import Erasure
-
-POLL_S_MAX: Final = 1.0
-
-
-class WaitLimit:
-    """The time for which one command waits in total, as `--wait` gives it."""
-
-    def __init__(self, wait_ms: int) -> None:
-        self._left_s = wait_ms / 1000
-
-    def wait_for(self, condition: Callable[[], bool]) -> bool:
-        """Test a condition at least once, until it holds or the time is used up. Return whether it holds."""
-        deadline = time.monotonic() + self._left_s
-        pause_s = 0.05
-        while not (is_met := condition()) and time.monotonic() < deadline:
-            time.sleep(max(0, min(pause_s, deadline - time.monotonic())))
-            pause_s = min(1.5 * pause_s, POLL_S_MAX)
-        self._left_s = deadline - time.monotonic()
-        return is_met
+from rafka.core.config.security.erasures import Erasure, erasure_in
+from rafka.operations.session import ClusterSession, WaitLimit
 
 
 def await_copies(
-    cluster: ConnectionPool, topic: str, count: int, limit: WaitLimit
+    cluster: ClusterSession, topic: str, count: int, limit: WaitLimit
 ) -> tuple[int, list[ErasedCopy]]:
     """Wait until no copy is pending for the topic's first `count` erasures, or the time is up. 0 means all.
 
@@ -49,18 +28,24 @@ def await_copies(
 
     def is_done() -> bool:
         nonlocal count, copies
-        count, copies = perform(cluster, erasure_status, topic, count)
+        count, copies = cluster.perform(erasure_status, topic, count)
         return not any(copy.pending for copy in copies)
 
     limit.wait_for(is_done)
     return count, copies
 
 
+def last_erasure_ms(cluster: ClusterSession, topic: str) -> int:
+    """Return the controller's time of a topic's last erasure, or 0. The user's clock may differ from that one."""
+    _, texts = cluster.perform(list_erasures, topic)
+    return max((erasure.time_ms for text in texts if (erasure := erasure_in(text))), default=0)
+
+
 @attrs.define
 class TopicEraser:
     """Requests the erasures of one command, and remembers the topics whose copies it has to wait for."""
 
-    cluster: ConnectionPool
+    cluster: ClusterSession
     is_dry_run: bool
     accepted: dict[str, AcceptedErasure | None] = attrs.Factory(dict)
     """The last erasure of each topic, or None if an earlier command has requested it."""
@@ -74,7 +59,7 @@ class TopicEraser:
     def erase(self, topic: str, keys: Collection[bytes]) -> None:
         """Have the present records of some keys erased. Raises RafkaError."""
         if keys and not self.is_dry_run:
-            self.accepted[topic] = perform(self.cluster, erase_keys, topic, list(keys))
+            self.accepted[topic] = self.cluster.perform(erase_keys, topic, list(keys))
 
     def watch(self, topic: str) -> None:
         """Include the earlier erasures of a topic in the report."""
@@ -83,9 +68,9 @@ class TopicEraser:
 
     def last_erasures(self, topic: str, keys: Collection[bytes]) -> dict[bytes, Erasure]:
         """Return the latest erasure of each key that the topic's list has. Raises RafkaError."""
-        return perform(self.cluster, last_erasures, topic, keys)
+        return self.cluster.perform(last_erasures, topic, keys)
 
     def await_leaders(self, topic: str, limit: WaitLimit) -> bool:
         """Wait until no consumer can get an erased record of a topic. Return False if the time is up."""
         count = accepted.count if (accepted := self.accepted.get(topic)) else 0
-        return limit.wait_for(lambda: perform(self.cluster, is_known_to_leaders, topic, count))
+        return limit.wait_for(lambda: self.cluster.perform(is_known_to_leaders, topic, count))

@@ -1,0 +1,188 @@
+"""Finds the protections that were tightened between a restore point and the backup's newest point.
+
+A restore brings back old metadata, and with it every permission that was withdrawn later. Each function compares the
+restore point's image, `old`, with the newest one, `new`. Nothing here ever grants access that `old` did not.
+"""
+
+from collections.abc import Iterator, Sequence
+from math import inf
+from typing import Final, NamedTuple
+
+from rafka.core.backup.catalogue import Catalogue
+from rafka.core.backup.metadata import image_of
+from rafka.core.backup.points import read_state
+from rafka.core.config.security.encryption import ENCRYPTION_KEY, KEY_IDS
+from rafka.core.config.setting import entries
+from rafka.core.config.topic import LEGAL_HOLD, PRESERVE, READ_ONLY
+from rafka.core.message import Message
+from rafka.core.metadata.capabilities import PRESERVATION, is_available
+from rafka.core.metadata.image import TOPIC, Image, TopicImage
+from rafka.core.metadata.opaque_records import USER
+from rafka.core.metadata.topics.histories import earlier_ids
+from rafka.core.script import Script
+from rafka.core.security.acl.model import Acl, AclPermission
+from rafka.core.security.acl.wire import acl_of
+from rafka.core.stored.access_control_entry_record import AccessControlEntryRecord
+from rafka.core.stored.config_record import ConfigRecord
+from rafka.core.stored.delegation_token_record import DelegationTokenRecord
+from rafka.core.stored.remove_access_control_entry_record import RemoveAccessControlEntryRecord
+from rafka.core.stored.remove_delegation_token_record import RemoveDelegationTokenRecord
+from rafka.core.stored.remove_user_scram_credential_record import RemoveUserScramCredentialRecord
+from rafka.core.stored.user_scram_credential_record import UserScramCredentialRecord
+from rafka.core.tenant.image import LAST_ID, TENANT, principals_in, principals_text
+
+EXPIRY: Final = "expires.at.ms"
+_HOLDS: Final = ("false", "true", PRESERVE)
+"""The values of a legal hold, weakest first."""
+
+
+class LaterProtection(NamedTuple):
+    """One change that tightened a protection after the restore point."""
+
+    text: str
+    records: Sequence[Message]
+    """The metadata records that make the change in the restored cluster. Empty if it cannot be made there."""
+    prevents_loss: bool = False
+    """Whether it keeps data from being deleted. A restore always makes such a change."""
+
+
+def newest_image(catalogue: Catalogue) -> Script[Image]:
+    """Return the metadata of a backup's newest restore point. Raises BackupError."""
+    newest = max(catalogue.points, key=lambda point: point.time_ms)
+    return image_of((yield from read_state(newest)).metadata)
+
+
+def later_protections(old: Image, new: Image) -> list[LaterProtection]:
+    """Return the changes in an order on which all nodes agree."""
+    changes = [*_of_topics(old, new), *_of_users(old, new), *_of_acls(old, new), *_of_tenants(old, new)]
+    return sorted(changes, key=lambda change: change.text)
+
+
+def tightened_settings(old: Image, new: Image, topic: TopicImage) -> dict[str, str]:
+    """Return the protective settings that a topic, or its undeleted successor, has got since."""
+    successor = new.topic(topic.name)
+    if successor is None or topic.topic_id not in (successor.topic_id, *earlier_ids(new, topic.name)):
+        return {}
+    before, after = old.own_config(topic.name), new.own_config(topic.name)
+    settings = {}
+    if _HOLDS.index(after.get(LEGAL_HOLD, "false")) > _HOLDS.index(before.get(LEGAL_HOLD, "false")):
+        settings[LEGAL_HOLD] = after[LEGAL_HOLD]
+    if after.get(ENCRYPTION_KEY) and after[ENCRYPTION_KEY] != before.get(ENCRYPTION_KEY):
+        settings[ENCRYPTION_KEY] = after[ENCRYPTION_KEY]
+    if after.get(READ_ONLY) == "true" != before.get(READ_ONLY):
+        settings[READ_ONLY] = "true"
+    return settings
+
+
+def _of_topics(old: Image, new: Image) -> Iterator[LaterProtection]:
+    for topic in old.topics.values():
+        for name, text in tightened_settings(old, new, topic).items():
+            change = f"the topic {topic.name} got {name}={text}"
+            records = [_setting(TOPIC, topic.name, name, text)]
+            if name == ENCRYPTION_KEY:
+                current_id = entries(new.own_config(topic.name)[KEY_IDS])[0]
+                ids = dict.fromkeys([current_id, *entries(old.own_config(topic.name).get(KEY_IDS, ""))])
+                records.append(_setting(TOPIC, topic.name, KEY_IDS, ",".join(ids)))
+            elif text == PRESERVE and not is_available(PRESERVATION, old):
+                change += ", which needs `rafka upgrade finalize`"
+                records = []
+            yield LaterProtection(change, records, prevents_loss=name == LEGAL_HOLD)
+
+
+def _of_users(old: Image, new: Image) -> Iterator[LaterProtection]:
+    for key, record in old.carried.items():
+        later = new.carried.get(key)
+        if isinstance(record, UserScramCredentialRecord) and later is None:
+            removal = RemoveUserScramCredentialRecord(name=record.name, mechanism=record.mechanism)
+            yield LaterProtection(f"a credential of the user {record.name} was deleted", [removal])
+        elif isinstance(later, UserScramCredentialRecord) and later != record:
+            yield LaterProtection(f"the password of the user {later.name} was changed", [later])
+        elif isinstance(record, DelegationTokenRecord) and later is None:
+            text = f"the delegation token {record.token_id} has ended"
+            yield LaterProtection(text, [RemoveDelegationTokenRecord(token_id=record.token_id)])
+        elif (
+            isinstance(record, DelegationTokenRecord)
+            and isinstance(later, DelegationTokenRecord)
+            and later.expiration_timestamp < record.expiration_timestamp
+        ):
+            yield LaterProtection(
+                f"the lifetime of the delegation token {record.token_id} was shortened", [later]
+            )
+    for key, record in new.carried.items():
+        if (
+            isinstance(record, ConfigRecord)
+            and record.resource_type == USER
+            and record != old.carried.get(key)
+        ):
+            yield LaterProtection(f"{record.resource_name} was revoked", [record])
+
+
+def _of_acls(old: Image, new: Image) -> Iterator[LaterProtection]:
+    before, after = _acl_records(old), _acl_records(new)
+    for acl, record in before.items():
+        if acl not in after and record.permission_type == AclPermission.ALLOW:
+            yield LaterProtection(
+                f"this ACL was removed: {acl}", [RemoveAccessControlEntryRecord(id=record.id)]
+            )
+    for acl, record in after.items():
+        if acl not in before and record.permission_type == AclPermission.DENY:
+            yield LaterProtection(f"this ACL was added: {acl}", [record])
+
+
+def _acl_records(image: Image) -> dict[Acl, AccessControlEntryRecord]:
+    records = (record for record in image.carried.values() if isinstance(record, AccessControlEntryRecord))
+    return {acl_of(record): record for record in records}
+
+
+def _of_tenants(old: Image, new: Image) -> Iterator[LaterProtection]:
+    for tenant, before in old.tenant_configs.items():
+        if not tenant:
+            continue
+        after = new.tenant_configs.get(tenant, {})
+        if after.get("id") != before["id"]:
+            after = {}
+        elif EXPIRY in before and float(after.get(EXPIRY, "inf")) > int(before[EXPIRY]):
+            expiry = _setting(TENANT, tenant, EXPIRY, after.get(EXPIRY))
+            yield LaterProtection(
+                f"the lifetime of the tenant {tenant} was extended", [expiry], prevents_loss=True
+            )
+        if (key := after.get(ENCRYPTION_KEY)) and key != before.get(ENCRYPTION_KEY):
+            yield LaterProtection(
+                f"the tenant {tenant} got {ENCRYPTION_KEY}={key}",
+                [_setting(TENANT, tenant, ENCRYPTION_KEY, key)],
+            )
+        for role in ("users", "admins"):
+            members = set(principals_in(before.get(role, "")))
+            if removed := sorted(members.difference(principals_in(after.get(role, "")))):
+                records = [
+                    _setting(
+                        TENANT, tenant, role, principals_text(sorted(members.difference(removed))) or None
+                    )
+                ]
+                # A former user must not become a user of the whole cluster.
+                records += [_setting(TENANT, "", user, tenant) for user in removed if role == "users"]
+                yield LaterProtection(f"the tenant {tenant} lost these {role}: {', '.join(removed)}", records)
+
+
+def expired_tenants(image: Image, wall_ms: float) -> list[str]:
+    """Return the tenants whose lifetime has ended by a time."""
+    tenants = image.tenant_configs.items()
+    return sorted(name for name, settings in tenants if name and float(settings.get(EXPIRY, "inf")) < wall_ms)
+
+
+def suspend_tenant_expiry(image: Image) -> list[str]:
+    """Remove the lifetime of every tenant that has one, and return those tenants."""
+    tenants = expired_tenants(image, inf)
+    for tenant in tenants:
+        image.apply(_setting(TENANT, tenant, EXPIRY, None))
+    return tenants
+
+
+def skip_tenant_ids(image: Image, new: Image) -> None:
+    """Keep a restored cluster from giving a later tenant's id, which is in the names of its topics, to another."""
+    if new.tenants.last_id > image.tenants.last_id > 0:
+        image.apply(_setting(TENANT, "", LAST_ID, str(new.tenants.last_id)))
+
+
+def _setting(resource_type: int, resource: str, name: str, text: str | None) -> ConfigRecord:
+    return ConfigRecord(resource_type=resource_type, resource_name=resource, name=name, value=text)

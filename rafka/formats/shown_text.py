@@ -1,0 +1,40 @@
+"""The rules for text that may come from a record, on its way to a terminal, a spreadsheet or a shared log."""
+
+import re
+from typing import Final
+
+CONTROL: Final = re.compile("[\x00-\x1f\x7f-\x9f\u2028\u2029]")
+FORMULA: Final = re.compile(r"\s*+[-=+@\uff1d\uff0b\uff0d\uff20]|[\t\r]")
+"""The beginning of a cell that a spreadsheet takes for a formula."""
+INNER_FORMULA: Final = re.compile(r"([;\t\r\n][ \"]*+)(?=[-=+@])")
+"""Where a spreadsheet that expects another separator would begin a cell with a formula."""
+ERROR_CHARS_MAX: Final = 1200
+_QUOTED: Final = re.compile(r"""(?<!\w)(b?)(['"]).*?(?:(?<!\\)\2(?!\w)|$)""")
+"""Matches a quoted string or bytes literal in an error message, even if its closing quote is missing."""
+_REJECTION: Final = re.compile(r"(record .*?is rejected: ).*?(; to set it aside, set dead_letters)?$")
+_EXCEPTION_NAME: Final = re.compile(r"\b[A-Z][A-Za-z]*(?:Error|Exception): ")
+
+
+def printable(text: str) -> str:
+    """Write control characters as escapes, so that a name can neither break a row nor command the terminal."""
+    return CONTROL.sub(lambda match: repr(match[0])[1:-1], text)
+
+
+def printable_lines(text: str) -> str:
+    """Like `printable`, but keep the line breaks and the indentation of a message."""
+    return "\n".join(map(printable, text.expandtabs().split("\n")))
+
+
+def without_record_contents(error: str) -> str:
+    """Return an error for people who may not read the records that it is about.
+
+    It keeps its first line, without quoted text. The reason for a rejection can have a record's values in any form,
+    so only the name of its exception remains.
+    """
+
+    def without_reason(rejection: re.Match[str]) -> str:
+        exception = _EXCEPTION_NAME.search(rejection[0])
+        return f"{rejection[1]}{exception[0] if exception else ''}…{rejection[2] or ''}"
+
+    line = _REJECTION.sub(without_reason, error.partition("\n")[0][:ERROR_CHARS_MAX])
+    return _QUOTED.sub(r"\1\2…\2", line)

@@ -1,0 +1,65 @@
+"""Gathers the lineage that an erasure follows, which also has the copies that no program writes."""
+
+from collections.abc import Mapping
+from typing import Final
+
+from rafka.client.protections import TopicProtections, look_up_protections
+from rafka.client.reports.coverage import hidden_parts
+from rafka.client.reports.lineage.graph import (
+    FORK,
+    NO_PERMISSION,
+    LineageEdge,
+    LineageGraph,
+    reachable,
+    topic_node_id,
+)
+from rafka.client.reports.lineage.report import describe_lineage
+from rafka.client.reports.lineage.survey import LineageDetail
+from rafka.client.views import APPLICATION_PREFIX
+from rafka.core.errors import RafkaError
+from rafka.core.metadata.mirrors.model import saved_name
+from rafka.core.tenant.names import visible_name
+from rafka.net.compression import Compression
+from rafka.operations.session import ClusterSession
+
+COPY: Final = "copy"
+"""The role of an edge from a topic to a restored copy, or to the output of a program that is gone."""
+
+
+def lineage_of_copies(cluster: ClusterSession) -> LineageGraph:
+    """Return the lineage. Whatever is hidden, or could not be looked up, is noted in the graph's `unchecked`."""
+    graph = LineageGraph()
+    try:
+        graph = cluster.perform(describe_lineage, Compression(), cluster.wall_ms(), LineageDetail.EDGES)
+        _connect_copies(graph, cluster.perform(look_up_protections, None))
+        for subject in cluster.perform(hidden_parts, graph):
+            graph.unchecked[f"hidden {subject}"] = NO_PERMISSION
+    except RafkaError as error:
+        graph.unchecked["programs and groups"] = str(error)
+    return graph
+
+
+def _connect_copies(graph: LineageGraph, protections: Mapping[str, TopicProtections]) -> None:
+    for name in protections:
+        # The records that a mirror has saved before a truncation are a partial copy, as a fork is.
+        graph.connect(LineageEdge(topic_node_id(name), topic_node_id(saved_name(name)), FORK))
+    # A topic has more origins than each of its origins, so this order connects a copy before the copy's own readers.
+    for name in sorted(protections, key=lambda topic: len(protections[topic].origins)):
+        if _is_state(name):
+            continue
+        for origin in protections[name].origins:
+            if topic_node_id(origin) not in _upstream_of(graph, name):
+                graph.connect(LineageEdge(topic_node_id(origin), topic_node_id(name), COPY))
+
+
+def _upstream_of(graph: LineageGraph, topic: str) -> list[str]:
+    return reachable(
+        [topic_node_id(topic)], lambda node_id: (edge.source for edge in graph.incoming(node_id))
+    )
+
+
+def _is_state(topic: str) -> bool:
+    """Whether a topic has an application's state, for which the entry of the application or its group stands."""
+    return visible_name(topic).startswith(APPLICATION_PREFIX) or topic.endswith(
+        ("-changelog", "-repartition")
+    )

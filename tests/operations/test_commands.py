@@ -1,0 +1,133 @@
+"""The protections as the commands and the console show them, with real brokers."""
+
+import json
+
+import pytest
+
+from rafka import testing
+from rafka.client import Admin
+from rafka.client.offsets import TopicPartition
+from rafka.client.protections import create_derived_topic
+from tests.cli.command import in_process
+from tests.clients.support import PATIENCE, until
+from tests.objects.test_backup import rafka
+from tests.web.console.support import console_of
+
+
+def derive(broker, name, origin):
+    with Admin(broker.bootstrap) as admin:
+        admin.perform(lambda _: create_derived_topic(name, [origin], 1, {}), name)
+
+
+def test_health_names_a_copy_that_lacks_the_key_of_its_origin():
+    with testing.broker(topics={"people": 1}, settings={"encryption.keys": "first=" + "a" * 64}) as broker:
+        derive(broker, "copy", "people")
+        rafka("health", "--strict", "-b", broker.bootstrap)
+        with Admin(broker.bootstrap) as admin:
+            admin.alter_configs("people", {"encryption.key": "first"})
+        assert "warning: copy is not encrypted" in rafka("health", "-b", broker.bootstrap)
+        rafka("health", "--strict", "-b", broker.bootstrap, code=1)
+
+
+def test_a_copy_has_the_masks_of_its_origin():
+    with testing.broker(topics={"people": 1, "other": 1}) as broker:
+        derive(broker, "copy", "people")
+        with console_of(broker, masks=("people:email",)) as console:
+            for topic, is_shown in (("copy", False), ("other", True)):
+                broker.produce(topic, '{"email": "ada@example.com", "city": "Oslo"}')
+                text = console.go(f"/topics/{topic}").text
+                assert "Oslo" in text
+                assert ("ada@example.com" in text) == is_shown
+            result = console.client.get("/sql", params={"query": "FROM copy"}, headers={"x-fragment": "1"})
+            assert "has masked fields" in result.text
+
+
+def test_deleting_the_nodes_user_gets_a_warning_or_a_refusal(monkeypatch):
+    with testing.broker() as broker:
+        rafka("user", "create", "rafka-node", "--generate", "-b", broker.bootstrap)
+        words = ("user", "delete", "rafka-node", "-b", broker.bootstrap)
+        with monkeypatch.context() as patch:
+            patch.setenv("RAFKA_REFUSE_UNSAFE", "1")
+            assert in_process(*words).returncode == 1
+        assert "warning: rafka-node is the nodes' own user" in in_process(*words).stderr
+
+
+def restore_point(broker):
+    return json.loads(rafka("backup", "status", "--wait", PATIENCE, "--json", "-b", broker.bootstrap))[
+        "last_point"
+    ]
+
+
+@pytest.fixture
+def store(tmp_path):
+    (tmp_path / "store").mkdir()
+    return tmp_path / "store"
+
+
+@pytest.fixture
+def backed_up(store):
+    with testing.broker(topics={"contracts": 1}, settings={"remote.storage.url": str(store)}) as broker:
+        rafka("backup", "enable", "--every", "100ms", "-b", broker.bootstrap)
+        broker.produce("contracts", "first")
+        yield broker
+
+
+@pytest.mark.parametrize("options", [(), ("--apply-withdrawals",)])
+def test_a_restore_keeps_later_holds_and_names_later_withdrawals(backed_up, store, tmp_path, options):
+    rafka("user", "create", "leaver", "--generate", "-b", backed_up.bootstrap)
+    point = restore_point(backed_up)
+    rafka("user", "delete", "leaver", "-b", backed_up.bootstrap)
+    with Admin(backed_up.bootstrap) as admin:
+        admin.alter_configs("contracts", {"legal.hold": "preserve"})
+    restore_point(backed_up)
+    result = in_process("restore", "--store", store, "--at", point, "--data-dir", tmp_path / "data", *options)
+    assert "user leaver was deleted" in result.stdout + result.stderr
+    assert not (tmp_path / "data").stat().st_mode & 0o007
+    with testing.broker(data_dir=str(tmp_path / "data")) as restored:
+        rafka("topic", "delete", "contracts", "-b", restored.bootstrap, code=1)
+        assert ("leaver" in rafka("user", "list", "-b", restored.bootstrap)) == (not options)
+
+
+def test_a_mirror_follows_a_restored_source(backed_up, store, tmp_path):
+    def values(topic):
+        return in_process(
+            "consume", topic, "--from-beginning", "--to-end", "-b", target.bootstrap
+        ).stdout.split()
+
+    def mirror(*words):
+        return in_process("mirror", *words, "-b", target.bootstrap)
+
+    rafka("restore", "--store", store, "--at", restore_point(backed_up), "--data-dir", tmp_path / "data")
+    backed_up.produce("contracts", "lost")
+    with testing.broker() as target, testing.broker(data_dir=str(tmp_path / "data")) as restored:
+        assert mirror("create", "m", "--from", backed_up.bootstrap).returncode == 0
+        until(lambda: values("contracts") == ["first", "lost"], "the copy")
+        backed_up.kill()
+        restored.produce("contracts", "new")
+        assert mirror("alter", "m", "--from", restored.bootstrap).returncode == 0
+        until(lambda: "now the cluster" in mirror("describe", "m", "--json").stdout, "the new id")
+        refused = mirror("resume", "m", "--truncate")
+        assert refused.returncode == 1, refused.stdout + refused.stderr
+        assert mirror("alter", "m", *refused.stderr.split()[-2:]).returncode == 0
+        resumed = mirror("resume", "m", "--truncate")
+        assert resumed.returncode == 0, resumed.stderr
+        until(lambda: values("contracts") == ["first", "new"], "the new record")
+        assert values("contracts.unmirrored") == ["lost"]
+
+
+def test_receipts_go_on_after_a_repair_drops_a_batch(tmp_path):
+    data = tmp_path / "data"
+    with testing.broker(data_dir=data) as broker:
+        broker.create_topic("t", 1, receipts="on")
+        for value in ("trimmed", "first", "second", "third"):
+            broker.produce("t", value)
+        rafka("receipt", "t", 0, 3, "-b", broker.bootstrap)
+        with Admin(broker.bootstrap) as admin:
+            admin.delete_records({TopicPartition("t", 0): 1})  # this saves the tree, as otherwise 30 s would
+    (segment,) = (data / "t-0").glob("*.log")
+    segment.write_bytes(segment.read_bytes().replace(b"second", b"SECOND"))
+    rafka("log", "repair", data / "t-0", "--drop-damaged", "--keep-in", tmp_path / "kept")
+    with testing.broker(data_dir=data) as broker:
+        broker.produce("t", "fourth")
+        for offset in (1, 4):
+            rafka("receipt", "t", 0, offset, "-b", broker.bootstrap)

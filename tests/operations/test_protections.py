@@ -1,0 +1,123 @@
+"""Keys, holds and erasures follow the data into its copies, in simulated clusters."""
+
+import pytest
+
+from rafka.client.errors import NotAuthorized
+from rafka.client.mirrors.procedure import status_of
+from rafka.client.mirrors.status import alter_mirror
+from rafka.client.protections import look_up_protections
+from rafka.core.config.security.authorization import STRICT_HOLDS
+from rafka.core.errors import RafkaError
+from rafka.core.metadata.mirrors.model import MirrorAction
+from rafka.core.metadata.topics.names import AUDIT_TOPIC
+from rafka.core.security.acl.model import AclOperation, ResourceType
+from rafka.operations.promotion import erasure_findings
+from rafka.sql.views.changes import create_query
+from tests.operations.cases import Erase, erase, fill, new_site, restore, view_of
+from tests.operations.simulated import SimulatedSession, back_up
+from tests.operations.test_steps import denied, mirrored, state_of
+
+pytestmark = pytest.mark.simulator
+
+
+def test_the_topics_of_a_view_of_a_view_inherit_the_key():
+    site = new_site(encryption_keys="first=" + "a" * 64)
+    fill(site, "people", **{"encryption.key": "first"})
+    with SimulatedSession(site) as session:
+        assert not create_query(session.catalog(), view_of("people", "near"))
+        assert not create_query(session.catalog(), view_of("near", "far"))
+        protections = session.perform(look_up_protections, None)
+    assert {name for name, topic in protections.items() if not topic.is_encrypted} == {"_rafka_views"}
+    assert protections["far-failed"].origins == ["near", "people"]
+
+
+def test_an_erasure_says_that_a_copy_may_be_hidden_from_its_user():
+    case = Erase(site := new_site(), "people")
+    with (
+        denied(site, ResourceType.TOPIC, case.copy, AclOperation.DESCRIBE),
+        SimulatedSession(site) as session,
+    ):
+        assert [copy.name for copy in case.run(session)] == ["hidden copies"]
+
+
+def test_an_erasure_reaches_a_restored_copy():
+    fill(site := new_site(), "people")
+    with SimulatedSession(site) as session:
+        restore(session, back_up(site), {"people": "copy"})
+        erase(session, "people")
+    assert site.values("copy") == [b"Bob"]
+
+
+def test_a_person_who_is_erased_after_an_undelete_stays_erased_in_a_restore_of_the_first_topic():
+    fill(site := new_site(), "people")
+    catalogue = back_up(site)
+    site.admin("delete_topic", "people")
+    with SimulatedSession(site) as session:
+        restore(session, catalogue, {"people": "people"}, keeps_offsets=True)
+        erase(session, "people")
+        site.admin("delete_topic", "people")
+        restore(session, back_up(site), {"people": "again"}, catalogue.points[-1])
+    assert site.values("again") == [b"Bob"]
+
+
+def test_the_erasures_that_a_paused_mirror_lacks_are_found():
+    east, west = mirrored()
+    west.script(alter_mirror, "m", MirrorAction.PAUSE)
+    with SimulatedSession(east) as session:
+        erase(session, "people")
+    with SimulatedSession(west) as session:
+        (finding,) = session.drive(erasure_findings(session.drive(status_of("m"), east), ()), east)
+    assert "lacks 1 erasure" in finding.detail
+
+
+def test_a_team_has_its_own_catalogue_and_an_erasure_finds_its_views():
+    fill(site := new_site(), "people")
+    with SimulatedSession(site) as session:
+        create_query(session.catalog("sales"), view_of("people", "totals"))
+        erase(session, "people")
+        assert not session.catalog().definitions()
+        assert list(session.catalog("sales").contents().replacements) == ["totals"]
+
+
+def test_a_view_of_a_forbidden_topic_gets_a_warning_or_a_refusal(monkeypatch):
+    fill(site := new_site(), "people")
+    with denied(site, ResourceType.TOPIC, "people", AclOperation.READ), SimulatedSession(site) as session:
+        (warning,) = create_query(session.catalog(), view_of("people", "first"))
+        assert "you lack Read on people" in warning
+        monkeypatch.setenv("RAFKA_REFUSE_UNSAFE", "1")
+        before = state_of(site)
+        with pytest.raises(RafkaError, match="you lack Read"):
+            create_query(session.catalog(), view_of("people", "second"))
+        assert state_of(site) == before
+
+
+def test_a_fork_with_a_hold_needs_the_permission_for_a_hold():
+    fill(site := new_site(), "people", **{"remote.storage.enable": "true"})
+    with (
+        denied(site, ResourceType.TOPIC, "*", AclOperation.ALTER_CONFIGS),
+        pytest.raises(NotAuthorized, match="AlterConfigs"),
+    ):
+        site.admin("create_topic", "fork", configs={"fork.of": "people", "legal.hold": "true"})
+
+
+def test_holds_can_be_reserved_for_the_administrators_of_the_cluster():
+    fill(site := new_site(**{STRICT_HOLDS: "true"}), "people", **{"legal.hold": "true"})
+    with denied(site, ResourceType.CLUSTER, "kafka-cluster", AclOperation.ALTER_CONFIGS):
+        site.admin("alter_configs", "people", {"retention.ms": "-1"})
+        with pytest.raises(NotAuthorized):
+            site.admin("alter_configs", "people", {"legal.hold": None})
+        with pytest.raises(NotAuthorized):
+            site.admin("create_topic", "other", configs={"legal.hold": "preserve"})
+
+
+def test_the_audit_log_names_new_views_and_the_sources_of_mirrors():
+    site = new_site(audit_log_enable="true")
+    fill(site, "people")
+    with SimulatedSession(site) as session:
+        create_query(session.catalog(), view_of("people", "totals"))
+    site.script(alter_mirror, "m", MirrorAction.CREATE, {"bootstrap.servers": site.servers[0]})
+    site.world.pass_time(2000)
+    entries = b"".join(site.values(AUDIT_TOPIC)).decode().replace("\\", "")
+    assert '{"keys":["totals"]}' in entries
+    assert '"action":"create"' in entries
+    assert f'"value":"{site.servers[0]}"' in entries
