@@ -53,6 +53,7 @@ MIGRATING = ROOT / "docs/operate/migrating.md"
 """tests/jvm/test_migration_page.py follows it with Apache Kafka."""
 LONG_PAGES = [
     ROOT / "docs/recovery/backup.md",
+    ROOT / "docs/recovery/directory-copies.md",
     ROOT / "docs/operate/balancing.md",
     ROOT / "docs/recovery/disaster-recovery.md",
     ROOT / "docs/internals/replication-bugs.md",
@@ -227,7 +228,9 @@ def uses_a_broker(page):
     starts_one = any(block.kind == "bash background" or "rafka cluster up" in block.code for block in found)
     return not starts_one and any(
         DOCUMENTED in block.code
-        or re.search(r"rafka (apply|topic|produce|consume|group|bench|connect run)", block.code)
+        or re.search(
+            r"rafka (apply|topic|produce|consume|group|bench|connect run|health --strict)", block.code
+        )
         for block in found
         if block.kind in ("bash", "python")
     )
