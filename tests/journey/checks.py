@@ -4,11 +4,18 @@ import re
 from contextlib import suppress
 from functools import partial
 
+from rafka.client.security.settings import ClientSecurity
+from rafka.core.config.properties import read_properties
+from rafka.schemas.client import RegistryClient
+from rafka.web.clients import ClusterAccess
 from tests.connect.services import wait_until
 from tests.erasure.files import files_with
 from tests.journey.shop import COPIES, VIEWS
+from tests.web.console.support import console_of
 
 ERASED_NAME = "Erika Eraseme"
+SECRET_NAME = "Covert Couriers"
+"""A value in an encrypted and masked topic. docs/security/copies.md lists the places where it may be readable."""
 
 
 def copied_table(table, shop):
@@ -97,12 +104,51 @@ def erased_from(pattern, shop):
     return topics_with_erased_name(shop.site, pattern), []
 
 
+def secret_in_files(shop):
+    """Search the brokers' files, the object stores with the backup, and all logs. The worker's state may have it."""
+    assert (
+        SECRET_NAME in shop.site.admin("consume", "report_deliveries", "--from-beginning", "--to-end").stdout
+    )
+    return [path for path in files_with(shop.folder, SECRET_NAME.encode()) if ".sqlite" not in path], []
+
+
+def secret_for_outsider(shop):
+    topics = shop.site.as_outsider("topic", "list", "--names").split()
+    assert "rafka-connect-status" in topics
+    commands = [("consume", topic, "--from-beginning", "--to-end") for topic in topics]
+    commands += [("lineage", "--json"), ("health", "--programs")]
+    return [words for words in commands if SECRET_NAME in shop.site.as_outsider(*words)], []
+
+
+def secret_in_pages(shop):
+    """The console has the administrator's permissions, so only the mask of the source hides the value."""
+    site = shop.site
+    paths = [
+        "/",
+        "/lineage",
+        "/connectors",
+        "/views",
+        *(f"/topics/{topic}" for topic in site.offset_counts()),
+    ]
+    login = read_properties(site.admin_config.read_text())
+    access = ClusterAccess(login.pop("bootstrap.servers"), ClientSecurity(login))
+    registry = RegistryClient(shop.registry_url())
+    with console_of(access, access=access, masks=("shop.couriers:courier",), registry=registry) as console:
+        pages = {path: console.go(path) for path in paths}
+    assert {page.status for page in pages.values()} == {200}
+    assert "grams" in pages["/topics/report_deliveries"].text
+    return [path for path, page in pages.items() if SECRET_NAME in page.html], []
+
+
 CHECKS = {
     **{table: partial(copied_table, table) for table in COPIES},
     **{view: partial(report, view) for view in VIEWS},
     "exactly_once": exactly_once,
     "tiering": tiering,
     "lineage": lineage,
+    "secret_in_files": secret_in_files,
+    "secret_for_outsider": secret_for_outsider,
+    "secret_in_pages": secret_in_pages,
     "erased_from_source": partial(erased_from, "shop.*"),
     "erased_from_views": partial(erased_from, "*report_orders*"),
     "erased_from_files": lambda shop: (files_with_erased_name(shop), []),

@@ -80,6 +80,10 @@ class Site:
         self.store.mkdir()
         self.admin_config = folder / "secure" / "admin.properties"
         self.shop_config = folder / "shop.properties"
+        self.outsider_config = folder / "outsider.properties"
+        self._key_file = folder / "keys"
+        self._key_file.touch(0o600)
+        self._key_file.write_text(f"shop={os.urandom(32).hex()}\n")
         self.address = f"127.0.0.1:{steady_port()}"
         self.registry_address = f"127.0.0.1:{steady_port()}"
         self.broker = None
@@ -88,7 +92,7 @@ class Site:
     def start(self):
         self._starts += 1
         ready = self.folder / f"ready-{self._starts}"
-        settings = BROKER_SETTINGS | {"remote.storage.url": self.store}
+        settings = BROKER_SETTINGS | {"remote.storage.url": self.store, "encryption.key.file": self._key_file}
         self.broker = Program(
             self.folder / f"broker-{self._starts}.log",
             *("run", "--data-dir", self.data_dir, "--listen", self.address, "--ready-file", ready),
@@ -132,3 +136,25 @@ class Site:
         resources = [kind + prefix for prefix in prefixes for kind in ("", "group:", "transactional-id:")]
         self.admin("acl", "add", "--for", "shop", "all", "shop.", "report_", *resources, "--prefix")
         self.admin("acl", "add", "--for", "shop", "all", "_schemas", "_rafka_views", "rafka-connect-status")
+
+    def add_outsider(self):
+        """Create a user who may see everything, and read every topic but the shop's tables and views."""
+        self.admin("user", "create", "outsider", "--output", self.outsider_config)
+        self.admin("acl", "add", "--for", "outsider", "read,describe,describe-configs", "*", "group:*")
+        self.admin(
+            "acl",
+            "add",
+            "--for",
+            "outsider",
+            "--deny",
+            "read",
+            "shop.",
+            "report_",
+            "_rafka_view-",
+            "--prefix",
+        )
+
+    def as_outsider(self, *words):
+        """Return all that a command prints for that user."""
+        result = in_process(*words, "--command-config", self.outsider_config)
+        return result.stdout + result.stderr

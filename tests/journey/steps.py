@@ -5,6 +5,7 @@ import shutil
 
 from tests.journey.checks import (
     ERASED_NAME,
+    SECRET_NAME,
     files_with_erased_name,
     tables_with_erased_name,
     topics_with_erased_name,
@@ -19,7 +20,7 @@ def opening(shop):
     shop.write(f"""
         INSERT INTO customers VALUES (1, 'Ada', 'Oslo'), (2, 'Zoë', 'Bern'), (3, '{ERASED_NAME}', 'Oslo');
         INSERT INTO orders VALUES (1, 1, 2, 9.50), (2, 2, 1, 20.00), (3, 3, 5, 100.00), (4, 1, 1, 0.10);
-        INSERT INTO couriers VALUES (1, 'Post'), (2, 'Bike');
+        INSERT INTO couriers VALUES (1, 'Post'), (2, '{SECRET_NAME}');
         INSERT INTO parcels VALUES (1, 1, 500), (2, 2, 80);
     """)
     shop.write("CREATE DATABASE warehouse")
@@ -28,9 +29,10 @@ def opening(shop):
     east = shop.east
     east.start()
     east.add_shop_user()
+    east.add_outsider()
     east.admin("backup", "enable", "--every", "2s")
     east.admin("topic", "create", "shop.customers", "shop.orders", "--config", "cleanup.policy=compact")
-    east.admin("topic", "create", "shop.couriers")
+    east.admin("topic", "create", "shop.couriers", "--config", "encryption.key=shop")
     tiered = ("--config", "remote.storage.enable=true", "--config", "local.retention.ms=500")
     east.admin("topic", "create", "shop.parcels", *tiered)
 
@@ -154,6 +156,7 @@ def failover(shop):
     east, west = shop.east, shop.west
     west.start()
     west.add_shop_user()
+    west.add_outsider()
     west.admin("mirror", "create", "east", "--from-config", east.admin_config)
     shop.write("UPDATE orders SET items = 7 WHERE id = 9; INSERT INTO parcels VALUES (5, 2, 40)")
     shop.settle()
