@@ -150,7 +150,7 @@ class PostgresSource(SourceConnector):
             self._report_lost_log(
                 f"something else has read from the slot {name}, or a restore or a failover of the Kafka cluster has"
                 " set the pipeline's position back",
-                f"drop the slot; {ANEW}",
+                f"unless this is a drill, in which production still uses it, drop the slot; {ANEW}",
             )
         if failover and not slot.allows_failover:
             self._stream.allow_failover(name)
