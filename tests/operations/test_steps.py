@@ -6,8 +6,16 @@ from itertools import count
 import pytest
 
 from rafka.core.errors import ErrorCode, RafkaError
-from rafka.core.security.acl.model import OPERATIONS, Acl, AclOperation, AclPermission, ResourceType
+from rafka.core.security.acl.model import (
+    OPERATIONS,
+    Acl,
+    AclOperation,
+    AclPermission,
+    PatternType,
+    ResourceType,
+)
 from rafka.operations.promotion import PromotionChoices, promote_mirror
+from rafka.sql.views.changes import drop_query
 from tests.mirrors.pair import sites
 from tests.operations.cases import CASES, SETTINGS, DropView, Erase, EraseBelowView, fill, new_site
 from tests.operations.simulated import Killed, SimulatedSession
@@ -95,6 +103,12 @@ def permissions_of(kind):
 def test_without_a_permission_an_operation_succeeds_or_changes_nothing(kind, stride):
     wrong = []
     for permission in permissions_of(kind)[::stride]:
+        if (
+            kind is DropView
+            and permission[1].endswith("-changelog")
+            and permission[2] is AclOperation.DESCRIBE
+        ):
+            continue  # A hidden state topic stays. The next test covers the warning, which needs a denied prefix.
         case = kind(site := new_site(), "people")
         without_rights_through_the_cluster(site)
         before = state_of(site)
@@ -112,6 +126,25 @@ def test_without_a_permission_an_operation_succeeds_or_changes_nothing(kind, str
         if not case.is_done():
             wrong.append(f"{permission}: not done")
     assert not wrong, "\n".join(wrong)
+
+
+def test_a_drop_warns_of_state_that_is_hidden_from_its_user():
+    DropView(site := new_site(), "people")
+    site.admin(
+        "create_acls",
+        [
+            Acl(
+                "User:worker",
+                AclOperation.ALL,
+                ResourceType.TOPIC,
+                "_rafka_view-",
+                pattern_type=PatternType.PREFIXED,
+            )
+        ],
+    )
+    with SimulatedSession(site) as session:
+        (warning,) = drop_query(session.catalog(), "people-view")
+    assert "any state of people-view remains" in warning
 
 
 def test_a_legal_hold_refuses_a_drop_before_it_begins():

@@ -117,7 +117,8 @@ def execute(
             # EXISTS.
             existing = existing or contents.unfinished.get(name)
             if existing and existing.is_view == (verb == "drop"):
-                drop_query(catalog, name)
+                for warning in drop_query(catalog, name):
+                    _warn(warning)
                 _report(name, "dropped", as_json=form == "json")
             elif existing or not statement.is_lenient:
                 raise RafkaError(f"there is no {_label(name, is_view=verb == 'drop')}: SHOW VIEWS lists them")

@@ -12,7 +12,7 @@ import attrs
 
 from rafka.client.capabilities import UNFINISHED_VIEWS
 from rafka.client.catalogs import STATE_TOPICS
-from rafka.client.errors import BrokerError, NotThere
+from rafka.client.errors import BrokerError, NotAuthorized, NotThere
 from rafka.client.offsets import LATEST
 from rafka.client.positions import look_up_histories
 from rafka.client.protections import (
@@ -58,7 +58,9 @@ def create_query(catalog: ViewCatalog, view: ViewDefinition, *, is_compacted: bo
     # Without a declared key, the readers of an INSERT's topic may rely on every change, and others may write to it.
     settings = COMPACTED if view.is_view or is_compacted else _retention_of_sources(catalog, view)
     catalog.session.perform(need_topic_permissions, [catalog.topic], AclOperation.WRITE)
-    catalog.session.perform(need_topic_permissions, [view.name] if view.is_view else [])
+    catalog.session.perform(
+        need_topic_permissions, [*view.source_topics, *([view.name] if view.is_view else [])]
+    )
     for topic, partitions, own in ((view.name, view.partitions, settings), (view.failed_topic, 1, {})):
         if topic not in existing:
             _check_creation(catalog, topic, partitions, own)
@@ -102,15 +104,15 @@ def replace_view(catalog: ViewCatalog, contents: CatalogContents, version: ViewD
     return warnings
 
 
-def drop_query(catalog: ViewCatalog, name: str) -> None:
-    """Stop a query, and delete its state and its failures. A view's topic goes too.
+def drop_query(catalog: ViewCatalog, name: str) -> list[str]:
+    """Stop a query, delete its state and its failures, and return warnings. A view's topic goes too.
 
     This also removes what an interrupted statement has left of the query.
     """
     session, contents = catalog.session, catalog.contents()
     view = contents.definitions.get(name) or contents.unfinished.get(name)
     if view is None:
-        return
+        return []
     topics = _own_topics(view) if name in contents.definitions else _leftovers(catalog, view)
     new_versions = [
         *(replacement.version for replacement in contents.replacements.values()),
@@ -139,6 +141,12 @@ def drop_query(catalog: ViewCatalog, name: str) -> None:
     if len(applications) > 1:
         finished.insert(0, CatalogRecord(name + NEXT_SUFFIX, None))
     catalog.write(*finished)
+    try:
+        # A listing omits hidden topics. The state's topics have random names, so their ACLs go by the prefix.
+        session.perform(need_topic_permissions, [f"{view.application}-"])
+    except NotAuthorized:
+        return [f"you may not see the topics {view.application}-*, so any state of {name} remains in them"]
+    return []
 
 
 def _check_drop(
