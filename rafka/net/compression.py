@@ -210,10 +210,8 @@ class SmallZstdFrames:
         if len(data) < ZSTD_HEADER_BYTES_MAX + 3:
             return None
         magic, flags = _zstd_start(data)
-        if (
-            magic != _ZSTD_MAGIC_NUMBER or not data[_ZSTD_HEADER_BYTES[flags]] & 1
-        ):  # the first block is not the last
-            return None
+        if magic != _ZSTD_MAGIC_NUMBER or not data[_ZSTD_HEADER_BYTES[flags]] & 1:
+            return None  # not zstd, or the first block is not the last
         frame = self._context.decompressobj()
         try:
             piece = frame.decompress(data)

@@ -65,10 +65,11 @@ def destroy(log: LogState, *, keeps_copies: bool = False) -> Script[None]:
     kept.
     """
     files_being_written = [
-        segment.file
-        for segment in log.segments
-        if log.end_of(segment) > log.written_offset or _is_buffer_being_written(log, segment)
+        segment.file for segment in log.segments if log.end_of(segment) > log.written_offset
     ]
+    buffer = log.head.buffer
+    if buffer is not None and buffer.token and buffer.segment.file not in files_being_written:
+        files_being_written.append(buffer.segment.file)
     _retire(log)
     log.out.effects += map(Unlink, files_being_written)
     try:
@@ -77,10 +78,6 @@ def destroy(log: LogState, *, keeps_copies: bool = False) -> Script[None]:
         yield from discard(log.directory, log.identity[0])
     except StorageError as error:
         log.out.note("warning", "log not removed", log=log.directory, reason=str(error))
-
-
-def _is_buffer_being_written(log: LogState, segment: Segment) -> bool:
-    return log.head.buffer is not None and log.head.buffer.segment is segment and bool(log.head.buffer.token)
 
 
 def _has_unsaved_state(log: LogState, active: Segment) -> bool:

@@ -7,9 +7,10 @@ PIECE_BYTES or AGE_NS, and when all buffers together near BUDGET_BYTES.
 The rest of the core may treat buffered batches as written, because all effects of a turn pass through `in_order`:
 
     a Read                  gets the buffered part of its range added to its result
-    any other operation     waits until the batches that it depends on are in the file
+    any other operation     on the file waits until the batches that it depends on are written
 
-Only a response does not pass here. `Log.sendable` replaces the buffered part of its slices with bytes.
+Only a response does not pass here. `Log.sendable` replaces the buffered part of its slices with bytes. A listing
+shows the size of the file alone, so a log discards its buffer before its directory is recovered again or deleted.
 
 If a buffer cannot be written, it stays readable, and the operations that waited for it fail. A checkpoint then syncs
 the segment soon, which tries again and takes the log offline if the error persists.

@@ -5,13 +5,18 @@ from random import Random
 
 import pytest
 
+from rafka.core.api.delete_records_request import (
+    DeleteRecordsPartition,
+    DeleteRecordsRequest,
+    DeleteRecordsTopic,
+)
 from rafka.core.api.delete_topics_request import DeleteTopicsRequest
 from rafka.core.api.incremental_alter_configs_request import (
     AlterableConfig,
     AlterConfigsResource,
     IncrementalAlterConfigsRequest,
 )
-from rafka.core.effects import Sync, Write
+from rafka.core.effects import Sync, Unlink, Write
 from rafka.core.node.free_space import WRITE_BEHIND_BYTES
 from tests.core.node.datapath.test_plain import producing_to
 from tests.core.node.datapath.test_produce import batch, only, producing
@@ -284,3 +289,33 @@ def test_the_first_write_after_a_change_to_fsync_has_the_earlier_writes_synced()
         world.run()
         assert len(world.client.answers()) == 1, flush
     assert world.writes_behind()
+
+
+def expire_all(world):
+    """Let retention drop every segment of the log, whose newest batches may be buffered."""
+    log = world.log
+    partition = DeleteRecordsPartition(partition_index=0, offset=-1)
+    topics = [DeleteRecordsTopic(name="t", partitions=[partition])]
+    world.connect().ask(DeleteRecordsRequest(topics=topics, timeout_ms=1000))
+    for _ in range(5):
+        world.wait(100)
+    assert log.segments == []
+
+
+def test_the_chain_continues_after_buffered_batches_whose_segment_is_deleted():
+    world = Watched(log_retention_check_interval_ms="100")
+    assert world.writes_behind()
+    chain = world.log.active.chain
+    expire_all(world)
+    world.client.ask(world.request, 9)
+    assert world.log.active.start == chain
+
+
+def test_a_late_write_of_a_dropped_segment_cannot_reach_the_next_log_of_that_name():
+    world = Watched(log_retention_check_interval_ms="100")
+    assert world.writes_behind()
+    log, file = world.log, world.log.active.file
+    expire_all(world)
+    log.journal.behind.in_order([Sync(file, 0)], world.now)  # the buffer's Write stays in flight
+    next(log.destroy())
+    assert Unlink(file) in log.out.effects

@@ -23,7 +23,6 @@ from rafka.core.message import Message
 from rafka.core.metadata.authorized_operations import ON_CLUSTER, ON_TOPIC
 from rafka.core.metadata.decision import INT32_MIN, ControllerContext, ControllerResult, Refusal
 from rafka.core.metadata.image import NO_LEADER, Image, TopicImage
-from rafka.core.metadata.mirrors.discards import discarded_epochs
 from rafka.core.metadata.nodes.addresses import addresses, controller_id, endpoint_of
 from rafka.core.metadata.nodes.directories import is_online
 from rafka.core.metadata.partition_image import PartitionImage
@@ -57,8 +56,7 @@ def metadata(request: MetadataRequest, context: ControllerContext) -> Controller
             if topic.name and topic.error_code == ErrorCode.NONE:
                 topic.earlier_ids = earlier_ids(context.image, topic.name)
                 topic.failover_epoch = failover_epoch(context.image, topic.name)
-                if undone := discarded_epochs(context.image, topic.name, 0):
-                    topic.first_undone_epoch = undone[0].first_epoch
+                _add_undone_epoch(topic, context.image)
                 topic.is_mirrored = context.image.own_config(topic.name).get(MIRROR_STATE, STOPPED) != STOPPED
     if request.with_protections:
         _add_protections(topics, context.image)
@@ -226,3 +224,11 @@ def _add_protections(topics: list[MetadataResponseTopic], image: Image) -> None:
             topic.origins = origins_of(image, topic.name)
             topic.is_encrypted = bool(overrides.get(ENCRYPTION_KEY))
             topic.is_preserved = is_preserved(overrides)
+
+
+def _add_undone_epoch(topic: MetadataResponseTopic, image: Image) -> None:
+    """Name the first leader epoch of a topic's undone failovers. An idle broker does not import the mirrors."""
+    from rafka.core.metadata.mirrors.discards import discarded_epochs
+
+    if undone := discarded_epochs(image, topic.name or "", 0):
+        topic.first_undone_epoch = undone[0].first_epoch
