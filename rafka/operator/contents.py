@@ -4,6 +4,11 @@ It uses the same planner and performer as `rafka apply` (see `rafka/contents`). 
 thing that it declares, so undeclared settings, ACLs and quotas are removed. A whole tenant, topic or mirror is
 deleted only if its resource has the `rafka.io/delete` annotation. A user also goes with its resource, if the cluster
 has `deleteUsers`.
+
+The methods are generators that yield requests to a driver; a `ClusterScript` runs a client against the Kafka cluster.
+A deleted resource leaves no trace, so a ConfigMap (`managed_names.py`) lists the `users` that the operator has made,
+the `leftoverUsers` that have lost their resource but still exist, and the `tenantPrincipals` whose ACLs inside a
+tenant the operator manages. Such a principal is stored with its tenant's prefix, which `visible_principal` removes.
 """
 
 from collections import Counter, defaultdict
@@ -115,6 +120,7 @@ class ContentsPass:
             owner_by_name = {name_in_cluster(resource): resource for resource in reversed(resources)}
             skipped_reasons = ("Deleted", "Paused") if is_whole else ("Deleted", "Paused", "Ready", "Invalid")
             due = [resource for resource in resources if reason_of(resource) not in skipped_reasons]
+            # Resources that are not ready yet go first.
             due.sort(key=lambda resource: reason_of(resource) == "Ready")
             for start in range(0, len(due), BATCH):
                 declared = []
@@ -146,9 +152,9 @@ class ContentsPass:
         if leftovers:
             removable = yield from self._removable(leftovers)
             script = partial(_cleared, leftovers, removable, names.get("tenantPrincipals"))
-            is_gone = yield ClusterScript(
-                (yield from client_settings(api, cluster)), script, "removing users"
-            )
+            settings = yield from client_settings(api, cluster)
+            # For each leftover that was found in the cluster, whether it has been removed now.
+            is_gone = yield ClusterScript(settings, script, "removing users")
             if isinstance(is_gone, ClientError):
                 self.is_settled = False
                 return
@@ -251,7 +257,8 @@ class ContentsPass:
             return tenants
         waits: dict[_Subject, tuple[StatusReason, str]] = {}
         for name in (name for declaration in declared for name in declaration.wanted.users):
-            awaited, joined = self._declared_tenants.get(f"User:{name}"), tenants.get(f"User:{name}")
+            awaited = self._declared_tenants.get(f"User:{name}")
+            joined = tenants.get(f"User:{name}")
             if awaited is not None and (joined is None or joined.name != awaited):
                 why = f"the user is not in the tenant {awaited} yet: see that RafkaTenant"
                 waits["user", name] = "Waiting", why
@@ -294,6 +301,7 @@ class ContentsPass:
         self._states[resource["kind"], resource["metadata"]["name"]] = reason
         # A cluster that is starting or growing refuses a topic for which it will soon have enough brokers.
         may_pass = reason_of(self.cluster.resource) in (None, "Working", "Waiting")
+        # The operator of 0.2.0 crashes on a Stalled condition, so none is written while a rollback is possible.
         yield from report_status(
             self.api,
             resource,
@@ -364,6 +372,7 @@ def converge(
     tenants, with the tenant's prefix, whose undeclared ACLs are pruned.
     """
     troubles: dict[_Subject, tuple[StatusReason, str]] = {}
+    # The declaration behind each subject of the plan. A user's declaration also owns its ACLs and quotas.
     owners = {
         subject: (declaration.kind, declaration.name)
         for declaration in declared
@@ -390,7 +399,8 @@ def converge(
                 "Refused",
                 "the topic follows a mirror: promote it first",
             )
-    # A deletion's prefix also covers longer names, which no resource has asked for.
+    # A resource is deleted by pruning everything with its name as a prefix. That also matches longer names, so
+    # only the actions on declared subjects are kept.
     actions = [action for action in (*plan.actions, *in_tenants) if (action.kind, action.name) in owners]
     done: list[ContentsAction] = []
     for is_pruning in (False, True):

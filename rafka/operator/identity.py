@@ -56,15 +56,21 @@ def identity_of(
             f"the claims data-{cluster.name}-* hold a cluster with logins: delete this resource, and create it with "
             f"logins. To open the data to everyone, remove the claims' annotation {LOGINS}"
         )
-    voters = manifests.first_voters(cluster, new_id) if volumes_id is None else ""
-    deletes = volumes_id is None and new_cluster_deletes_users(found if restore else None)
+    is_new = volumes_id is None
+    voters = manifests.first_voters(cluster, new_id) if is_new else ""
+    deletes_by_default = is_new and new_cluster_deletes_users(found if restore else None)
     volumes_id = volumes_id or new_id
-    # No ConfigMap describes these volumes yet.
     if data.get("VOLUMES_ID") != volumes_id:
+        # No ConfigMap describes these volumes yet. A restored cluster's id is unknown until its nodes report it.
         return ClusterIdentity(
-            volumes_id, "" if volumes_id.startswith(RESTORED) else volumes_id, voters, all_nodes, deletes
+            volumes_id=volumes_id,
+            cluster_id="" if volumes_id.startswith(RESTORED) else volumes_id,
+            first_voters=voters,
+            restored_nodes=all_nodes,
+            deletes_users=deletes_by_default,
         )
-    cluster_id, restored = data.get("CLUSTER_ID", ""), data.get("RESTORED_NODES", "")
+    cluster_id = data.get("CLUSTER_ID", "")
+    restored = data.get("RESTORED_NODES", "")
     if restored and not restore:
         raise Obstacle("the restore has not ended: put spec.restore back")
     return ClusterIdentity(
@@ -90,7 +96,7 @@ def _volumes_id(recorded_id: str | None, claims: Mapping[int, ApiObject]) -> str
 
 
 def advanced(known: ClusterIdentity, facts: ClusterFacts | str) -> ClusterIdentity:
-    """Update an identity with what the running nodes report.
+    """Update an identity with what the running nodes report. `facts` is a message if they could not be observed.
 
     The first voters are cleared after the first election: a node that loses its volume later must not return as a
     voter that has forgotten its vote. The restored nodes are cleared only when all have joined: a restored node
@@ -98,7 +104,8 @@ def advanced(known: ClusterIdentity, facts: ClusterFacts | str) -> ClusterIdenti
     """
     if isinstance(facts, str) or facts.quorum is None:
         return known
-    # A broker that is registered, but missing from the metadata, has not joined yet.
-    have_joined = {*known.restored_nodes.split(",")}.isdisjoint(map(str, facts.racks.keys() - facts.listed))
+    # `racks` has all registered brokers, and `listed` only those in the Metadata response.
+    not_joined = {str(node) for node in facts.racks.keys() - facts.listed}
+    have_joined = not_joined.isdisjoint(known.restored_nodes.split(","))
     restored_nodes = "" if have_joined else known.restored_nodes
     return evolve(known, cluster_id=facts.cluster_id, first_voters="", restored_nodes=restored_nodes)

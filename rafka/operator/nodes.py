@@ -7,6 +7,10 @@ one pod to be unavailable, and "closed" if it allows none.
 An observation is always stale by the time of the action. Three things keep a restart safe anyway. The planner asks
 every broker. A running pod is removed by an eviction, which the disruption budget refuses while another pod is not
 in sync. And the request names the pod's UID, so no pod restarts twice.
+
+The methods are generators that yield requests to a driver; a `ClusterScript` runs a client against the Kafka cluster.
+`facts` are what the nodes report, or a message that says why they could not be observed. A "live" setting is one that
+a running node can take from the metadata log, without a restart.
 """
 
 import re
@@ -112,6 +116,7 @@ class NodesPass:
             at(cluster.resource, "status", "spreadOverNodes") or cluster.spec.nodes, cluster.spec.nodes
         )
         self.fields |= {"clusterId": identity.cluster_id, "spreadOverNodes": spread_over_nodes}
+        # The status records that a new or fully upgraded cluster cannot go back to the operator of 0.2.0.
         if needs_new_operator(cluster.resource):
             self.fields |= NEW_OPERATOR_ONLY
         if existing_set is None:
@@ -119,13 +124,13 @@ class NodesPass:
         settings = yield from client_settings(api, cluster)
         access = yield from read_access(api, cluster)
         for wanted in (manifests.network_policy(cluster), manifests.service(cluster)):
-            yield from objects.ensure(
-                api, wanted, (yield from objects.read_own(api, cluster, wanted["kind"]))
-            )
+            existing = yield from objects.read_own(api, cluster, wanted["kind"])
+            yield from objects.ensure(api, wanted, existing)
         stateful_set = yield from self._ensure_nodes(
             template.manifest, existing_set, identity.volumes_id, claims
         )
         yield from objects.mark_claims(api, cluster, claims)
+        # `pending` collects the messages about unfinished work that keeps the cluster from being Ready.
         pending = yield from objects.grow_claims(api, cluster, claims)
         pods = yield from self._pods()
         pending += yield from self._open_to_clients(access, stateful_set["spec"]["replicas"], pods)
@@ -147,15 +152,20 @@ class NodesPass:
         if step is None:
             self.fields["spreadOverNodes"] = cluster.spec.nodes
             state = yield from self._share_settings(settings, names, live)
-            pending += ["writes are refused"] if is_full else []
-            return state or (("Waiting", pending[0]) if pending else ("Ready", _summary(goal, facts)))
+            if state is not None:
+                return state
+            if is_full:
+                pending.append("writes are refused")
+            return ("Waiting", pending[0]) if pending else ("Ready", _summary(goal, facts))
         if step.action is NodeAction.WAIT:
             troubles = _troubles(cluster, stateful_set, pods)
             may_last = troubles or is_full or step.remedy is WaitRemedy.MORE_REPLICAS
             if isinstance(facts, ClusterFacts) and (may_last or live):
                 # A setting may be the remedy for this wait.
                 state = yield from self._share_settings(settings, names, live)
-                troubles += [state[1]] if state else []
+                if state is not None:
+                    _, message = state
+                    troubles.append(message)
             return "Waiting", "; ".join([_advised(step), *troubles])
         if step.action is NodeAction.RESTART:
             return (yield from self._restart(step, stateful_set, pods[step.node], is_open=is_open))
@@ -261,6 +271,7 @@ class NodesPass:
         `live` has the settings that some pod was started without. They stay in the metadata log until all pods have
         them, or until they leave `spec.config`.
         """
+        # List the settings in the ConfigMap before setting them, so that a later pass knows what it may remove.
         yield from names.put("settings", names.get("settings") | live.keys())
         unwanted = names.get("settings") | self.cluster.spec.config.keys()
         script = partial(_shared, {**self.cluster.shared_settings(), **live}, unwanted)

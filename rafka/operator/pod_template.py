@@ -148,9 +148,8 @@ def _toml(settings: dict[str, str]) -> str:
         f"{json.dumps(key)} = {json.dumps(text, ensure_ascii=False)}\n"
         for key, text in sorted(settings.items())
     ]
-    return "".join(lines).replace(
-        "\x7f", r"\u007f"
-    )  # the one character that JSON leaves as it is, and TOML refuses
+    # DEL is the one character that JSON leaves unescaped and TOML refuses.
+    return "".join(lines).replace("\x7f", r"\u007f")
 
 
 def _settings_of(pod: ApiObject) -> dict[str, str]:

@@ -5,6 +5,9 @@ nodes, and one for its contents (tenants, topics, users and mirrors).
 
 A watch only wakes a loop, which then reads all that it needs. Each loop also runs periodically, so a lost event
 causes only a delay. No loop remembers more than when to run next.
+
+The loops are generators that yield requests to a driver. `Rest` sleeps and returns the time, so a rest of 0 ms reads
+the clock. A `WakeTask` ends a rest early, unless the rest has `is_light=False`. ROOT is the namespace's loop.
 """
 
 from collections import Counter
@@ -93,10 +96,9 @@ def _namespace(api: NamespaceApi) -> OperatorSteps[None]:
         for task in tasks:
             yield WakeTask(task, only_start=True)
         homeless = Counter[tuple[str, str, str]]()
+        without_cluster = f"{CLUSTER_LABEL} notin ({','.join(names)})" if names else ""
         for kind in CONTENT_KINDS:
-            for resource in (
-                yield from api.read_all(kind, f"{CLUSTER_LABEL} notin ({','.join(names)})" if names else "")
-            ):
+            for resource in (yield from api.read_all(kind, without_cluster)):
                 name = at(resource, "metadata", "labels", CLUSTER_LABEL)
                 if reason_of(resource) != "Deleted":
                     why = f"there is no RafkaCluster {name}" if name else f"give it the label {CLUSTER_LABEL}"
@@ -132,7 +134,7 @@ def _concerned(kind: str, event: ApiObject) -> list[OperatorTask]:
     if kind == "Pod":
         return [OperatorTask("nodes", name)] if name else []
     if event["type"] == "MODIFIED" and reason_of(changed) is not None:
-        return []  # the operator's own write of a status
+        return []  # the status is up to date, as it is after the operator's own write
     if kind == "RafkaCluster":
         return [ROOT, OperatorTask("nodes", changed["metadata"]["name"])]
     return [OperatorTask("contents", name) if name else ROOT]
@@ -150,6 +152,7 @@ def _nodes(api: NamespaceApi, name: str, entropy: Entropy) -> OperatorSteps[None
         if message and reason != "Working":
             message = "; ".join([message, *warnings.values()])
         repetitions += 1
+        # The operator of 0.2.0 crashes on a Stalled condition, so none is written while a rollback is possible.
         may_stall = needs_new_operator(resource)
         if message and (
             yield from report_status(api, resource, reason, message, fields, may_stall=may_stall)
@@ -172,10 +175,7 @@ def _state_after_pass(
     if is_marked(resource, PAUSE):
         return "Paused", f"the annotation {PAUSE} is set"
     try:
-        return (yield from NodesPass(api, cluster_of(resource), entropy, fields, warnings).run()) or (
-            "Working",
-            "",
-        )
+        state = yield from NodesPass(api, cluster_of(resource), entropy, fields, warnings).run()
     except SettingError as error:
         return "Invalid", str(error)
     except Obstacle as error:
@@ -184,6 +184,7 @@ def _state_after_pass(
         if error.status // 100 != 4:
             raise
         return ("Working", "") if error.is_race else ("Refused", str(error))
+    return state or ("Working", "")
 
 
 def _contents(api: NamespaceApi, name: str, entropy: Entropy) -> OperatorSteps[None]:
