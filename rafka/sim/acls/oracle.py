@@ -109,14 +109,18 @@ class _BrokerWatch:
         self._ends = {}
         for name in self._node.image.topics:
             partition = self._node.partitions.find(name, 0) if name.startswith(PREFIX) else None
+            # Only a leader that serves is checked. The router holds requests back while the node cannot serve yet.
             if (
                 partition is not None
                 and partition.following is None
                 and not self._node.router.is_holding
                 and self._node.startup.has_open_logs
             ):
-                epoch, end = self._ends[name] = partition.leader_epoch, partition.log.log_end_offset
-                if name in ends and ends[name][0] == epoch and ends[name][1] < end:
+                epoch = partition.leader_epoch
+                end = partition.log.log_end_offset
+                self._ends[name] = epoch, end
+                previous_epoch, previous_end = ends.get(name, (epoch, end))
+                if previous_epoch == epoch and previous_end < end:
                     self._check(f"User:{name}", AclOperation.WRITE, name, is_served=True)
 
     def _check(self, principal: str, operation: AclOperation, topic: str, *, is_served: bool) -> None:

@@ -6,6 +6,10 @@ none, after its chain's marker was. So it must contain all that had been acknowl
 
 The origin is the cluster that was backed up. A restored cluster borrows a segment when it serves that tiered
 segment from the origin's backup; a pin object in the backup says so.
+
+The clients write numbered records (`counters.py`). KEYED is compacted, TRIMMED has its old records deleted, TIERED
+is in tiered storage, and EMPTIED and UNUSED are idle. The groups consume READ, whose n-th record is written after the
+n-th schema. An exactly-once application writes to RESULTS, and other transactions write to JOURNAL.
 """
 
 from typing import TypeVar
@@ -74,10 +78,10 @@ def committed_records(files: DiskCopy, directory: str) -> list[Record]:
             ended = undecided.pop(header.producer_id, [])
             # The key of an abort marker is four zero bytes.
             committed += ended if records and records[0].key != bytes(4) else []
+        elif header.is_transactional:
+            undecided.setdefault(header.producer_id, []).extend(records)
         else:
-            (undecided.setdefault(header.producer_id, []) if header.is_transactional else committed).extend(
-                records
-            )
+            committed += records
     if undecided:
         raise Violation("BK1", f"a transaction stays open in {directory}")
     return sorted(committed, key=lambda record: record.offset)
@@ -177,16 +181,18 @@ class BackupOracle:
         """Return the segments that were copied before a chain, and that no marker from that chain on lists."""
         chains = [chain for chain in self.catalogue().chains if chain >= oldest]
         markers = (self.store.objects[chain.folder(CHAINS)] for chain in chains)
+        # A marker lists 8-byte segment ids. In hex, an id is the number of the chain that copied the segment, with
+        # which the segment's folder begins, followed by the last 8 digits of the segment's name.
         listed = {
             marker[position : position + 8].hex()
             for marker in markers
             for position in range(0, len(marker), 8)
         }
-        numbers = {name: name.split("/")[3][:8] for name in self.names_in(SEGMENTS)}
+        chain_numbers = {name: name.split("/")[3][:8] for name in self.names_in(SEGMENTS)}
         return [
             name
-            for name, text in numbers.items()
-            if int(text, 16) < oldest.number and text + name[-8:] not in listed
+            for name, chain_hex in chain_numbers.items()
+            if int(chain_hex, 16) < oldest.number and chain_hex + name[-8:] not in listed
         ]
 
     def lose_segments(self) -> None:
@@ -206,6 +212,10 @@ class BackupOracle:
         return offset
 
     def _put(self, name: str, data: bytes) -> None:
+        """Note what is acknowledged when the origin stores a marker or a point, and check the point.
+
+        The name of a chain's marker is `chain.folder(CHAINS)`.
+        """
         chain, point = chain_of(name), point_of(name)
         if not name.startswith(ROOT) or chain is None:
             return
@@ -225,10 +235,16 @@ class BackupOracle:
         )
         if point is not None and chain.folder(CHAINS) in self.store.objects:
             self.store.plant(name, data)
-            parent = self.perform(read_pieces(point))[1]
-            self._judge(point, self._told[chain.folder(CHAINS) if parent is None else parent.name])
+            _, parent = self.perform(read_pieces(point))
+            stored_before_cut = chain.folder(CHAINS) if parent is None else parent.name
+            self._judge(point, self._told[stored_before_cut])
 
     def _delete(self, name: str) -> None:
+        """Check that an object may be deleted.
+
+        A pin must stay until the borrowed segments are copied. Of a chain, the marker must go first, and only once
+        a later chain covers the retention period.
+        """
         if name in self.names_in(PINS):
             new_segments = "\n".join(
                 object_name
@@ -260,9 +276,8 @@ class BackupOracle:
         cuts = {topics[cut.topic_id].name: cut for cut in restoration.state.cuts}
         for topic in (SCHEMAS_TOPIC, READ, TIERED, TRIMMED, KEYED):
             start, end = cuts[topic].start_offset, cuts[topic].end_offset
-            if end < acknowledged.counts[topic] or start > (
-                self.counters.deleted_below if topic == TRIMMED else 0
-            ):
+            highest_start = self.counters.deleted_below if topic == TRIMMED else 0
+            if end < acknowledged.counts[topic] or start > highest_start:
                 raise Violation(
                     "BK2",
                     f"{point.name} has {start} to {end} of {topic}: {acknowledged.counts[topic]} were told",
@@ -275,7 +290,8 @@ class BackupOracle:
         records, schemas = cuts[READ].end_offset, cuts[SCHEMAS_TOPIC].end_offset
         for group in (GROUP, *GROUPS, APPLICATION):
             offset = offsets.pop(group, -1)
-            if not offset <= records <= schemas or (group in acknowledged.groups_with_offsets and offset < 0):
+            lacks_commit = group in acknowledged.groups_with_offsets and offset < 0
+            if not offset <= records <= schemas or lacks_commit:
                 found = f"offset {offset} of {group}, {records} records and {schemas} schemas"
                 raise Violation("BK4", f"{point.name} has {found}")
             self.transactions.ledger.count("BK4")
@@ -307,6 +323,7 @@ class BackupOracle:
                     raise Violation("BK1", f"{extent.object_id.name} mistakes the transaction at {offset}")
 
     def _judge_counted(self, topic: str, records: list[Record], offsets: range) -> None:
+        """Check a restored topic against the numbered records. KEYED needs only the last value of each key."""
         restored = {record.offset: (record.key, record.value) for record in records}
         expected = {offset: counted(offset) for offset in offsets}
         if topic != KEYED and restored != expected:
@@ -323,6 +340,11 @@ class BackupOracle:
     def _judge_transactions(
         self, point: PointId, files: DiskCopy, offsets: dict[str, int], acknowledged: _Acknowledged
     ) -> None:
+        """Check that a point has every acknowledged transaction, and none in part.
+
+        A transaction commits its own number as the offset of the group that is named like its transactional id.
+        `offsets` has the restored offsets of those groups.
+        """
         oracle = self.transactions
         records = (stored for index in (0, 1) for stored in committed_records(files, f"{JOURNAL}-{index}"))
         visible = {(stored.value or b"").decode() for stored in records}

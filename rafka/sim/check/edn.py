@@ -31,10 +31,10 @@ A token is `#{`, a tag, a bracket, a string, an atom, an unclosed quote, or the 
 """
 _CLOSING = {"[": "]", "(": ")", "{": "}", "#{": "}"}
 _CONSTANTS = {"nil": None, "true": True, "false": False}
-_SILENT = ("write", "acquire", "release", "add", "enqueue")
+_WITHOUT_RESULT = ("write", "acquire", "release", "add", "enqueue")
 """Object operations without a return value."""
 
-_BESIDES = ("crash", "debug-topic-partitions")
+_IGNORED = ("crash", "debug-topic-partitions")
 """Operations of `jepsen.tests.kafka` that do not observe a log. A crashed client continues as a new process."""
 
 
@@ -48,7 +48,7 @@ def read_edn(text: str) -> History:
     for number, operation in enumerate(operations, 1):
         if not isinstance(operation, dict) or "type" not in operation:
             raise HistoryError(number, f"an operation is a map with a :type, not {operation!r}")
-        if operation.get("f") in _BESIDES:
+        if operation.get("f") in _IGNORED:
             continue
         invoked += operation["type"] == "invoke"
         reader.take(_event(operation, invoked), number)
@@ -67,7 +67,7 @@ def _event(operation: dict[str, Any], invoked: int) -> HistoryEvent:
     event = {"process": invoked, "f": "txn", "value": None}
     event.update((name.removesuffix("?"), value) for name, value in operation.items())
     event.pop("time", None)
-    if event["type"] != "invoke" and event["f"] in _SILENT:
+    if event["type"] != "invoke" and event["f"] in _WITHOUT_RESULT:
         event["value"] = None
     if event["type"] == "ok" and event["f"] == "cas":
         event["value"] = True

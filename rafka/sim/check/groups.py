@@ -28,6 +28,7 @@ def check_groups(history: History, orders: Orders, found: Findings) -> None:
     for row in history.committed:
         reads.setdefault((row.group, row.key), []).append(row)
     committing_ops = {row.op for row in history.commits}
+    # A transaction with an unknown outcome may have committed offsets that the history does not show.
     in_doubt = bool(reads) and any(
         history.outcome[op] == INFO and f == "txn" and op not in committing_ops
         for op, f in enumerate(history.f)
@@ -117,11 +118,13 @@ def check_ahead(
         seeks = seeks_of(history, key, members[group])
         for row in rows:
             # A transaction polls and commits in one operation; its polled records may be unknown.
-            deadline = 1 + (history.end if history.segments[row.op] else history.begin)[row.op]
+            has_polled = bool(history.segments[row.op])
+            deadline = 1 + (history.end[row.op] if has_polled else history.begin[row.op])
             reached = highest[bisect_left(lines, deadline)]
-            last = bisect_left(offsets, row.offset) - 1
-            if reached != UNKNOWN and last >= 0 and offsets[last] > reached:
-                if any(sought < deadline <= read for sought, read in seeks):
+            last = bisect_left(offsets, row.offset) - 1  # the index of the last record below the commit
+            passes_unread_record = reached != UNKNOWN and last >= 0 and offsets[last] > reached
+            if passes_unread_record:
+                if any(seek_line < deadline <= read_line for seek_line, read_line in seeks):
                     continue
                 template = "{} committed {} for {}, but had read up to {} only, and there is a record at {}"
                 details = group, row.offset, history.keys[key], reached, offsets[last]
@@ -130,6 +133,7 @@ def check_ahead(
 
 def seeks_of(history: History, key: int, members: set[int]) -> list[tuple[int, int]]:
     """Return the line of each seek of `members` in a key, with the line of that process's next read there."""
+    # A rebalance log also yields "seek" rows. Only those of explicit seek operations count.
     asked = {history.end[op] for op, f in enumerate(history.f) if f == "seek"}
     seeks = [
         row
@@ -162,7 +166,9 @@ def check_double(history: History, findings: Findings) -> None:
             commits.setdefault(row.op, []).append(row)
     if not commits:
         return
+    # By group and key: the transaction that has processed each offset.
     done: dict[GroupKey, dict[int, int]] = {}
+    # By process and key: the offsets polled since the process's last transaction.
     pending: dict[int, dict[int, set[int]]] = {}
     for op, segments in enumerate(history.segments):
         polled = pending.setdefault(history.process[op], {})
@@ -189,6 +195,7 @@ def check_watermarks(history: History, findings: Findings) -> None:
     by_op: dict[int, list[Watermarks]] = {}
     for row in history.watermarks:
         by_op.setdefault(row.op, []).append(row)
+    # By process and key: the latest known watermarks, and the highest offset read with the op that read it.
     last: dict[tuple[int, int], Watermarks] = {}
     read: dict[tuple[int, int], tuple[int, int]] = {}
     for op, segments in enumerate(history.segments):
@@ -214,5 +221,6 @@ def check_watermarks(history: History, findings: Findings) -> None:
                 findings.add(
                     "watermark-regress", [reader, op], template, process, row.high, history.keys[row.key], top
                 )
+            # Of start, stable and high, each one that this row omits keeps its earlier value.
             kept = [now if now != UNKNOWN else was for now, was in zip(row[2:], before[2:], strict=True)]
             last[process_key] = Watermarks(op, row.key, *kept)

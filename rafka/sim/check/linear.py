@@ -139,7 +139,7 @@ class Search:
     """The depth-first search. Nodes 1…2n are calls and completions in time order; 0 is the head of their list."""
 
     def __init__(self, operations: Operations, budget: int) -> None:
-        self._o = operations
+        self._operations = operations
         self._budget = budget
         count = len(operations.ops)
         moments = [(line, 0, i) for i, line in enumerate(operations.begin)]
@@ -155,21 +155,21 @@ class Search:
             alike = (i for i, line in enumerate(operations.end) if (line != NEVER) == is_known)
             for rank, i in enumerate(alike):
                 self._rank[i] = rank
-        self._return = [0] * count
+        self._completion_node = [0] * count
         """By call number: the node of its completion."""
-        self._returns = [-1] * (2 * count + 1)
+        self._completed_call = [-1] * (2 * count + 1)
         """By node: the number of the operation that completes there; -1 for calls."""
         for node, (_, completion, i) in enumerate(moments, 1):
             if completion:
-                self._return[i] = node
-                self._returns[node] = i
+                self._completion_node[i] = node
+                self._completed_call[node] = i
             else:
                 self._call[node] = i
 
     def run(self) -> Answer:
         """Search until a linearization is found, all orders are exhausted, or the budget is spent."""
-        operations = self._o
-        step = self._o.model.step
+        operations = self._operations
+        step = self._operations.model.step
         succ = self._next
         call = self._call
         remaining = sum(end != NEVER for end in operations.end)
@@ -204,7 +204,7 @@ class Search:
             if len(stack) > len(best) or stuck is None:
                 best[common:] = [call[list_node] for list_node, _, _ in stack[common:]]
                 common = len(stack)
-                stuck = self._returns[node]
+                stuck = self._completed_call[node]
             if not stack:
                 return Answer(linearizable=False, order=best, stuck=stuck, states=len(entered))
             node, linearized, state = stack.pop()
@@ -221,7 +221,7 @@ class Search:
     def _with(self, done: CallSet, i: int) -> CallSet:
         """Add a call to a set."""
         first, later, others = done
-        if self._o.end[i] == NEVER:
+        if self._operations.end[i] == NEVER:
             return first, later, others | 1 << self._rank[i]
         later |= 1 << (self._rank[i] - first)
         # Count the lowest set bits that are contiguous, and move them from the bitmap into the prefix.
@@ -232,7 +232,7 @@ class Search:
         """Take a call and its completion out of the list."""
         succ = self._next
         prev = self._previous
-        for list_node in (node, self._return[i]):
+        for list_node in (node, self._completion_node[i]):
             succ[prev[list_node]] = succ[list_node]
             prev[succ[list_node]] = prev[list_node]
 
@@ -240,7 +240,7 @@ class Search:
         """Relink a call and its completion."""
         succ = self._next
         prev = self._previous
-        for list_node in (self._return[i], node):
+        for list_node in (self._completion_node[i], node):
             succ[prev[list_node]] = list_node
             prev[succ[list_node]] = list_node
 

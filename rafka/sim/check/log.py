@@ -7,6 +7,14 @@ compared as slices; only slices that differ are examined record by record.
 As in `history.py`, an op is the number of an operation, a key that of a partition, and a vid that of a value. A
 segment is the records of one key that one poll returned. A record's index is its position among the known records
 of its log, which skips offsets without one. Anomalies are added to a `Findings`.
+
+The lists `history.v_*` are indexed by vid, and `history.s_*` by segment. Of `Orders`, the first pass's result:
+
+    offsets[key], vids[key]   the known records of a log, by index
+    place[key][offset]        the index of an offset; `index[vid]` is that of a value
+    starts[segment]           the index of its first record, or UNKNOWN unless it is a contiguous range of the log
+    conflicts, doubled        the keys with several values at one offset, and with one value at several offsets
+    happened[op]              whether the op is known to have taken effect
 """
 
 from collections.abc import Sequence
@@ -86,6 +94,7 @@ def check_existence(history: History, orders: Orders, found: Findings) -> None:
             history.v_value[vid],
             say_key(history, vid),
         )
+    # `early` has the values that were read before any client had sent them.
     for vid in history.early:
         writer = history.v_op[vid]
         details = (history.v_value[vid], say_key(history, vid))
@@ -121,6 +130,7 @@ class Polls:
         self._cursors: dict[int, dict[int, tuple[int, int]]] = {}
         """process → key → the index that it read last, and the op."""
         self._waiting: dict[int, list[Assignment]] = {}
+        """process → its assignment changes that are not applied yet, the earliest last."""
         for row in sorted(history.assignments, key=lambda row: -row.line):
             self._waiting.setdefault(row.process, []).append(row)
 
@@ -344,7 +354,7 @@ def check_sends(history: History, orders: Orders, findings: Findings) -> None:
             )
         for first in firsts:
             before = last_by_key.get(key_of[first])
-            if before is not None and UNKNOWN != index[first] <= index[before]:
+            if before is not None and index[first] != UNKNOWN and index[first] <= index[before]:
                 other = history.v_op[before]
                 may_be_late = history.outcome[other] == INFO and not same_producer(history, other, op)
                 template = "process {} sent {!r} to {} after {!r}, which is at a higher offset"

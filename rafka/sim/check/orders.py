@@ -6,7 +6,8 @@ offset as conflicts; a key with conflicts is called torn. Most work is done by b
 sets.
 
 As in `history.py`, an op is the number of an operation, a key that of a partition, and a vid that of a value. A
-segment is the records of one key that one poll returned.
+segment is the records of one key that one poll returned. The lists `history.v_*` are indexed by vid, and
+`history.s_*` by segment. An op's outcome is OK, FAIL, or INFO if it is unknown.
 """
 
 from functools import cached_property
@@ -76,11 +77,11 @@ class Orders:
             first = UNKNOWN
             if vids:
                 first = self.place[key].get(offsets[0], UNKNOWN)
-                last = first + len(vids)
+                end = first + len(vids)
                 if len(vids) == 1:
                     if first != UNKNOWN and vids_of[key][first] != vids[0]:
                         first = UNKNOWN
-                elif vids_of[key][first:last] != vids or offsets_of[key][first:last] != offsets:
+                elif vids_of[key][first:end] != vids or offsets_of[key][first:end] != offsets:
                     first = UNKNOWN
             starts.append(first)
         return starts
@@ -124,14 +125,16 @@ class Orders:
         """
         logs = self.logs
         after = [UNKNOWN] * len(self._history.v_key)
+        # Each log's lowest offset. Testing for 0 first usually saves the search for the minimum.
         firsts = [UNKNOWN if not log else 0 if 0 in log else min(log) for log in logs]
         gapless = all(
             max(log, default=UNKNOWN) - first < max(len(log), 1)
             for log, first in zip(logs, firsts, strict=True)
         )
         if gapless and self.is_as_sent:
-            nexts = map(add, self.sent, repeat(1))
-            after = list(map(dict.get, map(logs.__getitem__, self._history.v_key), nexts, repeat(UNKNOWN)))
+            next_offsets = map(add, self.sent, repeat(1))
+            log_by_vid = map(logs.__getitem__, self._history.v_key)
+            after = list(map(dict.get, log_by_vid, next_offsets, repeat(UNKNOWN)))
             # An UNKNOWN offset (-1) would otherwise be followed by offset 0.
             if UNKNOWN in self.sent:
                 after = [
@@ -158,6 +161,7 @@ def order_logs(history: History) -> Orders:
         for segment in new_segments:
             log = logs[history.s_key[segment]]
             log.update(zip(history.s_offsets[segment], history.s_vids[segment], strict=True))
+        # A key is torn if a read has overwritten a sent value, or if one read has overwritten another.
         torn.update(key for key, log in enumerate(logs) if not before[key].items() <= log.items())
         for segment in new_segments:
             log = logs[history.s_key[segment]]
@@ -219,7 +223,8 @@ def logs_as_sent(history: History, happened: list[bool]) -> tuple[list[dict[int,
 def torn_as_sent(history: History, logs: list[dict[int, int]], sent: list[int]) -> set[int]:
     """Return the keys with conflicting sends."""
     torn: set[int] = set()
-    if sum(map(len, logs)) + sent.count(UNKNOWN) < len(sent):
+    has_overwritten_sends = sum(map(len, logs)) + sent.count(UNKNOWN) < len(sent)
+    if has_overwritten_sends:
         for vid, (key, offset) in enumerate(zip(history.v_key, sent, strict=True)):
             if offset != UNKNOWN and logs[key][offset] != vid:
                 torn.add(key)

@@ -8,7 +8,11 @@ Offsets are the version order, so dependencies are known and not guessed:
 
 Lists that are read whole work alike, an index standing for an offset. Process order and real time are part of the
 graph too, but only where cycles can be (graph.py). G0, G1c and so on are Adya's names for classes of cycles.
-`history.py` defines ops, keys, vids and segments.
+
+An op is the number of an operation, a key that of a log, and a vid that of a value. A segment is the records of one
+key that one read returned. The lists `history.v_*` are indexed by vid, and `history.s_*` by segment. `Orders` has
+each log's `vids` in order, the vid `after` each vid, and whether each op is known to have `happened`. Its
+`conflicts` are the keys with several values at one offset, and `doubled` those with one value at several offsets.
 
 In a log, polls promise no snapshot, and writes of transactions may interleave: only G1c without ww counts there.
 """
@@ -168,8 +172,9 @@ def highest_reads(history: History, orders: Orders) -> tuple[list[int], list[int
     if not all(orders.happened):
         segments = [segment for segment, op in enumerate(readers) if orders.happened[op]]
         readers = list(map(history.s_op.__getitem__, segments))
-    # An operation's segments are adjacent.
-    if any(map(eq, readers, islice(readers, 1, None))):
+    # An operation's segments are adjacent, so comparing neighbours finds any operation that has several.
+    has_repeated_reader = any(map(eq, readers, islice(readers, 1, None)))
+    if has_repeated_reader:
         highest: dict[int, int] = {}
         keys = len(history.keys)
         for op, segment in zip(readers, segments, strict=True):
@@ -277,6 +282,7 @@ def name_cycles(
         if source != target and stretch.get(target) == stretch[source]:
             heads = graphs[stretch[source]].setdefault(source, {})
             heads[target] = heads.get(target, 0) | edges.kinds[index]
+    # `also` is set for the kinds of cycle that must contain a process-order or real-time edge.
     needs_time_edges = any(kind.also for kind in kinds)
     for graph, ops in zip(graphs, ops_of, strict=True):
         if needs_time_edges:
@@ -342,6 +348,7 @@ def name_component(
     forbidden: frozenset[str],
 ) -> None:
     """Report the most severe cycle, and a process-order or real-time cycle only if its class is more severe."""
+    # KINDS has the most severe class first. `reached` is the index of the most severe one that was reported.
     reached = len(KINDS)
     # This budget allows a complete search from one node.
     visits = max(VISITS, STATES * sum(map(len, graph.values())))

@@ -103,7 +103,7 @@ class CompactedTopic:
         """Check an acknowledgement."""
         self.shared.ledger.count("compacted: acknowledged")
         self.is_at(place, offset, record)
-        key = self.meaning[record][1]
+        key = self._key_of(record)
         acked = self.book(place).acked
         acked[key] = max(acked.get(key, -1), offset)
 
@@ -121,13 +121,14 @@ class CompactedTopic:
             if offset in found or newest[key] > offset:
                 continue
             record = book.at[offset]
-            if not self.meaning[record][2]:
+            _, _, is_tombstone = self.meaning[record]
+            if not is_tombstone:
                 description = f"{place}: {record} is gone, the newest of {key} (at {offset})"
                 self._suspected.append((place, offset, Violation("CO2", description)))
             older = [
                 older_offset
                 for older_offset, older_record in found.items()
-                if self.meaning[older_record][1] == key
+                if self._key_of(older_record) == key
             ]
             is_too_early = bool(older) and ms < self.delete_retention_ms
             if is_too_early and not self.shared.ledger.allows(MOVED_CLOCK, when=not self.clock_is_right):
@@ -147,7 +148,7 @@ class CompactedTopic:
         for partition, offset, violation in self._suspected:
             if self.shared.ledger.may_lose(str(partition)):
                 continue
-            key = self.meaning[self.book(partition).at[offset]][1]
+            key = self._key_of(self.book(partition).at[offset])
             unseen_tombstones = [
                 record
                 for record, (record_partition, record_key, is_tombstone) in self.meaning.items()
@@ -158,11 +159,16 @@ class CompactedTopic:
             if self._newest(partition)[key] <= offset and not unseen_tombstones:
                 raise violation
 
+    def _key_of(self, record: str) -> str:
+        """Return the key with which a record id was sent."""
+        _, key, _ = self.meaning[record]
+        return key
+
     def _newest(self, partition: TopicPartition) -> dict[str, int]:
         """Return the last known offset of each key."""
         newest: dict[str, int] = {}
         for offset, record in self.book(partition).at.items():
-            key = self.meaning[record][1]
+            key = self._key_of(record)
             newest[key] = max(newest.get(key, -1), offset)
         return newest
 

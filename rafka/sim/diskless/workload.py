@@ -2,11 +2,13 @@
 
 A diskless topic's records are durable in an object store. A broker first uploads the new batches of several
 partitions in one object, a bundle, and later again as extents, objects with a range of one partition's offsets.
-`oracle.py` has the invariants, and describes the four topics.
+`oracle.py` has the invariants. FIRST and SECOND, together KEPT, never delete records. TRIMMED loses its old records,
+and BRIEF is deleted and recreated. The name FIRST also serves as the transactional id.
 
 Each client is a script: a generator that yields requests and receives the responses. Its `route` moves its one
 connection between brokers, and `route.ask` returns None if that is lost. `chance` is its random stream, and
-`shared.is_over` is set when the faults end.
+`shared.is_over` is set when the faults end. `shared.rest_ms` is an extra pause that lets lagging replicas catch up;
+no partition is moved while it is set.
 """
 
 from collections.abc import Callable
@@ -229,7 +231,8 @@ class DisklessClients(WorkloadClients):
         """Return the offset after the records of one fetch; None after a failure."""
         partition = FetchPartition(fetch_offset=offset, partition_max_bytes=chance.one_of(1, 300, 1 << 20))
         topics = [FetchTopic(topic=topic, partitions=[partition])]
-        is_kept = topic in KEPT and offset in self._oracle.records[topic]  # before the fetch is sent
+        # Decide this before the fetch: a record that is acknowledged meanwhile may rightly be out of range.
+        is_kept = topic in KEPT and offset in self._oracle.records[topic]
         response = yield from route.ask(
             FetchRequest(topics=topics, max_wait_ms=300, min_bytes=1, isolation_level=isolation), version=12
         )

@@ -2,6 +2,9 @@
 
 Each works at one cluster until its `SharedState` is over. They are scripts: generators that yield requests and
 receive the responses.
+
+`oracle.named` returns what a cluster has committed under a partition's name: one history for each time that the
+topic was created, the current one last.
 """
 
 from collections.abc import Callable
@@ -58,12 +61,14 @@ class ClusterApplications:
                 continue
             sequences = dict.fromkeys(PLACES, 0)
             for _ in range(chance.one_of(2, 6, 30)):
-                is_first = not any(history.end for history in self.oracle.named(IDLE, self.cluster)[-1:])
-                partition = IDLE if is_first else chance.one_of(BUSY, COMPACTED)
+                is_idle_empty = not any(history.end for history in self.oracle.named(IDLE, self.cluster)[-1:])
+                partition = IDLE if is_idle_empty else chance.one_of(BUSY, COMPACTED)
                 record = Record(b"%d" % chance.below(6), self.shared.value(name).encode())
-                if not (
-                    yield from self._send(route, partition, record, granted.producer_id, sequences[partition])
-                ):
+                sequence = sequences[partition]
+                is_acknowledged = yield from self._send(
+                    route, partition, record, granted.producer_id, sequence
+                )
+                if not is_acknowledged:
                     break
                 sequences[partition] += 1
                 yield Wait(chance.one_of(10, 40, 150))
@@ -71,6 +76,11 @@ class ClusterApplications:
     def _send(
         self, route: BrokerRoute, partition: TopicPartition, record: Record, producer_id: int, sequence: int
     ) -> WorkloadSubscript:
+        """Send a record, with retries, and return whether it was acknowledged.
+
+        A producer's first record must not be refused for its sequence or epoch. That would mean that the partition
+        still remembers a producer of the other cluster with the same id.
+        """
         batch = build_batch(
             [record], timestamp=WALL_MS, producer_id=producer_id, producer_epoch=0, base_sequence=sequence
         )
@@ -79,9 +89,9 @@ class ClusterApplications:
         while not self.shared.is_over:
             if not (yield from route.to_leader(*partition)):
                 continue
-            if response := (
-                yield from route.ask(ProduceRequest(acks=-1, timeout_ms=600, topic_data=topics), version=12)
-            ):
+            request = ProduceRequest(acks=-1, timeout_ms=600, topic_data=topics)
+            response = yield from route.ask(request, version=12)
+            if response:
                 result = response.responses[0].partition_responses[0]
                 if not result.error_code:
                     self.oracle.acknowledged(self.cluster, partition, result.base_offset, record.value or b"")

@@ -2,6 +2,9 @@
 
 Whenever a cluster begins to take the writes, an administrator changes all of these there. After a failover, that
 happens before the mirror is reversed, so the former source learns of the changes only later.
+
+A `site` is one of the simulated clusters, and BUSY the partition that the groups read. `_insist` repeats a command
+until it succeeds. The invariant MR11 says that group offsets follow the source, and MR12 that ACLs and settings do.
 """
 
 from collections.abc import Callable
@@ -105,6 +108,7 @@ class GroupsAndAcls:
                 return f"MR12: the {site.name} has the group settings {settings[0]}, and its source {settings[1]}"
             offsets, source_offsets = self._offsets(site), self._offsets(source)
             end = self._operator.history(site, BUSY).end
+            # Each group must have reached its offset at the source, as far as the mirror has the records.
             if any(
                 not min(source_offsets.get(name, end), end) <= offsets.get(name, -1) <= end for name in GROUPS
             ):

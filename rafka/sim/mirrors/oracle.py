@@ -9,6 +9,14 @@ mirror appends a gap marker.
 Histories fork when a failover or a restore loses records. A rewind then truncates a mirror to the fork, and saves
 the records that it cuts off in another topic. A mirror reports such events as facts in its metadata (`MirrorFact`).
 `ledger.excuse` counts a case that is permitted although it departs from an invariant.
+
+A history's `ever` has all batches that it has ever committed, by end offset, and a batch's `before` is its
+predecessor. A history also collects the offsets that its mirror has reported, which can explain a difference:
+
+    skipped    ranges that the source deleted before they were copied
+    revived    ends of ranges that the mirror had deleted with its source, and that the source then had again
+    unproven   ends of ranges that could not be compared, because the source had compacted or erased them
+    diverged   offsets from which the source has other records
 """
 
 from collections.abc import Iterable
@@ -114,26 +122,28 @@ class MirrorOracle:
         source = self.histories.get((source_id(image, topic), index)) if state else None
         # A pass of this cluster's own retention may outlast the rewind that makes the topic a mirror.
         is_copying = state == MIRRORING and not fact(image, topic, index, MirrorFact.REWIND)
-        if not is_copying and log.start_checkpoint.updates:
+        is_raising_start = log.start_checkpoint.updates > 0
+        if not is_copying and is_raising_start:
             self._own_deletions.add(partition)
         if is_copying and partition not in self._own_deletions and log.log_start_offset > history.start:
             self.ledger.count("MR3")
             if source is None or log.log_start_offset > source.start:
                 raise Violation("MR3", f"{history} starts at {log.log_start_offset}, after its source")
-        if not log.start_checkpoint.updates:
+        if not is_raising_start:
             self._own_deletions.discard(partition)
         history.start = max(history.start, log.log_start_offset)
+        # Each of these facts is a range (start, end), or empty if the mirror has not reported it.
         history.skipped.add(fact(image, topic, index, MirrorFact.SKIPPED))
         history.revived.update(fact(image, topic, index, MirrorFact.REVIVED)[1:])
         history.unproven.update(fact(image, topic, index, MirrorFact.UNPROVEN)[1:])
         history.diverged.update(fact(image, topic, index, MirrorFact.DIVERGED)[:1])
-        if partition.following is not None or partition.leader_epoch < history.cut_epoch:
+        leads_before_rewind = partition.leader_epoch < history.cut_epoch
+        if partition.following is not None or leads_before_rewind:
             return
         is_newest = partition.leader_epoch >= history.leader_epoch
         history.leader_epoch = max(history.leader_epoch, partition.leader_epoch)
-        if fact(image, topic, index, MirrorFact.DIVERGED) and not (
-            source and (source.has_lost or history.has_lost)
-        ):
+        may_diverge = source is not None and (source.has_lost or history.has_lost)
+        if fact(image, topic, index, MirrorFact.DIVERGED) and not may_diverge:
             raise Violation("MR2", f"{history} has stopped as diverged, and its source has lost nothing")
         for offset in fact(image, topic, index, MirrorFact.REWIND) if is_newest else ():
             self._rewound(history, offset, partition.leader_epoch)
@@ -167,6 +177,7 @@ class MirrorOracle:
             for candidate in candidates
             if copy.is_copy_of(candidate, is_compacted=history.is_compacted)
         ]
+        # A gap marker is a control batch that resets the producers, at offsets that the source has deleted.
         if not originals and copy.header.resets_producers and source is not None and copy.end <= source.start:
             copy.is_gap = True
             originals = [copy]
@@ -181,14 +192,17 @@ class MirrorOracle:
             self._check_gap(batch, history)
         elif not is_same_place(shared, history.newest) and not is_after_gap:
             # The batch continues another history. That is permitted only after a fork, in the cases below.
+            is_empty_and_reported = history.end in history.revived and history.start >= history.end
             if self.has_forked and history.is_compacted and history.end in history.unproven:
                 self._keep_unconfirmed(history, batch)
             elif not (self.has_forked and source and history.end == batch.header.base_offset):
                 raise Violation("MR2", f"the batch at {where} continues another history")
             elif shared in source.deleted or batch in source.parted_unseen:
+                # The mirror could not see the fork: the source has deleted the batch that differs, or is itself a
+                # mirror that could not see it.
                 history.parted_unseen.add(batch)
                 self.ledger.excuse(PARTED_UNSEEN)
-            elif history.end not in history.revived or history.start < history.end:
+            elif not is_empty_and_reported:
                 raise Violation(
                     "MR2", f"the batch at {where} continues another history, which the source still has"
                 )
@@ -208,6 +222,7 @@ class MirrorOracle:
 
     def _check_gap(self, gap: StoredBatch, history: PartitionHistory) -> None:
         """Check that a mirror which has records has reported the offsets that a gap marker skips (MR4)."""
+        # A mirror of a mirror copies its source's gap markers, and need not report one that skips a single offset.
         is_copied = any(gap in other.ever.get(gap.end, ()) for other in self.histories.values())
         if is_copied and gap.end == history.end + 1:
             self.ledger.excuse(GAP_IN_CHAIN)
@@ -311,11 +326,11 @@ class MirrorOracle:
                 )
         held = {record for batch in stored for record in batch.records}
         for record in (candidate for candidate in history.needed() if candidate not in held):
-            if record.offset == gap_end - 1 or (
-                record.offset < gap_end and record.offset not in history.offsets
-            ):
-                continue  # the marker or its gap, which MR4 has checked
-            if record.offset in history.offsets or not self._is_replaced_by_lost(record, history):
+            is_at_marker = record.offset == gap_end - 1
+            was_stored_here = record.offset in history.offsets
+            if is_at_marker or (record.offset < gap_end and not was_stored_here):
+                continue  # MR4 has checked the marker and its gap
+            if was_stored_here or not self._is_replaced_by_lost(record, history):
                 raise Violation("MR1", f"a replica of {history} lacks {record}")
             self.ledger.excuse(COMPACTED_AWAY)
             self.compacted_away.update(

@@ -2,6 +2,14 @@
 
 Such a run also has the application of `exactly_once.py`. It has no step that may break exactly once, such as a
 failover without a consistent point.
+
+The writer is the cluster that takes the writes, and the standby mirrors it. A consistent point is a state of the
+writer in which every transaction is whole, with the group offsets of that moment. A drill is a trial failover: the
+writer goes on, and the standby later discards its own records and rejoins as a mirror. The invariant MR9 says that
+the application counts each input once, and MR10 that a drill is undone without copying a partition again.
+
+The operator's `insist` repeats a command until it succeeds, `wait` polls a function until it returns no reason to
+wait, and `linger` lets a random time pass.
 """
 
 from functools import partial
@@ -62,9 +70,8 @@ class RecoverySteps:
         """Cut the writer off, and fail over to the consistent point while the writer goes on."""
         self._await_point()
         self._operator.linger()
-        cut = self._world.links.cut(
-            self._chance.one_of(self._world.sites.around(self._operator.writer.name), [])
-        )
+        paths = self._chance.one_of(self._world.sites.around(self._operator.writer.name), [])
+        cut = self._world.links.cut(paths)
         self._operator.linger()
         self._fail_over_consistently(is_drill=False)
         self._world.links.heal(cut)
@@ -99,14 +106,11 @@ class RecoverySteps:
     def _check_changelog(self, promise: str) -> None:
         """Check that compaction at the standby has not removed a value in favour of one that was then cut off."""
         history = self._operator.history(self._operator.standby, COMPACTED)
-        needed = {
-            record for record in history.needed() if promise == "MR9" or record.offset in history.offsets
-        }
-        for host, node in zip(
-            (host for host in self._operator.standby.hosts if host.is_up),
-            self._operator.standby.nodes(),
-            strict=True,
-        ):
+        # A consistent failover needs each key's last value. The end of a drill needs it only if it was copied here.
+        is_failover = promise == "MR9"
+        needed = {record for record in history.needed() if is_failover or record.offset in history.offsets}
+        running_hosts = [host for host in self._operator.standby.hosts if host.is_up]
+        for host, node in zip(running_hosts, self._operator.standby.nodes(), strict=True):
             partition = node.partitions.find(*COMPACTED)
             if partition is None or partition.following is not None or node.replicas.is_opening(partition):
                 continue
@@ -137,6 +141,7 @@ class RecoverySteps:
         self._oracle.drill_ended(standby.name)
 
     def _reverse_in_vain(self) -> None:
+        """Check that the writer refuses to become a mirror of a cluster that is only in a drill."""
         procedure = reverse(MIRROR, self._operator.following(self._operator.standby), (), Compression())
         try:
             self._operator.writer.drive(procedure, self._operator.standby, PATIENCE_MS)
@@ -147,6 +152,7 @@ class RecoverySteps:
             raise Violation("MR10", f"the {self._operator.writer.name} follows a drill")
 
     def _rejoin(self) -> None:
+        """End the drill, and check that each partition is truncated exactly to where its copied records ended."""
         cuts = {
             (topic.name, partition.index): partition.cut_offset
             for topic in self._operator.standby.status().topics

@@ -8,6 +8,9 @@
 
 Each cluster has one node or three, and a nemesis (fault injector) of its own. `oracle.py` does the checking; the
 checks of a single cluster's replication are off.
+
+PLACES are the mirrored partitions, of which BUSY gets many records and IDLE almost none. The group READERS commits
+where the writes are. `operator.wait` polls a function until it returns "" instead of a reason to wait.
 """
 
 import time
@@ -171,11 +174,9 @@ class MirrorRun:
         }
         for pair, (round_trip_ms, bytes_per_s) in links.items():
             sites.connect(*pair, round_trip_ms=round_trip_ms, bytes_per_s=bytes_per_s)
-        interval_ms, fetch_bytes, limit = (
-            one_of(500, 1000),
-            one_of(600, 1 << 20, 1 << 20),
-            one_of(0, 0, 0, 20_000),
-        )
+        interval_ms = one_of(500, 1000)
+        fetch_bytes = one_of(600, 1 << 20, 1 << 20)
+        limit = one_of(0, 0, 0, 20_000)
         round_trip_ms, bytes_per_s = links["east", "west"]
         response_bytes = min(fetch_bytes, self._segment_bytes)  # a fetch ends with its segment
         # The link carries no more than its bandwidth, the mirror's limit, or one response per round trip. 0 is no
@@ -200,8 +201,10 @@ class MirrorRun:
             names = RECOVERY_STEPS if self._has_drills else GROUP_STEPS if self._has_groups else STEPS
             chosen = self._knobs[STEP]
             for _ in range(max(self._time_ms // STEP_MS, 1)):
+                # The first two steps are twice as likely. The knob, if it is set, selects a step by its number.
                 drawn = steps.one_of(*names, *names[:2])
-                self._step(names[(chosen - 1) % len(names)] if chosen else drawn, steps.below(STEP_MS // 2))
+                name = names[(chosen - 1) % len(names)] if chosen else drawn
+                self._step(name, delay_ms=steps.below(STEP_MS // 2))
             self._verify()
         except Violation as broken:
             violation = str(broken)
@@ -250,7 +253,7 @@ class MirrorRun:
     def _step(self, name: str, delay_ms: int) -> None:
         """Have the operator take the step with a name, `delay_ms` after the faults have begun."""
         self._phase, world = name, self.world
-        world.book.quiet = False
+        world.book.quiet = False  # lets the scheduled faults strike
         for nemesis in self._nemeses.values():
             nemesis.begin()
         self._site_faults.begin()
@@ -402,9 +405,13 @@ class MirrorRun:
             client.kill()
 
     def _saw_offset(self, name: str, group: str, partition: TopicPartition, position: Position) -> None:
+        """Check a group's offset as it was read in the cluster `name`.
+
+        MOVED must keep its offset 2 in the west, except in runs with drills, which reset it to the source's.
+        """
         if group == READERS:
             self._oracle.group_offset(name, partition, position)
-        elif name == "west" and position.offset < 2 and not self._has_drills:  # those set it to the source's
+        elif name == "west" and position.offset < 2 and not self._has_drills:
             raise Violation("MR6", f"the group that has moved to the west is back at {position.offset}")
 
 

@@ -10,7 +10,8 @@
     NP8  no command is served without a valid session, and a valid password is never refused: see stranger.py
 
 These clients share their topics with clients of Kafka's protocol. So they also report to the run's ledger, which
-checks all reads against all writes, and keeps a "book" for each partition.
+checks all reads against all writes, and keeps a "book" for each partition. A book has the values that were `sent`,
+the offset `of` each value, the `acked` records, and `may_delete`, the offset below which records may be deleted.
 """
 
 from collections import defaultdict

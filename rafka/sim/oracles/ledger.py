@@ -355,7 +355,8 @@ class Ledger:
                 raise Violation("LO3", f"{key}: {value!r} read at {offset} was never sent")
             if damaged:
                 continue
-            if offset != expected and not (expected < log_start and offset <= log_start):
+            skips_only_deleted = expected < log_start and offset <= log_start
+            if offset != expected and not skips_only_deleted:
                 raise Violation(
                     "LO7", f"{key}: read {offset} where {expected} was due (log start {log_start})"
                 )

@@ -165,6 +165,7 @@ def check_stable_offset(partition: Partition) -> None:
 
 def check_readers(node: Node, partition: Partition) -> None:
     """Assert that no fetch stays parked once its data is available, and that no session skips such data."""
+    # The fetch sessions' entries for this partition. A session skips an idle entry when it builds a response.
     readers = cast("list[SessionEntry]", partition.readers)
     for index, reader in enumerate(readers):
         assert (reader.partition, reader.reader_index) == (partition, index)
@@ -175,8 +176,9 @@ def check_readers(node: Node, partition: Partition) -> None:
     for fetch in node.purgatory.all():
         if not isinstance(fetch, DelayedFetch) or fetch.request.min_bytes > 1:
             continue
-        if fetch.replica_id >= 0 or all(reader.fetch is not fetch.context for reader in readers):
-            continue
+        is_from_follower = fetch.replica_id >= 0
+        if is_from_follower or all(reader.fetch is not fetch.context for reader in readers):
+            continue  # only the consumers of this partition are checked
         if node.fetches.is_marked(fetch.ticket):
             continue  # it is queued for a retry, and one turn retries only a limited number of fetches
         if fetch.doubted_ns is not None and any(

@@ -92,9 +92,11 @@ class NodeProbe:
         return self.node.partitions if self.node.startup.stage in OPENED else ()
 
     def _is_shown(self, partition: Partition) -> bool:
+        """Return whether a replica's log is stable enough to be checked: it is neither opening nor truncating."""
         is_shown = not partition.log.is_truncating
         if partition.log.is_offline:
-            # Its leader keeps leading for a while. A log that was never scanned is only half open.
+            # A leader whose log goes offline keeps leading for a while, and is still checked. An offline log that
+            # was never scanned is only half open.
             is_shown = partition.leading is not None and partition.log in self._scans
         return is_shown and not self.node.replicas.is_opening(partition)
 
@@ -187,6 +189,7 @@ class NodeProbe:
         """Return the view of one replica, with its new batches."""
         log, leading = partition.log, partition.leading
         role = LEADER if leading is not None else FOLLOWER if partition.following is not None else SOLE
+        # The maximal ISR is the committed ISR plus the replicas that a pending AlterPartition request adds.
         return ReplicaView(
             key=key_of(partition.topic, partition.index),
             role=role,

@@ -112,6 +112,7 @@ class _Partition:
         """Return whether a replica had the committed records below an offset until a fault took them.
 
         The commit may come after the fault, because a leader counts a follower's last fetch.
+        `gone_end` is the committed end that the replica had at the fault, and `dropped` has its former batches.
         """
         lost = replica.dropped.values() if replica.is_doubtful else ()
         return replica.gone_end >= end or any(
@@ -238,7 +239,9 @@ class ReplicationOracle:
         self._excuse_if_all_lost(partition)
         for replica in map(partition.replica, state.isr):
             replica.member_in = state.partition_epoch
-            if previous is not None and replica.node_id not in previous.isr and not replica.has_lost:
+            has_joined_isr = previous is not None and replica.node_id not in previous.isr
+            if has_joined_isr and not replica.has_lost:
+                # The replica has caught up, so the faults that it has suffered no longer matter.
                 replica.is_doubtful = replica.is_hidden = replica.has_failed = replica.has_new_disk = False
         self._check_electable(partition)
 
@@ -247,15 +250,16 @@ class ReplicationOracle:
         leader = partition.replicas.get(state.leader)
         if leader is None or leader.has_lost or not (leader.is_hidden and partition.has_less(leader)):
             return False
-        return not any(
-            holder.is_up and holder.view is not None and holder.view.leader_epoch >= state.leader_epoch - 1
-            for holder in partition.holders()
-            if not (
-                partition.has_less(holder)
-                or holder.has_failed
-                or holder.node_id in self.fenced | self.leaving
+        for holder in partition.holders():
+            is_unavailable = holder.has_failed or holder.node_id in self.fenced | self.leaving
+            if partition.has_less(holder) or is_unavailable:
+                continue
+            knows_previous_epoch = (
+                holder.view is not None and holder.view.leader_epoch >= state.leader_epoch - 1
             )
-        )
+            if holder.is_up and knows_previous_epoch:
+                return False
+        return True
 
     def _check_reassignment(self, before: PartitionView, after: PartitionView) -> None:
         """Check that the added replicas are in sync when a reassignment ends."""
@@ -317,7 +321,8 @@ class ReplicationOracle:
         replica = partition.replica(node_id)
         former = replica.view if replica.is_up else None
         if former is None and not view.is_intact and view.log_end < replica.end:
-            _doubt(partition, replica, is_hidden=True)  # the damage came after `stopped`
+            # The node has restarted with a corrupt log that is shorter than `stopped` found it.
+            _doubt(partition, replica, is_hidden=True)
         self._take_batches(replica, view)
         replica.is_up = True
         replica.view = view
@@ -404,8 +409,12 @@ class ReplicationOracle:
             replica = partition.replicas.get(node_id)
             if replica is not None:
                 self._lose(partition, node_id, is_hidden=is_hidden)
-                replica.has_new_disk, replica.is_corrupt = replica.has_new_disk or is_new, False
-                replica.view, replica.is_up, replica.batches, replica.checked = None, False, {}, 0
+                replica.has_new_disk = replica.has_new_disk or is_new
+                replica.is_corrupt = False
+                replica.is_up = False
+                replica.view = None
+                replica.batches = {}
+                replica.checked = 0
                 self._excuse_if_all_lost(partition)
                 self._check_copies(partition)
 
@@ -416,10 +425,10 @@ class ReplicationOracle:
         self._leads(partition, node_id, view.leader_epoch)
         state = partition.state
         if state is not None and view.role == LEADER:
+            # A replica stops being a holder once the leader can commit without it.
             spare(partition.replicas.values(), view, state)
-        is_same_leadership = former is not None and (former.role, former.leader_epoch) == (
-            view.role,
-            view.leader_epoch,
+        is_same_leadership = (
+            former is not None and former.role == view.role and former.leader_epoch == view.leader_epoch
         )
         former_watermark = former.high_watermark if former is not None and is_same_leadership else 0
         if view.high_watermark < former_watermark:
@@ -483,7 +492,11 @@ class ReplicationOracle:
     # ---- content -------------------------------------------------------------------------------------
 
     def _take_batches(self, replica: TrackedReplica, view: ReplicaView) -> None:
-        """Update a replica's batches from a new view, while `replica.view` is still the previous one."""
+        """Update a replica's batches from a new view, while `replica.view` is still the previous one.
+
+        Below the offset `replica.checked`, its batches have been compared with the committed ones. Any change below
+        that offset lowers it.
+        """
         known_batches, previous = replica.batches, replica.view
         for batch in view.batches:
             if known_batches.get(batch.base) != batch:
@@ -541,12 +554,9 @@ class ReplicationOracle:
                 "IS12", f"{view.key}: {node_id} leads {view.leader_epoch}, and has epochs {view.epochs}"
             )
         for batch in view.batches:
-            started_epochs = [entry for entry in view.epochs if entry[1] <= batch.base]
-            if (
-                view.epochs
-                and batch.base in replica.batches
-                and (not started_epochs or started_epochs[-1][0] != batch.epoch)
-            ):
+            started_epochs = [number for number, start_offset in view.epochs if start_offset <= batch.base]
+            is_in_its_epoch = bool(started_epochs) and started_epochs[-1] == batch.epoch
+            if view.epochs and batch.base in replica.batches and not is_in_its_epoch:
                 raise Violation("IS12", f"{view.key}: {node_id} has {batch}, and epochs {view.epochs}")
 
     # ---- clients -------------------------------------------------------------------------------------

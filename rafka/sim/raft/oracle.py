@@ -18,6 +18,9 @@
 
 Logs are compared by their chain, a running hash of all batches up to an offset. The oracle sees all state and
 influences no replica. Source: Kafka's RaftEventSimulationTest; SandTable.
+
+A `member` is a simulated host. Its `disk` has only what is durable, `life` counts its starts, `promised` is the
+highest epoch in any message that it has sent, and `chains` has the chain at each end offset of its log.
 """
 
 from collections import Counter
@@ -93,10 +96,10 @@ class RaftOracle:
             self._leads(member, epoch)
 
     def _leads(self, member: RaftHost, epoch: int) -> None:
-        first_leader = self.leaders.setdefault(epoch, (member.id, member.life))
-        if first_leader[0] != member.id:
-            raise RaftViolation("RA1", f"{first_leader[0]} and {member.id} lead epoch {epoch}")
-        if first_leader[1] != member.life:
+        first_id, first_life = self.leaders.setdefault(epoch, (member.id, member.life))
+        if first_id != member.id:
+            raise RaftViolation("RA1", f"{first_id} and {member.id} lead epoch {epoch}")
+        if first_life != member.life:
             raise RaftViolation("RA13", f"{member.id} leads epoch {epoch} again after a restart")
         committed = self.committed
         role = member.raft.role if member.raft is not None else None
@@ -146,9 +149,9 @@ class RaftOracle:
                 default=NO_OFFSET,
             )
             is_first = batch.base_offset == role.start_offset + 1 and previous_change == NO_OFFSET
-            if not is_first and (
-                previous_change >= self.committed or role.high_watermark <= role.start_offset
-            ):
+            is_previous_committed = previous_change < self.committed
+            has_committed_in_epoch = role.high_watermark > role.start_offset
+            if not is_first and not (is_previous_committed and has_committed_in_epoch):
                 raise RaftViolation(
                     "RA11",
                     f"{member.id} changes voters at {batch.base_offset}; {previous_change} is not committed",

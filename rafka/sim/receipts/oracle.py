@@ -55,9 +55,13 @@ class ReceiptOracle:
         self._ledger = ledger
         self._processes: dict[SimProcess, None] = {}
         self._committed: dict[str, int] = {}
+        """The highest high watermark that any replica has had, by partition."""
         self._ends: dict[HashTree, int] = {}
+        """The end offset of each replica's tree at the last check."""
         self._records: dict[tuple[str, int], str] = {}
+        """The hash of each record, by partition and offset."""
         self._batches: dict[tuple[TreeName, int], tuple[object, ...]] = {}
+        """What the first receipt for an offset has said about its batch, by tree and offset."""
 
     def watch(self, _subject: None = None) -> None:
         """Periodically check how the trees have grown (RE6).
@@ -136,6 +140,7 @@ class ReceiptOracle:
     def _check_growth(self) -> None:
         """Check that no tree has grown beyond the highest high watermark of its partition (RE6)."""
         services = (services_of(node.context)["receipts"] for node in map(node_on, self._world.hosts) if node)
+        # A keeper maintains the tree of one replica.
         keepers = [
             partition_tree.keeper
             for service in services
@@ -145,11 +150,13 @@ class ReceiptOracle:
         for keeper in keepers:
             key = keeper.log.directory
             self._committed[key] = max(self._committed.get(key, 0), keeper.partition.high_watermark)
-        before, self._ends = self._ends, {keeper.tree: keeper.tree.end for keeper in keepers if keeper.tree}
+        previous_ends = self._ends
+        self._ends = {keeper.tree: keeper.tree.end for keeper in keepers if keeper.tree}
         for tree, end in self._ends.items():
-            if end > before.get(tree, end):
+            if end > previous_ends.get(tree, end):
                 self._ledger.count("RE6")
-                if end > self._committed[key := tree.layout.directory]:
+                key = tree.layout.directory
+                if end > self._committed[key]:
                     self.wrong("RE6", key, f"a tree ends at {end}, and the commits at {self._committed[key]}")
 
     def _is_at(self, key: str, offset: int, hashed: str) -> None:

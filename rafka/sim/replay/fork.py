@@ -9,6 +9,9 @@ The recording lacks older bytes that the node never read. If a file has such byt
 directory or a copy of it, which still holds them because logs are append-only. If the recording starts with a
 frozen machine (a snapshot of its state), the list of files comes from that machine; see inventory.py.
 
+Each disk operation (an effect) carries a token, which its completion (an event) repeats. An operation with the token
+0 is answered only if it fails. An inode's `data` is what a read sees, and `synced` what survives a power loss.
+
 The clients are those of `rafka sim`, with their own topics and groups. All data that was durable at the fork must
 survive to the end.
 """
@@ -75,6 +78,7 @@ class RecordedHostState:
     def of(cls, broker: CheckedBroker, data_dir: str) -> "RecordedHostState":
         """Reconstruct the disk and connections from a frozen machine. Pending writes count as synced."""
         shadow = cls()
+        # A file's `content` is its bytes, or only its size if they are not known.
         for name, content in files_of(broker.core, data_dir):
             inode = Inode()
             size = content if isinstance(content, int) else len(content)
@@ -175,7 +179,8 @@ class RecordedHostState:
             inode.synced = bytearray(entry.size)
             inode.modified_ms = entry.modified_ms
             self.disk.plant(name, inode)
-            if entry.size and listed.file:  # the node reads nothing beside its logs' directories unlisted
+            # Files at the top of the data directory never count as unknown, so a fork needs no copy of them.
+            if entry.size and listed.file:
                 self.unknown[inode] = [(0, entry.size)]
 
     def _loaded(self, effect: Read, data: bytes) -> None:
@@ -390,6 +395,7 @@ class ForkedRun(Run):
         defaults: dict[str, Any] = dict.fromkeys(("only", "time_ms", "clients", "wrap"))
         super().__init__(seed, profile, **{**defaults, "keep_trace": False, "history": False, **how})
         self._kept = {name: (len(inode.synced), _sum(inode.synced)) for name, inode in _logs(self.world.disk)}
+        """The durable length and the hash of each log segment at the fork, by file name."""
 
     def _adjust_knobs(self, knobs: Knobs) -> Knobs:
         """Adapt the clients and the checks to the node's settings."""

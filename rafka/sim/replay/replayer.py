@@ -281,9 +281,9 @@ class Replay:
                 raise RecordingError(f"{segment.path} {error}") from error
             if turn is None:
                 break
-            if (until_turn is not None and turn.number > until_turn) or (
-                until_ms is not None and turn.now.wall > until_ms
-            ):
+            is_past_turn = until_turn is not None and turn.number > until_turn
+            is_past_time = until_ms is not None and turn.now.wall > until_ms
+            if is_past_turn or is_past_time:
                 if not self.turn:
                     raise RecordingError(
                         f"the recording of life {segment.header.life} begins later, with turn {turn.number} at "
@@ -335,6 +335,7 @@ class Replay:
         else:
             self.gaps.append((self.turn + 1, turn.number - 1))
         if not header.frozen:
+            # The life begins here. The first turn's draws include those of the broker's constructor.
             self.chance.draws.extend(turn.draws)
             self.broker = broker_of(header, self.chance)
             turn.draws.clear()
@@ -367,6 +368,7 @@ class Replay:
             raise RecordingError("not a broker")
         if recorded is not None:
             object.__setattr__(server.node.settings, "secrets", recorded.secrets)
+        # The older releases did not write today's rate-limited log lines, so their recordings lack those effects.
         server.node.out.note_limit.is_muted = source in MIGRATED_SOURCES
         self.broker = _checked(server, server.node)
         self._lent = _lent_by(server)

@@ -229,7 +229,11 @@ def simulate_plan(scenario: BalanceScenario, seed: int) -> BalanceOutcome:
 
 
 class BalanceRun(ReplicatedRun):
-    """A cluster run that starts with a scenario's partitions, and executes its plan during the chaos phase."""
+    """A cluster run that starts with a scenario's partitions, and executes its plan during the chaos phase.
+
+    That is the phase in which faults strike. The base class calls `_begin` before it, `_chaos` to run it, and
+    `_applied` whenever a node has applied metadata; `is_news` says that no node had applied as much before.
+    """
 
     def __init__(self, scenario: BalanceScenario, *options: Any) -> None:
         self.scenario = scenario
@@ -280,6 +284,7 @@ class BalanceRun(ReplicatedRun):
     def _begin(self) -> None:
         super()._begin()
         self.world.join(Filler(self.shared, self.chance.fork("filler"), self.world, self.scenario).client)
+        # `_topics` has listed each leader first. Now that it is elected, restore the real order of the replicas.
         order = {
             (part.name, 0): part.replicas for part in self.scenario.parts if part.leader != part.replicas[0]
         }

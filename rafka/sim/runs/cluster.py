@@ -10,6 +10,10 @@ follow leaders. The phases are those of `multi_host.py`. Two kinds of checker wa
 
 An allowance is a named exception to an invariant, such as for a replica that a fault has corrupted. Codes such as
 LV5 or IS6 name the invariant that a `Violation` reports. Knobs are the run's parameters, drawn from its seed.
+
+The nemesis injects the faults, and `world.book.is_on` says whether a kind of fault is enabled. The nemesis's budget
+limits how many hosts are impaired at once; `budget.joining` has those that have not recovered from a disk
+replacement yet. A disk "lies" if its syncs report success without effect.
 """
 
 from collections.abc import Iterable, Iterator
@@ -254,16 +258,14 @@ class ReplicatedRun(MultiHostRun):
             keys += [key_of(OFFSETS_TOPIC, index) for index in range(self.knobs.offsets_partitions)]
         # The surviving end of a corrupted log is unknown.
         undamaged = [key for key in keys if not has_damaged(host, key)]
-        self.monitor.stopped(
-            host.number,
-            host.disk,
-            undamaged,
-            [key for key in keys if key in lost_directories or key not in undamaged],
-        )
+        may_have_lost = [key for key in keys if key in lost_directories or key not in undamaged]
+        self.monitor.stopped(host.number, host.disk, undamaged, may_have_lost)
 
     def _lost_by_lies(self, host: Host) -> list[str]:
         """Return the directories that a power loss has damaged because their syncs had no effect."""
-        files, host.disk_faults.lied = host.disk_faults.lied, {}
+        files = host.disk_faults.lied
+        host.disk_faults.lied = {}
+        # All partitions share the journal, so a loss there may affect any log.
         if any(map(is_journal_file, files)):
             files = dict.fromkeys(filter(_is_log_file, host.disk.files)) | files
         for file in files:
@@ -339,7 +341,8 @@ class ReplicatedRun(MultiHostRun):
     def _update_joining(self, node: Node) -> None:
         """Count a host as healthy once its broker's new directory is committed, and its vote if it is a controller."""
         raft, joining = node.quorum.raft, self.nemesis.budget.joining
-        if raft.log.voters.latest_offset >= raft.high_watermark:
+        has_uncommitted_voters = raft.log.voters.latest_offset >= raft.high_watermark
+        if has_uncommitted_voters:
             return
         for host in list(joining):
             key = self._replicas[host.number].key
@@ -473,7 +476,8 @@ class ReplicatedRun(MultiHostRun):
         eligible = core.intersection(state.elr)
         if state.leader >= 0 or not eligible:
             # A corrupt leader hands the partition over to a sound eligible replica.
-            return not self._ledger.has_corrupt_leader(state) or not eligible <= corrupt
+            has_sound_successor = bool(eligible - corrupt)
+            return not self._ledger.has_corrupt_leader(state) or has_sound_successor
         may_open = any(
             node_id not in corrupt or not self.monitor.probes[node_id].is_offline(state.key)
             for node_id in eligible

@@ -1,5 +1,8 @@
 """Turns the stand-ins of a snapshot into today's objects.
 
+A snapshot is the pickled state of a broker, taken by an older release. It is first loaded as stand-ins, which hold an
+object's old class `name`, its constructor's `arguments` and its `fields`, because that class may no longer exist.
+
 A name is translated in two steps. `renames.toml` gives the name that it had in release 0.2.0, and does not change
 any more. `changes.toml`, which a tool writes, leads from that release to today's code.
 
@@ -53,9 +56,10 @@ class Removed:
 
 
 class Converter:
-    """Converts one snapshot. added: by class, the initial values of new fields that have no attrs default.
+    """Converts one snapshot.
 
-    objects: the result for each stand-in that has fields.
+    `added` gives, by class, the initial values of new fields that have no attrs default. `objects` has the result for
+    each stand-in that has fields.
     """
 
     def __init__(self, added: AddedFields, renames: Renames = RENAMES) -> None:
@@ -118,7 +122,9 @@ class Converter:
         return new
 
     def _object(self, old: StandIn) -> object:
+        """Create today's object for a stand-in, with default values. `_fill` copies the old fields later."""
         kind = resolve(old.name, self._renames)
+        # A bound method is pickled as a call of `method_of` with its owner and its name.
         if kind is method_of:
             return self._method(*old.arguments)
         arguments = map(self._value, old.arguments)
@@ -188,9 +194,8 @@ def declared_fields(kind: type) -> dict[str, None]:
             continue
         for method in filter(isfunction, vars(base).values()):
             for load, store in pairwise(dis.get_instructions(method)):
-                loaded = (
-                    load.argval[-1:] if isinstance(load.argval, tuple) else (load.argval,)
-                )  # fused in 3.13
+                # Python 3.13 fuses two loads into one instruction, whose argument is a tuple of both names.
+                loaded = load.argval[-1:] if isinstance(load.argval, tuple) else (load.argval,)
                 if store.opname == "STORE_ATTR" and loaded == ("self",):
                     names.append(store.argval)
     return dict.fromkeys(name for name in names if not name.startswith("__"))

@@ -6,6 +6,10 @@
     4  translate the state whose shape has changed
     5  give every object the fields that it still lacks, as today's constructor would
 
+A snapshot is the pickled state of a running broker. A stand-in is an inert copy of one of its objects, with the old
+class `name` and `fields`. `Converter.objects` maps each stand-in to today's object, and `adopt` lets an object that
+is already constructed receive a stand-in's state. The three releases are called first, second and third below.
+
 No later release is migrated. A new field usually needs nothing, and `python -m tools.migrate_snapshots` writes the
 rows for a renamed field or class. Only state whose shape changes needs code here.
 """
@@ -188,11 +192,11 @@ def _new_node(server: StandIn, converter: Converter, quorum_config: str) -> Node
         converter.convert(old["produces"].fields["codecs"]),
         converter.convert(old["quorum"].fields[quorum_config]),
     )
-    node.image.replica_index = (
-        None  # no release has one, and an empty index would hide the snapshot's partitions
-    )
+    # No release has this index, and an empty one would hide the snapshot's partitions.
+    node.image.replica_index = None
     for part in server.everything:
-        if part.name.endswith(".HighWatermarks"):  # its successor belongs to the start-up, and gets its alarm
+        # `startup.ends` has replaced the class HighWatermarks, and takes over its timer.
+        if part.name.endswith(".HighWatermarks"):
             converter.adopt(part, node.startup.ends)
     converter.adopt(server.fields["node"], node)
     return node
@@ -208,7 +212,9 @@ def _converted(server: StandIn, converter: Converter, quorum_config: str) -> tup
     renew_fetches(converter, node.fetches)
     _add_new_parts(converter, node)
     context = node.context
-    context.entropy, context.served, context.is_stopping = node.entropy, node.served, node.shutdown.has_begun
+    context.entropy = node.entropy
+    context.served = node.served
+    context.is_stopping = node.shutdown.has_begun
     node.services.has_begun = node.startup.stage is Stage.SERVING
     return machine, node
 
@@ -252,9 +258,10 @@ def _directory_stage(log: StandIn) -> DirectoryStage:
 
 
 def _renew_journal(journal: Any, node: Node) -> None:
-    """Make entries of the journal's pairs of a log and a write, and tell the logs that are in its open file."""
+    """Convert the journal's (log, write) pairs to `FrameEntry`, and mark the logs with writes in its open file."""
     queue = journal.queue
-    queue.behind, queue.file_number = WriteBehind(node.out), 0
+    queue.behind = WriteBehind(node.out)
+    queue.file_number = 0
     for pairs in (queue.entries, journal._frame):
         pairs[:] = [
             FrameEntry(log, write.segment, write.position, write.buffers, write.size_bytes, write.end_offset)
@@ -265,7 +272,7 @@ def _renew_journal(journal: Any, node: Node) -> None:
 
 
 def _renew_purgatory(node: Node) -> None:
-    """Make entries of the pairs of a request and its method. The releases have started all their timers."""
+    """Convert the parked (request, timeout handler) pairs to `ParkedEntry`. Their timers are all running already."""
     purgatory: Any = node.purgatory
     purgatory._last_timed = purgatory._last
     for ticket, (request, on_timeout) in purgatory._parked.items():
@@ -393,11 +400,11 @@ def _reshape(new: object, old: dict[str, Any], node: Node) -> None:
     match new:
         case ClientIdentity():
             object.__setattr__(new, "host", old["peer"].rpartition(":")[0].strip("[]"))
-        case KafkaSession():  # more APIs count as writes today
+        case KafkaSession():
+            # Count the writes in progress again, because more APIs count as writes today.
             unanswered = sum(slot.dialect.key in WRITES for slot in new._slots.values())
-            new.admission.writes = unanswered - sum(
-                request.api_key in WRITES for request in new.admission.held
-            )
+            held_back = sum(request.api_key in WRITES for request in new.admission.held)
+            new.admission.writes = unanswered - held_back
         case OffsetWaiters():
             new._queue = [(offset, _commit_waiter(waiter, node)) for offset, waiter in new._queue]
         case Histogram():
@@ -424,6 +431,7 @@ def _reshape(new: object, old: dict[str, Any], node: Node) -> None:
 
 
 def _commit_waiter(waiter: object, node: Node) -> object:
+    """Return today's form of something that waits for an offset. A group's read or load becomes a callback."""
     match waiter:
         case _StableRead():
             return _Continuation(bind(node.groups._resume_read, waiter))
@@ -495,7 +503,11 @@ def _bind_timeouts(node: Node) -> None:
 
 
 def _bind_reporters(node: Node) -> None:
-    """Hand the requests to the controller that are in flight from their sources to the sources' reporters."""
+    """Redirect the responses to the controller requests that are in flight.
+
+    `out.askers` maps a request's token to the object that gets its response. In the release that was the request's
+    source itself; today it is the source's `reporter`.
+    """
     alter_partition = node.replicas.alter_partition
     if alter_partition._asked is None:
         alter_partition.reporter._sent_to = None

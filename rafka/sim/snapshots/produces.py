@@ -7,6 +7,10 @@ The releases kept a request in one of three forms, each of which becomes a `Dela
     plain               a member of a *cohort*, which was one waiter for the plain produces of a turn and partition
 
 They also cut a request for many partitions into several requests, whose pieces are joined again here.
+
+A plain produce is one that took the fast path, without a full decoding. Today a request has one *part* for each
+partition, and the parts themselves wait in the partitions' queues. `converter.objects` maps each old object, with its
+`fields`, to today's, and `converter.removed` returns the objects of a class that no longer exists.
 """
 
 from collections import deque
@@ -43,7 +47,7 @@ _NO_HEAD = PlainHead(0, None, -1, 0, "", ZERO_UUID)
 
 
 def renew_produces(converter: Converter, node: Node) -> None:
-    """Translate all that the converter has met."""
+    """Translate the produces in flight, and the cached state of the produce path."""
     node.produces.waiters.errors = node.produces.errors
     # Earlier releases listed the partitions that were to be flushed, and not their logs.
     node.partitions._unflushed = {
@@ -110,8 +114,9 @@ class _ProducesInFlight:
         self._parts_by_result: dict[int, PartitionAppend] = {}
         """By the `id` of a partition's entry in an old response."""
         self._successors: dict[int, list[PartitionAppend]] = {}
-        """By the `id` of an old waiter."""
+        """The parts that replace each old waiter, by the waiter's `id`."""
         self._timers: dict[Ticket, list[DelayedProduce]] = {}
+        """The requests that each old ticket of the purgatory times out."""
 
     def translate(self) -> None:
         """Translate the requests. The pieces of a divided one are added in the order of their progress."""
@@ -138,6 +143,7 @@ class _ProducesInFlight:
         self._hand_over_timers()
 
     def _begin_divided(self) -> None:
+        """Start one joined request for each request that the release had cut into pieces."""
         backlog = self._node.produces.backlog
         old = next((old.fields for old, new in self._converter.objects.items() if new is backlog), {})
         if "divided" in old:
@@ -163,6 +169,7 @@ class _ProducesInFlight:
         return produce
 
     def _add_appended(self, request: Any) -> None:
+        """Translate a request that was appended, and waits for its acknowledgements."""
         if request.ticket not in self._node.purgatory._parked:  # it has timed out, or has acks=0
             self._successors |= {id(waiter): [_ignored_part()] for waiter in request.parts}
             return
@@ -178,7 +185,8 @@ class _ProducesInFlight:
             part.begin_wait()
             if waiter.verdict:
                 part.refuse(BatchRejection(waiter.verdict, ""))
-            # In release d79be88, only a waiter's queue shows that it has acks=1.
+            # In release d79be88, only a waiter's queue shows that it has acks=1: it is in `kept`, the queue that
+            # waits for the local disk, and not in `acks`.
             is_in_disk_queue = any(waiter is queued for _, queued in partition.kept._queue)
             if is_in_disk_queue and partition.kept is not partition.acks:
                 acks = 1
@@ -229,6 +237,7 @@ class _ProducesInFlight:
         return portion
 
     def _hand_over_timers(self) -> None:
+        """Let each old ticket of the purgatory time out the translated requests, as one group (`Arrivals`)."""
         purgatory: Any = self._node.purgatory  # it still has the pairs of the releases
         waiters = self._node.produces.waiters
         for ticket, produces in self._timers.items():

@@ -1,7 +1,9 @@
 """Moves the requests to other nodes that a released snapshot has in flight into today's owners.
 
-In the releases, each sender was the `Asker` of its own requests, and kept a table of their tokens. Today the `Asker`
-belongs to the sender's `RequestGroup` or `RetriedRequest`.
+A token identifies a request, and its `Asker` is the object that gets the response. In the releases, each sender was
+the `Asker` of its own requests, and kept a table from tokens to subjects, which say what each request is about.
+Today the `Asker` belongs to an owner within the sender: a `RequestGroup` for several concurrent requests, or a
+`RetriedRequest` for one that is repeated until it succeeds.
 """
 
 from collections.abc import Callable, Mapping
@@ -52,6 +54,7 @@ def _new_askers(
     def regroup(
         group: RequestGroup[Any], subjects: Mapping[Any, object], on_answer: _OnAnswer
     ) -> dict[Token, Asker]:
+        """Register an old table's requests with `group`. The responses to the sender's other tokens are ignored."""
         askers = {
             token: group.expect(converter.convert(subject), on_answer) for token, subject in subjects.items()
         }
@@ -86,6 +89,7 @@ def _new_askers(
                 sender._active = {key: began_at for key, (_, began_at) in active.items()}
             return regroup(sender._requests, old["_asked"], sender._answered)
         case _RangeLookup():
+            # The old `_found` maps the tokens of the two offset queries to their results; None means unanswered.
             timestamps = {}
             for timestamp, (token, offset) in zip((EARLIEST, LATEST), old["_found"].items(), strict=True):
                 if offset is None:

@@ -1,12 +1,16 @@
 """The simulator's workload for tiered storage: writers, readers, and an operator.
 
 The operator trims, moves, forks and deletes topics, and switches their tiering on and off. A fork is a new topic that
-begins with the records of its parent, and a receipt is a signed proof that a record is at an offset. `oracle.py`
-describes the topics; it and `forks.py` have the invariants.
+begins with the records of its parent, and a receipt is a signed proof that a record is at an offset. `oracle.py` and
+`forks.py` have the invariants.
+
+KEPT never deletes records, TRIMMED loses its old ones, UNCLEAN allows unclean elections, BRIEF is deleted and
+recreated, and QUIET is usually empty when its tiering is switched on. The name KEPT is also the transactional id.
 
 Each client is a script: a generator that yields requests and receives the responses. Its `route` moves its one
 connection between brokers, and `route.ask` returns None if that is lost. `chance` is its random stream, and
-`shared.is_over` is set when the faults end.
+`shared.is_over` is set when the faults end. `shared.rest_ms` is an extra pause that lets lagging replicas catch up;
+no topic is moved or forked while it is set.
 """
 
 from collections.abc import Callable
@@ -254,7 +258,8 @@ class TieringClients(WorkloadClients):
         """Return the offset after the records of one fetch; None after a failure."""
         partition = FetchPartition(fetch_offset=offset, partition_max_bytes=chance.one_of(1, 300, 1 << 20))
         topics = [FetchTopic(topic=topic, partitions=[partition])]
-        is_kept = topic == KEPT and offset in self._oracle.records[KEPT]  # before the fetch is sent
+        # Decide this before the fetch: a record that is acknowledged meanwhile may rightly be out of range.
+        is_kept = topic == KEPT and offset in self._oracle.records[KEPT]
         response = yield from route.ask(
             FetchRequest(topics=topics, max_wait_ms=300, min_bytes=1, isolation_level=1), version=12
         )
@@ -352,7 +357,10 @@ class TieringClients(WorkloadClients):
     # ---- forks ---------------------------------------------------------------------------------------
 
     def _fork(self, name: str, route: BrokerRoute, chance: RandomStream) -> WorkloadScript:
-        """Fork topics and their forks, use them, and delete some, also right after they were forked."""
+        """Fork topics and their forks, use them, and delete some, also right after they were forked.
+
+        A fork's `first` is the range of offsets that it had when it was first listed, and None until then.
+        """
         while not self._shared.is_over:
             yield Wait(chance.below(50) + self._shared.rest_ms)
             live = self._forks.live()
@@ -402,8 +410,11 @@ class TieringClients(WorkloadClients):
         last = max(records, default=-1)
         if violation := (yield from self._check_readable(route, fork.name, chance)):
             return violation
-        is_proved = fork.parent == KEPT and last >= fork.first.stop
-        return (yield from self._check_receipt(route, fork.name, records[last])) if is_proved else None
+        has_receipts = fork.parent == KEPT
+        has_own_record = last >= fork.first.stop
+        if has_receipts and has_own_record:
+            return (yield from self._check_receipt(route, fork.name, records[last]))
+        return None
 
     # ---- the operator --------------------------------------------------------------------------------
 
@@ -430,7 +441,7 @@ class TieringClients(WorkloadClients):
                     yield from route.ask(request)
 
     def _tier_empty_log(self, name: str, route: BrokerRoute, chance: RandomStream) -> WorkloadScript:
-        """Switch tiering on after all records were deleted, so that a new list meets a log without segments."""
+        """Switch tiering on after all records were deleted, so that tiering starts on a log without segments."""
         while not self._shared.is_over:
             yield Wait(250 + chance.below(200) + self._shared.rest_ms)  # retention removes the last segment
             yield from route.ask(_switch(QUIET, "true"))

@@ -129,14 +129,14 @@ class Rollout:
             self._advance()
 
     def _advance(self) -> None:
+        """Upgrade or roll back one more host, and restart it."""
         hosts, chance = self._world.hosts, self._chance
         if len(self.upgraded) in (0, len(hosts)):
             self._is_forward = not self.upgraded
         elif chance.happens(TURNING):
             self._is_forward = not self._is_forward
-        host = chance.one_of(
-            *(candidate for candidate in hosts if (candidate in self.upgraded) != self._is_forward)
-        )
+        remaining = [candidate for candidate in hosts if (candidate in self.upgraded) != self._is_forward]
+        host = chance.one_of(*remaining)
         self._install(host, is_new=self._is_forward)
         self._restarting = host
         self._restart(host)
@@ -170,7 +170,10 @@ class Rollout:
         self._ledger.count(f"upgrades from {release_text(self._previous)} finalized")
 
     def _finalize_early(self, _name: str, route: BrokerRoute, _chance: RandomStream) -> WorkloadScript:
-        """Ask for the check alone: the request may be delayed until all nodes are upgraded."""
+        """Check that finalizing is refused while a node has never been upgraded.
+
+        The request only validates. A real one could be delayed until all nodes are upgraded, and then take effect.
+        """
         is_accepted = yield from _is_finalized(route, validate_only=True)
         if is_accepted and len(self._ever_upgraded) < len(self._world.hosts):
             raise Violation("UP2", "an upgrade can be finalized although a node has never been upgraded")

@@ -127,7 +127,7 @@ class ClusterUpgradeRun(_TwoReleases, ReplicatedRun):
         return self._either(settings, identity, quorum)
 
     def _build_ledger(self) -> Ledger:
-        lone = Run._build_ledger(self)  # noqa: SLF001 – that of the base needs its oracle
+        lone = Run._build_ledger(self)  # noqa: SLF001 – a cluster's ledger needs the replication oracle
         return _OutsideLedger(
             lone.disk, {}, deletes=lone.deletes, expires=lone.expires, regroups=lone.regroups
         )
@@ -209,11 +209,9 @@ class ClusterUpgradeRun(_TwoReleases, ReplicatedRun):
             for partition in topic.partitions:
                 hosts = [self.world.hosts[number - 1] for number in partition.replicas]
                 ends = [log.log_end_offset for log in self._logs(topic.name, partition, hosts)]
-                if (
-                    partition.leader < 0
-                    or sorted(partition.isr) != sorted(partition.replicas)
-                    or ends != ends[:1] * len(hosts)
-                ):
+                has_full_isr = sorted(partition.isr) == sorted(partition.replicas)
+                have_same_end = ends == ends[:1] * len(hosts)
+                if partition.leader < 0 or not has_full_isr or not have_same_end:
                     yield f"{key_of(topic.name, partition.index)} is not in sync"
 
     def _has_former_leader(self, key: str) -> bool:

@@ -60,7 +60,8 @@ class CheckedBroker(Server[KafkaProtocol]):
         elif event_type in (Connected, Disconnected):
             self._must_count = True
         if event_type is Synced and (journal := self.core.partitions.journal) is not None:
-            # A log that writes behind has no disk events of its own.
+            # A log whose appends are synced through the shared journal has no disk events of its own. `_frame` has
+            # the journal's entries that are being synced.
             self._touched |= {entry.log.directory: None for entry in journal._frame}  # noqa: SLF001
         super().handle(event, now)
 
@@ -85,7 +86,8 @@ class CheckedBroker(Server[KafkaProtocol]):
         if self.on_turn is not None:
             self.on_turn(self._replies)
             self._replies.clear()
-        if self._must_count or self._effects or self._sendable or not self._turns % ALL_EVERY:
+        is_periodic_check = self._turns % ALL_EVERY == 0
+        if self._must_count or self._effects or self._sendable or is_periodic_check:
             self._must_count = False
             super().check()
         if self._touched:

@@ -193,16 +193,17 @@ class SimDisk:
         moved = self._in_renamed_directories()
         # Decide which changes of names survive. `self` stands for a missing name, because None means a directory.
         for name in sorted({*self.files, *self._durable}):
-            if self.files.get(name, self) is not self._durable.get(name, self) and (
-                not names or rng.random() < 0.5
-            ):
+            is_unsynced = self.files.get(name, self) is not self._durable.get(name, self)
+            if is_unsynced and (not names or rng.random() < 0.5):
                 self._copy_name(name)
+        # The files of a removed directory must not reappear in a new directory of the same name.
         for name, orphan in self._orphans.items():
             if self._durable.get(name, self) is orphan and self.files.get(name, self) is not orphan:
                 del self._durable[name]
         self._orphans = {}
         self._durable |= {name: inode for name, inode in moved.items() if _parent(name) in self._durable}
         self._keep_renamed(durable_inodes)
+        # An entry survives only together with its directory.
         self.files = {path: entry for path, entry in self._durable.items() if _parent(path) in self._durable}
         self._durable = dict(self.files)
         self._children, self._changed = {}, {}
@@ -365,6 +366,7 @@ class SimDisk:
         if not self._has_space(effect):
             if not is_deletion(effect):
                 raise OSError(errno.ENOSPC, "no space left")
+            # This rename only marks a directory for deletion, so a full disk deletes the directory at once.
             for name in (*removal_order(self.names_in(effect.file)), effect.file):
                 self._unlink(Unlink(File(name)))
             return Done(effect.file, effect.token)
@@ -489,10 +491,12 @@ def _survivor(inode: Inode, rng: Random, mode: str) -> bytearray:
 def _apply_some(content: bytearray, start: int, data: bytes, rng: Random, piece: int, *, torn: bool) -> None:
     """Apply a random subset of a write's pieces; with `torn`, some of them only in part."""
     position = 0
-    while position < len(data):  # up to the next boundary of the file
+    while position < len(data):
+        # A piece ends at the next multiple of `piece` bytes in the file.
         end = min(len(data), position + piece - (start + position) % piece)
         if rng.random() < 0.5:
-            kept = position + int(rng.random() * (end - position)) if torn and rng.random() < 0.5 else end
+            is_partial = torn and rng.random() < 0.5
+            kept = position + int(rng.random() * (end - position)) if is_partial else end
             if kept > position:
                 _apply(content, start + position, data[position:kept])
         position = end

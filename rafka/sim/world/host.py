@@ -2,6 +2,9 @@
 
 A kill loses the process and keeps the page cache; a power loss also damages unsynced data. Each host has its own
 random streams and faults, so that events on one host do not shift the draws of another.
+
+`world.book` is the run's fault schedule. Its `source` for a kind of fault is None if that kind is off. A source's
+`strikes()` decides whether the fault happens now, and returns its strength, up to 1, or 0 if it does not happen.
 """
 
 from collections.abc import Callable

@@ -5,6 +5,9 @@ They wait there until the process reads. The buffer is bounded, so a peer that d
 close arrives after all bytes sent before it.
 
 The dialling end exists from the start and can queue data. It is established once the other host has accepted.
+
+From `SimConnection`, each end inherits `_up`, its receive buffer, and `_down`, its queue of outbound data. Its
+`quality` has the delays and faults of both directions. An end that `is_cut` can no longer reach its peer.
 """
 
 from rafka.core.time_units import MS

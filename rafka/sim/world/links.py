@@ -3,6 +3,9 @@
 A cut blocks some paths, each in one direction. Data already in transit arrives, and later data waits, as in a TCP
 stream that retransmits lost packets. Dialling needs both directions and is retried a few times. Cuts can overlap: a
 path opens when its last cut heals. Neither end is notified of a cut or of its healing.
+
+A `wire` is one end of a connection. Its `quality` has the delays and faults of the direction `down`, away from its
+host, and `up`, towards it. The `near` end is the one that dials, and the `far` end accepts.
 """
 
 from collections.abc import Iterable

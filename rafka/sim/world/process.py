@@ -183,7 +183,8 @@ class SimProcess:
         """The time as the machine sees it."""
         time_ns = self._world.time_ns
         wall = self._wall_at_start + int((time_ns - self.started_ns) * self.wall_rate) // MS
-        mono: MonoNs = self._mono_at_0 + time_ns  # type: ignore[assignment]  # a call a turn, for the checker alone
+        # Calling MonoNs() would cost a call in every turn, only to satisfy the type checker.
+        mono: MonoNs = self._mono_at_0 + time_ns  # type: ignore[assignment]
         return Now(mono, wall)
 
     # ---- external events -----------------------------------------------------------------------------

@@ -155,9 +155,9 @@ class SparseOracle:
                         "NP7", f"{topic}: {passage.reader} has missed {record.name} at {record.offset}"
                     )
             for offset in sorted(passage.got):
-                if (topic, offset) in hidden or (
-                    offset in committed and passage.key not in (None, committed[offset].key)
-                ):
+                is_uncommitted = (topic, offset) in hidden
+                has_other_key = offset in committed and passage.key not in (None, committed[offset].key)
+                if is_uncommitted or has_other_key:
                     raise Violation("NP7", f"{topic}: {passage.reader} has found a wrong record at {offset}")
             passed = [offset for offset in offsets if offset not in passage.got and passage.key is None]
             self._ledger.count(

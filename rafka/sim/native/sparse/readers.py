@@ -1,6 +1,10 @@
 """The simulated native clients that read the sparse topics, whose offsets have gaps (`oracle.py`).
 
 They read by subscription (IDLE), by FETCH and SEARCH, and in a consumer group and a share group.
+
+Each is a generator that calls `actor.machine`, the client library, and yields what it waits for. `shared.is_over` is
+set when the faults end, and an actor that `is_last` was started after that to finish the work. A passage is a range
+of offsets that one reader has passed over; the oracle checks at the end that the reader has missed nothing in it.
 """
 
 from typing import Final
@@ -47,7 +51,8 @@ def follow(topic: str, oracle: SparseOracle, actor: NativeActor) -> User:
             passage = oracle.begin(actor.name, topic, position.offset)
     if actor.is_last:
         # The record that has replaced a missing one may lie beyond all that any client knows of.
-        for record in (yield from actor.result(actor.machine.fetch(partition, position, 1 << 20))):
+        remaining = yield from actor.result(actor.machine.fetch(partition, position, 1 << 20))
+        for record in remaining:
             oracle.seen(record)
         oracle.audit(topic)
 
@@ -62,15 +67,13 @@ def browse(oracle: SparseOracle, actor: NativeActor) -> User:
         key = chance.one_of(None, chance.one_of(*HOT_KEYS))
         passage = oracle.begin(actor.name, partition.topic, position.offset, key)
         if key is not None:
-            for offset in (
-                yield from actor.result(actor.machine.search(partition, key, None, None, position.offset, 9))
-            ):
+            search = actor.machine.search(partition, key, None, None, position.offset, 9)
+            for offset in (yield from actor.result(search)):
                 oracle.passed(passage, offset)
             continue
         for _ in range(2):
-            for record in (
-                yield from actor.result(actor.machine.fetch(partition, position, chance.one_of(1, 20)))
-            ):
+            fetch = actor.machine.fetch(partition, position, chance.one_of(1, 20))
+            for record in (yield from actor.result(fetch)):
                 oracle.seen(record)
                 oracle.passed(passage, record.offset)
                 position = record.next
