@@ -4,6 +4,10 @@ Only memory changes here. `writer.py` writes and syncs the queue, and `disk_erro
 disk is full. A *mirrored* log is the copy of a partition of another cluster, and keeps that partition's offsets and
 leader epochs.
 
+`log.head` has the end offsets and the queue of writes, and `log.tail` has the file positions of the newest batches.
+The *chain* is a running checksum over all batches, and a *link* records its value at a position. A batch that is
+*written behind* stays in a buffer for a while, and the broker's shared write-ahead journal makes it durable.
+
 Sources: KIP-98, KIP-101; Kafka's `UnifiedLog`.
 """
 
@@ -81,14 +85,16 @@ def append_as_follower(log: LogState, batches: Sequence[Batch], now: Now, *, is_
         segment = roll.segment_for(log, header, offset, now.wall)
         if header.attributes & CODEC_MASK == ENCRYPTED:
             log.has_copied_encrypted = True
-        # A gap or a batch with missing records shows that compaction got here before this replica did.
+        # A gap or a batch with missing records shows that compaction got here before this replica did. A feature
+        # that `needs_originals`, such as the hashes for receipts, cannot use the batches up to here.
         if (offset > log_end_offset or not header.is_intact) and log.needs_originals:
             log.mark_altered(max(log.altered_offset, offset if header.is_intact else header.last_offset + 1))
         if not is_leader:
             log.removals.appended(header, log_end_offset)
         if offset > log_end_offset:
+            # Both of these ways to find a batch in memory assume that the offsets have no gaps.
             log.tail.truncate(0)
-            segment.dense = None  # both assume that a batch begins at the offset after the previous one
+            segment.dense = None
         _store(log, segment, view, header, offset, now)
 
 

@@ -5,6 +5,10 @@ are refused for RETRY_NS and until the file is truncated, then tried again.
 
 Every other failure takes the log offline, because the content of the file is unknown from then on (fsyncgate). Reads
 continue. Only a new recovery, which reads and checks the batches, brings the log back. Source: KAFKA-10778.
+
+`log.head` has the log's end offsets and its queued and issued writes. A token identifies a disk operation in
+flight, and NO_ANSWER means that there is none. The journal is the write-ahead log that all logs of the broker
+share.
 """
 
 from errno import ENOENT
@@ -62,6 +66,7 @@ def _roll_back(log: LogState, now: Now) -> None:
         log.keep_segments(0)
         return
     failed_segment = head.in_flight[0].segment
+    # Only a leader has counted these bytes as produced.
     if not log.is_copying:
         log.traffic.discarded(sum(write.size_bytes for write in head.in_flight))
     head.in_flight.clear()

@@ -12,6 +12,10 @@ The batches in flight behind a refused one get its retriable error, and not OUT_
 code librdkafka raises its epoch and renumbers the unacknowledged batches of all partitions, so that any of them that
 was stored after all is stored again. A producer that never resends the refused batch gets the code at its next retry.
 
+A producer's entry consists of its epoch, its remembered batches (oldest first) and the time of its last append.
+Each batch is a first sequence, a last sequence and a base offset. In memory an entry is packed into bytes: HEAD has
+the epoch and the time, and one BATCH follows for each batch, newest first.
+
 Sources: KIP-98; Kafka's `ProducerStateManager`, which accepts the second batch; KIP-890, with which Kafka also
 remembers the lowest sequence, but only for transactions.
 """
@@ -108,9 +112,11 @@ class Producers:
         state = self.entry(header.producer_id)
         if state is None:
             awaited = self._awaited.get(header.producer_id)
-            if awaited is None or awaited[0] != header.producer_epoch:
+            if awaited is None:
                 return None
-            is_early = _follows(header.base_sequence, awaited[1])
+            awaited_epoch, awaited_sequence, _ = awaited
+            is_same_epoch = awaited_epoch == header.producer_epoch
+            is_early = is_same_epoch and _follows(header.base_sequence, awaited_sequence)
             return ErrorCode.OUT_OF_ORDER_SEQUENCE_NUMBER if is_early else None
         epoch, batches, _ = state
         first_sequence = header.base_sequence
@@ -122,9 +128,9 @@ class Producers:
         if first_sequence == 0 and (not batches or batches[-1][1] == SEQUENCES - 1):
             return None
         last_sequence = (first_sequence + header.last_offset_delta) % SEQUENCES
-        for batch in batches:
-            if batch[0] == first_sequence and batch[1] == last_sequence:
-                return Duplicate(batch[2])
+        for stored_first, stored_last, base_offset in batches:
+            if stored_first == first_sequence and stored_last == last_sequence:
+                return Duplicate(base_offset)
         return ErrorCode.OUT_OF_ORDER_SEQUENCE_NUMBER
 
     def refused(self, header: Header, wall_ms: int) -> None:
@@ -148,10 +154,8 @@ class Producers:
     def refuse_like_previous(self, header: Header, wall_ms: int) -> BatchRejection | None:
         """Refuse an out-of-order batch for now if the batch before it has just been; otherwise return None."""
         previous = self._refusals.get(header.producer_id) if self._refusals else None
-        if previous is None or previous.next_batch not in (
-            None,
-            (header.producer_epoch, header.base_sequence),
-        ):
+        this_batch = header.producer_epoch, header.base_sequence
+        if previous is None or previous.next_batch not in (None, this_batch):
             return None
         return self.refuse_for_now(header, previous.rejection, wall_ms)
 
@@ -173,9 +177,12 @@ class Producers:
         That holds for all remembered batches: after a crash the state may have to be rebuilt from the log alone.
         """
         state = self.entry(header.producer_id)
-        if state is None or (header.is_transactional and header.producer_epoch < state[0]):
+        if state is None:
             return False
-        durable_offsets = [base_offset for _, _, base_offset in state[1] if base_offset < durable_offset]
+        epoch, batches, _ = state
+        if header.is_transactional and header.producer_epoch < epoch:
+            return False
+        durable_offsets = [base_offset for _, _, base_offset in batches if base_offset < durable_offset]
         # If no remembered batch is durable, a crash may lose them all, and older batches then decide the state.
         return not durable_offsets or header.base_offset in durable_offsets
 
@@ -210,8 +217,12 @@ class Producers:
         if not self._awaited:
             self._awaited = {}
         awaited = self._awaited.get(producer)
-        if awaited is None or awaited[0] < epoch or (awaited[0] == epoch and _follows(awaited[1], sequence)):
-            self._awaited[producer] = (epoch, sequence, wall_ms)
+        if awaited is not None:
+            awaited_epoch, awaited_sequence, _ = awaited
+            is_earlier_batch = awaited_epoch == epoch and _follows(awaited_sequence, sequence)
+            if not (awaited_epoch < epoch or is_earlier_batch):
+                return
+        self._awaited[producer] = (epoch, sequence, wall_ms)
 
     @hot
     def mark_written(self, offset: int) -> None:
@@ -271,7 +282,8 @@ class Producers:
                 states[producer] = (epoch, kept, wall_ms)
                 continue
             del self._states[producer]
-            if not batches or epoch > 0 or batches[0][0] > 0:  # else that was its very first one
+            # Only a batch with epoch 0 and first sequence 0 is known to be the producer's very first.
+            if not batches or epoch > 0 or batches[0][0] > 0:
                 unknown[producer] = wall_ms
             if batches:
                 self._await(producer, epoch, batches[0][0], wall_ms)

@@ -8,6 +8,9 @@ max.compaction.lag.ms shortens segment.ms, because the active segment is never c
 A compacted log is also rolled by age without an append (`is_overdue`), so that compaction keeps its deadlines on a
 quiet topic. Other logs need no such roll: retention deletes an expired active segment too.
 
+The *chain* is a running checksum over all batches of the log, which each segment continues. The *journal* is the
+write-ahead log that all logs of the broker share. A rolled segment `is_kept` once its indexes are saved.
+
 Sources: Kafka's `LogSegment.shouldRoll`, `LogConfig.maxSegmentMs`.
 """
 
@@ -29,6 +32,7 @@ def segment_for(log: LogState, header: Header, offset: int, wall_ms: int) -> Seg
     segment = log.active
     if segment is None or (segment.size_bytes and _must_roll(segment, header, offset, log.config, wall_ms)):
         segment = _begin_segment(log, log.log_end_offset)
+        # The log's alarm deletes the files that are due.
         log.out.alarms.set(log.tick, MonoNs(0))
     if header.lacks_max_timestamp:
         segment.distrust_times()
@@ -98,6 +102,7 @@ def _estimate_start(segment: Segment, wall_ms: int) -> None:
 def _begin_segment(log: LogState, offset: int) -> Segment:
     previous = log.segments[-1] if log.segments else None
     if previous is not None:
+        # This recovery point saves the closed segment's indexes once the segment is synced.
         log.points.unsynced += (recovery_point.take(log, previous, offset, is_end=True),)
     segment = Segment(log.directory, offset, log.head.written_chain if previous is None else previous.chain)
     segment.flags = TIMES_VALIDATED

@@ -6,6 +6,10 @@ copies of the removed batches, which are called cut files (`cut_files.py`). Sour
 
 The journal is the write-ahead log that all logs of a broker share. A swap is the replacement of segments by
 compaction. A link is an entry of a segment's `.chain` file, with a running checksum of the batches (the chain).
+
+Other state that refers to offsets is lowered before the files change: the node's record of how far the log is
+synced (`durable_ends`), the offset below which compaction has removed tombstones (`removals`), and how far the
+records of erased keys are gone (`erasure`). A recovery point is a pending save of the indexes and the producers.
 """
 
 from contextlib import suppress

@@ -28,13 +28,15 @@ class RecoveryPoint:
     end_offset: int
     position: int
     chain: int
+    """The running checksum of the log's batches at this point."""
     links: int
-    """The number of links up to this point. The next two fields count the entries of the two indexes."""
+    """The number of stored checksums up to this point. The next two fields count the entries of the two indexes."""
     index_entries: int
     time_entries: int
     max_timestamp: int
     max_timestamp_offset: int
     latest_time: int
+    """The timestamp of the last entry of the time index."""
     epoch: tuple[int, int]
     """The newest leader epoch and its start offset."""
     producers: Mapping[int, ProducerStateEntry] | None

@@ -39,7 +39,9 @@ class _Varints(dict[int, bytes]):
     """A table of the varint of every number. It computes missing entries, and keeps those of small numbers."""
 
     def __missing__(self, number: int) -> bytes:
-        if 1 << 17 <= (zigzag := number << 1 ^ number >> 63) < 1 << 21:
+        zigzag = (number << 1) ^ (number >> 63)
+        # A shortcut for the varints of three bytes that are too large to be kept.
+        if 1 << 17 <= zigzag < 1 << 21:
             return bytes((zigzag & 0x7F | 0x80, zigzag >> 7 & 0x7F | 0x80, zigzag >> 14))
         write_varint(out := bytearray(), number)
         data = bytes(out)
@@ -145,7 +147,7 @@ class BatchEncoder:
                 for (key, content, headers, _), delta, number in parts
                 if key is not None and content is not None and not headers
             ]
-        except IndexError:
+        except IndexError:  # a key or a value is too long for `encoded_lengths`
             return 0
         data = _sized(records)
         if len(records) < len(rows) or len(data) > room:

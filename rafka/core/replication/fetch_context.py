@@ -49,7 +49,7 @@ class SessionEntry:
     """The partition among whose readers the entry is."""
     reader_index: int = 0
     version: int = 0
-    """The partition's version when the entry joined its readers, or last became idle."""
+    """The partition's change counter when the entry joined its readers, or last became idle."""
     seen_end: int = _NOT_SEEN
     """With the next two fields, the offsets that bounded the last read of a parked fetch."""
     seen_stable: int = 0
@@ -134,7 +134,10 @@ class SessionEntry:
 
     @hot
     def rest_if_settled(self, partition: Partition, node_id: int) -> None:
-        """Become idle if this follower has everything, and no request waits for its next fetch."""
+        """Become idle if this follower has everything, and no request waits for its next fetch.
+
+        Such requests are DeleteRecords (`purges`), and produces that need proof that this broker leads (`doubts`).
+        """
         leading = partition.leading
         if leading is not None and leading.is_settled(node_id) and not (partition.purges or partition.doubts):
             self.rest(partition, leading.copies[node_id])
@@ -189,6 +192,7 @@ class FetchSession:
     """The epoch that the next request must carry."""
     tenant: str = ""
     party: str = ""
+    """The group whose share of the cache the session counts towards: the followers, a tenant, or other consumers."""
     woken: list[SessionEntry] = field(factory=list)
     """The entries that are awake, and those that have become idle or were removed since the last call of `awake`."""
     current: "FetchContext | None" = None
@@ -378,6 +382,7 @@ class FetchContext:
 
         Call it once for each entry that was read. A full fetch includes every result. An incremental fetch
         includes results with records, an error, a diverging epoch, or a changed high watermark or log start offset.
+        `has_parted` says that the result has a diverging epoch.
         """
         session, cached = self._session, self._cached(entry)
         if session is None or cached is None:

@@ -116,7 +116,7 @@ class Partition:
         """The size of the ISR; 0 at a follower."""
         self.acks: OffsetWaiters[CommitWaiter] = OffsetWaiters()
         self.kept = self.acks
-        self.lines = (self.acks, self.kept, self.acks)
+        self.lines = (self.acks, self.kept, self.acks)  # for acks=0, acks=1 and acks=-1
         self.readers: list[RegisteredReader] = []
         self.is_closed = False
         """Whether the node has stopped serving this object. Another may have taken its place."""
@@ -294,7 +294,8 @@ class Partition:
         if self.policy is not ORDINARY and not self.policy.commits_by_replication:
             return self.policy.append_refusal(self.stored, now) or refusal
         if not log.log_end_offset and log.awaits_remote:
-            return ErrorCode.NOT_LEADER_OR_FOLLOWER  # it may have to continue records in the object store
+            # The first offset of an empty tiered log is unknown until its list of uploaded objects is loaded.
+            return ErrorCode.NOT_LEADER_OR_FOLLOWER
         if self.leading is None or refusal is not None or acks != -1:
             return refusal
         may_lack_replicas = self.replicas < log.config.min_insync_replicas or log.config.min_insync_racks > 1

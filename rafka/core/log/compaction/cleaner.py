@@ -281,6 +281,7 @@ class _Cleaner:
         # A feature may have asked meanwhile that these records be kept.
         is_held = allowed_offset < self.found.end_offset
         is_busy = log.is_offline or log.is_truncating or log.replays > 0 or is_held
+        # A segment `is_kept` if it is rolled and its indexes are saved.
         is_free = not is_busy and all(segment.is_kept for segment in segments)
         if not is_free or log.generation != self._generation or not has_segments(log, segments):
             raise CleaningAborted
@@ -434,6 +435,7 @@ class _Cleaner:
         codecs, now = self.codecs, self.wall_ms
         is_expired = self.early.markers if header.is_control else self.early.tombstones
         is_due = is_expired or is_past_horizon(header, now)
+        # From `held_offset` on, tombstones and markers stay for a follower that has yet to fetch them.
         is_held = is_due and header.last_offset >= self.log.removals.held_offset
         if is_cleanable and self._transactions.is_obsolete(header):
             remainder = discard(
@@ -484,7 +486,7 @@ class _Cleaner:
         return NEVER if is_past_horizon(header, self.wall_ms) else kept.base_timestamp
 
     def _account(self, new: Segment, batch: Buffer, header: Header) -> None:
-        """Add a copied batch to the size, the indexes and the chain of the new segment."""
+        """Add a copied batch to the size, the indexes and the running checksum of the new segment."""
         new.add_stored(header, batch, self.log.config.index_interval_bytes)
         if new.is_link_due():
             new.link(header.last_offset + 1)

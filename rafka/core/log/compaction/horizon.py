@@ -40,9 +40,8 @@ def load_horizon(log: LogState) -> Script[None]:
 def _read(log: LogState, first_dirty_offset: int) -> Script[None]:
     loaded = yield Read(_file(log), 0, _FILE_BYTES_MAX)
     entries = None if isinstance(loaded, Failed) else epochs_in(bytes(data_of(loaded)))
-    if (
-        log.compaction.first_dirty_offset == first_dirty_offset
-    ):  # otherwise a cleaning has found a newer horizon
+    # If a cleaning has moved this offset during the read, it has also found a newer horizon.
+    if log.compaction.first_dirty_offset == first_dirty_offset:
         log.compaction.delete_horizon_ms = dict(entries or ()).get(first_dirty_offset, 0)
 
 

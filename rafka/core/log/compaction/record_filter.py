@@ -77,11 +77,12 @@ class OffsetMap:
             offsets, base, start = self.by_key, header.base_offset, self.end_offset
             for _, records, cost in stream:
                 is_full = self._bytes >= self._limit_bytes
-                # `records[0][4]` is the offset delta of the step's first record. A full map ends there, if it has
-                # made progress.
-                if is_full and records and start < base + records[0][4] <= header.last_offset:
-                    self.end_offset = base + records[0][4]
-                    return False
+                if is_full and records:
+                    _, _, _, _, first_delta, _, _ = records[0]
+                    # A full map ends before this step's first record, provided that it has made progress.
+                    if start < base + first_delta <= header.last_offset:
+                        self.end_offset = base + first_delta
+                        return False
                 for _, _, _, _, delta, key, _ in records:
                     if key is not None and base + delta >= start:
                         if key not in offsets:
@@ -141,9 +142,10 @@ def compact(  # noqa: PLR0913 – the last four are options
     def remaining() -> Iterator[bytes]:
         for data, records, _ in stream:
             kept = _kept(records, header, offsets, is_over=is_horizon_past)
-            yield b"".join(
-                [_retimed(data, record, shift) if shift else data[record[0] : record[2]] for record in kept]
-            )
+            if shift:
+                yield b"".join([_retimed(data, record, shift) for record in kept])
+            else:
+                yield b"".join([data[start:end] for start, _, end, _, _, _, _ in kept])
 
     # The producer may have compressed far better, and new timestamps can nearly triple tiny records.
     limit = max(bytes_max, 3 * len(batch))
@@ -161,9 +163,10 @@ def without_keys(
     stream = RecordStream(batch, header, codecs)
     count, newest = 0, NO_TIMESTAMP
     for _, records, cost in stream:
-        # In a `RecordLayout`, [0] and [2] are the start and the end, [3] is the timestamp delta and [5] is the key.
-        if deltas := [record[3] for record in records if record[5] is None or record[5] not in keys]:
-            count, newest = count + len(deltas), max(newest, header.base_timestamp + max(deltas))
+        time_deltas = [delta for _, _, _, delta, _, key, _ in records if key is None or key not in keys]
+        if time_deltas:
+            count += len(time_deltas)
+            newest = max(newest, header.base_timestamp + max(time_deltas))
         yield cost
     if not count:
         return _emptied(header)
@@ -171,11 +174,7 @@ def without_keys(
     def remaining() -> Iterator[bytes]:
         for data, records, _ in stream:
             yield b"".join(
-                [
-                    data[record[0] : record[2]]
-                    for record in records
-                    if record[5] is None or record[5] not in keys
-                ]
+                [data[start:end] for start, _, end, _, _, key, _ in records if key is None or key not in keys]
             )
 
     limit = max(bytes_max, 3 * len(batch))
@@ -226,10 +225,10 @@ def _kept(
     base, end, last_offsets = header.base_offset, offsets.end_offset, offsets.by_key
     kept = []
     for record in records:
-        # In a `RecordLayout`, [4] is the offset delta, [5] is the key, and [6] says whether it is a tombstone.
-        offset, key = base + record[4], record[5]
+        _, _, _, _, offset_delta, key, is_tombstone = record
+        offset = base + offset_delta
         is_last = key is not None and offset >= last_offsets.get(key, -1)
-        if (is_last and not (record[6] and is_over)) or offset >= end:
+        if (is_last and not (is_tombstone and is_over)) or offset >= end:
             kept.append(record)
     return kept
 

@@ -170,6 +170,7 @@ class LogErasure:
     def checked(self, erasures: "Erasures | None") -> ErasureProgress | None:
         """Return the recorded progress if it belongs to this list of erasures, and None otherwise."""
         progress = self.progress
+        # The progress has the number of erasures that were applied, and their checksum (`mark`).
         if progress is None or erasures is None or erasures.mark(progress.erasures) != progress.mark:
             return None
         return progress
@@ -179,6 +180,7 @@ class LogErasure:
         progress = self.checked(erasures)
         if progress is None or progress.erasures < len(erasures.entries):
             return True
+        # Progress is final if the batch at its offset is newer than the erasures, so that none applies after it.
         return not progress.is_final and progress.offset < covered_offset
 
     def truncate(self, directory: File, end_offset: int) -> Script[None]:

@@ -112,7 +112,8 @@ class ConsumerView:
         with suppress(CorruptRecord):
             offset_delta = 0
             for _, records, cost in RecordStream(batch, header, codecs):
-                offset_delta = records[-1][4] if records else offset_delta
+                if records:
+                    _, _, _, _, offset_delta, _, _ = records[-1]
                 yield cost
             return header.base_offset + offset_delta
         return header.last_offset

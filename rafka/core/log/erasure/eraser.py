@@ -163,9 +163,8 @@ class Eraser:
             writer.sync_segment(log, now)
             recovery_point.save_end(log, segment, now)
         journal = log.journal
-        # A replay of the journal would otherwise write the old bytes into the new segment.
-        # The journal, the write-ahead log that the broker's logs share, must no longer hold appends to this
-        # segment.
+        # The journal, the write-ahead log that the broker's logs share, must no longer hold appends to this segment.
+        # A replay would otherwise write the old bytes into the new segment.
         if journal is not None and journal.held.get(log.directory, end) < end and not log.leave_journal():
             return "the journal's checkpoint is in progress"
         if not segment.is_kept:

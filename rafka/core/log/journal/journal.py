@@ -16,6 +16,9 @@ logs sync their own segments. Two files take turns: one is *open* and takes fram
 its checkpoint and then waits as the *spare*. A full file is reused, because a sync of overwritten blocks needs no
 commit of the file system's own journal.
 
+A log's `head.direct_offset` is the end of its last write that the journal does not have. The log must sync its own
+segment up to there.
+
 Sources: BookKeeper's journal; PostgreSQL's checkpoints and recycled WAL segments.
 """
 
@@ -311,9 +314,9 @@ class Journal:
         self._unsynced = [] if previous is None else list(previous.logs)
         self._plan_syncs(now, may_spread=not is_asked_for and queue.is_busy(now))
         self.out.alarms.clear(self._expire)
-        if (previous is not None and previous.size_bytes) or (
-            self._open is not None and self._open.is_reused
-        ):
+        had_frames = previous is not None and previous.size_bytes > 0
+        has_old_frames = self._open is not None and self._open.is_reused
+        if had_frames or has_old_frames:
             self.out.alarms.set(self._expire, MonoNs(now.mono + AGE_NS))  # old records must not stay for ever
 
     def _plan_syncs(self, now: Now, *, may_spread: bool) -> None:

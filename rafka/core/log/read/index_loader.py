@@ -6,6 +6,9 @@ index is used only if it matches. Otherwise all three files are rebuilt from the
 
 Saved entries stay in memory only for recently searched segments, and the time index is loaded only for a search by
 time. The result of a read is discarded if a save or another search has finished in the meantime.
+
+`segment.saved` is the last link in the file, so each save replaces it. A recovery point (`log.points`) is a pending
+save of the three files. `Moved` makes the caller repeat its search.
 """
 
 from array import array
@@ -132,6 +135,7 @@ def _rebuild(log: LogState, segment: Segment) -> Script[None]:
     segment.restore_links((rebuilt.link_positions, rebuilt.link_offsets, rebuilt.link_chains))
     segment.restore_offsets((rebuilt.offsets, rebuilt.positions))
     segment.restore_times((rebuilt.times, rebuilt.time_offsets))
+    # A kept segment is rolled and completely saved. No later save would write its files again.
     is_kept = segment.is_kept
     segment.mark_unsaved()
     for suffix in (CHAIN, INDEX, TIME_INDEX):

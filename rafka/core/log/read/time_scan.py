@@ -135,13 +135,12 @@ def search_batch(
     is_log_append_time, base_offset = header.is_log_append_time, header.base_offset
     try:
         for _, records, cost in RecordStream(view, header, codecs):
-            for record in records:
-                # Element 3 of a record is its timestamp delta, and element 4 its offset delta.
-                time = header.max_timestamp if is_log_append_time else header.base_timestamp + record[3]
-                if largest <= time <= INT64_MAX and base_offset + record[4] >= start_offset:
+            for _, _, _, time_delta, offset_delta, _, _ in records:
+                time = header.max_timestamp if is_log_append_time else header.base_timestamp + time_delta
+                if largest <= time <= INT64_MAX and base_offset + offset_delta >= start_offset:
                     largest = time
                     if time >= timestamp:
-                        return (time, base_offset + record[4], header.leader_epoch), time
+                        return (time, base_offset + offset_delta, header.leader_epoch), time
             yield cost
     except CorruptRecord:  # the CRC is right, so the producer sent it that way: only the header is of use
         largest = header.max_timestamp

@@ -93,17 +93,20 @@ def _latest(log: LogState, codecs: Codecs) -> Script[TimestampAndOffset | None]:
         scans.append((yield from time_scan(log, segment, codecs)))  # noqa: PERF401  # it yields
     best: TimestampAndOffset | None = None
     for scan in sorted(scans, key=lambda scan: -scan.segment.time_bound):
-        # A result begins with its timestamp and its offset. No record of a segment is later than its `time_bound`.
-        # The negated offsets make the lower offset win between equal timestamps.
-        if best is not None and (best[0], -best[1]) >= (
-            scan.segment.time_bound,
-            -scan.segment.base_offset,
-        ):
+        # No record of a segment is later than its `time_bound`.
+        best_possible_rank = scan.segment.time_bound, -scan.segment.base_offset
+        if best is not None and _rank(best) >= best_possible_rank:
             break
         candidate = yield from _latest_in(log, scan)
-        if candidate is not None and (best is None or (candidate[0], -candidate[1]) > (best[0], -best[1])):
+        if candidate is not None and (best is None or _rank(candidate) > _rank(best)):
             best = candidate
     return best
+
+
+def _rank(record: TimestampAndOffset) -> tuple[int, int]:
+    """Return a key by which the later timestamp wins, and between equal timestamps the lower offset."""
+    timestamp, offset, _ = record
+    return timestamp, -offset
 
 
 def _latest_in(log: LogState, scan: TimeScan) -> Script[TimestampAndOffset | None]:

@@ -69,6 +69,9 @@ def _complete_last_segment(directory: File, sizes: Mapping[str, int], seed: int)
 
     After a clean shutdown Kafka reads no batches. It takes the last entry of the time index for the largest
     timestamp, and would otherwise miss the newest records in a search, and let retention delete them early.
+
+    The entries of the `.chain` file are called links. Unless it is interim, a link has the segment's largest
+    timestamp, the size and the last timestamp (`latest_time`) of its time index, and the newest leader epoch.
     """
     bases = sorted(base for base in map(base_offset_of, sizes) if base is not None)
     link_count = sizes.get(file_name(bases[-1], chain.CHAIN), 0) // chain.LINK_BYTES if bases else 0

@@ -258,6 +258,8 @@ class _LogLoader:
         log.epochs.advance(log.log_start_offset)
         yield from log.removals.truncate(log.directory, log.log_end_offset, log.attempt)
         yield from self._read_erasure(sizes)
+        # The files do not say which batches arrived already compacted. For a feature that must know, NEVER means
+        # "unknown".
         log.mark_altered(NEVER if log.needs_originals else 0)
         if IDENTITY not in sizes and log.identity[0] != ZERO_UUID:
             yield from self._restore_identity()
@@ -286,7 +288,7 @@ class _LogLoader:
         if ERASED_UP_TO in sizes:
             text = yield from content(File(f"{log.directory}/{ERASED_UP_TO}"), sizes[ERASED_UP_TO])
             log.erasure.progress, log.erasure.has_file = progress_in(text), True
-            # A new cut file may have records of erased keys, so erasure must start over.
+            # The file that `_salvage` has written may have records of erased keys, so erasure must start over.
             yield from log.erasure.truncate(log.directory, -1 if log.salvaged else log.log_end_offset)
 
     def _restore_identity(self) -> Script[None]:
@@ -554,7 +556,9 @@ class _LogLoader:
             transactions.update(batch, header, header.base_offset)
             log.producers.is_changed = True
             if len(transactions.ended) > ENDED_MAX:
-                transactions.settle(transactions.ended[1][0])
+                # Treat the oldest marker as committed, and forget it.
+                second_marker_offset, _, _ = transactions.ended[1]
+                transactions.settle(second_marker_offset)
         log.head.log_end_offset = header.last_offset + 1
 
     # ---- producer state and leader epochs ------------------------------------------------------------

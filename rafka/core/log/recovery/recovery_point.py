@@ -10,6 +10,8 @@ A point is taken when a Sync is issued, because memory then matches the data tha
 `log.points.unsynced`, moves to `log.points.to_save` when the Sync completes, and is saved from there. A point is
 due at every roll, and after SAVE_BYTES, SAVE_NS (longer on a busy node) or a new leader epoch. The files of a rolled
 segment are synced too. If a save fails, the log continues and retries; until then a recovery reads more.
+
+`log.points.snapshot` has the offset and the CRC of the last producer snapshot that was written.
 """
 
 from errno import ENOENT
@@ -81,6 +83,7 @@ def take(
         if log.producers.is_changed:
             producers = log.producers.table()
             log.producers.is_changed = False
+    # Each `first_*` is the number of saved entries that are no longer in memory.
     return RecoveryPoint(
         segment,
         end_offset,
@@ -308,6 +311,7 @@ def _save_indexes(log: LogState, point: RecoveryPoint) -> Script[ChainLink]:
     times = time_entries(segment.times[part], segment.time_offsets[part])
     if times:
         ensure((yield Write(log.file(segment.base_offset, TIME_INDEX), first * TIME_ENTRY_BYTES, [times])))
+    epoch, epoch_start = point.epoch
     return ChainLink(
         flags=segment.flags,
         start=segment.start,
@@ -319,8 +323,8 @@ def _save_indexes(log: LogState, point: RecoveryPoint) -> Script[ChainLink]:
         max_timestamp_offset=point.max_timestamp_offset,
         latest_time=point.latest_time,
         snapshot_offset=log.points.snapshot[0] if snapshot_matches else UNKNOWN,
-        epoch_start=point.epoch[1],
-        epoch=point.epoch[0],
+        epoch_start=epoch_start,
+        epoch=epoch,
         snapshot_crc=log.points.snapshot[1],
         index_entries=point.index_entries,
         index_crc=crc32c_from(saved.index_crc if saved else 0, entries),

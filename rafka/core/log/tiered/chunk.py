@@ -37,7 +37,10 @@ class RemoteChunk:
         self.positions = array("q", [0])
         """The start of each batch, and the end of the last."""
         self.may_have_fillers = False
-        """Whether a batch may lack some of its records, or resets the producers (`erasure/consumer_view.py`)."""
+        """Whether the chunk may have fillers: empty batches, or markers that only Rafka knows.
+
+        Consumers' fetches leave those out (`erasure/consumer_view.py`).
+        """
 
     @property
     def end_offset(self) -> int:
@@ -64,10 +67,18 @@ class RemoteChunk:
     def search(
         self, codecs: Codecs, start: int, timestamp: int, floor: int
     ) -> CpuSteps[tuple[TimestampAndOffset | None, int]]:
-        """Run `search_batch` on the batches from the offset `start` on whose max_timestamp is at least `floor`."""
+        """Find the first record with an offset of at least `start` and a timestamp of at least `timestamp`.
+
+        Return its timestamp, offset and leader epoch (None if there is no such record), and the largest timestamp
+        seen on the way. A search for the newest record uses the latter, with a `timestamp` that no record reaches.
+
+        A batch is skipped unread if the max_timestamp in its header is below `floor`. That is usually `timestamp`,
+        but lower in a search for the newest record, and -1 if the headers cannot be trusted.
+        """
         largest = -1
         for _, batch in self.batches_from(start):
-            if batch[1].max_timestamp >= floor:
+            _, header = batch
+            if header.max_timestamp >= floor:
                 result, batch_largest = yield from search_batch(batch, codecs, start, timestamp)
                 largest = max(largest, batch_largest)
                 if result is not None:
@@ -121,11 +132,14 @@ class RemoteReads(Protocol):
 
     def first_since(
         self, timestamp: int, end: int, codecs: Codecs
-    ) -> Script[tuple[int, int, int] | ErrorCode | None]:
-        """Find the first record at or after a time, in the extents that begin below `end`."""
+    ) -> Script[TimestampAndOffset | ErrorCode | None]:
+        """Find the first record at or after a time, in the extents that begin below `end`.
 
-    def latest(self, at_least: int, codecs: Codecs) -> Script[tuple[int, int, int] | ErrorCode | None]:
-        """Find the first of the records with the largest timestamp, if that is `at_least` or more."""
+        Return the record's timestamp, offset and leader epoch; None if there is no such record.
+        """
+
+    def latest(self, at_least: int, codecs: Codecs) -> Script[TimestampAndOffset | ErrorCode | None]:
+        """Like `first_since`, for the first record with the largest timestamp, if that is `at_least` or more."""
 
 
 class RemoteLog(Protocol):
