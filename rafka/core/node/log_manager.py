@@ -10,6 +10,9 @@ The cleaner's search also rolls the compacted logs whose deadlines would otherwi
 The coordinators' logs are compacted long before their segments are full (`coordinators/log_growth.py`). These *early
 cleanings* run one at a time beside the others, so that a large topic does not hold them up.
 
+A log's *horizon* is the time at which its compacted part next has tombstones or markers to remove. Features such as
+tiered storage can hold records back: retention stops at `removable_offset`, and compaction at `compactable_offset`.
+
 Sources: Kafka's `LogManager.cleanupLogs`, `LogCleaner.CleanerThread`, `LogCleanerManager.grabFilthiestCompactedLog`.
 """
 
@@ -220,6 +223,7 @@ class LogManager:
         from rafka.core.log.compaction.cleaner import clean
 
         log = candidate.log
+        # Stop keeping tombstones and markers for followers that no longer make progress.
         log.removals.expire_holds(now.mono)
         expiry_ms = self.out.expiry_clock.time(now)
         script = clean(candidate, self.map_bytes, self.codecs, expiry_ms, self._early_removal(candidate))
@@ -228,8 +232,8 @@ class LogManager:
     def _early_removal(self, candidate: "LogToClean") -> "EarlyRemoval":
         """Return what a log does not keep for delete.retention.ms.
 
-        A coordinator would otherwise replay a day's markers, or a tombstone for each of a day's bundles. The
-        tombstones of groups and transactional ids stay, because tools that read those topics need to see them.
+        A coordinator would otherwise replay a day's markers, or a tombstone for each of a day's uploads of diskless
+        topics. The tombstones of groups and transactional ids stay, because tools that read those topics need them.
         """
         from rafka.core.log.compaction.cleaner import NO_EARLY_REMOVAL, EarlyRemoval
 

@@ -5,6 +5,8 @@ and the controller's response waits for the last of them. Until its log is open,
 treated as if another broker led it. A write to such a partition opens all waiting logs at once: if the write were
 refused, the producer's second batch could be stored before its first.
 
+`partitions.unopened` has the logs that wait to be opened, and `partitions.doomed` those that wait to be deleted.
+
 Source: Kafka's `BrokerMetadataPublisher`.
 """
 

@@ -12,6 +12,8 @@ passes in events, and carries out the effects that come back, such as disk write
 Most turns have only produces, fetches and the disk results of logs, and no deadline has passed. Such a turn is *short*:
 it delivers commits, retries fetches and flushes logs, and leaves the rest of the node alone.
 
+The outbox (`out`) collects the effects. Its `moved` lists the logs whose state has changed, and the finished scripts.
+
 `routes.py` names the handler of each request, and `services.py` the optional parts. The node's state is only in
 memory: a restart reads everything from the logs again.
 """
@@ -428,6 +430,7 @@ class Node:
                 try:
                     alarm(now)
                 except Exception as error:
+                    # The failure of an optional service is contained, and does not stop the node.
                     if not out.contains(error):
                         raise
         if self.member is not None:
@@ -458,6 +461,7 @@ class Node:
             if stages.amendments:  # the responses to Envelopes exist only now
                 effects = stages.amended(effects)
         if self.partitions.journal is not None:
+            # Disk operations must not overtake the appended batches that are still in write buffers.
             effects = self.partitions.journal.queue.behind.in_order(effects, stages.now)
         if effects:
             self.disk_watchdog.issued(effects, stages.now)

@@ -329,9 +329,8 @@ class Startup:
                     if is_spare(assignment, image.node_id):
                         spare_logs.add(partition.log)
                 elif self.partitions.durable_ends.of(partition.log.identity).synced:
-                    logs_on_disk.append(
-                        partition.log
-                    )  # its directory is gone, and recovery corrects the record
+                    # The log's directory is gone, and recovery corrects the record of its durable end.
+                    logs_on_disk.append(partition.log)
         restored, self._restored = self._restored, {}
         self._pool.add_each(
             log.recover(known_topics, restored=restored, is_spare=log in spare_logs) for log in logs_on_disk

@@ -9,6 +9,10 @@ elections. The first attempt of such a copy seldom gives a restore point, becaus
 changed the logs meanwhile.
 
 The pieces of a tiered partition begin where its tiered records end. `chain_segments.py` copies those.
+
+In a cut, `stored_end` is the end of the tiered records, and `tail` is the range after them. The backup's copies of
+tiered objects are called segments, and a gap is a range of offsets whose object was lost. The chain's marker is a
+small object that shows that the chain exists.
 """
 
 from collections import deque
@@ -246,16 +250,12 @@ class ChainWriter:
         A put that fails may still take effect later. That point is valid too, and the next one does not build on
         it.
         """
-        cuts = [
-            self._segments.completed(
-                cut._replace(
-                    start_offset=max(cut.start_offset, copied.start_offset), last_epoch=copied.last_epoch
-                )
-            )
-            for cut, _ in cluster_cut.cuts
-            # This inner loop only gives the partition's progress a name.
-            for copied in (self.progress[cut.key],)
-        ]
+        cuts = []
+        for cut, _ in cluster_cut.cuts:
+            copied = self.progress[cut.key]
+            start_offset = max(cut.start_offset, copied.start_offset)
+            copied_cut = cut._replace(start_offset=start_offset, last_epoch=copied.last_epoch)
+            cuts.append(self._segments.completed(copied_cut))
         state = PointState(self.cluster_id, cuts, cluster_cut.metadata)
         segments, stored_bytes = self._segments.rows, len(self._segments.rows)
         parts = encode_point(point, self.point, bytes(self._pieces), segments, state)

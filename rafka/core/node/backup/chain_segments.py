@@ -6,6 +6,10 @@ segment. The newer records are copied from the log, as pieces (`chain.py`).
 Copying goes on between the chain's attempts at a restore point. A point waits only for the segments below a
 partition's first piece. It also includes the other segments that are finished, because they save a restore the
 download of pieces. Only the end of each partition's copies stays in memory.
+
+A chain is a full copy followed by incremental restore points. A partition's cut is its range of offsets in a
+restore point. The cut's `stored_end` and `stored_epoch` say where its extents end, and its `tail` is the range
+after them.
 """
 
 from collections import deque
@@ -184,6 +188,7 @@ class ChainSegments:
                 self.copied_bytes += copy.size_bytes
             end = copy.end_offset
         tiered.copied = CopyProgress(start, end, copies[-1].last_epoch)
+        # This timestamp marks a segment that lacks records, because their object could not be read.
         if copies[-1].first_timestamp != GAP_TIMESTAMP:
             tiered.misses = 0
 

@@ -182,19 +182,18 @@ class BackupCoordinator:
         if self.full is not None and self._is_superseded(self.full, catalogue):
             self.full = self._drop(self.full)
         last = (yield from self._last_point(catalogue)) if self.writer is None else None
-        if (
-            last is not None
-            and self.writer is None
-            and (self.full is None or self.full.chain != last[0].chain)
-        ):
-            self.writer = self._start(last[0].chain, {})
-            self.writer.resume(*last)
+        if last is not None and self.writer is None:
+            last_point, cuts = last
+            if self.full is None or self.full.chain != last_point.chain:
+                self.writer = self._start(last_point.chain, {})
+                self.writer.resume(last_point, cuts)
         self._has_listed = True
         expiry_ms = self.node.out.expiry_clock.time(now)
         yield from self.upkeep.delete_expired(catalogue, expiry_ms - self._setting(BACKUP_RETENTION))
-        if (
-            not self.node.image.first_producer_id
-        ):  # a restored copy of a cluster's disks has that cluster's id
+        # Look for other backups with this cluster's id, unless the cluster was restored: a restored copy of a
+        # cluster's disks has that cluster's id.
+        is_restored = self.node.image.first_producer_id != 0
+        if not is_restored:
             yield from self.upkeep.find_namesakes(self.cluster_id, self.source)
         self.upkeep.log_news(self.node.out)
         if (writer := self.writer) is not None and writer.point is not None:

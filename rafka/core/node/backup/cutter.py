@@ -139,14 +139,14 @@ class Cutter:
             if waiting.unproven:
                 if waited_ns < PROOF_NS:
                     for partition, _ in waiting.unproven:
-                        partition.changed()  # a fetch session skips an idle partition
+                        # The followers' next fetches give the proof, but their sessions skip an idle partition.
+                        partition.changed()
                         # A diskless partition (`stored`) gets the proof from a commit to the object store instead.
                         if partition.stored is not None and partition.stored.doubted_ns <= waiting.since:
                             partition.stored.doubt(now)
                     return False
-                response.reason = (
-                    f"a replica of {waiting.unproven[0][0].log.directory} does not follow its leader"
-                )
+                first_unproven, _ = waiting.unproven[0]
+                response.reason = f"a replica of {first_unproven.log.directory} does not follow its leader"
         self._reply(waiting.event, response)
         return True
 
@@ -189,6 +189,7 @@ def cut_of(partition: Partition) -> Cut:
     cut = Cut(partition.topic_id, partition.index, partition.leader_epoch, start, end, log.epochs.at(end - 1))
     if log.remote is None or not (count := log.remote.extents.index_of(end)):
         return cut
+    # The cut of a tiered partition also says where its uploaded objects (extents) end.
     last = log.remote.extents.at(count - 1)
     return cut._replace(stored_end=last.end_offset, stored_epoch=last.last_epoch)
 

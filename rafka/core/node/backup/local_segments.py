@@ -7,6 +7,8 @@ The leader keeps a boundary for each partition, and moves it to the last stable 
 `backup.segment.bytes`. A cut reports the boundary as the end of the partition's tiered records, so the coordinator
 treats the partition like a tiered one. When the coordinator asks for a copy, the leader makes the object from its
 log.
+
+A cut is a partition's range of offsets in a restore point. Its `stored_end` carries the boundary.
 """
 
 from collections.abc import Iterable
@@ -77,6 +79,7 @@ def decided_end(partition: Partition) -> int:
 def could_be_tiered(partition: Partition) -> bool:
     """Return whether a log is only on the disks, and neither compaction nor a mirror changes its records."""
     log, config = partition.log, partition.log.config
+    # Below `removals.offset`, an earlier compaction may have removed records.
     is_thinned = config.cleanup_compact or log.removals.offset > log.log_start_offset
     return config.tiering is None and not (
         is_thinned or config.is_mirrored or partition.topic in BROKERS_TOPICS

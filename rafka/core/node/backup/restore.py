@@ -6,6 +6,9 @@ original cluster (`quorum/restore_records.py`). The store is only read.
 
 The segments of tiered topics are not downloaded. The new cluster borrows them: it reads them from the backup, and
 copies them into its own tier while it runs.
+
+A cut is a partition's range of offsets in the restore point. Its records below `stored_end` are in segments, which
+are objects in the format of tiered storage, and its `tail` is the rest.
 """
 
 from collections.abc import Callable, Mapping, Sequence

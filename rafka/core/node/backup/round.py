@@ -1,7 +1,9 @@
 """Cuts all partitions of a cluster consistently, which is the first phase of making a restore point.
 
 A partition's cut is its range of committed offsets. The coordinator collects the cuts from the leaders in the steps
-of `steps.py`, from PROBE to CONFIRM.
+of `steps.py`. PROBE asks whether all leaders are ready. HOLD makes the transaction coordinators hold commits back,
+and the steps that follow cut one kind of topic each. CONFIRM ends the hold, and shows whether a leader has changed or
+a transaction was committed meanwhile. RELEASE ends the hold of a round that was cancelled.
 """
 
 from collections.abc import Callable

@@ -5,6 +5,10 @@ another partition, `local_segments.py` makes it from the log.
 
 Copying an object may take minutes, so no request waits for it. The coordinator repeats its request, and the
 response is empty until the copy is finished.
+
+A chain is a full copy followed by incremental restore points. A partition's cut is its range of offsets in the next
+point, and its segments may reach up to the cut's `stored_end`. The version BORROWED puts an object's name into the
+backup's folder.
 """
 
 from typing import Final

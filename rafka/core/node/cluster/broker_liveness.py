@@ -84,14 +84,15 @@ class BrokerLiveness:
     def answered(self, event: PeerEvent, now: Now) -> None:
         """Handle the result of a probe. A failure expires the broker's session."""
         incarnation = self._asked.pop(event.token)
+        node_id, broker_epoch = incarnation
         if (
             isinstance(event, Answered)
             or not self.controller.is_active
             or incarnation in self._conns.values()
-            or not self._is_conclusive(incarnation[0], event.reason.lower())
+            or not self._is_conclusive(node_id, event.reason.lower())
         ):
             return
-        self.out.note("info", "broker gone", node=incarnation[0], epoch=incarnation[1])
+        self.out.note("info", "broker gone", node=node_id, epoch=broker_epoch)
         self.controller.heartbeats.gone(incarnation, now.mono)
         self.out.alarms.set(self.controller_alarm, MonoNs(now.mono))
 
@@ -105,8 +106,9 @@ class BrokerLiveness:
         return "refused" in reason or (bool(self.listener) and "reset" in reason)
 
     def _probe(self, incarnation: Incarnation) -> None:
-        broker = self.controller.image.brokers.get(incarnation[0])
-        if broker is None or broker.epoch != incarnation[1] or broker.fenced:
+        node_id, broker_epoch = incarnation
+        broker = self.controller.image.brokers.get(node_id)
+        if broker is None or broker.epoch != broker_epoch or broker.fenced:
             return
         address = broker.address(self.listener)
         if address is not None and incarnation not in self._asked.values():

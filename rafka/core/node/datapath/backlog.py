@@ -4,8 +4,10 @@ Each connection may spend TURN_NS per turn on validation. A request that needs m
 does one that must wait until `wake` is called, for example because schema ids are being read. The connection's
 further Produce requests queue behind it, which keeps their order. Other connections are served meanwhile.
 
-A request for many partitions is served in *portions*, one for each turn. A response promises nothing across
-partitions, so a portion may meet another leader or other settings than the one before.
+A request has one *part* for each partition. One with many parts is served in *portions*, one for each turn. A portion
+has `room` for a certain weight: a part weighs 1, or HEAVY if its log has no files yet. Its `steps` are the unfinished
+validation of its last part. A response promises nothing across partitions, so a portion may meet another leader or
+other settings than the one before.
 
 Memory is bounded: only ACTIVE_MAX requests hold decompressed data, and the server stops reading from a connection
 with many unanswered requests. The queue of a closed connection is dropped, unless its client expected no answer.
@@ -188,6 +190,7 @@ class Backlog:
         return len(self.queues) - len(self.waiting)
 
     def _schedule(self) -> None:
+        # The sampler's spot checks of records are optional, so they stop while the backlog is full.
         self.validator.sampler.is_suspended = self._runnable() >= ACTIVE_MAX
         if self._runnable():
             self.alarms.set(self.on_due, MonoNs(0))

@@ -33,7 +33,7 @@ _NO_ROOM: Final = BatchRejection(ErrorCode.KAFKA_STORAGE_ERROR, NEARLY_FULL)
 @hot
 @mutable(repr=False)
 class BatchAppender:
-    """Decides the result of each part of a produce."""
+    """Decides the result of each part of a produce. A part is the request's batch for one partition."""
 
     partitions: Partitions
     codecs: Codecs
@@ -93,6 +93,7 @@ class BatchAppender:
         )
         if head.acks:
             part.begin_wait()
+            # `lines` has the queue for each value of acks: 1 waits for the disk, and -1 for the high watermark.
             partition.lines[head.acks].wait(log.log_end_offset, part)
 
     def _refuse_offset(self, part: PartitionAppend, partition: Partition, header: Header, now: Now) -> None:
@@ -139,6 +140,7 @@ class BatchAppender:
 
         log, acks = partition.log, part.request.head.acks
         waiter: CommitWaiter = part
+        # Only senders inside the node have options. Some of them compare a repeat with the original themselves.
         if part.options is None or not part.options.compares_repeats:
             self._checker = self._checker or RepeatChecker(log.out, self.partitions, self.codecs)
             waiter = PendingRepeat(
@@ -163,6 +165,7 @@ def _await_proof_of_leadership(part: PartitionAppend, partition: Partition, now:
     if part.request.head.acks != -1 or leading is None or leading.proven_ns > now.mono:
         return
     part.begin_wait()
+    # The part waits until `proven_ns`, the time up to which the leadership is proven, has passed the present.
     partition.doubts.wait(now.mono + 1, part)
     # A diskless partition (`stored`) gets the proof from a commit to the object store instead.
     if leading.stored is not None:

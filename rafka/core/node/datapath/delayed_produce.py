@@ -2,6 +2,9 @@
 
 A request has one *part* for each partition. The same object carries the batch through validation, waits for its
 commit, and holds its result.
+
+A *plain* produce is one that its connection's session has recognised by its first bytes, and has not decoded in
+full. A `PlainHead` has the fields before the batches, such as acks and the timeout.
 """
 
 from collections.abc import Callable
@@ -82,7 +85,7 @@ class Portion:
 
     produce: DelayedProduce
     room: int
-    """The portion is complete when its parts have used this much weight."""
+    """How many more parts fit into the portion. A part whose log has no files yet counts several times."""
     parts: list["PartitionAppend"] = field(factory=list)
     steps: CpuSteps[None] | None = None
     """The validation of the last part, if that is still in progress."""

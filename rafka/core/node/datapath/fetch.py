@@ -17,6 +17,11 @@ follower cannot add the partition to its fetch while that is parked. So for AWAI
 fetches of those followers wait at most SOON_NS. The idle followers of a large cluster wait longer instead, and
 interrupt their own fetches (`idle_followers.py`).
 
+A fetch has one *entry* for each partition. A partition's `readers` are the entries that it notifies of changes, and
+an attempt reads only the entries that are *awake*, which may have something new. A *lookup* searches a segment file
+for the fetch offset, and leaves its result in `fetch.places`. An attempt is *urgent* if it must be answered at
+once, and *doubtful* if one of its errors must wait for proof that this broker still leads.
+
 Sources: KIP-74, KIP-227, KIP-516, KIP-951; Kafka's `DelayedFetch`.
 """
 
@@ -276,6 +281,7 @@ class FetchHandler:
             return
         denied = None if self.access is None else fetch.denied_topics(self.access, now)
         is_first = fetch.missing is None
+        # Wake the entries whose logs have changed without a notification. `cuts` counts the node's truncations.
         fetch.poll(self.out.cuts, now if is_first else None)
         limit_bytes = min(max(fetch.request.max_bytes, 0), self.bytes_max)
         attempt = FetchAttempt(now, is_first, denied, context.awake(), limit_bytes)
@@ -322,6 +328,7 @@ class FetchHandler:
     def _conclude(self, fetch: DelayedFetch, attempt: FetchAttempt, now: Now) -> None:
         """Respond, park the fetch, or wait for its lookups."""
         if attempt.window is not None:
+            # Begin to load the records that this fetch needs from the object store.
             attempt.window.fill(now)
         is_all_missing = fetch.missing is not None and len(fetch.missing) == len(fetch.context)
         is_enough = attempt.is_urgent or attempt.size_bytes >= fetch.request.min_bytes
@@ -416,9 +423,8 @@ class FetchHandler:
         for row in attempt.rows:
             if row.partition is not None:
                 fetch.context.wait_in(row.entry, row.partition)
-                if (
-                    attempt.is_divided
-                ):  # the offsets may have changed since an earlier turn read the partition
+                if attempt.is_divided:
+                    # The offsets may have changed since an earlier turn read the partition.
                     row.entry.forget_offsets()
 
     def _adjust_wait(self, fetch: DelayedFetch, now: Now, *, is_first: bool) -> None:
@@ -460,9 +466,8 @@ def _may_leave_rest(fetch: DelayedFetch, attempt: FetchAttempt) -> bool:
     Its next fetch begins with the others. A divided attempt would take several turns, in which ever more partitions
     change, so that the consumer would never catch up.
     """
-    return (
-        fetch.replica_id < 0
-        and fetch.context.is_current_increment
-        and attempt.size_bytes >= max(fetch.request.min_bytes, 1)
-        and attempt.work <= attempt.position * (1 + NEWEST_WORK)
-    )
+    is_incremental_consumer = fetch.replica_id < 0 and fetch.context.is_current_increment
+    has_enough = attempt.size_bytes >= max(fetch.request.min_bytes, 1)
+    # Looking at a partition costs 1, and taking its newest batches NEWEST_WORK. Older batches cost more.
+    is_at_log_ends = attempt.work <= attempt.position * (1 + NEWEST_WORK)
+    return is_incremental_consumer and has_enough and is_at_log_ends

@@ -1,4 +1,8 @@
-"""Builds the response to a Fetch from an attempt's results, and records what the client has been sent."""
+"""Builds the response to a Fetch from an attempt's results, and records what the client has been sent.
+
+An attempt is one pass over the fetch's partitions, with one row for each result. An entry's `key` is its topic and
+partition index.
+"""
 
 from collections import Counter
 from typing import Final
@@ -74,15 +78,17 @@ class FetchResponder:
                 and entry.session is not None
                 and not (row.is_refused or row.has_changed)
             ):
+                # If the follower has everything, its session skips this partition until the partition changes.
                 entry.rest_if_settled(partition, fetch.replica_id)
         return fetch_response(fetch.context.session_id, topics, list(leaders.values()) if leaders else [])
 
     @hot
     def _serve_records(self, fetch: DelayedFetch, row: PartitionRead, partition: Partition, now: Now) -> None:
-        """Make the slices ready to be sent, and count their bytes."""
+        """Make the slices (byte ranges of segment files) ready to be sent, and count their bytes."""
         log, data, offset = partition.log, row.data, row.entry.wanted.fetch_offset
         is_buffered = False
         if isinstance(data.records, list) and not row.is_loaded:
+            # Batches that have not reached their file yet are taken from the log's write buffer.
             data.records = log.sendable(data.records)
             is_buffered = isinstance(data.records, bytes)
         # A repeated fetch may mean that the file is corrupt, so the log verifies that range.

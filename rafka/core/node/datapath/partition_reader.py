@@ -84,6 +84,7 @@ class PartitionReader:
         """Return a partition's part of the response; None if the client knows it all, and the entry is now idle."""
         log, wanted = partition.log, entry.wanted
         offset = wanted.fetch_offset
+        # A tiered log may have the offset in the object store.
         if offset < log.log_start_offset and log.may_outlive_files:
             return _read_from_store(fetch, partition, wanted, attempt)
         refusal = (
@@ -104,6 +105,7 @@ class PartitionReader:
             and diverging_epoch is None
             and not (fetch.seeks_replica and partition.leading is not None)
         ):
+            # The consumer is at the end and knows the offsets. Its session skips the partition until that changes.
             entry.rest(partition, None)
             return None
         stable_offset = high_watermark if log.transactions is None else partition.last_stable_offset
@@ -126,6 +128,8 @@ class PartitionReader:
             or log.needs_load(offset)
             or (fetch.hides_fillers and log.may_have_fillers(offset, fetch.version))
         ):
+            # The bytes must be converted or filtered. Fillers are batches without records that some clients cannot
+            # read.
             return self._add_loaded_records(fetch, entry, partition, data, end_offset, attempt)
         return self._add_records(fetch, entry, partition, data, end_offset, attempt.limit_bytes, attempt)
 
@@ -142,6 +146,8 @@ class PartitionReader:
             or wanted.fetch_offset <= partition.log.log_end_offset
         ):
             return refused_partition(wanted.partition, refusal)
+        # The offset is beyond the log's end, so the consumer may have read from a newer leader. The error waits
+        # (`is_doubtful`) until the followers' next fetches prove that this broker still leads.
         if partition.leading is not None:
             self.idle_followers.demand_proof(partition.leading, attempt.at)
         data = fetch.beyond_end(partition, wanted, attempt)
@@ -203,10 +209,12 @@ class PartitionReader:
             if diverging_epoch is not None:
                 return with_diverging_epoch(empty_partition(partition, wanted), diverging_epoch)
             if partition.is_unproven(wanted.last_fetched_epoch, offset):
+                # The follower's log ends where this one starts, so the two cannot be compared.
                 refusal = ErrorCode.OFFSET_OUT_OF_RANGE
         refusal = refusal or offset_refusal(partition, wanted)
         if refusal is not None:
             return refused_partition(wanted.partition, refusal)
+        # Below `removals.offset`, compaction may have removed tombstones or markers.
         if offset < max(leading.high_watermark, partition.log.removals.offset):
             return self._refuse_if_outdated(fetch, partition, wanted, now)
         return None
@@ -310,6 +318,7 @@ def _locate_slice(
 ) -> FileSlice | ErrorCode | None:
     """Find the records of a reader that is behind. The result is None if they have no room, or need a lookup first."""
     log, wanted = partition.log, entry.wanted
+    # Batches that were not written or checked recently need a lookup, which checks them for corruption.
     log.review_trust(attempt.at)
     location_in_memory = None if wanted.verify else log.find(wanted.fetch_offset)
     location = location_in_memory or _looked_up(fetch, entry.key, partition)

@@ -10,6 +10,9 @@ for the local disk. So with `flush=fsync` an acknowledged record is on the disk 
 they are the same. A transaction's first batch for a partition waits for `node/transactions/writes.py`. A sender inside
 the node may attach options to a batch, such as the offset that it must get (`core/append.py`).
 
+A *portion* is the parts of a request that are appended in one turn of the event loop; usually that is all of them.
+A *plain* produce is one that its connection has recognised by its first bytes, and has not decoded in full.
+
 Sources: KIP-98; Kafka's `ReplicaManager.appendRecords`.
 """
 

@@ -5,6 +5,9 @@ going to be stored, and a timeout would make the client send it twice.
 
 acks=0 has no response, so a refusal closes the connection, as in Kafka. A broker that does not lead the partition
 names the leader in its response (KIP-951).
+
+A produce has one *part* for each partition, and `missing` counts the parts that still wait. A *plain* produce is
+one whose connection has a template for the successful response, so that only the offsets need to be filled in.
 """
 
 from collections import Counter

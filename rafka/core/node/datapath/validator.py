@@ -3,6 +3,9 @@
 The rules are in `core/record/validate.py`. The usual batch is checked in one call. Any other gets a generator that
 yields the estimated CPU time of each *step*, so that `backlog.py` can spread it over several turns of the event loop.
 Validation changes neither the received bytes nor a log, so it can be abandoned and started again.
+
+A *part* is a request's batch for one partition, and a *portion* is the parts that are appended in the same turn. A
+`Batch` is a pair of the batch's bytes and its header.
 """
 
 from collections.abc import Callable
@@ -106,6 +109,7 @@ class Validator:
         if part.rejection is not None:
             return 0
         if config.reads_all or needs_records(header, config, now.wall):
+            # A cost of 0 means that the quick check has not accepted the batch, which then needs the full one.
             cost_ns = (
                 0
                 if config.checks_schemas
@@ -141,7 +145,10 @@ class Validator:
             if result.error_code == ErrorCode.MESSAGE_TOO_LARGE:
                 self._warn_of_limit(partition.topic, result, now)
             return result
-        if result[1].max_timestamp != batch[1].max_timestamp:
+        sent_bytes, sent_header = batch
+        checked_bytes, checked_header = result
+        if checked_header.max_timestamp != sent_header.max_timestamp:
+            # The producer's header was wrong, so its further batches are checked too.
             self.sampler.suspect(portion.produce.conn)
         if config.checks_schemas:
             if self._schemas is None:
@@ -149,7 +156,7 @@ class Validator:
             refused = yield from self._schemas.check(partition.topic, config, batch, now)
             if refused is not None:
                 return refused
-        portion.grown_bytes += max(0, len(result[0]) - len(batch[0]))
+        portion.grown_bytes += max(0, len(checked_bytes) - len(sent_bytes))
         return result
 
     def _warn_of_limit(self, topic: str, rejection: BatchRejection, now: Now) -> None:

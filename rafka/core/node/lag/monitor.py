@@ -30,6 +30,7 @@ _OFFSET_NS: Final = 1_000
 """The estimated CPU time of finding the leader to ask about one offset."""
 
 GroupOffset = tuple[str, ReadOffset]
+"""A group id, with the topic, the partition index and the offset up to which the group has read."""
 
 
 def committed_offsets(coordinators: Coordinators) -> list[GroupOffset]:

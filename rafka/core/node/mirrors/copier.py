@@ -17,6 +17,9 @@ The copier fetches, appends and trims. It leaves the rest to five parts:
     CopyFacts         reports losses and divergence to the controller, which records them in the metadata
     CopyLag           measures how far the copy is behind
     PointFloor        tells to which consistent points the copy could be truncated
+
+A consistent point is a set of the source's offsets at which each transaction is committed in all its partitions or
+in none. Each `facts.is_..._recorded` call also reports its finding to the controller, if the metadata lacks it.
 """
 
 from collections.abc import Callable
@@ -382,7 +385,8 @@ class PartitionCopier:
     def _trim(self, now: Now) -> None:
         """Move the log start offset towards the source's, but not past the high watermark."""
         log = self.partition.log
-        # Under a copied hold, the source has deleted these records before it placed the hold.
+        # A legal hold (`is_preserved`) forbids the deletion, unless the hold was copied from the source. In that
+        # case the source has deleted these records before it placed the hold.
         if log.config.is_preserved and not follows_source_hold(self.node.image, self.partition.topic):
             return
         start = min(self._wanted_start, self.partition.high_watermark)

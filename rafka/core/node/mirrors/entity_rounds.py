@@ -207,6 +207,7 @@ class EntityRounds(Rounds):
     def _differing(self) -> list[SourceEntity]:
         """Return the selected entities that have another content here, with the source's content."""
         image, mirror = self.node.image, self.source.mirror
+        # The metadata marks the entities that this mirror has copied. An empty content removes such an entity.
         local, marked = local_entities(image), marked_entities(image, mirror.name)
         wanted: EntityContents = {key: {} for key in marked}
         wanted |= {key: content for key, content in self._wanted.items() if content}

@@ -55,7 +55,8 @@ class ErasureRounds(Rounds):
                 and source_topic.topic_id == source_id(image, topic.name)
             ):
                 epoch = source_topic.partitions[0].leader_epoch
-                if epoch > self._copied.get(topic.topic_id, (0, 0))[1]:
+                _, copied_epoch = self._copied.get(topic.topic_id, (0, 0))
+                if epoch > copied_epoch:
                     self._due[name] = topic.topic_id, epoch
         self._has_more = False
         self.ask([(self.source.address, versions_request())] if self._due else [], self._describe, now)
@@ -72,13 +73,9 @@ class ErasureRounds(Rounds):
                     for feature in response.supported_features
                 }
             ):
-                requests += [
-                    (
-                        address,
-                        DescribeErasuresRequest(topic=name, list_from=self._copied.get(topic_id, (0, 0))[0]),
-                    )
-                    for name, (topic_id, _) in self._due.items()
-                ]
+                for name, (topic_id, _) in self._due.items():
+                    copied_count, _ = self._copied.get(topic_id, (0, 0))
+                    requests.append((address, DescribeErasuresRequest(topic=name, list_from=copied_count)))
             else:
                 self._copied |= {topic_id: (0, epoch) for topic_id, epoch in self._due.values()}
         self.ask(requests, self._adopt, now)

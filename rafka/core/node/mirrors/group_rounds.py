@@ -249,10 +249,10 @@ class GroupRounds(Rounds):
                     partition.committed_leader_epoch,
                     partition.metadata or "",
                 )
-                is_valid = (
-                    not partition.error_code and commit[0] >= 0 and 0 <= key[2] < len(local_topic.partitions)
-                )
-                if is_valid and not is_halted(image, local_topic.name, key[2]):
+                index = partition.partition_index
+                has_offset = not partition.error_code and partition.committed_offset >= 0
+                is_valid = has_offset and 0 <= index < len(local_topic.partitions)
+                if is_valid and not is_halted(image, local_topic.name, index):
                     # A former coordinator may answer too, so the highest commit is kept.
                     source_commits[key] = max(commit, source_commits.get(key, commit))
         self._listed = set(source_commits)
@@ -313,20 +313,20 @@ class GroupRounds(Rounds):
             self._copied = {key: copied for key, copied in self._copied.items() if key[0] not in joined}
         commits: list[tuple[str, tuple[Uuid, OffsetCommitRequestPartition]]] = []
         notices: dict[str, str] = {}
-        for key, commit in self._wanted.items():
+        for key, (source_offset, source_epoch, metadata) in self._wanted.items():
             group, topic_id, index = key
             topic = image.topic_by_id(topic_id)
             if topic is None or group not in local_groups or not self._is_copied(topic, index):
                 continue
-            if key in self._copied and local_offsets.get(key) == commit[0]:
+            if key in self._copied and local_offsets.get(key) == source_offset:
                 continue
             self._copied.pop(key, None)
             if (end := ends.get((topic.name, index))) is None:
                 self.failed("offsets", f"the end of {topic.name}-{index} is not known")
                 continue
-            # An offset beyond the high watermark here is limited to it. `end` is that offset and its leader epoch.
-            offset, epoch = commit[:2] if commit[0] <= end[0] else end
-            is_epoch_reached = epoch <= max(end[1], topic.partitions[index].leader_epoch)
+            high_watermark, end_epoch = end
+            offset, epoch = (source_offset, source_epoch) if source_offset <= high_watermark else end
+            is_epoch_reached = epoch <= max(end_epoch, topic.partitions[index].leader_epoch)
             local_offset = local_offsets.get(key, -1)
             local_group = local_groups[group]
             if local_group.group_state not in _WITHOUT_MEMBERS:
@@ -335,22 +335,22 @@ class GroupRounds(Rounds):
                         group, f"has members here, so its offsets in {topic.name} do not follow"
                     )
             elif self.source.mirror.prefix and local_group.protocol_type:
-                if local_offset != commit[0]:
+                if local_offset != source_offset:
                     kept = f"keeps its own offset {local_offset}" if local_offset >= 0 else "has no offset"
-                    where = f"in {topic.name}-{index}, where the source has {commit[0]}"
+                    where = f"in {topic.name}-{index}, where the source has {source_offset}"
                     notices.setdefault(group, f"{kept} {where}: delete the group here if it is to follow")
-            elif self._is_own(key, local_offset, commit[0]):
-                where = f"{local_offset} in {topic.name}-{index}, where the source has {commit[0]}"
+            elif self._is_own(key, local_offset, source_offset):
+                where = f"{local_offset} in {topic.name}-{index}, where the source has {source_offset}"
                 notices.setdefault(group, f"keeps its own offset {where}: reset it here if it is to follow")
             elif offset > local_offset or (
-                offset == commit[0] and (offset < local_offset or is_epoch_reached)
+                offset == source_offset and (offset < local_offset or is_epoch_reached)
             ):
                 # The offset moves forward, follows the source back, or is committed again with its epoch.
                 entry = OffsetCommitRequestPartition(
                     partition_index=index,
                     committed_offset=offset,
                     committed_leader_epoch=epoch if is_epoch_reached else -1,
-                    committed_metadata=commit[2],
+                    committed_metadata=metadata,
                     expected_offset=max(local_offset, -1),
                 )
                 commits.append((group, (topic_id, entry)))

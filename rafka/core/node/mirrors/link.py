@@ -4,6 +4,9 @@ Each broker copies the mirrored partitions that it leads, each with a `Partition
 rewind, a `Handover` takes the copier's place. One chosen broker also follows the source's topics, group offsets and
 erasures, in periodic `Rounds`. A fact is a finding about a partition that the controller has stored in the
 metadata. The package's docstring shows how the parts fit together.
+
+A rewind truncates a partition to the history that it shares with the source. A consistent point is a set of the
+source's offsets at which each transaction is committed in all its partitions or in none.
 """
 
 from typing import Final
@@ -319,6 +322,7 @@ class MirrorLink:
         if self._is_lost:
             self.source.refresh(now)
         if self.source.mirror.state == MIRRORING and (self.copiers or self.rounds):
+            # Ask the source's brokers for metadata in rotation, since one of them may have stale metadata.
             self.source.take_turns(now)
         if self._bytes_per_second and now.mono < self._spent_until:
             retry_at = min(retry_at, self._spent_until)

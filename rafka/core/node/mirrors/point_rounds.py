@@ -1,7 +1,9 @@
 """Gets consistent points from a Rafka source, and stores the newest one that has been copied completely.
 
-`metadata/mirrors/points.py` says what a point is. Each round (see `rounds.py`) has these stages, of which it skips
-those that are not due:
+A point has a *cut* of each partition, which is its range of committed offsets, and the groups' offsets. Each
+transaction is committed in all cuts or in none, so a failover can truncate the copies to a point
+(`metadata/mirrors/points.py`). Before the first point the mirror is *prepared*: compaction here begins to wait for
+the stored point. Each round (see `rounds.py`) has these stages, of which it skips those that are not due:
 
     here:           DescribeMirrors at every leader ──▶ UpdateMirror, if a point has been copied
     at the source:  ApiVersions ──▶ CutLogs ──▶ Metadata, for the topics that the mirror may see
@@ -177,9 +179,8 @@ class PointRounds(Rounds):
                 if (cut := candidate.cuts.get(source_key)) is not None:
                     offsets = PointRange(cut.start_offset, min(stable or 0, cut.end_offset), cut.end_offset)
                     local_ids[source_key] = topic.topic_id
-                elif (
-                    stable is not None
-                ):  # the copy is older than the point, so the source has deleted the topic
+                elif stable is not None:
+                    # The copy is older than the point, so the source has deleted the topic.
                     offsets = PointRange(0, 0, -1)
                 else:
                     continue
@@ -243,7 +244,8 @@ class PointRounds(Rounds):
             self.ask([(address, all_topics())], self._add_candidate, now)
 
     def _add_candidate(self, outcomes: StageOutcomes, now: Now) -> None:
-        metadata, mirror = outcomes[0][2], self.source.mirror
+        _, _, metadata = outcomes[0]
+        mirror = self.source.mirror
         if not isinstance(metadata, MetadataResponse) or metadata.cluster_id != mirror.source_cluster_id:
             self._stop("the source does not show its topics", now)
             return

@@ -60,6 +60,7 @@ class ShareGroupRounds(Rounds):
         super().__init__(node, source, "groups")
         self._groups = groups
         self._placed = placed
+        """The start offsets that this broker has set here, by group id, topic id and partition index."""
         self._wanted: dict[CopiedOffsetKey, int] = {}
         """The source's start offsets in the mirrored topics."""
         self._notices: dict[str, str] = {}
@@ -143,8 +144,11 @@ class ShareGroupRounds(Rounds):
             if (topic.name, index) not in ends:
                 self.failed("share groups", f"the end of {topic.name}-{index} is not known")
                 continue
-            offset, local_offset = min(source_offset, ends[topic.name, index][0]), local_offsets.get(key, -1)
-            if offset > local_offset or source_offset < local_offset == self._placed.get(key):
+            high_watermark, _ = ends[topic.name, index]
+            offset = min(source_offset, high_watermark)
+            local_offset = local_offsets.get(key, -1)
+            was_set_by_mirror = local_offset == self._placed.get(key)
+            if offset > local_offset or (source_offset < local_offset and was_set_by_mirror):
                 changes[key] = offset
             elif source_offset < local_offset:
                 where = f"{local_offset} in {topic.name}-{index}, where the source has {source_offset}"
@@ -171,12 +175,9 @@ class ShareGroupRounds(Rounds):
         self, keys: Iterable[CopiedOffsetKey]
     ) -> Iterator[tuple[Uuid, AlterShareGroupOffsetsRequestPartition]]:
         for key in keys:
-            yield (
-                key[1],
-                AlterShareGroupOffsetsRequestPartition(
-                    partition_index=key[2], start_offset=self._wanted[key]
-                ),
-            )
+            _, topic_id, index = key
+            offset = self._wanted[key]
+            yield topic_id, AlterShareGroupOffsetsRequestPartition(partition_index=index, start_offset=offset)
 
     def _altered(self, outcomes: StageOutcomes, now: Now) -> None:
         """Note which offsets this cluster has accepted, and end the round."""

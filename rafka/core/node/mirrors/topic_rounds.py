@@ -114,7 +114,8 @@ class TopicRounds(Rounds):
     def _describe(self, outcomes: StageOutcomes, now: Now) -> None:
         """Take the source's metadata, and ask for the ACLs and the settings that are due to be compared."""
         source = self.source
-        source.learn(outcomes[0][2], now)
+        _, _, metadata = outcomes[0]
+        source.learn(metadata, now)
         if source.problem:
             self.failed("metadata", source.problem)
             self._end(now)

@@ -12,6 +12,11 @@ A replica is blocked if it lacks a batch or has it only compacted, and so cannot
 asks for the leaves after its own, with the record hashes of their batches. It asks the other replicas in turn, so a
 leader can catch up from its followers. If the other replica has deleted the part of its tree that would continue
 this one, the answer begins with the right edge of the oldest tree that it has.
+
+A tree's `first` is the smallest size for which it still has the hashes, and its `end` is the offset after its last
+batch. The keeper's `limit` is the offset up to which batches are committed and synced, so that the tree may grow to
+it. A log `lacks_originals` while it waits for copied leaves, which keeps its replica out of the ISR;
+`need_no_leaves` ends that wait.
 """
 
 from struct import Struct, error
@@ -138,7 +143,8 @@ class TreeCopier:
             self._search = None
             following = None
         if self._search is not None and following is not None:
-            self._ask(tree, (self._search[0] + self._search[1].size) // 2, following.leader_id)
+            equal_size, differing = self._search
+            self._ask(tree, (equal_size + differing.size) // 2, following.leader_id)
         elif keeper.is_blocked:
             self._ask_for_leaves(tree, now)
         elif following is not None and now.mono >= self._compare_at and self._state(tree) != self._agreed:
@@ -159,10 +165,11 @@ class TreeCopier:
         has_leader = partition.following is None or partition.leader_id != NO_NODE
         end = -1 if tree is None else tree.end
         is_behind = keeper.log.lacks_originals or (keeper.start is not None and end < keeper.limit)
-        if self._progress[0] != end or not is_behind or not has_leader:
+        previous_end, progressed_at = self._progress
+        if previous_end != end or not is_behind or not has_leader:
             self._progress = end, now.mono
             self.is_stalled = False
-        elif now.mono - self._progress[1] > STALLED_NS:
+        elif now.mono - progressed_at > STALLED_NS:
             keeper.need_no_leaves()
             if not self.is_stalled:
                 self.is_stalled = True
@@ -242,7 +249,11 @@ class TreeCopier:
         # The roots differ at some size. Narrow the search, until the two bounds are neighbours.
         floor = max(tree.first, answer.first)
         equal, differing = self._search or (floor - 1, answer)
-        equal, differing = self._search = (answer.size, differing) if is_equal else (equal, answer)
+        if is_equal:
+            equal = answer.size
+        else:
+            differing = answer
+        self._search = equal, differing
         if differing.size - equal <= 1:
             self._search = None
             yield from self._report(tree, differing, node_id, is_known=equal >= floor)

@@ -285,6 +285,7 @@ class TreeKeeper:
         tree = self.tree
         if self.start is None:
             is_due = log.config.receipts and self.proposal is None and self.partition.following is None
+            # Neither compaction nor a change of the log start offset may be under way.
             is_steady = not (log.compaction.is_swapping or log.start_checkpoint.updates)
             # An empty tiered log may yet move to the end of the records in the object store, as a fork does.
             is_placed = log.config.tiering is None or log.remote is not None or log.log_end_offset > 0
@@ -460,6 +461,7 @@ class TreeKeeper:
             self.recent.clear()
         self._saved(tree, kept, end)
         if before != (tree, tree.first, kept.number):
+            # Remove the files that are no longer in use.
             yield from checkpoint.sweep(log, tree, kept)
 
     def _saved(self, tree: HashTree, kept: KeptHashes, end: int) -> None:
@@ -485,6 +487,7 @@ class TreeKeeper:
         try:
             if copied.onto is not tree or copied.size != tree.size:
                 return
+            # A leaf's entry begins with the end offset of its batch.
             end = copied.leaves[-1][0] if copied.leaves else 0
             kept = yield from kept_hashes.extend(tree.layout, self.kept, copied.hashes, end)
             if self.ready_tree is not tree or copied.size != tree.size:

@@ -7,6 +7,10 @@ head extends an earlier one (RFC 9162).
 A request waits until the tree covers what it asks for, and a transaction's record until the transaction has ended.
 Requests are then proved one after the other, so those for one batch share the tree of its records, and those for
 one size share the head and its signature.
+
+The keeper (`keeper.py`) owns the tree. Its `ready_tree` is None unless the tree is known to agree with the log, and
+`kept` has the stored hashes of single records, which outlast compaction. The publisher has the broker's signing
+key.
 """
 
 from binascii import b2a_base64
@@ -295,6 +299,7 @@ class Prover:
             raise ProofRefusal(ErrorCode.INVALID_REQUEST, message)
         batch = self._batch
         is_known = batch is not None and batch.generation == self.keeper.log.generation
+        # The cached batch must have the record's content (`rows`) if that is to be enclosed, or else its hash.
         if (
             batch is None
             or not is_known

@@ -282,6 +282,7 @@ class ReceiptService:
                 # The high watermark may rise during the wait, so LATEST is replaced by the offset that it means
                 # now.
                 topics[-1].partitions[index] = replaced(deletion, offset=offset)
+                # `keep_from` is the offset up to which the tree is saved.
                 if partition.log.hold(RECEIPTS_HOLD).keep_from < offset <= partition.high_watermark:
                     offsets.append((partition, offset))
         if not offsets:
@@ -395,11 +396,16 @@ class ReceiptService:
             any(replica_tree.keeper.proposal is not None for replica_tree in waiting.values())
             or self._publisher.key is None
         ):
+            # Requests wait until the metadata has a new tree's proposed start offset, and this broker's public key.
             self._publisher.work((replica_tree.keeper for replica_tree in self.trees.values()), now)
         deletions = self._deletions
         self._deletions = []
         for deletion in deletions:
-            unsaved = [target for target in deletion.offsets if target[0].log.removable_offset < target[1]]
+            unsaved = [
+                (partition, offset)
+                for partition, offset in deletion.offsets
+                if partition.log.removable_offset < offset
+            ]
             if not unsaved or now.mono >= deletion.deadline:
                 node.router.handle(deletion.event, deletion.client, now)
                 continue

@@ -179,7 +179,7 @@ class _FetchEntry:
             partition.version == self.version
             and partition.following is self.following
             and log.log_end_offset == self.offset
-            and log.log_start_offset == self.told[3]
+            and log.log_start_offset == self.told[3]  # the log start offset that the leader was told
             and not log.is_truncating
             and log.config.follower_quota is None
         )
@@ -574,6 +574,8 @@ class ReplicaFetcher:
         if isinstance(outcome, TruncateTo | RestartAt) and not partition.log.leave_journal():
             self.delay(partition, now, SOON_MS)  # the next response will ask for the same truncation
         elif isinstance(outcome, TruncateTo):
+            # The truncated batches are kept in files with this prefix, if there is one. That copy must succeed if
+            # they were ever below the high watermark (`once_committed`).
             copy_prefix = announce_cut(self.out, partition, outcome.offset)
             is_committed = outcome.offset < partition.once_committed
             run(
@@ -588,6 +590,7 @@ class ReplicaFetcher:
                 entry = _FetchEntry(partition, following)
                 self._list_offsets(_OffsetLookup(self, entry, is_restart=True), now)
                 return
+            # This is routine for a tiered log, whose older records are in the object store.
             level = "info" if partition.log.may_outlive_files else "warning"
             self.out.note(level, "log begins anew", log=partition.log.directory, offset=outcome.offset)
             truncation = Truncation(partition, is_restart=True, given=given)

@@ -85,8 +85,10 @@ def _is_at_rest(partition: Partition, state: PartitionImage) -> bool:
 def _end_of(partition: Partition, *, is_shortened: bool, is_eligible: bool) -> LogEnd:
     log = partition.log
     start, end = log.log_start_offset, log.durable_offset
-    last_epoch, written_end = log.epochs.at(end - 1) if end > start else -1, end
+    last_epoch = log.epochs.at(end - 1) if end > start else -1
+    written_end = end
     if log.is_damaged and log.is_offline:
+        # Recovery has failed, but may have found the last batch in the files.
         last_epoch, written_end = log.written_end or (-1, 0)
     return LogEnd(
         topic_id=partition.topic_id,

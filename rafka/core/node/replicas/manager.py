@@ -11,6 +11,10 @@ that this log has lost. A role change waits for a running truncation, and then u
 A replica whose log has failed is renewed without a restart: its log is closed and recovered again, or it is deleted
 and copied from the leader.
 
+The image is this node's copy of the cluster's metadata. A log is added to `out.moved` to have the node look again at
+its high watermark, its waiting requests and its health. The journal is the write-ahead log that all logs share. A log
+may be truncated or reopened only when `leave_journal` says that the journal has none of its batches.
+
 The rest of the node learns of gained and lost leadership through `LeadershipChange`. Source: Kafka's
 `ReplicaManager`, `TopicDelta`.
 """
@@ -206,6 +210,7 @@ class ReplicaManager:
             if partition.following is not None:
                 self._assign_fetcher(partition)
             elif partition.leading is not None and (partition.leading.brokers_changed() or partition.purges):
+                # Neither commits nor DeleteRecords requests (`purges`) wait for a broker that has left.
                 self.out.moved.append(partition.log)
         return self._is_registered != was_registered
 
@@ -347,7 +352,7 @@ class ReplicaManager:
         if needs_renewal and self._may_renew(partition, now):
             return self._renew(partition, now, is_copied=is_copied)
         if log.is_damaged and node_id in image.last_known_elr and image.leader != NO_NODE:
-            # Once it is reported offline it is no candidate, and can be copied.
+            # Have the replica reported as offline. No election needs it then, so it can be copied from the leader.
             self.out.moved.append(log)
         was_leader = partition.following is None
         epoch = max(image.leader_epoch, partition.leader_epoch)
@@ -361,6 +366,7 @@ class ReplicaManager:
             return [] if was_leader else [LeadershipChange(partition, is_leader=True, waiters=[])]
         if image.leader == node_id and image.leader_epoch == epoch and self._is_registered:
             isr = Isr(image.isr, image.partition_epoch, image.leader_recovery_state)
+            # While former ISR members may still be elected, the leader must confirm the ISR before it commits.
             isr.is_confirmed = not image.last_known_elr
             was_led = partition in self._led
             partition.become_leader(epoch, isr, image.replicas, self.brokers, now)
@@ -386,6 +392,7 @@ class ReplicaManager:
             leader_id, epoch, is_unclean=image.leader_recovery_state == RECOVERING
         )
         if node_id in image.isr and partition.following is not None:
+            # A replica that was recently in sync is not throttled.
             partition.following.near_ns = now.mono
         self._assign_fetcher(partition)
         return [LeadershipChange(partition, is_leader=False, waiters=waiters)] if was_leader else []
@@ -593,6 +600,7 @@ class ReplicaManager:
         if error in (NOT_COPIED, START_PASSED):
             self._resume_after_backoff(partition, now)
             return
+        # `once_committed` is an earlier high watermark, which must not cover the truncated offsets.
         partition.once_committed = min(partition.once_committed, partition.log.log_end_offset)
         if error is not None:  # the log must be copied again, which waits until no election needs it
             partition.log.mark_damaged()
@@ -621,6 +629,7 @@ class ReplicaManager:
             # The leader's start has moved again meanwhile, and the leader reports each move only once.
             self.out.moved.append(partition.log)
         if partition.log.holds and partition.log.remote is None:
+            # A tiered follower again keeps all its files, until its leader deletes more.
             partition.log.move_hold(TIER_HOLD, keep_from=0, compact_to=0)
 
     def _apply_deferred(self, partition: Partition, now: Now) -> list[LeadershipChange]:

@@ -6,6 +6,10 @@ sync. Nothing is written if no end has changed.
 The recorded high watermarks never decide what consumers see. They only reveal that a truncation removes committed
 records, or that a log has lost some, for example because its files were removed. Such a log must not count as
 complete in an election.
+
+A log's entry has the offset up to which it is `synced`, and its high watermark (`committed`). Its key is the log's
+`identity`: the topic id and the partition index. A log *moves* when its offsets change. A partition's
+`once_committed` is an earlier high watermark, and a partition that `needs_takeover` is diskless.
 """
 
 from collections.abc import Sequence

@@ -85,6 +85,8 @@ class LeaderEpochs:
     def tick(self, now: Now) -> None:
         """Append the records, or take the result. It needs no alarm: every refused request causes a turn."""
         control = self.control
+        # `boot` appends the records of a start. Once the controller `is_settled` again, `boot_error` has the
+        # result.
         if self.is_pending and not self.is_writing and control.is_settled and now.mono >= self._retry_at:
             self.is_writing = True
             copy = control.restored

@@ -110,8 +110,8 @@ class DeadLetterWriter(TopicWriter):
                 rows = rows_of(batch, self.context.codecs, SOURCE_BYTES_MAX)
             except CorruptRecord:
                 rows = []  # the letters still name the records
-            # A row has the key and the value first, and the offset last.
-            self._produce(range(first, Header(batch).last_offset + 1), {row[4]: row[:2] for row in rows}, now)
+            originals = {offset: (key, value) for key, value, _, _, offset in rows}
+            self._produce(range(first, Header(batch).last_offset + 1), originals, now)
         else:
             self._produce(range(first, max(first + 1, self.source.log.earliest_offset)), {}, now)
 

@@ -4,6 +4,10 @@
     acknowledge    apply the acknowledgements, and wait until they are stored
     fetch          wait for records, then acquire them and respond in one turn
 
+A share partition is a group's view of one partition. Its `SharePartitionLeader` has the delivery state (`share`,
+None until it is loaded), the client that stores this state (`persister`), and the positions of the next batches
+(`cache`), which a *scan* of the log finds.
+
 Sources: KIP-932, KIP-1206, KIP-1222; Kafka's `KafkaApis.handleShareFetchRequest`, `DelayedShareFetch`.
 """
 
@@ -324,6 +328,7 @@ class ShareFetchHandler:
                 continue
             assert isinstance(leader, SharePartitionLeader)
             delayed.sources[key] = leader
+            # After a failed send, a partition delivers nothing until the records have been verified.
             if size and not self._unsent.holds_back(leader.partition, now):
                 sizes[key] = size
         return sizes

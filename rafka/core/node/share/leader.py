@@ -1,4 +1,8 @@
-"""Runs one share partition (a share group's view of a partition) on its leader, for one leader epoch."""
+"""Runs one share partition (a share group's view of a partition) on its leader, for one leader epoch.
+
+The state machine's `version` grows with each change that must be stored, and `stored_version` is the last one that
+the share coordinator has. A *pause* is the retry backoff for which a released record waits.
+"""
 
 from collections.abc import Callable, Sequence
 from typing import Final
@@ -58,6 +62,7 @@ class SharePartitionLeader:
     def is_settled(self) -> bool:
         """Whether nothing is left to write."""
         if self.share is None:
+            # If the state has been read (it has an epoch), its first start offset has yet to be stored.
             return self.persister.state_epoch < 0
         return self.share.version == self.share.stored_version and not self.share.dead_letters()
 

@@ -461,6 +461,7 @@ class Archiver:
         self._is_moving_start = False
         if has_skipped:
             self.partition.skipped()
+            # This tells the node that the log's offsets have changed.
             self.tools.out.moved.append(self.partition.log)
             self.advance(now)
 
@@ -500,8 +501,9 @@ class Archiver:
 
     @property
     def _must_rewrite(self) -> bool:
-        """Whether objects must be copied: to remove erased records, or because they are still a backup's."""
+        """Whether objects must be copied: to remove the records of erased keys, or because they are a backup's."""
         erasures = self.partition.log.config.erasures
+        # `is_stored` becomes true once the partition's objects have no erased record left.
         has_erased = erasures is not None and not erasures.is_stored(self.partition.index)
         return has_erased or self.extents.borrowed > 0
 
@@ -596,4 +598,6 @@ class Archiver:
 def _newest_producers(partition: Partition, offset: int) -> bytes:
     """Return a snapshot of the PRODUCERS_MAX most recently active producers, as they were at an offset."""
     states = partition.log.producers.durable(offset)
-    return snapshot_of(dict(sorted(states.items(), key=lambda entry: entry[1][2])[-PRODUCERS_MAX:]))
+    last_append_ms = {producer_id: wall_ms for producer_id, (_, _, wall_ms) in states.items()}
+    newest_ids = sorted(states, key=lambda producer_id: last_append_ms[producer_id])[-PRODUCERS_MAX:]
+    return snapshot_of({producer_id: states[producer_id] for producer_id in newest_ids})

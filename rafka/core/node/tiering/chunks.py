@@ -107,7 +107,8 @@ class ChunkCache:
         data = yield from self.read(extent, loaded.index.range_of(number), is_live)
         if isinstance(data, ErrorCode):
             return data
-        is_foreign = extent.topic_id != log.identity[0]
+        topic_id, _ = log.identity
+        is_foreign = extent.topic_id != topic_id
         key = _key(log, extent, number)
         try:
             chunk = yield from CpuBudget().run(
@@ -198,7 +199,9 @@ def _divided(log: Log, stored: bytes, aborted: AbortIndex, *, is_foreign: bool) 
     plain = bytearray()
     is_changed = False
     erasures = log.config.erasures
-    is_filtered = erasures is not None and not erasures.is_stored(log.identity[1])
+    _, partition_index = log.identity
+    # `is_stored` becomes true once the partition's objects have been rewritten without the erased records.
+    is_filtered = erasures is not None and not erasures.is_stored(partition_index)
     while position < len(view):
         header = Header(view, position)
         end = position + header.size_bytes

@@ -9,7 +9,8 @@ with such a record is replaced by a filtered copy:
 Each erasure begins a new leader epoch, and uploads wait until the local log is erased. Objects that were uploaded
 in this epoch therefore need no scan.
 
-A diskless partition also waits until its older bundles are deleted (`diskless/old_bundles.py`).
+A diskless partition also has records in bundles, which are objects that many partitions share. It waits until the
+older bundles are deleted (`diskless/old_bundles.py`). A bundle's generation is the period in which it was written.
 
 The same code copies the extents that a restored cluster has borrowed from a backup. These come first, from the
 newest back, and are copied whether or not they have a hit.
@@ -194,23 +195,7 @@ class StoreEraser:
         self._must_pause = True
         if unlisted := (yield from self._unlisted(extents, head.home)):
             self.problem = f"older objects are not deleted yet, such as {unlisted[0].name}"
-            # The request carries the objects as extents, in which only the fields of an object's name are set.
-            rows = (
-                Extent(
-                    0,
-                    object_id.end_offset,
-                    0,
-                    0,
-                    0,
-                    0,
-                    0,
-                    0,
-                    *object_id[:3],
-                    object_id.version,
-                    object_id.nonce,
-                ).row
-                for object_id in unlisted
-            )
+            rows = (_as_extent(object_id).row for object_id in unlisted)
             request = UpdateExtentsRequest(operation=ExtentOperation.COLLECT, extents=b"".join(rows))
             if not self.client.is_busy:
                 self.client.ask(ExtentCall(request, _ignore))
@@ -233,6 +218,7 @@ class StoreEraser:
         # A broker writes one bundle at a time. So after a commit in this leader epoch, it is no longer uploading an
         # earlier bundle that the listing could miss.
         commits = self.partition.stored
+        # `proven_ns` is when the last accepted commit was sent.
         if commits is None or commits.proven_ns == LONG_AGO:
             self.problem = "the leader has yet to commit a bundle"
             return True
@@ -269,6 +255,25 @@ class StoreEraser:
 
     def answered(self, event: PeerEvent, now: Now) -> None:
         """Ignore the controller's response: the report is repeated until the metadata shows it."""
+
+
+def _as_extent(object_id: ObjectId) -> Extent:
+    """Return an extent that only names an object, which is the form in which a request carries objects."""
+    return Extent(
+        start_offset=0,
+        end_offset=object_id.end_offset,
+        size_bytes=0,
+        first_timestamp=0,
+        max_timestamp=0,
+        last_epoch=0,
+        index_bytes=0,
+        index_crc=0,
+        home=object_id.home,
+        topic_id=object_id.topic_id,
+        partition=object_id.partition,
+        version=object_id.version,
+        nonce=object_id.nonce,
+    )
 
 
 def _ignore(_response: UpdateExtentsResponse, _now: Now) -> None:

@@ -192,8 +192,11 @@ class RemoteReader:
         offset = 0
         while (extent := (yield from self._next(offset, end, timestamp))) is not None:
             result = yield from self._search(extent, timestamp, codecs)
-            if isinstance(result, ErrorCode) or result[0] is not None:
-                return result if isinstance(result, ErrorCode) else result[0]
+            if isinstance(result, ErrorCode):
+                return result
+            record, _ = result
+            if record is not None:
+                return record
             offset = extent.end_offset
         return None
 
@@ -204,11 +207,13 @@ class RemoteReader:
         tried: list[Extent] = []
         while (extent := (yield from self._paced(self._newest(end, largest, tried)))) is not None:
             result = yield from self._search(extent, extent.max_timestamp, codecs)
-            if not isinstance(result, ErrorCode) and result[0] is None:  # that record is deleted
+            if not isinstance(result, ErrorCode) and result[0] is None:
+                # The extent's newest record is deleted, so find the largest timestamp among the remaining ones.
                 result = yield from self._search(extent, _LATEST, codecs, above=largest)
             if isinstance(result, ErrorCode):
                 return result
-            largest = max(largest, result[1])
+            _, extent_largest = result
+            largest = max(largest, extent_largest)
             tried.append(extent)
         return None if largest < at_least else (yield from self.first_since(largest, end, codecs))
 
@@ -263,6 +268,7 @@ class RemoteReader:
             chunk = yield from self._chunk(extent, loaded, number)
             if isinstance(chunk, ErrorCode):
                 return chunk
+            # Batches whose header has a max_timestamp below this are skipped unread.
             floor = -1 if loaded.index.has_wrong_headers else least
             steps = chunk.search(codecs, max(log.earliest_offset, extent.start_offset), timestamp, floor)
             record, chunk_largest = yield from CpuBudget().run(steps, log.pause)

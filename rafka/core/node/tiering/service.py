@@ -114,7 +114,8 @@ class TieringService:
                 self.on_leadership(partition)
         if self._is_serving and REMOTE_EXTENTS in node.image.topics:
             self._tools.client.send()
-        if node.partitions.unopened:  # sole replicas that are opened later have no event
+        # A partition with one replica causes no change of leadership when its log is opened, so check again soon.
+        if node.partitions.unopened:
             node.out.alarms.set(self._check, MonoNs(now.mono + min(100 * MS, self._interval_ns)))
 
     def on_leadership(self, partition: Partition) -> None:

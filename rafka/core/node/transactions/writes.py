@@ -2,6 +2,8 @@
 
 Before either is served, `verifier.py` makes sure that its partitions belong to the producer's transaction
 (KIP-890).
+
+A *part* of a Produce is its batch for one partition, and a *portion* is the parts that are appended together.
 """
 
 from collections.abc import Mapping

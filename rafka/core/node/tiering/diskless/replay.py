@@ -140,6 +140,7 @@ class TailReplay:
             self.begin_anew("the disk has not taken the records", now)
         elif log.log_start_offset < tail.start_offset:
             self.is_busy = True
+            # The hold protects records that are not uploaded yet, and would prevent the deletion.
             log.move_hold(TIER_HOLD, keep_from=tail.start_offset, compact_to=0)
             run(log.delete_before(tail.start_offset, now), self.node.out, self._start_raised)
         else:
@@ -214,7 +215,9 @@ class TailReplay:
         """
         log = self.partition.log
         start = self.pieces[0].start_offset if self.pieces else tail.end_offset
-        if log.head.queue or log.head.in_flight or log.is_truncating or not log.leave_journal():
+        has_pending_writes = bool(log.head.queue or log.head.in_flight)
+        # The broker's shared write-ahead journal must also have dropped this log's batches.
+        if has_pending_writes or log.is_truncating or not log.leave_journal():
             self._wake_at(now.mono + SETTLE_NS)
             return
         self.is_busy = True
@@ -247,7 +250,8 @@ class TailReplay:
             header = Header(data, size_bytes)
             batches.append((data[size_bytes : size_bytes + header.size_bytes], header))
             size_bytes += header.size_bytes
-        if log.refuses(now) is not None or batches[0][1].base_offset != log.log_end_offset:
+        _, first_header = batches[0]
+        if log.refuses(now) is not None or first_header.base_offset != log.log_end_offset:
             self.begin_anew("the disk has not taken the records", now)
             return 0, 0
         log.append_as_follower(batches, now)
@@ -383,7 +387,8 @@ class BundleReader:
             replay.failed(f"object damaged: {span.name}: the offsets {offsets} fail their CRC", now)
             return None
         assert isinstance(span.answer, Failed)
-        if span.answer.errno == StoreFailure.NOT_FOUND:  # an extent may have covered it since
+        if span.answer.errno == StoreFailure.NOT_FOUND:
+            # The bundle may have been deleted because its records are in an extent by now.
             replay.begin_anew(f"object missing: {span.name}", now)
         else:
             replay.failed(span.answer.text, now)

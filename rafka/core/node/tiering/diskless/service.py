@@ -6,6 +6,10 @@ once they are in a bundle, an object that many partitions share (`writer.py`). F
 archiver uploads the same records again as an extent, an object of the partition's own, so that the bundles can be
 deleted.
 
+`partition.stored` tracks a leader's commits, and is set only while its rebuilt log is valid. After that field has
+changed, `policy.takeover_changed` makes the replica manager begin or end the leadership. An erasure is the removal
+of a key's records. It `is_stored` once no object has them any more, so it must wait for the deletion of bundles.
+
 The idea and the names of the settings come from KIP-1150.
 """
 
@@ -192,18 +196,17 @@ class DisklessService:
         log = partition.log
         replay = self.replays.get(partition)
         is_here = node.partitions.of_log(log) is partition
-        # `partition.stored` tracks the commits to the object store. It is set only while the rebuilt log is valid.
         if not is_here or log.is_offline or log.is_damaged:
             partition.stored = None
         if partition.stored is None:
             self._tail_bytes.pop(partition, None)
             if is_here and partition.following is None:
                 partition.policy.takeover_changed(partition.log, now)
-        is_due = partition.stored is None and self._is_serving and self._is_named(partition)
-        if replay is not None and not (is_due and replay.is_current):
+        needs_replay = partition.stored is None and self._is_serving and self._is_named(partition)
+        if replay is not None and not (needs_replay and replay.is_current):
             self.replays.pop(partition).close()
             replay = None
-        if is_due and replay is None:
+        if needs_replay and replay is None:
             replay = TailReplay(
                 node, self._client, partition, partition.leader_epoch, now.mono, self.on_leadership
             )
@@ -213,7 +216,8 @@ class DisklessService:
             self.replays[partition] = replay
             if replay.advance(now):
                 self._lead(self.replays.pop(partition), now)
-        if partition.stored is None and (replay is None or replay.problem or not replay.is_current):
+        is_replay_healthy = replay is not None and not replay.problem and replay.is_current
+        if partition.stored is None and not is_replay_healthy:
             self._takeovers.give_up(partition)
         return VISIT_NS
 
@@ -241,6 +245,7 @@ class DisklessService:
         partition = replay.partition
         assert replay.tail is not None
         self.writer.learn(replay.tail)
+        # A request that needs proof that this broker still leads gets it from the next bundle's commit.
         on_doubt = bind(self.writer.add, partition)
         partition.stored = StoreCommits(replay.leader_epoch, partition.log.log_end_offset, on_doubt)
         self._tail_bytes[partition] = partition.log.size_bytes
@@ -292,9 +297,8 @@ class DisklessService:
     def _upload_early(self, now: Now) -> None:
         """Bring the uploads of all partitions forward, since any of them may share a bundle with erased records."""
         first_pause_ns = min(EARLY_UPLOAD_NS, self._interval_ns)
-        if (
-            self._early_pause_ns != first_pause_ns
-        ):  # otherwise a series of erasures would keep postponing the upload
+        # Each of a series of erasures would postpone the upload, if it began the first pause again.
+        if self._early_pause_ns != first_pause_ns:
             self._early_pause_ns = first_pause_ns
             self._schedule_uploads(now)
 

@@ -1,11 +1,19 @@
 """Commits the records of diskless partitions by writing them to the object store.
 
 The new batches of all diskless partitions that a broker leads go into one object, a bundle, in which each partition
-has one piece. The shard of `__remote_extents` then commits the pieces. One bundle is in progress at a time:
+has one piece. The shard, which is the coordinator of `__remote_extents`, then commits the pieces. One bundle is in
+progress at a time:
 
     read the logs ──> put the object ──> commit its pieces ──> raise the high watermarks
 
 Nothing is kept of a bundle that fails. The next bundle reads the same batches again, and has another name.
+
+The shard refuses the pieces of a deposed leader, so an accepted piece proves that this broker still led when it
+sent the commit. Some requests need that proof before they may return an error; they *doubt* the leadership.
+
+A partition's `stored` tracks its commits: `end_offset` is the end of the committed records, `proven_ns` is the time
+up to which the leadership is proven, `doubted_ns` is the time up to which a request needs it proven, and
+`waiting_ns` is when the partition began to wait for its next commit.
 """
 
 from collections.abc import Callable
@@ -104,6 +112,7 @@ class BundleWriter:
         if stored is not None:
             stored.waiting_ns = min(stored.waiting_ns, now.mono)
             self._due[partition] = None
+            # A commit that is sent earlier would not give the proof that a request is waiting for.
             self._next_at = max(self._next_at, stored.doubted_ns)
             self._schedule()
 
@@ -146,15 +155,17 @@ class BundleWriter:
         crc = 0
         while end < durable_end and bundle.read_bytes < self.bytes_max:
             read = log.read_stored(end, min(ON_LOOP_BYTES, self.bytes_max))
-            batches = yield from until(lambda: partition.stored is not stored, read)
+            batches = yield from until(lambda: _has_stopped_leading(partition, stored), read)
             if batches is None:
                 return
             if isinstance(batches, ErrorCode):
                 break
             views = []
-            for view, header in (batch for batch in batches if batch[1].last_offset < durable_end):
+            for view, header in batches:
+                if header.last_offset >= durable_end:
+                    continue
                 if (header.base_offset, header.leader_epoch) != (end, stored.leader_epoch):
-                    log.mark_damaged()  # no CRC covers these
+                    log.mark_damaged()  # a batch's CRC covers neither its offset nor its epoch
                     return
                 end = header.last_offset + 1
                 views.append(view)
@@ -215,8 +226,10 @@ class BundleWriter:
         self._failures = 0
         # For a commit, `extents` has one byte for each piece, which says whether it was accepted.
         for (partition, stored, piece), is_accepted in zip(bundle.pieces, response.extents, strict=True):
-            if partition.stored is not stored:
-                if is_accepted and piece.size_bytes:  # a rebuild in the same epoch may have missed it
+            if _has_stopped_leading(partition, stored):
+                # This broker may have rebuilt the local log from the store before these records were committed.
+                # That log would lack them, so it must be rebuilt again.
+                if is_accepted and piece.size_bytes:
                     self.on_refused(piece)
                 continue
             if not is_accepted:
@@ -248,3 +261,8 @@ class BundleWriter:
     def _end(self) -> None:
         self._is_busy = False
         self._schedule()
+
+
+def _has_stopped_leading(partition: Partition, stored: StoreCommits) -> bool:
+    """Return whether the leadership that `stored` tracks has ended, even if this broker has begun another since."""
+    return partition.stored is not stored
