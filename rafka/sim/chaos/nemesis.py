@@ -258,7 +258,8 @@ class Nemesis:
         return enabled
 
     def _swizzled(self, client_and_length: tuple[SimClient, float]) -> None:
-        self._cut(client_and_length[0], int(client_and_length[1] * CUT_NS / 2))
+        client, length = client_and_length
+        self._cut(client, int(length * CUT_NS / 2))
 
     def _cut(self, client: SimClient, duration_ns: int) -> None:
         until = self.world.time_ns + duration_ns

@@ -84,6 +84,7 @@ class Outages:
                 host.crash(power=True, is_silent=True)
                 down_ns = 1 + int(self._chance.draw() ** 2 * strength * RETURN_NS)
                 world.at(world.time_ns + down_ns, nemesis.of(host).start, None)
+        # At most `budget.most` hosts may be `dead` (down until the faults end) or `joining` (with a new disk).
         for _ in range(budget.most):
             host = self._chance.one_of(*world.hosts)
             if self._chance.happens(0.6) and len({host, *budget.dead, *budget.joining}) <= budget.most:
@@ -95,7 +96,9 @@ class Outages:
         older = {} if is_emptied else self._copies.get((host, host.disks), {})
         # The file INCARNATIONS records the node's starts. If it is unchanged, the node cannot notice the loss.
         is_hidden = older.get(INCARNATIONS) == present.get(INCARNATIONS)
-        if is_hidden:  # logs of both copies are combined, and a journal fits only its own
+        if is_hidden:
+            # The result mixes logs of both copies, but a journal (the logs' shared write-ahead log) fits only its own
+            # copy. So each journal is first replayed into its logs.
             older, present = replayed_copy(older), replayed_copy(present)
 
         def stays(name: str) -> bool:

@@ -1,6 +1,8 @@
 """The simulator's workload for exactly-once processing with rafka.client.
 
-It sets up the pipeline of `stages.py`, and finally checks that every record has passed through it once.
+It sets up the pipeline of `stages.py`, and finally checks that every record has passed through it once. A source
+writes to ORIGINALS in transactions, copiers copy that topic to COPIES exactly once, and the workers of a share group
+consume the copies. Each client is a generator that calls the client library, and yields what it waits for.
 """
 
 from collections import Counter

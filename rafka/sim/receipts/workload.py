@@ -4,6 +4,10 @@ Each partition has a hash tree over its batches. A head is the tree's signed roo
 proof shows that a head extends an earlier one. Producers ask for receipts, an auditor checks that the trees only
 grow, and an operator trims, moves and reconfigures the topics. `oracle.py` has the invariants.
 
+TRIMMED loses its old records, COMPACTED is compacted, SWITCHED has its receipts turned on and off, and UNCLEAN allows
+unclean elections. The name COMPACTED also serves as the transactional id. `ledger.allows` returns its condition
+`when`, and counts it as a reason to skip a check.
+
 Each client is a script: a generator that yields requests and receives the responses. Its `route` moves its one
 connection between brokers, and `route.ask` returns None if that is lost. `chance` is its random stream, and
 `shared.is_over` is set when the faults end.
@@ -197,9 +201,8 @@ class ReceiptClients(WorkloadClients):
             Record(record.key, record.value, record.headers, record.timestamp, result.base_offset + index)
             for index, record in enumerate(records)
         ]
-        if acks == -1 and not shared.ledger.allows(
-            UNSYNCED_RECEIPTS, when=topic == SWITCHED and shared.knobs.flush_os
-        ):
+        may_be_lost = topic == SWITCHED and shared.knobs.flush_os
+        if acks == -1 and not shared.ledger.allows(UNSYNCED_RECEIPTS, when=may_be_lost):
             self._known[topic] += placed
             for record in placed:
                 self._oracle.committed(f"{topic}-0", record)
@@ -272,9 +275,10 @@ class ReceiptClients(WorkloadClients):
             yield Wait(RETRY_MS)
         for topic in _TOPICS:
             key = f"{topic}-0"
-            while not self._shared.ledger.allows(RECEIPTS_AFTER_LOSS, when=oracle.is_damaged(key)) and (
-                reason := (yield from self._check_receipts(route, topic, chance))
-            ):
+            while not self._shared.ledger.allows(RECEIPTS_AFTER_LOSS, when=oracle.is_damaged(key)):
+                reason = yield from self._check_receipts(route, topic, chance)
+                if not reason:
+                    break
                 if self._world.time_ns > until:
                     oracle.wrong("RE4", key, reason)
                     break

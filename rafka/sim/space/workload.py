@@ -116,6 +116,10 @@ class SpaceClients(WorkloadClients):
             yield Wait(_RETRY_MS)
 
     def _fill_and_free(self, _name: str, route: BrokerRoute, chance: RandomStream) -> WorkloadScript:
+        """Fill the disks with the topic BULK, apply a remedy, and check that the topic SPARE takes records again.
+
+        A disk is "shared" if another program takes its free space.
+        """
         world = self._world
         ledger = self._shared.ledger
         abort = yield from self._open_transaction(route)
@@ -222,9 +226,10 @@ class SpaceClients(WorkloadClients):
         committed = max(replica.high_watermark for replica in replicas)
         logs = [replica.log for replica in replicas]
         longest = max(log.durable_offset for log in logs)
-        full = sum(log.durable_offset < longest and log.failed is not None for log in logs)
-        ends = [log.end_of(segment) for log in logs for segment in log.segments if segment.size_bytes]
-        return len(logs) - full < self._shared.knobs.min_isr and all(end > committed for end in ends)
+        full_disks = sum(log.durable_offset < longest and log.failed is not None for log in logs)
+        segment_ends = [log.end_of(segment) for log in logs for segment in log.segments if segment.size_bytes]
+        cannot_commit = len(logs) - full_disks < self._shared.knobs.min_isr
+        return cannot_commit and all(end > committed for end in segment_ends)
 
     def _await_stable(self, route: BrokerRoute) -> WorkloadScript:
         """Wait until the last stable offset has left 0, which shows that the open transaction has its marker."""

@@ -83,7 +83,9 @@ class StreamsClients(WorkloadClients):
     def _take_over(
         self, view: ThreadView, _name: str, route: BrokerRoute, chance: RandomStream
     ) -> WorkloadScript:
+        """Send heartbeats until the last two members together run every active and standby task exactly once."""
         thread = ScriptedStreamThread(self._oracle, route, chance, view)
+        # A task is a subtopology's id and a partition. Only the subtopology "1" has standby tasks.
         kinds = ("0", ACTIVE), ("1", ACTIVE), ("1", STANDBY)
         replicas = sorted(((name, index), role) for name, role in kinds for index in range(self._partitions))
         while self._last:

@@ -99,6 +99,7 @@ class TenantClients(WorkloadClients):
                 yield from route.ask(tenant_change(name, _SETTINGS))
             yield Wait(100 + chance.below(500))
             if chance.happens(0.2):
+                # Removing a tenant's id deletes the tenant, and a short time to live lets it expire.
                 end = {"id": None} if chance.happens(0.5) else {"ttl.ms": 100}
                 yield from route.ask(tenant_change(chance.one_of(*PORTS), end))
 
@@ -114,6 +115,7 @@ class TenantClients(WorkloadClients):
         raise Violation("TN4", f"{remains[0]} remains {REMOVAL_S} s after its tenant was deleted")
 
     def _remains(self, route: BrokerRoute) -> WorkloadSubscript:
+        """Return the topics, groups, transactions and files that belong to any tenant. Their names begin with MARK."""
         names: list[str] = []
         for host in self._world.hosts:
             yield DropConnection()  # the next connection goes to the next host
