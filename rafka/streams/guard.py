@@ -35,6 +35,12 @@ def _size(row: OutputRow) -> int:
     return len(key or b"") + len(value or b"") + sum(len(name) + len(data or b"") for name, data in headers)
 
 
+def _with_origin(row: OutputRow, origin_header: tuple[str, bytes]) -> OutputRow:
+    key, value, headers, time = row
+    has_origin = headers and headers[-1][0] == ORIGIN
+    return row if has_origin else (key, value, (*headers, origin_header), time)
+
+
 @attrs.frozen
 class RefusedRow:
     """A record that a topic refused at the time `wall_ms`. It stands for all records that have the same flaw."""
@@ -47,16 +53,18 @@ class RefusedRow:
 
     def covers(self, row: OutputRow) -> bool:
         """Return whether the topic would refuse this record too."""
+        key, value, _, time = row
+        refused_key, refused_value, _, refused_time = self.row
         match self.flaw:
             case "size":
                 return _size(row) >= _size(self.row)
             case "time":
                 # A refused time in the future rules out all later ones, and one in the past all earlier ones.
-                return row[3] >= self.row[3] if self.row[3] > self.wall_ms else row[3] <= self.row[3]
+                return time >= refused_time if refused_time > self.wall_ms else time <= refused_time
             case "no key":
-                return row[0] is None
+                return key is None
             case "content":
-                return row[:2] == self.row[:2]
+                return key == refused_key and value == refused_value
 
 
 _Change = tuple[ByteStore, bytes, bytes | None]
@@ -106,9 +114,9 @@ class RenewableOperator:
         """Build the operator, and return its inputs and the hooks that it has added to the task's context."""
         hook_lists = self._wiring.context.hooks
         existing = {hook for hooks in hook_lists for hook in hooks}
-        return self._build(self._wiring), [
-            hook for hooks in hook_lists for hook in hooks if hook not in existing
-        ]
+        pushes = self._build(self._wiring)
+        added = [hook for hooks in hook_lists for hook in hooks if hook not in existing]
+        return pushes, added
 
     def renew(self) -> None:
         """Rebuild the operator from its store. The new hooks replace the old ones in place, which keeps their
@@ -187,10 +195,7 @@ class TaskGuard:
         """Add the origin header to the new records of repartition topics, unless a nested step has added one."""
         for topic, rows, start in self._grown(lengths):
             if topic in self._stamped:
-                rows[start:] = [
-                    row if row[2] and row[2][-1][0] == ORIGIN else (row[0], row[1], (*row[2], header), row[3])
-                    for row in rows[start:]
-                ]
+                rows[start:] = [_with_origin(row, header) for row in rows[start:]]
 
     def _check(self, lengths: list[int], log_length: int) -> None:
         """Raise ResultRefused if the broker would refuse one of the new output or changelog records."""

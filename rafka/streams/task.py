@@ -7,6 +7,10 @@ when the task is flushed, or on whether the task is rebuilt from its stores and 
 
 If the topology has dead-letter topics or async calls, each record is processed under a `TaskGuard`, which can undo
 the record's effects when it fails.
+
+An "intake" says how an input topic is read: its formats, its dead-letter topic, and the exceptions (`catch`) that send
+a record there. A record's "origin" is the source record that it descends from, which a header carries through
+repartition topics. Work that time has triggered ("set off"), such as closing a window, has no origin.
 """
 
 from collections import Counter, defaultdict, deque
@@ -81,18 +85,16 @@ class StreamTask:
         if any(issubclass(DroppedRecord, intake.catch) for intake in plan.dead_letters.values()):
             self._context.on_drop = self._post_dropped
         self._context.global_copies = {topic: copies_of(topic, stores) for topic in plan.global_tables}
-        self._unseen = (
-            set(plan.source_topics)
-            if any(operation.timing == "timed" for operation in plan.operations) or plan.order.writes
-            else set()
-        )
-        """The source topics whose event times matter, and whose first record has yet to be checked for a doubtful
-        time.
+        has_event_time_step = any(operation.timing == "timed" for operation in plan.operations)
+        writes_watermarks = bool(plan.order.writes)
+        self._unseen = set(plan.source_topics) if has_event_time_step or writes_watermarks else set()
+        """The source topics whose event times matter, and whose first record has yet to be checked for a time in
+        seconds instead of milliseconds.
         """
         self.warn: Callable[[str], None] = lambda _: None
         """Called with each warning for the log."""
         self._placement = PlacementCheck(plan.operations, plan.topics, partition, partitions, stores)
-        self._internal = {
+        self._repartition_intakes = {
             plan.topics[operation]: operation.intake
             for operation in plan.operations
             if operation.is_repartition
@@ -105,7 +107,7 @@ class StreamTask:
             if operation.call
         }
         is_guarded = self._calls or any(
-            intake.catch or self._internal for intake in plan.dead_letters.values()
+            intake.catch or self._repartition_intakes for intake in plan.dead_letters.values()
         )
         self._guard = TaskGuard(plan, self._context, stores) if is_guarded else None
         self._wire(plan)
@@ -140,31 +142,47 @@ class StreamTask:
             }
         for operation in reversed(list(plan.operations)):
             topic = plan.topics.get(operation, "")
-            if operation.inputs and (not operation.is_repartition or topic in plan.repartition_sinks):
-                outputs = {port: fan_out(pushes) for port, pushes in ports[operation].items()}
-                alone: Alone = unguarded
-                if operation in downstream_of_timed:
-                    alone = partial(self._alone, plan.operations[operation], downstream_of_timed[operation])
-                    outputs = {port: partial(self._relay, alone, push) for port, push in outputs.items()}
-                build = self._calls[plan.operations[operation]].build if operation.call else operation.build
-                tables = [self._stores.get(outlet.operation) for outlet in operation.inputs]
-                clock = self._clocks.steps.get(operation)
-                wiring = Wiring(
-                    self._context, outputs, topic, self._stores.get(operation), tables, clock, alone
-                )
-                if operation.store and any(operation in steps for steps in downstream_of_timed.values()):
-                    self._renewable[operation] = RenewableOperator(build, wiring)
-                pushes = self._renewable[operation].pushes if operation in self._renewable else build(wiring)
-                for outlet, push in reversed(list(zip(operation.inputs, pushes, strict=True))):
-                    if push is not discard:
-                        entry = clock.watching(push) if clock else push, operation not in plan.topics
-                        ports[outlet.operation][outlet.port].insert(0, entry)
+            is_written_elsewhere = operation.is_repartition and topic not in plan.repartition_sinks
+            if not operation.inputs or is_written_elsewhere:
+                continue  # it only reads a topic, and gets a reader below
+            outputs = {port: fan_out(pushes) for port, pushes in ports[operation].items()}
+            pushes = self._build_operator(operation, outputs, downstream_of_timed)
+            clock = self._clocks.steps.get(operation)
+            may_change_record = operation not in plan.topics
+            for outlet, push in reversed(list(zip(operation.inputs, pushes, strict=True))):
+                if push is not discard:
+                    receive = clock.watching(push) if clock else push
+                    ports[outlet.operation][outlet.port].insert(0, (receive, may_change_record))
         for operation in plan.operations:
             if operation.intake and (topic := plan.topics[operation]) in inputs:
                 reader = self._readers.setdefault(topic, TopicReader(self._context, topic))
                 reader.add(operation.intake, fan_out(ports[operation][""]))
         if times:
             self._move_time(TimeResumed(times))
+
+    def _build_operator(
+        self,
+        operation: Operation,
+        outputs: Mapping[str, Push],
+        downstream_of_timed: Mapping[Operation, Sequence[Operation]],
+    ) -> Sequence[Push]:
+        """Build one step on top of the functions of its output ports, and return a function for each of its inputs."""
+        name = self._plan.operations[operation]
+        alone: Alone = unguarded
+        if operation in downstream_of_timed:
+            # A result that time triggers can fail alone, without the record that has advanced the time.
+            alone = partial(self._alone, name, downstream_of_timed[operation])
+            outputs = {port: partial(self._relay, alone, push) for port, push in outputs.items()}
+        build = self._calls[name].build if operation.call else operation.build
+        topic = self._plan.topics.get(operation, "")
+        tables = [self._stores.get(outlet.operation) for outlet in operation.inputs]
+        clock = self._clocks.steps.get(operation)
+        wiring = Wiring(self._context, outputs, topic, self._stores.get(operation), tables, clock, alone)
+        may_be_rebuilt = operation.store and any(operation in steps for steps in downstream_of_timed.values())
+        if not may_be_rebuilt:
+            return build(wiring)
+        self._renewable[operation] = RenewableOperator(build, wiring)
+        return self._renewable[operation].pushes
 
     def process(self, topic: str, rows: Sequence[RecordRow]) -> int:
         """Process records of one input topic until the task must pause, and return how many: at least one.
@@ -186,19 +204,20 @@ class StreamTask:
 
     def _process_alone(self, guard: TaskGuard, topic: str, row: RecordRow) -> None:
         """Process one record under the guard. If it fails, undo it and write its dead letter."""
+        raw_key, raw_value, headers, time, offset = row
         origin = None
-        if topic in self._internal:
-            origin, headers = split_origin(row[2])
-            row = row[0], row[1], headers, row[3], row[4]
-        origin = origin or StreamOrigin(topic, self._context.partition, row[4])
+        if topic in self._repartition_intakes:
+            origin, headers = split_origin(headers)
+            row = raw_key, raw_value, headers, time, offset
+        origin = origin or StreamOrigin(topic, self._context.partition, offset)
         if error := self._attempt(guard, partial(self._read, topic, row), origin):
-            if intake := self._internal.get(topic):
-                key = None if row[0] is None else intake.key.decode(row[0])
-                value = None if row[1] is None else intake.value.decode(row[1])
-                self._set_aside(guard, error, (*readable(key, value), row[2], row[3]), origin, topic)
+            if intake := self._repartition_intakes.get(topic):
+                key = None if raw_key is None else intake.key.decode(raw_key)
+                value = None if raw_value is None else intake.value.decode(raw_value)
+                self._set_aside(guard, error, (*readable(key, value), headers, time), origin, topic)
                 self._without_record(partial(self._note_dead_letter, topic, key, value))
             else:
-                self._set_aside(guard, error, row[:4], origin)
+                self._set_aside(guard, error, (raw_key, raw_value, headers, time), origin)
 
     def _note_dead_letter(self, topic: str, key: Any, value: Any) -> None:
         """Tell the steps that read a repartition topic that they have missed one of its records."""
@@ -258,7 +277,8 @@ class StreamTask:
         assert guard is not None
         clocks = [(clock, clock.snapshot()) for clock in map(self._clocks.steps.get, reached) if clock]
         saved_context = context.is_set_off, context.headers, context.row, self._origin
-        context.is_set_off, self._origin = True, None
+        context.is_set_off = True
+        self._origin = None
         try:
             guard.run(action, self.flush, None)
         except (TimeFailed, RegistryUnavailable):
@@ -429,12 +449,15 @@ class StreamTask:
     def end_batch(self) -> None:
         """Let the steps that gather records work on them. It must come between `process` and `flush`."""
         for work in self._context.after_batch:
-            self._context.row, self._context.headers = None, ()
+            self._context.row = None
+            self._context.headers = ()
             work()
 
     def _punctuate(self, index: int, wall_ms: int) -> None:
         context = self._context
-        context.row, context.headers, context.is_set_off = None, (), True
+        context.row = None
+        context.headers = ()
+        context.is_set_off = True
         try:
             context.on_tick[index](wall_ms)
         except (RegistryUnavailable, TimeFailed):
@@ -460,7 +483,8 @@ class StreamTask:
 
     def take_drops(self) -> dict[str, DropReport]:
         """Return reports of the records dropped since the last call, by reason."""
-        taken, self._context.unreported = self._context.unreported, {}
+        taken = self._context.unreported
+        self._context.unreported = {}
         return taken
 
     @property

@@ -157,12 +157,14 @@ class Flow:
     ) -> "Flow":
         """Return these records after a trip through a repartition topic, which is named after its purpose.
 
+        The purpose is the step that needs the topic, such as "table", or "moved" for the user's own `repartition()`.
         With `as_ones`, each value is replaced by 1, for a step that only counts.
         """
         if name is not None:
             checked_name(name, "The name of a step")
 
         keeps_bytes = purpose in ("moved", "table") and as_read.can_lose(self.value)
+        # The source topics of the values, or None if the values are packed anew instead of being written as read.
         sources = as_read.sources_of(self.outlet, as_read.KEEP_VALUES) if keeps_bytes else None
         form = self.value or JSON
 
@@ -177,12 +179,15 @@ class Flow:
             is_checked = purpose != "moved" and _can_be_ambiguous(self.key)
             placing = checked_spelling(self.placing) if is_checked else self.placing
             if as_ones:
-                return [writer(context, topic, write_key, partial(next, repeat(pack(1))), placing, no_key)]
+                # This returns the packed 1 for any value.
+                write_one: Callable[[Any], bytes] = partial(next, repeat(pack(1)))
+                return [writer(context, topic, write_key, write_one, placing, no_key)]
             if sources is None or behaves_like_0_1():
                 return [writer(context, topic, write_key, packer(), placing, no_key)]
+            # The byte MARK tells the reader that the original bytes follow, and not a packed value.
             push = writer(context, topic, write_key, as_read.MARK.__add__, placing, no_key)
-            find = as_read.value_finder(context, sources, form)
-            return [lambda key, value, time: push(key, find(value), time)]
+            original_bytes = as_read.value_finder(context, sources, form)
+            return [lambda key, value, time: push(key, original_bytes(value), time)]
 
         values = as_read.carried(form, is_as_read=sources is not None)
         intake = Intake(
@@ -293,12 +298,13 @@ class _Sink:
         )
         if sources is None and not self.has_keys_as_read:
             return [push]
-        find = (
+        value_to_write = (
             (lambda value: value) if sources is None else as_read.value_finder(context, sources, self.value)
         )
         if self.has_keys_as_read:
-            return [lambda _, value, time: push(context.row and context.row[0], find(value), time)]
-        return [lambda key, value, time: push(key, find(value), time)]
+            # `context.row` is the current input record, which begins with the bytes of its key.
+            return [lambda _, value, time: push(context.row and context.row[0], value_to_write(value), time)]
+        return [lambda key, value, time: push(key, value_to_write(value), time)]
 
 
 def read(

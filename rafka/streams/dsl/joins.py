@@ -2,6 +2,9 @@
 
 A "flow" is the output of a step. It is "placed" if each record is in the partition of its key. Both sides of a join
 by key must be placed alike, and are repartitioned otherwise.
+
+A step's `build` function makes its operator in each task. The wrappers from `enum_keys` let a key that is an enum
+member meet the equal plain key. A step's `held_ports` are the outputs that emit results later than their event times.
 """
 
 from collections.abc import Callable, Sequence
@@ -132,13 +135,15 @@ def of_tables(left: Flow, right: Flow, combine: _Combine, how: JoinKind) -> Rows
     left = left.placed_like(right, "join", None)
     # If one input record can change both tables, the join must wait until both have changed. It then also gets the
     # outputs that the tables derive from, whose records arrive after those changes.
-    left_origins, right_origins = _origins(left.outlet), _origins(right.outlet)
+    left_origins = _origins(left.outlet)
+    right_origins = _origins(right.outlet)
     change_together = left_origins.keys() & right_origins.keys() or _feeds(left, right) or _feeds(right, left)
     origins = (left_origins | right_origins).values() if change_together else ()
     join = partial(tables.join_views if origins else tables.join_tables, rule)
     build = enum_keys.in_join_of_tables(join, left, right)
     others = [right, *(attrs.evolve(left, outlet=outlet) for outlet in origins)]
     flow = left.then("join", with_checked_keys(build, left, right), *others, detail=how, timing="any")
+    # With this view, a filter downstream computes the previous result from the previous pair of rows.
     return Rows(flow.with_new_values(), RowView(rule, (lambda _, pair: rule.result(*pair),)))
 
 
@@ -153,12 +158,9 @@ def _origins(outlet: Outlet) -> dict[tuple[Operation, str], Outlet]:
     Each record of such an output causes at most one change of the table, and causes it immediately.
     """
     operation = outlet.operation
-    if (
-        operation.intake
-        or operation.held_ports
-        or operation.kind not in _ROW_BY_ROW
-        or (operation.store and operation.store.layout != "table")
-    ):
+    reads_topic = operation.intake is not None
+    has_other_state = operation.store and operation.store.layout != "table"
+    if reads_topic or operation.held_ports or operation.kind not in _ROW_BY_ROW or has_other_state:
         return {(operation, outlet.port): outlet}
     return {port: origin for source in operation.inputs for port, origin in _origins(source).items()}
 

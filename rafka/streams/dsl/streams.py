@@ -153,10 +153,10 @@ class Stream(Aggregations[V, "Table[K, Any]"], Generic[K, V]):
 
         `key` and `value` are the formats that the transform writes, if they differ from those of its input.
         """
-        flow, formats = self.flow, (self.flow.key or TEXT, self.flow.value or JSON)
-        keys, values = (
-            JSON if serde.encoder_of_subject else serde for serde in formats
-        )  # a module has no registry
+        flow = self.flow
+        formats = (self.flow.key or TEXT, self.flow.value or JSON)
+        # A module has no schema registry, so it gets JSON in place of a registry's format.
+        keys, values = (JSON if serde.encoder_of_subject else serde for serde in formats)
         written = keys if key is None else chosen_serde(key), values if value is None else chosen_serde(value)
         step = modules.ModuleStep(module, env or {}, fuel, memory, (keys, values), written)
         return Stream(attrs.evolve(flow.then("wasm", step.build).with_new_keys(written[0]), value=written[1]))

@@ -2,6 +2,9 @@
 
 These flows carry `Windowed` keys. But their key format describes the record's key inside, because that decides the
 partition.
+
+A "flow" is the output of a step. `Rows` is the flow of a table's changes, with an optional `RowView` that computes a
+row's previous value from a store. A filter needs that value to delete only the rows that it had passed.
 """
 
 from collections.abc import Callable
@@ -72,7 +75,8 @@ class WindowResults:
         checked_function(combine, "join", "left", "right")
 
         def with_row(pair: Any, row: Any) -> Any:
-            return pair[0], None if pair[1] is None else combine(pair[1], row)
+            window, result = pair
+            return window, None if result is None else combine(result, row)
 
         def joined(flow: Flow) -> Flow:
             inner = _items(flow, lambda window, value: (window.key, (window, value)))
@@ -174,6 +178,7 @@ def _timed(
 
 
 def _results(windows: Windows, fold: Fold, flow: Flow, *steps: Callable[[Any, Any], Any]) -> WindowResults:
+    """Return the outputs of an aggregation step. `steps` extract the aggregate from a stored row."""
     results = WindowResults(windows, Rows(flow, RowView(flow, steps)), flow.port("final"), flow.port("late"))
     finish = fold.finish
     if finish is None:
@@ -187,6 +192,7 @@ def aggregated(flow: Flow, windows: Windows, fold: Fold, name: str | None) -> Wi
     if windows.kind == "counted":
         build = partial(single_windows.by_count, windows, fold)
         runs = flow.stateful(fold.name, build, layout="private", name=name, detail=f"in {windows}")
+        # A stored row is the key's number of records, followed by the open window's result.
         return _results(windows, fold, runs, lambda _, row: row[1])
     if windows.kind == "session" and fold.merge is None:
         raise TopologyError("Sessions can merge: give aggregate() merge=, which makes two aggregates one")

@@ -6,6 +6,8 @@ store. Like all windowed aggregations, the operator has three output ports:
 - "": each new result of a window.
 - "final": a window's result, once, when the window closes.
 - "late": the records whose windows have all closed.
+
+A stored row is the pair of the window's result and its latest event time. `stamp` encodes a time in eight bytes.
 """
 
 from collections.abc import Iterable, Iterator
@@ -58,7 +60,8 @@ def aggregate(windows: Windows, fold: Fold, wiring: Wiring) -> list[Push]:
     first = fold.first
     add = fold.add
     headers = KeptHeaders(wiring) if "final" in wiring.outputs else None
-    open_from, clock = wiring.store.number(OPEN_FROM, 0), wiring.clock
+    open_from = wiring.store.number(OPEN_FROM, 0)
+    clock = wiring.clock
 
     def close(now: int) -> None:
         nonlocal open_from
@@ -67,7 +70,7 @@ def aggregate(windows: Windows, fold: Fold, wiring: Wiring) -> list[Push]:
             close_between(wiring, open_from, bound, windows.kept)
             open_from = bound
         clock.due = open_from + lifetime
-        clock.release(open_from)
+        clock.release(open_from)  # sets `clock.hold`: no later result is older than this
 
     # The step's event-time clock calls `close` as it advances, but not before `clock.due`. `reach` is how far time
     # must pass a record for all of its windows to close.
@@ -127,8 +130,10 @@ def _with_shortcut(push: Push, windows: Windows, fold: Fold, wiring: Wiring) -> 
     def shortcut(key: Any, value: Any, time: int) -> None:
         nonlocal start, end
         if time >= end:
-            start, end = time - time % size, time - time % size + size
+            start = time - time % size
+            end = start + size
             row_keys.clear()
+        # `clock.hold` is the start of the earliest open window.
         if type(key) is not str or value is None or not clock.hold <= start <= time:
             push(key, value, time)
             return

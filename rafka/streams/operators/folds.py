@@ -1,4 +1,11 @@
-"""Folds, which define aggregations, and the operators that keep one aggregate for each key without windows."""
+"""Folds, which define aggregations, and the operators that keep one aggregate for each key without windows.
+
+A stored row is the pair of an aggregate and its latest event time.
+
+When the change of a table's row becomes a dead letter, its group's aggregate still counts the row's former value.
+That value is a "leftover". `Leftovers.take(group, value)` returns what the aggregate really counts for a row with that
+value, so that the row's next change subtracts the right amount.
+"""
 
 from collections.abc import Callable
 from contextlib import suppress

@@ -145,7 +145,7 @@ class _Processor:
         self._clock = wiring.clock
         self._store = wiring.store
         self._forward = wiring.forward
-        self._alone = wiring.alone
+        self._run_guarded = wiring.alone
         self._timers = KeyTimers(wiring.store.raw)
         self._state = KeyedState(
             wiring.store,
@@ -160,18 +160,12 @@ class _Processor:
         # hooks in the order of the topology, and of the arguments.
         for index, punctuation in reversed(list(enumerate(rule.punctuations))):
             hooks = self._after_record if punctuation.clock == "stream" else wiring.context.on_tick
-            hooks.insert(
-                0,
-                partial(
-                    self._punctuate,
-                    punctuation,
-                    f"{punctuation.clock} {punctuation.interval} {index}".encode(),
-                ),
-            )
+            stored_name = f"{punctuation.clock} {punctuation.interval} {index}".encode()
+            hooks.insert(0, partial(self._punctuate, punctuation, stored_name))
         if rule.on_timer or rule.ttl:
             self._clock.on_advance = self._advance
         else:
-            self._clock.reach = 0
+            self._clock.reach = 0  # nothing can become due, so silent input need not advance the event time
 
     def push(self, key: Any, value: Any, time: int) -> None:
         context = self._context
@@ -198,6 +192,8 @@ class _Processor:
 
     def _finish(self, results: Iterable[object] | None, time: int) -> None:
         """Forward a function's results, and then store the values of the state that it may have changed in place."""
+        # These are the mutable values of the state that the function has got. A result may be one of them, so it is
+        # copied (`detached`) before a later step can change it.
         lent = self._state.lent
         for pair in results or ():
             if not isinstance(pair, tuple) or len(pair) != 2:
@@ -206,9 +202,10 @@ class _Processor:
         if lent:
             self._state.save()
 
-    def _set_off(self, call: Callable[[], _Results], key: Any, what: dict[str, str], time: int) -> None:
+    def _fire(self, call: Callable[[], _Results], key: Any, what: dict[str, str], time: int) -> None:
         """Call a timer function or a punctuation. A call that fails and becomes a dead letter is not repeated."""
-        if not self._alone(lambda: self._finish(call(), time), key, what, time):
+        has_succeeded = self._run_guarded(lambda: self._finish(call(), time), key, what, time)
+        if not has_succeeded:
             self._state.forget()
 
     def _punctuate(self, punctuation: Punctuation, name: bytes, now: int) -> None:
@@ -219,7 +216,7 @@ class _Processor:
             if due >= 0 or punctuation.clock == "stream":  # as in Kafka Streams, the first record punctuates
                 self._context.begin_call(None, now, self._clock.time)
                 self._state.time = self._row_time() if self._rule.ttl else now
-                self._set_off(
+                self._fire(
                     partial(punctuation.action, self._context),
                     None,
                     {"every": span_text(punctuation.interval)},
@@ -241,9 +238,9 @@ class _Processor:
                 context.begin_call(key := unpack_key(packed), due, due + 1)
                 context.timer = name
                 self._state.time = due
-                self._set_off(partial(on_timer, key, context), key, {"timer": name}, due)
+                self._fire(partial(on_timer, key, context), key, {"timer": name}, due)
                 context.timer = ""
-        self._clock.release(now)
+        self._clock.release(now)  # promises the steps downstream that no later result is older
 
 
 def process(rule: ProcessorRule, wiring: Wiring) -> list[Push]:

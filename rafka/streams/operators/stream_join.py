@@ -43,15 +43,21 @@ class _StreamJoin:
         self._drop = wiring.context.drop
         self._buffers = RecordBuffer(wiring.store.raw, b"a"), RecordBuffer(wiring.store.raw, b"b")
         self._unmatched = Agenda(wiring.store.raw, b"u")
+        """The records without a match so far, in a stored queue that is ordered by the ends of their windows."""
         self._headers = KeptHeaders(wiring)
+        """The headers of the unmatched records, by sequence number."""
         self._now = SavedNumber(wiring, b"time")
         self._sequence = SavedNumber(wiring, b"sequence")
         self._ahead = rule.after, rule.before
         """For each side, how much later than a record its match may be."""
-        self._clock, self._wait = wiring.clock, max(self._ahead) + rule.grace
+        self._wait = max(self._ahead) + rule.grace
+        """The longest time for which a record waits for a match."""
+        emits_unmatched = any(rule.keeps)
+        self._clock = wiring.clock
         self._clock.on_advance = self._close
-        self._clock.reach = self._wait + 1 if any(rule.keeps) else 0
-        self._clock.needs_keys = not any(rule.keeps)
+        # While the input is silent, event time may pass the latest record by `reach`, so that its window closes.
+        self._clock.reach = self._wait + 1 if emits_unmatched else 0
+        self._clock.needs_keys = not emits_unmatched
 
     def push(self, side: int, key: Any, value: Any, time: int) -> None:
         """Join a record of one side with the buffered records of the other, and buffer it for later matches."""
@@ -85,7 +91,8 @@ class _StreamJoin:
             return
         if rule.keeps[side] and window_end >= open_from:
             self._headers.keep(stamp(self._sequence.value))
-            original_key = pack_key_as_given(key)  # its format may write a dict in this order
+            # `pack_key` sorts the fields of a dict, but the result must have them in their original order.
+            original_key = pack_key_as_given(key)
             self._unmatched.add(
                 window_end,
                 _item(side, packed, self._sequence.value),
@@ -116,6 +123,7 @@ class _StreamJoin:
             )
         for buffer in self._buffers:
             buffer.expire_before(open_from - sum(self._ahead))
+        # Promise the steps downstream that no later result is older than this.
         self._clock.release(self._now.value - self._wait)
 
 

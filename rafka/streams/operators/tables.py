@@ -1,4 +1,11 @@
-"""The operators that keep a table in a store, and that join a stream or a table with a table by key."""
+"""The operators that keep a table in a store, and that join a stream or a table with a table by key.
+
+A stored row is the pair of a value and its time. Side 0 of a join is the left table, and side 1 the right one.
+
+After `watch`, a store keeps the value that its last write has replaced (`previous`), and a token for that write
+(`last_write`). A join has no store of its own. If a filter downstream needs the previous result, the join puts the
+former pair of rows into `replaced.previous`. `detached` copies a value, so that a user's function cannot change it.
+"""
 
 from collections.abc import Callable
 from functools import partial
@@ -42,6 +49,7 @@ def join_stream(combine: _Combine, keeps_unmatched: bool, wiring: Wiring) -> lis
     drop = wiring.context.drop
 
     def row_of_plain_key(key: Any) -> tuple[Any, int] | None:
+        """Look up a key such as an enum member by its plain value."""
         return None if (plain := plain_key(key)) is key else get(pack_key(plain))
 
     def push(key: Any, value: Any, time: int) -> None:
@@ -118,7 +126,7 @@ def join_views(rule: TableJoinRule, wiring: Wiring) -> list[Push]:
 
     def settle(*_: Any) -> None:
         # Where one table feeds the other, its store is written first, and its change arrives here last. Until then
-        # the new row would pass for the former one. An origin of that table calls this again afterwards.
+        # the new row would pass for the former one. A step that the table derives from calls this again afterwards.
         for store, noted in zip(stores, noted_writes, strict=True):
             if store.last_write is not None and store.last_write is not noted:
                 return

@@ -1,4 +1,8 @@
-"""Where records enter and leave a task: decoding, event time and dead letters; encoding and partitioning."""
+"""Where records enter and leave a task: decoding, event time and dead letters; encoding and partitioning.
+
+A `RecordRow` is the tuple (key, value, headers, timestamp, offset). An `Intake` says how one operation reads a topic:
+its formats, its function for event times, and its dead-letter topic.
+"""
 
 from collections.abc import Callable, Sequence
 from datetime import UTC, datetime, timedelta
@@ -64,6 +68,7 @@ def _decoder(intake: Intake) -> _Decoder:
         return None if key is None else read_key(key), value, time
 
     def decode_whole(row: RecordRow) -> tuple[Any, Any, int]:
+        """Decode a record whose schema ids may be in its headers instead of before its key and value."""
         key, value, headers, time, offset = row
         if headers:
             key = None if key is None else intake.key.whole(key, headers, "key")
@@ -126,10 +131,13 @@ class TopicReader:
         context = self._context
         readers = self._readers
         context.topic = self._topic
-        if len(readers) == 1 and readers[0][2].time is None and not _id_headers(readers[0][2]):
-            return self._read_for_one(rows, *readers[0][1:])
+        if len(readers) == 1:
+            _, push, intake = readers[0]
+            if intake.time is None and not _id_headers(intake):
+                return self._read_for_one(rows, push, intake)
         for row in rows:
-            context.row, context.headers = row, row[2]
+            context.row = row
+            context.headers = row[2]
             for decode, push, intake in readers:
                 try:
                     key, value, time = decode(row)
@@ -203,7 +211,8 @@ class TopicReader:
         """
         context = self._context
         topic = intake.dead_letters
-        if intake.key.name == PACKED_KEY.name and is_mark(row[0]):
+        is_watermark_record = intake.key.name == PACKED_KEY.name and is_mark(row[0])
+        if is_watermark_record:
             return  # an earlier version of the topology needed watermarks here
         if topic is None:
             raise UnreadableRecord(

@@ -167,21 +167,9 @@ def _commit(admin: Admin, group_id: str, offsets: dict[TopicPartition, StampedOf
 
 def _report(admin: Admin, plan: TopologyPlan, deployed: _Deployed) -> UpgradeReport:
     """Compare the deployed application with a new plan."""
-    stores, needed = plan.stores, _needed_partitions(plan, deployed.partitions)
-    stamps = {
-        store: stamp for committed in deployed.offsets.values() for store, stamp in committed.stamps.items()
-    }
-    meanings = {}
-    for topic in {
-        *deployed.changelogs,
-        *(store_plan.changelog_topic for store_plan in stores.values()),
-    } & deployed.partitions.keys():
-        store = _store_of(plan, topic)
-        is_same = store in stores and (store not in stamps or stamps[store].describes(stores[store]))
-        if is_same:
-            meanings[store] = stores[store].meaning
-        else:
-            meanings[store] = stamps[store].meaning if store in stamps else ""
+    stores = plan.stores
+    needed = _needed_partitions(plan, deployed.partitions)
+    meanings = _deployed_meanings(plan, deployed)
     fates = compare({"subtopologies": [{"stores": dict(sorted(meanings.items()))}]}, plan.description())
     resized = [
         topic for topic, count in needed.items() if count and deployed.partitions.get(topic, count) != count
@@ -202,18 +190,34 @@ def _report(admin: Admin, plan: TopologyPlan, deployed: _Deployed) -> UpgradeRep
         for store_fate in fates
         if store_fate.fate == "conflict"
     ]
-    obstacles += [
-        f"{topic} has records that are not processed yet: run the old topology until it has no lag"
-        for topic in deleted
-        if (topic in deployed.repartitions and _has_lag(admin, topic, deployed))
-        or (
-            _may_hold_calls(meanings.get(_store_of(plan, topic)))
-            and _has_pending_calls(admin, topic, deployed)
-        )
-    ]
+    for topic in deleted:
+        has_lag = topic in deployed.repartitions and _has_lag(admin, topic, deployed)
+        may_hold_calls = _may_hold_calls(meanings.get(_store_of(plan, topic)))
+        if has_lag or (may_hold_calls and _has_pending_calls(admin, topic, deployed)):
+            obstacles.append(
+                f"{topic} has records that are not processed yet: run the old topology until it has no lag"
+            )
     if deployed.members:
         obstacles.append(_still_running(plan.application, deployed.members))
     return UpgradeReport(fates, deleted, obstacles)
+
+
+def _deployed_meanings(plan: TopologyPlan, deployed: _Deployed) -> dict[str, str]:
+    """Return the meaning of each store whose changelog exists. A store without a stamp is assumed to fit the plan."""
+    stores = plan.stores
+    stamps = {
+        store: stamp for committed in deployed.offsets.values() for store, stamp in committed.stamps.items()
+    }
+    changelogs = {*deployed.changelogs, *(store_plan.changelog_topic for store_plan in stores.values())}
+    meanings = {}
+    for topic in changelogs & deployed.partitions.keys():
+        store = _store_of(plan, topic)
+        is_same = store in stores and (store not in stamps or stamps[store].describes(stores[store]))
+        if is_same:
+            meanings[store] = stores[store].meaning
+        else:
+            meanings[store] = stamps[store].meaning if store in stamps else ""
+    return meanings
 
 
 def _store_of(plan: TopologyPlan, changelog: str) -> str:
@@ -229,7 +233,8 @@ def _misplacement(store: StorePlan, needed: dict[str, int], deployed: _Deployed)
     """Return why a store's entries might not be in the partitions where their records will arrive. Empty if they
     are.
     """
-    current, required = deployed.partitions[store.changelog_topic], needed[store.changelog_topic]
+    current = deployed.partitions[store.changelog_topic]
+    required = needed[store.changelog_topic]
     if required and required != current:
         return f"has {current} partitions, and would need {required}"
     previous_inputs = {
@@ -376,7 +381,8 @@ def _deployed(admin: Admin, plan: TopologyPlan) -> _Deployed:
     def look_up(cluster: NetworkClient) -> Steps[_Deployed]:
         group = CoordinatorClient(cluster, name)
         metadata = yield from fetch_metadata(None, cluster.topology)
-        request, node = StreamsGroupDescribeRequest(group_ids=[name]), (yield from group.coordinator())
+        request = StreamsGroupDescribeRequest(group_ids=[name])
+        node = yield from group.coordinator()
         (description,) = (yield from call(request, StreamsGroupDescribeResponse, node=node)).groups
         if description.error_code != ErrorCode.GROUP_ID_NOT_FOUND:
             check(description.error_code, f"group {name}", description.error_message, name)

@@ -23,10 +23,15 @@ WATCH_S: Final = 0.1
 
 
 class EngineDriver(ThreadDriver):
-    """Drives a `StreamsEngine` on real sockets, and runs the pieces of work that the engine hands out."""
+    """Drives a `StreamsEngine` on real sockets, and runs the pieces of work that the engine hands out.
+
+    The base class runs `_poll_once` in a loop. It waits on the sockets until `_armed`, the time of the engine's next
+    turn, and calls `_arm` when that time changes.
+    """
 
     def __init__(self, engine: StreamsEngine, host: FunctionHost) -> None:
-        self._engine, self._host = engine, host
+        self._engine = engine
+        self._host = host
         self._at_work: object = None
         """The piece of work that is running now, or None."""
         self._has_worked = False
@@ -40,7 +45,8 @@ class EngineDriver(ThreadDriver):
         """Let the engine take a turn, unless the last work found nothing to do: a turn would only hand out more
         work.
         """
-        has_worked, self._has_worked = self._has_worked, False
+        has_worked = self._has_worked
+        self._has_worked = False
         if has_worked and (due := self._engine.deadline()) is not None and due > self.now().mono:
             self._armed = due
         else:

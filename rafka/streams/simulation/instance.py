@@ -148,7 +148,9 @@ class SimulatedInstance:
         client = self.client = LibraryClient(
             self.name, engine, lambda: self._live(engine), self._world, chance
         )
-        engine.survives, disk.on_write, client.on_turn = self._survives, self._written, self._end_turn
+        engine.survives = self._survives
+        disk.on_write = self._written
+        client.on_turn = self._end_turn
         engine.postpone = partial(self._postpone, client, chance.fork("work"))
         self._is_dying = False
         self._world.join(client)
@@ -257,7 +259,8 @@ class SimulatedInstance:
 
         The dying process runs to the end of its turn, but its effects are discarded.
         """
-        self._is_dying, old_disk = True, self._disk
+        self._is_dying = True
+        old_disk = self._disk
         # `strength` is a random fraction. Its third decimal selects one of five equally likely fates.
         fate = int(strength * 1000) % 5
         if fate == 0:

@@ -48,6 +48,11 @@ def is_record(step: TaskStep) -> TypeGuard[tuple[str, RecordRow]]:
     return type(step) is tuple
 
 
+def is_tick(step: TaskStep) -> bool:
+    """Return whether a step is a tick of the wall clock, at which punctuations run."""
+    return isinstance(step, int) and step != OPENED
+
+
 class JournalingTask(StreamTask):
     """A task that appends to a journal. A record of JOURNAL_TOPIC holds the index of an entry."""
 

@@ -7,6 +7,9 @@ that never fails, flushes or restarts. Then:
     input    each task has taken the records written to its partitions, each writer's in order, and no others
     output   a partition holds the records that those tasks write to it, each task's in order, and no others
     state    each changelog, compacted, is that task's store
+
+The journal lists the "steps" of each task: its records, wall-clock ticks, time events, ended async calls, and the
+points at which it was opened. JOURNAL_TOPIC has the indexes of the journal's entries that were committed.
 """
 
 from collections import Counter, defaultdict
@@ -20,7 +23,7 @@ from rafka.streams.operators.keyed.global_tables import apply_to, copy_name
 from rafka.streams.operators.operation import OutputRow
 from rafka.streams.plan import SubtopologyPlan
 from rafka.streams.simulation.clients import TopicContents
-from rafka.streams.simulation.journal import JOURNAL_TOPIC, OPENED, CallFinished, TaskStep, is_record
+from rafka.streams.simulation.journal import JOURNAL_TOPIC, OPENED, CallFinished, TaskStep, is_record, is_tick
 from rafka.streams.simulation.run import SimulationFailed, StreamsRun
 from rafka.streams.stores import MemoryStore
 from rafka.streams.task import StreamTask
@@ -38,7 +41,9 @@ class ExactlyOnceOracle:
         self._parts = {part.id: part for part in scenario.plan.subtopologies}
         self._partitions = {**scenario.partitions, **scenario.plan.partition_counts(scenario.partitions)}
         self._is_trickling = run.is_trickling
+        """Whether the input arrived while the application was running."""
         self._has_quiet = bool(scenario.quiet_ms)
+        """Whether event time advanced with the wall clock while there was no input."""
         self._steps: dict[TaskId, list[TaskStep]] = defaultdict(list)
         for _, index, *_ in contents[TopicPartition(JOURNAL_TOPIC, 0)]:
             entry = run.journal[int(index or b"")]
@@ -73,19 +78,23 @@ class ExactlyOnceOracle:
         records.
         """
         for task, output in self.outputs.items():
-            part = self._parts[task[0]]
-            has_writers = part.repartition_sources or self._sinks.intersection(part.source_topics)
-            may_differ = has_writers or (self._is_trickling and len(part.source_topics) > 1)
-            may_differ = may_differ or self._has_quiet or any(operation.call for operation in part.operations)
-            if not (may_differ or self.has_ticks([task]) or calm.has_ticks([task])):
+            has_ticks = self.has_ticks([task]) or calm.has_ticks([task])
+            if not has_ticks and not self._depends_on_timing(self._parts[task[0]]):
                 expected = calm.outputs.get(task, {})
                 for tp in sorted({*output, *expected}):
                     what = f"the output of task {task[0]}_{task[1]} to {tp}"
                     _compare("order", what, output.get(tp, []), [expected.get(tp, [])])
 
+    def _depends_on_timing(self, part: SubtopologyPlan) -> bool:
+        """Return whether two correct runs may give a subtopology's tasks their steps in different orders."""
+        reads_other_tasks = bool(part.repartition_sources or self._sinks.intersection(part.source_topics))
+        has_racing_sources = self._is_trickling and len(part.source_topics) > 1
+        has_async_calls = any(operation.call for operation in part.operations)
+        return reads_other_tasks or has_racing_sources or self._has_quiet or has_async_calls
+
     def has_ticks(self, tasks: Iterable[TaskId]) -> bool:
         """Return whether a wall-clock punctuation of one of these tasks was committed."""
-        return any(isinstance(step, int) and step != OPENED for task in tasks for step in self._steps[task])
+        return any(is_tick(step) for task in tasks for step in self._steps[task])
 
     def _taken(self) -> _Records:
         """Return the records that the tasks have processed and committed, by input partition."""
@@ -140,8 +149,9 @@ class ExactlyOnceOracle:
         self, tp: TopicPartition, taken: list[OutputRow], writers: list[list[OutputRow]]
     ) -> None:
         if self.has_ticks(self._steps):  # a punctuation may write after its reader has stopped
-            unmatched = Counter(taken) - Counter(writers[0])
-            writers = [writers[0], *(_leading(rows, unmatched) for rows in writers[1:])]
+            sent_by_test, *task_outputs = writers
+            unmatched = Counter(taken) - Counter(sent_by_test)
+            writers = [sent_by_test, *(_leading(rows, unmatched) for rows in task_outputs)]
         _compare("input", f"what was processed of {tp}", taken, writers)
 
 

@@ -4,6 +4,9 @@ They must equal the results of a `TestDriver` that is given the records in event
 input whose disorder is within the grace period of every step that it reaches, and a step without a grace period
 allows none. So the check follows the input's disorder through the topology, and compares only what is certain about
 each output: all its records, the last value of each key, or nothing.
+
+An operation's `timing` is "any" if the order of its records does not matter, and "timed" if it has an event-time
+clock, as a window does. Its port "" has its ordinary output, and named ports have final results and late records.
 """
 
 import json
@@ -62,11 +65,13 @@ class _Inference:
         self._sorted = {
             topic for part in parts for topic in part.order.marked - part.order.held - part.order.feedback
         }
+        """The repartition topics that are read in event-time order: they have watermarks, and no delayed records."""
         self.of = cache(self._of)
 
     def _of(self, operation: Operation, port: str) -> _Known:
         if not operation.inputs:
-            certainty = Certainty.SEQUENCE if self._timeline.is_strict else Certainty.RECORDS
+            has_strictly_ascending_times = self._timeline.is_strict
+            certainty = Certainty.SEQUENCE if has_strictly_ascending_times else Certainty.RECORDS
             return _Known(certainty, is_table=True, sources=frozenset([self._topics[operation]]))
         inputs = [self.of(outlet.operation, outlet.port) for outlet in operation.inputs]
         sources = frozenset[str]().union(*(known.sources for known in inputs))
@@ -74,7 +79,8 @@ class _Inference:
         if len(inputs) > 1:
             part = self._parts[operation]
             has_disjoint_sources = sum(len(known.sources) for known in inputs) == len(sources)
-            if not has_disjoint_sources or not topics_above(operation, part) <= part.order.awaited:
+            are_merged_by_time = topics_above(operation, part) <= part.order.awaited
+            if not has_disjoint_sources or not are_merged_by_time:
                 weakest = min(weakest, Certainty.RECORDS)
         are_tables = all(known.is_table or known.certainty == Certainty.SEQUENCE for known in inputs)
         certainty, is_table = self._step(operation, port, weakest, are_tables=are_tables)
@@ -100,13 +106,14 @@ class _Inference:
             return records, False
         if operation.kind == "flat_map":
             return min(records, Certainty.RECORDS), False
-        if operation.kind in ("subscribe", "answer") or (
-            operation.kind == "join" and operation.timing == "any"
-        ):
+        is_foreign_key_step = operation.kind in ("subscribe", "answer")
+        is_table_join = operation.kind == "join" and operation.timing == "any"
+        if is_foreign_key_step or is_table_join:
             return latest, True
         if operation.kind == "join":
             return sequence, False
-        if operation.detail.startswith("in counted"):
+        has_count_windows = operation.detail.startswith("in counted")
+        if has_count_windows:
             return min(sequence, Certainty.RECORDS), False
         if operation.store and operation.store.layout == "table" and operation.kind != "table":
             # An aggregation. If its input has no certain order, only a commutative one has certain final values.
@@ -118,14 +125,17 @@ class _Inference:
     def _timed_step(
         self, operation: Operation, port: str, input_certainty: Certainty
     ) -> tuple[Certainty, bool]:
-        follows_windows = operation.detail.endswith("of results")  # it has waited for their grace
+        """Like `_step`, for a step with an event-time clock."""
+        # A step that aggregates the final results of other windows has already waited for their grace period.
+        follows_windows = operation.detail.endswith("of results")
         is_in_grace = operation.is_commutative and (
             follows_windows or self._timeline.disorder <= operation.grace
         )
-        is_known = operation.kind in ("join", "process") or (
-            operation.store and operation.store.layout != "private"
-        )
-        if not is_known or not (input_certainty == Certainty.SEQUENCE or (input_certainty and is_in_grace)):
+        is_aggregation = operation.store and operation.store.layout != "private"
+        if not is_aggregation and operation.kind not in ("join", "process"):
+            return Certainty.NOTHING, False
+        needed = Certainty.LATEST if is_in_grace else Certainty.SEQUENCE
+        if input_certainty < needed:
             return Certainty.NOTHING, False
         if operation.kind == "process":
             return Certainty.NOTHING if self._timeline.has_wall_clock else Certainty.RECORDS, False
@@ -139,9 +149,9 @@ def certain_outputs(scenario: StreamsScenario, timeline: InputTimeline) -> dict[
     parts = scenario.plan.subtopologies
     inference = _Inference(scenario, timeline)
     if scenario.plan.global_tables:
-        return {}  # their rows have no place in the order of times
+        return {}  # lookups in a global table ignore event time
     if any(topic in other.source_topics for part in parts for topic in part.sink_topics for other in parts):
-        return {}  # a topic of the user's has no watermarks
+        return {}  # the topology reads its own output topic, which has no watermarks
     dead_letter_topics = {intake.dead_letters for part in parts for intake in part.dead_letters.values()}
     writers: dict[str, list[Certainty]] = {}
     for operation in _operations(scenario):

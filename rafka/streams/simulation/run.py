@@ -3,6 +3,9 @@
 1  set-up: brokers start, topics are created, and the input is written unless it arrives during the run
 2  chaos: instances work under faults, until the input is processed or the time is up
 3  settle: faults end, and the instances must finish; then they are stopped, and all topics are read
+
+The "auditor" is the client that leads the run through these phases. The "nemesis" injects the faults of the brokers
+and the network. `world.book` lists the faults that have struck, and lets none strike while it is `quiet`.
 """
 
 from collections.abc import Callable, Collection, Mapping
@@ -42,7 +45,7 @@ from rafka.streams.simulation.instance import (
     SimulatedInstance,
     SimulatedStorage,
 )
-from rafka.streams.simulation.journal import JOURNAL_TOPIC, OPENED, JournalEntry, JournalingTask
+from rafka.streams.simulation.journal import JOURNAL_TOPIC, JournalEntry, JournalingTask, is_tick
 from rafka.streams.simulation.timeline import InputTimeline
 
 T = TypeVar("T")
@@ -235,16 +238,24 @@ class StreamsRun:
         return len(active) == self._task_count and all(map(self._is_finished, active.values()))
 
     def _is_finished(self, replica: TaskReplica) -> bool:
+        """Return whether an active task runs and has nothing left to do."""
         task = replica.task
-        merger = replica.merger
-        if task is None or merger is None or merger.awaited or not merger.is_level:
+        merger = replica.merger  # merges the task's inputs in event-time order
+        if task is None or merger is None:
             return False
-        unmarked = [feed for feed in replica.inputs if feed.place.topic not in replica.plan.order.marked]
-        has_lag = any(feed.end > replica.committed[feed.place] for feed in unmarked)
-        has_calls = task.pending_calls or replica.committed_calls
-        # What a quiet input has closed moves no offset, and is lost with its transaction.
-        is_saved = not replica.has_output and all(store.is_committed for store in replica.stores.values())
-        return not (has_lag or has_calls or (self.scenario.quiet_ms and (task.awaits_quiet or not is_saved)))
+        has_waiting_records = bool(merger.awaited)
+        is_event_time_held_back = not merger.is_level
+        if has_waiting_records or is_event_time_held_back:
+            return False
+        has_async_calls = task.pending_calls or replica.committed_calls
+        if _has_uncommitted_input(replica) or has_async_calls:
+            return False
+        if not self.scenario.quiet_ms:
+            return True
+        # A window that closes for lack of input moves no input offset, so its results need a check of their own.
+        may_have_open_windows = task.awaits_quiet
+        is_state_committed = all(store.is_committed for store in replica.stores.values())
+        return is_state_committed and not replica.has_output and not may_have_open_windows
 
     def _await_end(self) -> User:
         """Wait until all input is processed, and processing it has produced no more input.
@@ -253,16 +264,17 @@ class StreamsRun:
         """
         plan = self.scenario.plan
         needed = 2 if any(part.repartition_sources for part in plan.subtopologies) else 1
-        calm_rounds = 0
-        while calm_rounds < needed:
+        idle_rounds = 0
+        while idle_rounds < needed:
             if not self._is_at_rest():
                 yield self._when(self._is_at_rest)
             journal_length = len(self.journal)
             yield (finished := self._run(self._auditor.await_application(plan)))
             finished.result()
             steps = (step for entry in self.journal[journal_length:] for step in entry.steps)
-            is_calm = all(isinstance(step, int) and step != OPENED for step in steps)
-            calm_rounds = calm_rounds + 1 if is_calm else 0
+            # Wall-clock ticks never end, so they do not count as work.
+            was_idle = all(map(is_tick, steps))
+            idle_rounds = idle_rounds + 1 if was_idle else 0
 
     def _run(self, steps: Steps[T]) -> Pending[T]:
         return self._auditor.run(steps, self._audit.now, self._phase, PATIENCE_MS)
@@ -317,6 +329,13 @@ class StreamsRun:
         )
         engine.cluster.track([JOURNAL_TOPIC])
         return engine
+
+
+def _has_uncommitted_input(replica: TaskReplica) -> bool:
+    """Return whether an input ends after its committed offset. Topics with watermarks always grow, and are left out."""
+    topics_with_watermarks = replica.plan.order.marked
+    inputs = [feed for feed in replica.inputs if feed.place.topic not in topics_with_watermarks]
+    return any(feed.end > replica.committed[feed.place] for feed in inputs)
 
 
 def _faults_of(schedule: StreamsSchedule, chance: RandomStream) -> tuple[Mapping[str, int], dict[str, float]]:

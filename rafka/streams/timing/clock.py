@@ -85,7 +85,9 @@ class StepClock:
         """Advance the time as far as the records, the silence and the holds allow."""
         time = self.high + self.drift
         if self.origins or self.inputs:
-            time = min([max([time, *(origin.hold for origin in self.origins)]), *self.limits()])
+            # The time follows the upstream step that has come furthest, but passes no hold that still applies.
+            furthest = max([time, *(origin.hold for origin in self.origins)])
+            time = min([furthest, *self.limits()])
         self.move_to(time)
 
     def move_to(self, time: int) -> None:
@@ -104,12 +106,17 @@ class StepClock:
             self.refresh()
 
     def wait(self, span: int, quiet_ms: int, early_ms: int) -> None:
-        """Count `span` more milliseconds without records. See `TimePassed` for the arguments.
+        """Count `span` more milliseconds without records. The first `early_ms` lie before the latest record.
 
         Once the silence has lasted `quiet_ms`, event time advances as fast as the wall clock.
         """
         if self.high != NO_TIME:
-            silence_so_far = quiet_ms + self.drift if self.drift else (self.silence or -early_ms)
+            if self.drift:
+                silence_so_far = quiet_ms + self.drift  # a resumed clock knows only its drift
+            elif self.silence:
+                silence_so_far = self.silence
+            else:
+                silence_so_far = -early_ms
             self.silence = silence_so_far + span
             self.drift = min(max(self.silence - quiet_ms, 0), self.reach)
         self.refresh()

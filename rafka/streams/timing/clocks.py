@@ -1,6 +1,7 @@
 """The event-time clocks of all steps (operators) of a task, and the events other than records that advance them.
 
-`clock.py` explains a single clock and its "hold".
+A step such as a window emits results later than their event times. It publishes a "hold": the oldest event time that
+it may still emit. The clocks downstream do not advance beyond that. `clock.py` has the details of a single clock.
 """
 
 from collections import defaultdict
@@ -80,19 +81,26 @@ class TaskClocks:
             if is_writer:
                 self._writers[plan.topics[operation]] = clock
                 clock.reach = 0  # silence does not advance a watermark
-                clock.due = FOR_EVER
-            topics = topics_above(operation, plan)
-            has_lanes = len(topics) > 1 and bool(topics & order.feedback)
-            for source, is_direct in dict.fromkeys(time_sources(operation)):
-                if not source.intake:
-                    clock.origins.append(self.steps[source])
-                    self.steps[source].followers.append(clock)
-                    continue
-                topic = plan.topics[source]
-                if has_lanes or topic in order.held:
-                    clock.inputs.append(self._holds[topic])
-                if is_direct:
-                    self._readers[topic].append(clock)
+                clock.due = FOR_EVER  # the step needs no call when its time advances
+            self._connect(operation, clock)
+
+    def _connect(self, operation: Operation, clock: StepClock) -> None:
+        """Connect a step's clock to the nearest upstream steps that hold results back or read a topic."""
+        plan = self._plan
+        topics = topics_above(operation, plan)
+        # A feedback topic, which the task's own output leads to, is not merged in order with the other inputs.
+        has_unmerged_inputs = len(topics) > 1 and bool(topics & plan.order.feedback)
+        for source, passes_all_times in dict.fromkeys(time_sources(operation)):
+            reads_topic = source.intake is not None
+            if not reads_topic:
+                clock.origins.append(self.steps[source])
+                self.steps[source].followers.append(clock)
+                continue
+            topic = plan.topics[source]
+            if has_unmerged_inputs or topic in plan.order.held:
+                clock.inputs.append(self._holds[topic])
+            if passes_all_times:
+                self._readers[topic].append(clock)
 
     def _run(self, advance: Callable[[int], None], time: int) -> None:
         """Call a step's `on_advance`. No record causes this work, so it gets no record's headers and an error
@@ -104,7 +112,7 @@ class TaskClocks:
         was_set_off = context.is_set_off
         context.headers = ()
         context.row = None
-        context.is_set_off = True
+        context.is_set_off = True  # set off by time, and not by a record
         try:
             advance(time)
         except (RegistryUnavailable, ProcessingFailed, StoreFailed):
@@ -138,7 +146,8 @@ class TaskClocks:
                 for clock, saved in resumed:
                     clock.resume(*saved)
                 for clock, saved in resumed:
-                    clock.move_to(saved[1])
+                    saved_watermark = saved[1]
+                    clock.move_to(saved_watermark)
         for clock in self.steps.values():
             clock.refresh()
 
@@ -156,7 +165,10 @@ class TaskClocks:
 
     @property
     def awaits_quiet(self) -> bool:
-        """Whether a quiet input would move the time of a step."""
+        """Whether a quiet input would move the time of a step.
+
+        Silence carries a clock at most `reach` beyond its highest event time, which is enough to close its windows.
+        """
         return any(
             clock.high != NO_TIME and clock.time < clock.high + clock.reach
             for clock in self.steps.values()

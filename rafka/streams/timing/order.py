@@ -2,6 +2,8 @@
 
 Both are needed only upstream of an operation that depends on the order of its records. A count does not, so a word
 count neither waits nor writes watermarks. In this module, "above" means upstream and "below" means downstream.
+
+An operation with an `intake` reads a topic. A "part" is a subtopology, and an "outlet" is one output of an operation.
 """
 
 from collections.abc import Iterator, Sequence
@@ -61,14 +63,16 @@ def time_sources(one: Operation, *, is_direct: bool = True) -> Iterator[tuple[Op
 
 
 def _needs_order(operation: Operation) -> bool:
-    return (
-        operation.timing != "any" if operation.timing else bool(operation.store) or operation.kind == "join"
-    )
+    """Return whether an operation depends on the order of its records. Joins and stateful steps do by default."""
+    if operation.timing:
+        return operation.timing != "any"
+    return bool(operation.store) or operation.kind == "join"
 
 
 def _is_feedback(topic: str, parts: Sequence[SubtopologyPlan]) -> bool:
     """Return whether the tasks that read a topic have a part in writing it."""
-    reached, to_visit = set[str](), [topic]
+    reached = set[str]()
+    to_visit = [topic]
     while to_visit:
         read = to_visit.pop()
         sinks = {sink for part in parts if read in part.input_topics for sink in part.repartition_sinks}
@@ -123,6 +127,8 @@ def with_order(
         merged_topics = [
             topics_above(operation, part) for operation in part.operations if operation in order_dependent
         ]
+        # A task waits for an empty input that has watermarks, leads to a topic with watermarks, or meets another
+        # input in an operation that depends on the order.
         awaited = inputs.intersection(marked.values()).union(
             *writes.values(), *(group for group in merged_topics if len(group) > 1)
         )

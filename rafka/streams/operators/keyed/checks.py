@@ -3,6 +3,9 @@
 There are two causes. A key's format may write equal keys differently, or different keys alike (`checked_spelling`).
 And two topics may be partitioned differently, by their producers' partitioners or by the order of the fields in their
 keys (`PlacementCheck`).
+
+A key's "spelling" is the bytes that it is written as, and its "placing" is the bytes whose hash gives its partition.
+`pack_key` returns the form in which stores compare keys. An operation with an `intake` reads a topic.
 """
 
 from collections import defaultdict
@@ -63,7 +66,7 @@ def checked_spelling(spell: Callable[[Any], bytes]) -> Callable[[Any], bytes]:
         return written
 
     def _check_member(member: Enum) -> None:
-        """Claim the bytes of a member's value too, since `natural_placing` gives the two different ones."""
+        """Check an enum member's plain value too, since the default format spells the two differently."""
         written = spell(plain_key(member))
         if pack_key(earlier_key := keys.setdefault(written, member)) != pack_key(member):
             raise _written_alike(earlier_key, member, written)
@@ -72,7 +75,7 @@ def checked_spelling(spell: Callable[[Any], bytes]) -> Callable[[Any], bytes]:
         """Remember how a key was written, and return the key. Raises Unwritable if an equal key had other bytes."""
         try:
             earlier_bytes = spellings.setdefault(tuple(key) if type(key) is list else key, written)
-        except TypeError:
+        except TypeError:  # the key is not hashable
             earlier_bytes = spellings.setdefault((None, pack_key(key)), written)
         if earlier_bytes != written:
             raise Unwritable(
@@ -91,9 +94,12 @@ class _Sampler:
         self._checked = self._next_offset = 0
 
     def sample(self, rows: Sequence[RecordRow]) -> Sequence[RecordRow]:
-        if not rows or (self._checked >= FIRST_RECORDS and rows[0][4] < self._next_offset):
+        if not rows:
             return ()
-        self._next_offset = rows[0][4] + SAMPLE_OFFSETS
+        first_offset = rows[0][4]
+        if self._checked >= FIRST_RECORDS and first_offset < self._next_offset:
+            return ()
+        self._next_offset = first_offset + SAMPLE_OFFSETS
         chosen = rows[: max(FIRST_RECORDS - self._checked, 1)]
         self._checked += len(chosen)
         return chosen
@@ -161,21 +167,21 @@ class PlacementCheck:
             for reader in readers:
                 intake = reader.intake
                 topic = topics[reader]
-                if needs_keys and intake and intake.is_placed_as_json and partitions.get(topic, 1) > 1:
+                if intake is None:
+                    continue
+                source_topic = reader.topic  # None for a repartition topic
+                depends_on_field_order = intake.is_placed_as_json and partitions.get(topic, 1) > 1
+                if needs_keys and depends_on_field_order:
                     # The order in a repartition topic is not stored, since a new version of the topology may mend it.
-                    store = stores[name] if operation.store and reader.topic else None
-                    self._field_orders.watch(
-                        topic, intake.key.decode, [topics[peer] for peer in readers], store
-                    )
-                if reader.intake and reader.topic and partitions.get(reader.topic, 1) > 1:
-                    source = self._sources.setdefault(reader.topic, _Source(reader.intake.key, reader.topic))
+                    store = stores[name] if operation.store and source_topic else None
+                    peers = [topics[peer] for peer in readers]
+                    self._field_orders.watch(topic, intake.key.decode, peers, store)
+                if source_topic and partitions.get(source_topic, 1) > 1:
+                    source = self._sources.setdefault(source_topic, _Source(intake.key, source_topic))
                     if needs_keys:
-                        source.peers |= {topics[other] for other in readers} - {reader.topic}
-                    if (
-                        operation.store
-                        and operation.store.layout != "private"
-                        and _may_be_queried(operation, operations)
-                    ):
+                        source.peers |= {topics[other] for other in readers} - {source_topic}
+                    has_public_store = operation.store and operation.store.layout != "private"
+                    if has_public_store and _may_be_queried(operation, operations):
                         source.store = name
 
     def sample(self, topic: str, rows: Sequence[RecordRow], warn: Callable[[str], None]) -> None:

@@ -26,7 +26,7 @@ def _folding(windows: Windows, fold: Fold, wiring: Wiring) -> Callable[[Any, int
     store = wiring.store
     clock = wiring.clock
     update = wiring.forward
-    open_from = store.number(OPEN_FROM, 0)
+    open_from = store.number(OPEN_FROM, 0)  # the start of the earliest open window
 
     def close(now: int) -> None:
         nonlocal open_from
@@ -35,7 +35,7 @@ def _folding(windows: Windows, fold: Fold, wiring: Wiring) -> Callable[[Any, int
             close_between(wiring, open_from, bound, windows.kept)
             open_from = bound
         clock.due = windows.end_of(open_from) + windows.grace
-        clock.release(open_from)
+        clock.release(open_from)  # promises the steps downstream that no later result is older
 
     headers = KeptHeaders(wiring)
 
@@ -53,7 +53,10 @@ def _folding(windows: Windows, fold: Fold, wiring: Wiring) -> Callable[[Any, int
             headers.keep(row_key)
         update(Windowed(key, start, end), result, max(time, latest))
 
-    clock.on_advance, clock.reach, clock.needs_keys = close, windows.size + windows.grace, True
+    # The step's event-time clock calls `close` as it advances, but not before `clock.due`.
+    clock.on_advance = close
+    clock.reach = windows.size + windows.grace  # how far time must pass a record for its window to close
+    clock.needs_keys = True  # records without a key do not advance the time
     return add
 
 

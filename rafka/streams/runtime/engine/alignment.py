@@ -6,6 +6,8 @@ have to keep it in memory.
 A task compares itself only with the tasks of its own subtopology. Those on other instances publish their position
 and idleness (a `TaskPace`) in the metadata of their committed offsets. The slowest task never waits, and no task
 waits for one downstream, so the waits cannot form a cycle.
+
+A task's `InputMerger` merges its inputs by event time, and is the part that pauses.
 """
 
 from collections.abc import Mapping, Sequence
@@ -79,9 +81,11 @@ class TaskAlignment:
                 for task in tasks
             }
             # Two are kept, since the slowest task itself is compared with the second slowest.
-            slowest = sorted((pace.position, task) for task, pace in paces.items() if not pace.is_idle)[:2]
+            busy_tasks = [(pace.position, number) for number, pace in paces.items() if not pace.is_idle]
+            slowest = sorted(busy_tasks)[:2]
             for (_, number), merger in local_mergers.items():
-                merger.follow(next((candidate for candidate in slowest if candidate[1] != number), None))
+                others = [(position, other) for position, other in slowest if other != number]
+                merger.follow(others[0] if others else None)
             wanted |= self._places(subtopology, [task for task in tasks if task not in local_mergers])
         self._is_wanted = bool(wanted)
         if wanted and self._asking is None and now_ms - self._asked_at >= self._settings.commit_interval_ms:
@@ -112,8 +116,11 @@ class TaskAlignment:
             return
         asking = self._asking
         self._asking = None
-        for partition, committed in asking.result().items() if asking.error is None else ():
+        if asking.error is not None:
+            return
+        for partition, committed in asking.result().items():
             task = self._asked[partition]
             pace = committed.progress.pace
-            if pace is not None and pace != self._paces.get(task, (None,))[0]:
+            known_pace = self._paces[task][0] if task in self._paces else None
+            if pace is not None and pace != known_pace:
                 self._paces[task] = pace, now_ms

@@ -5,15 +5,19 @@ partition is one channel. A partition of a repartition topic interleaves the out
 its own event time, so it has one channel for each of them. The key of each record is tagged with the task that
 wrote it. Upstream tasks also write marks: control records that carry their watermark (see `timing/marks.py`).
 
-A name that ends in `_at` is a local time, in milliseconds of the monotonic clock. The clock of one machine is never
-compared with that of another.
+A "feed" buffers the fetched records of a partition, and a "lane" merges channels in event-time order. An `Arrival`
+has the local time at which records became readable (`at`), and one at which none of them existed (`complete_before`).
+A mark promises that its task has processed all input that was written more than `lag_ms` before the mark was made.
+
+Except for the offset `resumes_at`, a name that ends in `_at` is a local time, in milliseconds of the monotonic clock.
+The clock of one machine is never compared with that of another.
 """
 
 from collections import defaultdict, deque
 from collections.abc import Callable, Sequence
 from itertools import accumulate, groupby
 from operator import itemgetter
-from typing import Final
+from typing import Final, NamedTuple
 
 import attrs
 
@@ -43,6 +47,13 @@ class ChannelRun:
     """For a mark, the highest event time in the partition up to the mark, over all channels."""
     taken: int = 0
     """How many of the records have been processed."""
+
+
+class _IdleMark(NamedTuple):
+    """A reading of an idle upstream task's wall clock, and the partition's highest event time by then."""
+
+    wall_ms: int
+    top: int
 
 
 class InputChannel:
@@ -80,18 +91,16 @@ class InputChannel:
         """
         self.active_at = NEVER
         """When the last record, or the last mark of an upstream task that was not idle, arrived."""
-        self._claim = NEVER if rank[1] != UNTAGGED else -NEVER
+        self._proven_complete_at = NEVER if rank[1] != UNTAGGED else -NEVER
         """The local time up to which the upstream task's marks prove its output complete. Unlimited if untagged."""
         self._last_mark: ChannelRun | None = None
-        self._idle_marks: deque[tuple[int, int]] = deque()
-        """Since the upstream task fell idle: readings of its wall clock, each with the partition's highest time by
-        then.
-        """
+        self._idle_marks: deque[_IdleMark] = deque()
+        """The readings of the upstream task's clock since that task fell idle."""
 
     @property
     def complete_at(self) -> int:
         """The local time up to which everything that was written for this channel has been processed."""
-        complete_at = min(self._claim, self.feed.complete_at)
+        complete_at = min(self._proven_complete_at, self.feed.complete_at)
         return min(complete_at, self.runs[0].arrival.complete_before) if self.runs else complete_at
 
     @property
@@ -124,14 +133,16 @@ class InputChannel:
         if previous is None:
             return
         # A mark may have been long on its way. But it was made after the one before it had reached the log.
-        self._claim = max(self._claim, previous.arrival.complete_before - mark.lag_ms)
+        self._proven_complete_at = max(
+            self._proven_complete_at, previous.arrival.complete_before - mark.lag_ms
+        )
         # If the upstream task has been idle for `idle_ms` by its own clock since one of these readings, the records
         # that the partition had by then need not wait for it.
         idle_marks = self._idle_marks
-        while idle_marks and idle_marks[0][0] + idle_ms <= mark.wall_ms - mark.lag_ms:
-            self.floor = idle_marks.popleft()[1] + 1
-        if not idle_marks or idle_marks[-1][1] != previous.top:
-            idle_marks.append((mark.wall_ms, previous.top))
+        while idle_marks and idle_marks[0].wall_ms + idle_ms <= mark.wall_ms - mark.lag_ms:
+            self.floor = idle_marks.popleft().top + 1
+        if not idle_marks or idle_marks[-1].top != previous.top:
+            idle_marks.append(_IdleMark(mark.wall_ms, previous.top))
 
 
 class FeedChannels:
@@ -210,6 +221,7 @@ class FeedChannels:
             self._append(self.channels[0], rows, arrival, wall_ms)
             return True
         gathered: dict[int, list[RecordRow]] = defaultdict(list)
+        # A tag begins the key: one byte for the kind of record, and then the number of the upstream task.
         for tag, group in groupby(rows, lambda row: (row[0] or b"")[:TAG_BYTES]):
             task = int.from_bytes(tag[1:]) if tag[:1] in TAGS else UNTAGGED
             if tag[:1] != MARK:

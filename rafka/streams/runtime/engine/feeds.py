@@ -50,6 +50,14 @@ class Arrival(NamedTuple):
     """A local time at which none of the range's records existed yet."""
 
 
+class _UnstableEnd(NamedTuple):
+    """A high watermark that may not be readable yet, because of open transactions."""
+
+    high_watermark: int
+    checked_at: int
+    """Every record that was written before this local time lies below the high watermark."""
+
+
 class PartitionFeed(BatchReader):
     """The fetched records of one input or changelog partition that have not been taken yet."""
 
@@ -89,10 +97,12 @@ class PartitionFeed(BatchReader):
         """The local time of the last fetch response."""
         self._checked_at = NEVER
         """Every record that was written before this local time lies below `end`."""
-        self._unstable: tuple[int, int] | None = None
-        """A high watermark that is beyond `end` because of open transactions, and the `_checked_at` that it will
-        prove.
-        """
+        self._unstable: _UnstableEnd | None = None
+
+    @property
+    def is_changelog(self) -> bool:
+        """Whether the feed restores a store. Otherwise it is an input of a task."""
+        return self.heard_ms != 0
 
     @property
     def complete_at(self) -> int:
@@ -122,11 +132,14 @@ class PartitionFeed(BatchReader):
             arrivals.append(Arrival(self.end, at, complete_before))
         # Records of open transactions are written but not readable. The time of a response counts only once the
         # readable end has reached that response's high watermark.
-        if self._unstable is None or self._unstable[0] <= self.end:
-            self._checked_at = self._unstable[1] if self._unstable else self._checked_at
-            self._unstable = high_watermark, self._answered_at
+        if self._unstable is not None and self._unstable.high_watermark <= self.end:
+            self._checked_at = self._unstable.checked_at
+            self._unstable = None
         if high_watermark <= self.end:
-            self._checked_at, self._unstable = self._answered_at, None
+            self._checked_at = self._answered_at
+            self._unstable = None
+        elif self._unstable is None:
+            self._unstable = _UnstableEnd(high_watermark, self._answered_at)
         self._answered_at = at
 
     @property
@@ -159,12 +172,13 @@ class PartitionFeed(BatchReader):
 
         The feed breaks if records beyond `end` were already restored into a store, or may be waiting in a channel.
         """
-        if self.heard_ms and end.offset < self.position:
-            self.is_diverged, self.break_reason = True, f"{self.place} was truncated to offset {end.offset}"
-        elif self.is_read_ahead and end.offset < self.position:
-            self.break_reason = f"{self.place} was truncated to offset {end.offset}"
-        if not self.heard_ms and end.offset < self.position:
-            self.lost = range(end.offset, self.position)
+        if end.offset < self.position:
+            if self.is_changelog:
+                self.is_diverged = True
+            else:
+                self.lost = range(end.offset, self.position)
+            if self.is_changelog or self.is_read_ahead:
+                self.break_reason = f"{self.place} was truncated to offset {end.offset}"
         self.end = min(self.end, end.offset)
         self._arrivals.clear()
         super().truncate(end)
@@ -188,7 +202,8 @@ class FeedFetcher(BatchFetcher[PartitionFeed]):
 
     def release(self, now: Now) -> None:
         """Take the responses that have come since `hold`."""
-        held, self._held = self._held or [], None
+        held = self._held or []
+        self._held = None
         for call in held:
             self.answered(call, now)
 
@@ -223,7 +238,7 @@ class FeedFetcher(BatchFetcher[PartitionFeed]):
         reader.break_reason = f"{reader.place} has no offset {reader.next_fetch}"
 
     def _take(self, reader: PartitionFeed, data: PartitionData, leader_epoch: int, now: Now) -> None:
-        if reader.heard_ms and not data.error_code:
+        if reader.is_changelog and not data.error_code:
             if now.wall - reader.heard_ms >= TOMBSTONE_MS:
                 reader.break_reason = f"{reader.place} was not read for a day"
                 return
@@ -231,5 +246,5 @@ class FeedFetcher(BatchFetcher[PartitionFeed]):
         if data.records:
             reader.served = now.mono
         super()._take(reader, data, leader_epoch, now)
-        if not data.error_code and not reader.heard_ms:
+        if not data.error_code and not reader.is_changelog:
             reader.note_answer(data.high_watermark, now.mono // MS)

@@ -94,6 +94,8 @@ class IdlenessTracker:
         quiet_ms = self._settings.quiet_ms
         if previous_complete_at in (NEVER, self.complete_at):
             return False
+        # `quiet_ms` is the silence after which event time follows the wall clock, or 0 for never. A task awaits that
+        # silence while its operators may have open windows or timers.
         if not (quiet_ms and self._task.awaits_quiet):
             return False
         passed_ms = self.complete_at - previous_complete_at

@@ -13,6 +13,9 @@ that lags, is paused, restores or is dead is not idle, and one that wakes togeth
 If no operator needs a channel's records in order, the lane waits for it only while the broker has records of it
 (KIP-695).
 
+A channel queues "runs": records that arrived together, of which `taken` are processed, or a single mark. A "hold" is
+the oldest event time that may still come from a channel whose records are delayed, as the results of windows are.
+
 Sources: K. M. Chandy, J. Misra, Distributed Simulation (1979); FLIP-180 and FLIP-471, for the ways idleness goes
 wrong.
 """
@@ -168,7 +171,8 @@ class InputLane:
         for channel in channels:
             while channel.runs and (mark := (run := channel.runs[0]).mark) is not None:
                 channel.hear(run, self._idle_ms)
-                if run.times[0] != channel.position or mark.time > channel.watermark:
+                moves_time = run.times[0] != channel.position or mark.time > channel.watermark
+                if moves_time:
                     break
                 channel.runs.popleft()
             if channel.is_held and channel.runs and channel.runs[0].mark is None and channel.hold is None:
@@ -193,9 +197,10 @@ class InputLane:
             if run.arrival.at not in limits:
                 limits[run.arrival.at] = self._limit(empty, run.arrival.at)
             limit, blocking = limits[run.arrival.at]
-            # The extra 0 makes the key sort just after that record's own, so the record is included.
-            last = run.times[min(run.taken + share, len(run.times)) - 1], (*channel.rank, 0)
-            stop = min(stop, last, max(limit, _next_place(channel)))
+            share_end = min(run.taken + share, len(run.times))
+            # The extra 0 makes the key sort just after that of the share's last record, so the record is included.
+            after_share = run.times[share_end - 1], (*channel.rank, 0)
+            stop = min(stop, after_share, max(limit, _next_place(channel)))
         return stop, blocking
 
     def _limit(self, empty: list[InputChannel], arrived: int) -> tuple[_Place, InputChannel | None]:
@@ -218,6 +223,7 @@ class InputLane:
                 # The channel is idle.
                 channel_limit = _LAST
             else:
+                # The channel has passed `position`, and its marks prove that it was idle up to `floor`.
                 channel_limit = max(channel.position, channel.floor), channel.rank
             if channel_limit < limit:
                 limit = channel_limit
@@ -287,7 +293,10 @@ class InputLane:
         """Tell the task of each changed hold: the oldest event time that may still come from an input topic."""
         for source in self.inputs:
             holds = [channel.hold for channel in source.channels if channel.hold is not None]
-            hold = min(holds if self._is_alone or self.is_free else [*holds, self.reached], default=None)
+            if not self._is_alone and not self.is_free:
+                # An operator that other lanes feed too must not get ahead of this one.
+                holds.append(self.reached)
+            hold = min(holds, default=None)
             if hold != self._holds.get(source.topic):
                 self._holds[source.topic] = hold
                 self.has_moved_time = True
@@ -302,4 +311,6 @@ def _next_place(channel: InputChannel) -> _Place:
 
 def _end(run: ChannelRun, rank: tuple[int, ...], stop: _Place) -> int:
     """Return the index of the first record in a run that does not sort before `stop`."""
-    return (bisect_right if rank < stop[1] else bisect_left)(run.times, stop[0], run.taken)
+    stop_time, stop_rank = stop
+    bisect = bisect_right if rank < stop_rank else bisect_left
+    return bisect(run.times, stop_time, run.taken)

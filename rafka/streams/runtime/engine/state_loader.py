@@ -3,6 +3,8 @@
 A "feed" buffers the fetched records of one partition. A "stamp" is metadata that is committed with the input
 offsets: it names a store's changelog, and the offset up to which that belongs to the commit. A "checkpoint" says
 how far the copy of a changelog on the local disk has come.
+
+A "gap" is a report to the user that records were lost or are processed twice, as can happen in a failover to a mirror.
 """
 
 from rafka.client.offsets import TopicPartition
@@ -75,6 +77,7 @@ class TaskStateLoader:
         for restoration in self.restorations:
             restoration.write()
         if self._has_no_offsets and self._has_state():
+            # A broken feed makes the engine reopen the task. `open` then raises if the offsets are still missing.
             self.restorations[0].feed.break_reason = "the offsets must be looked up again, after the state"
             return None
         self._report_losses()
@@ -98,10 +101,12 @@ class TaskStateLoader:
             if store.name in stamped.stamps:
                 _check_stamp(stamped, store, opening.histories[changelog.topic])
                 stamps.append(stamped.stamps[store.name])
-        if opening.committed and not (stamps and all(stamp.key_form for stamp in stamps)):
+        has_current_key_encoding = bool(stamps) and all(stamp.key_form for stamp in stamps)
+        if opening.committed and not has_current_key_encoding:
             self.to_rekey.append(store)
         goal = max((stamp.changelog_end for stamp in stamps), default=end)
-        if stamps and all(stamp.changelog_id != brief_id(topic_id) for stamp in stamps):
+        is_from_other_cluster = stamps and all(stamp.changelog_id != brief_id(topic_id) for stamp in stamps)
+        if is_from_other_cluster:
             # A mirror copies offsets and changelogs separately, so after a failover either may be ahead.
             self._moved_ends[changelog] = goal
             goal = end
@@ -114,7 +119,9 @@ class TaskStateLoader:
         feed = PartitionFeed(
             changelog, topic_id, position, extent.end, self._environment.codecs, leader_epoch
         )
+        # The feed checks whether the transaction that ends there is aborted in this cluster.
         feed.commit_end = self._moved_ends.get(changelog, 0)
+        # A topic has earlier ids if it is a copy of another, as in a mirror.
         if checkpoint is not None and opening.histories[changelog.topic].earlier_ids:
             # Read at least the marker after the local copy, which a failover may have turned into an abort.
             feed.copy_end = position
@@ -136,6 +143,7 @@ class TaskStateLoader:
         if checkpoint is None:
             return None
         # Records beyond the committed offsets of another cluster are read again, so that they are reported.
+        # The one offset more is that of the transaction marker.
         is_beyond_offsets = checkpoint.offset > self._moved_ends.get(changelog, checkpoint.offset) + 1
         if not is_beyond_offsets and (kept := resumed_checkpoint(checkpoint, resumption, extent, wall_ms)):
             return kept
