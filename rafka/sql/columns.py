@@ -34,7 +34,8 @@ class SpelledValue:
     __slots__ = ("kind", "text")  # not an attrs class, which msgspec would write as a JSON object
 
     def __init__(self, kind: str, text: str) -> None:
-        self.kind, self.text = kind, text
+        self.kind = kind
+        self.text = text
 
 
 def scalar_type(declared: DataType) -> str | None:
@@ -93,13 +94,16 @@ class ValueShape:
         self._entry: ValueShape | None = None
         """The shape of a map's values, if a schema declares a map."""
         self._scale = self._digits = 0
+        """For decimals, the most digits that a value has had after and before the point."""
         self._depth = depth
         self._column = column or self
         """The shape of the column that this shape is part of."""
         self._nested = 0
         """On a column: the number of shapes nested in it."""
         self._is_fixed = False
+        """Whether `fix` has frozen the type."""
         self._has_open_scale = False
+        """Whether a schema declares a decimal without a fixed scale."""
         self.is_declared_json = False
         """Whether a schema says that the values are JSON documents, whose structure may differ from row to row."""
         self.is_mixed = False

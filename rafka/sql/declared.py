@@ -45,7 +45,8 @@ class SchemaChanged(RafkaError):
     def __init__(
         self, topic: str, column: str, change: str, new_types: Mapping[str, str] | None = None
     ) -> None:
-        self.topic, self.new_types = topic, new_types or {}
+        self.topic = topic
+        self.new_types = new_types or {}
         self.change = f"the column {column} of {topic} {change}"
         super().__init__(f"{self.change}: create the query again, or use CREATE OR REPLACE for a view")
 
@@ -72,7 +73,8 @@ class RowSchema(NamedTuple):
 
 def with_header_types(value: dict[str, Any], data: bytes, header: TableHeader) -> dict[str, Any]:
     """Return the fields of a JSON value with the types of its header. `data` is the value before parsing."""
-    typed, exact = value.copy(), None
+    typed = value.copy()
+    exact = None
     for name, declared in header.row_type.fields:
         if declared.kind not in KINDS_LOST_IN_JSON and declared.kind != "float64":
             continue
@@ -102,7 +104,8 @@ class SchemaWatch:
         created_ms: int,
         named: Iterable[str],
     ) -> None:
-        self._topic, self._created_ms = source.topic, created_ms
+        self._topic = source.topic
+        self._created_ms = created_ms
         self._known_fingerprints, self._named = set(known.fingerprints), set(named)
         self._types = {
             field: columns[name]
@@ -154,7 +157,8 @@ class SchemaWatch:
                 raise SchemaChanged(self._topic, field, f"now has the type {new_type} instead of {kind}")
 
     def _refuse_rounding(self, field: str, places: int, schema: RowSchema) -> NoReturn:
-        declared, scale = schema.type.by_name.get(field), self._scales[field]
+        declared = schema.type.by_name.get(field)
+        scale = self._scales[field]
         if declared and declared.kind == "decimal":
             if declared.scale is not None and declared.scale > scale:
                 raise self._widened(

@@ -173,14 +173,15 @@ class QueryResult:
 
     def _pages(self, spell: Callable[[str, str], str]) -> Iterator[Sequence[TextRow]]:
         """Run the query, and yield its rows in pages. `spell` returns the SQL for a column's text, given its type."""
-        columns = ", ".join(
-            spell(_as_record_string(f"#{position}", kind), "varchar")
-            if is_string and kind.startswith(("decimal", "time"))
-            else spell(f"#{position}", kind)
-            for position, (kind, is_string) in enumerate(
-                zip(self._kinds, chain(self._strings, repeat(False)), strict=False), 1
-            )
-        )
+        cells = []
+        strings = chain(self._strings, repeat(False))
+        for position, (kind, is_string) in enumerate(zip(self._kinds, strings, strict=False), 1):
+            column = f"#{position}"
+            if is_string and kind.startswith(("decimal", "time")):
+                cells.append(spell(_as_record_string(column, kind), "varchar"))
+            else:
+                cells.append(spell(column, kind))
+        columns = ", ".join(cells)
         # A relation would compute all rows before its first, whatever the limit of memory.
         cursor = self._run(lambda: self._database.execute(self._relation.project(columns).sql_query()))
         pages = iter(lambda: self._run(lambda: cursor.fetchmany(PAGE_ROWS)), [])

@@ -2,6 +2,10 @@
 
 Each topic's records are first written to a "spool": a file of JSON lines, which DuckDB reads as the topic's table.
 Its columns are inferred from the records. All files are in one temporary directory.
+
+Decimals, dates and times are strings in JSON. A record's "table header" can declare their real types, which makes them
+"typed strings". A query may have been written for the strings, as in `substr(placed_at, 1, 10)`. So the session reads
+as few of these columns as text as the query needs to work.
 """
 
 import os
@@ -143,15 +147,15 @@ class SqlSession:
             self.text_columns = set()
             return
         as_text = used_as_text(self._database, self.statement.root, types) | self._failing_columns
-        if not self._column_types(as_text):
-            as_text |= fewest_text_columns(types, lambda more: bool(self._column_types(as_text | more)))
+        if not self._binds(as_text):
+            as_text |= fewest_text_columns(types, lambda more: self._binds(as_text | more))
         self.text_columns = as_text
 
     def avoid_impossible_casts(self) -> None:
         """Read columns as text if the query would fail for some rows otherwise. A continuous query cannot try first."""
 
         def is_safe(as_text: set[str]) -> bool:
-            return bool(self._column_types(as_text)) and not has_impossible_cast(
+            return self._binds(as_text) and not has_impossible_cast(
                 self._database, self.statement.text, self.tables
             )
 
@@ -166,6 +170,10 @@ class SqlSession:
         columns = fewest_text_columns(types, lambda more: works(self.text_columns | more))
         self._failing_columns |= columns
         return bool(columns)
+
+    def _binds(self, as_text: set[str]) -> bool:
+        """Return whether DuckDB accepts the query's names and types if these columns are read as text."""
+        return bool(self._column_types(as_text))
 
     def _runs(self, as_text: set[str]) -> bool:
         try:

@@ -2,6 +2,9 @@
 table.
 
 The table's columns are inferred while the records are written (see `columns.py`).
+
+The `_shape` holds the types inferred so far. A record's "table header" declares the types of its JSON fields. A
+"carrier" converts a field whose type the user has declared to text that DuckDB casts exactly.
 """
 
 import re
@@ -93,7 +96,10 @@ class TopicSpool:
     def __init__(
         self, path: Path, mentioned: Container[str], schemas: SchemaReaders | None, form: SpoolFormat
     ) -> None:
-        self._path, self._mentioned, self._schemas, self._form = path, mentioned, schemas, form
+        self._path = path
+        self._mentioned = mentioned
+        self._schemas = schemas
+        self._form = form
         self._carriers = {name: carrier_of(kind) for name, kind in form.types.items()}
         self._wants_headers = "_headers" in mentioned
         self._wants_text = self._shows_text = "_value" in mentioned
@@ -191,30 +197,37 @@ class TopicSpool:
                 self._losses["value"] += 1
             else:
                 self._losses["object"] += 1 if looks_like_object(data) else 0
-            value, has_schema = None, False
+            value = None
+            has_schema = False
         if type(value) is dict:
-            may_have_header = self._form.reads_table_headers and not (has_schema or self._form.is_view)
-            table = table_header(headers) if headers and may_have_header else None
-            line["f"] = fields = value
-            if table:
-                self._declare(RowSchema.of(table))
-                fields = with_header_types(value, data, table)
-                strings = {name: field for name, field in value.items() if type(field) is str}
-                line["f"] = fields | strings  # a column that is read as text keeps the record's spelling
-                self._typed_strings.update(
-                    name
-                    for name, declared in table.row_type.fields
-                    if declared.kind in _STRING_KINDS and (name in strings or value.get(name) is None)
-                )
-            if self._carriers:
-                line["d"] = self._carried(value if has_schema else read_json(data, is_exact=True))
-                fields = {name: field for name, field in fields.items() if name not in self._carriers}
-            self._shape.add(fields)
+            self._add_fields(line, value, data, headers, has_schema=has_schema)
             if not self._wants_text:
                 return
         else:
             self._shows_text = True
         line["v"] = spelled(value) if has_schema else text_of(data)
+
+    def _add_fields(
+        self, line: dict[str, Any], value: dict[str, Any], data: bytes, headers: Headers, *, has_schema: bool
+    ) -> None:
+        """Add an object's fields to its line, and widen the columns for them. `data` is the object before parsing."""
+        may_have_header = self._form.reads_table_headers and not (has_schema or self._form.is_view)
+        table = table_header(headers) if headers and may_have_header else None
+        line["f"] = fields = value
+        if table:
+            self._declare(RowSchema.of(table))
+            fields = with_header_types(value, data, table)
+            strings = {name: field for name, field in value.items() if type(field) is str}
+            line["f"] = fields | strings  # a column that is read as text keeps the record's spelling
+            self._typed_strings.update(
+                name
+                for name, declared in table.row_type.fields
+                if declared.kind in _STRING_KINDS and (name in strings or value.get(name) is None)
+            )
+        if self._carriers:
+            line["d"] = self._carried(value if has_schema else read_json(data, is_exact=True))
+            fields = {name: field for name, field in fields.items() if name not in self._carriers}
+        self._shape.add(fields)
 
     def _by_schema(self, schemas: SchemaReaders, data: SchemaData) -> Any:
         value, declared = schemas.read(data)
@@ -265,7 +278,8 @@ class TopicSpool:
 
     def _fields(self) -> dict[str, str]:
         """Return the name of the field behind each column that comes from a field."""
-        taken, fields = set() if self._form.is_view else set(_OWN_COLUMNS), {}
+        taken = set() if self._form.is_view else set(_OWN_COLUMNS)
+        fields = {}
         for field in self._form.types if self._form.is_view else self._shape.fields:
             name = field
             while name.lower() in taken:  # SQL does not tell `id` from `ID`

@@ -1,6 +1,10 @@
 """The forms in which a step keeps the rows of its groups, so that it can run its query again for a group.
 
 A group is all rows with one key. The less a form gives the query to read, the cheaper a change is.
+
+Rows are "packed" as JSON text, and an `Evaluation` is a DuckDB query over such rows. `RowChanges` has each changed
+row's "weight", by key: the number of copies that are added, or a negative number if copies are retracted. A "bag"
+stores the rows of each key with their numbers of copies.
 """
 
 from collections import Counter, defaultdict

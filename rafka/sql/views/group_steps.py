@@ -1,4 +1,9 @@
-"""The operators that compute a result for each group of rows: aggregates, window functions and some joins."""
+"""The operators that compute a result for each group of rows: aggregates, window functions and some joins.
+
+A change is the pair of a "packed" row, which is JSON text, and its "weight": 1 adds the row, and -1 retracts it.
+A `BatchStep` collects the changes of a batch through its `pushes`, one for each input, and then calls `take`.
+An `Evaluation` is a DuckDB query over packed rows. `stamp` encodes a time in eight bytes.
+"""
 
 from collections.abc import Callable, Sequence
 from functools import partial
@@ -33,9 +38,8 @@ def summarize(of_added_rows: Evaluation, of_retracted_rows: Evaluation, wiring: 
 
     def take(changes: RowChanges) -> None:
         added, retracted = added_and_retracted(changes)
-        pairs = step.skipping_failures(of_added_rows, added) + step.skipping_failures(
-            of_retracted_rows, retracted
-        )
+        pairs = step.skipping_failures(of_added_rows, added)
+        pairs += step.skipping_failures(of_retracted_rows, retracted)
         for key, partials in by_key(pairs).items():
             wiring.forward(key, (",".join(partials.elements()), 1), step.time)
 

@@ -1,4 +1,9 @@
-"""The first step of a continuous query, which turns a topic's records into the changes that `steps.py` describes."""
+"""The first step of a continuous query, which turns a topic's records into the changes that `steps.py` describes.
+
+A change is a row with the weight 1, which adds it, or -1, which retracts it. A row is a JSON object whose keys are the
+columns' indexes. A "carrier" converts a field's value to the form that DuckDB casts to the column's type. The `watch`
+compares each record's schema with the one that the query was planned for.
+"""
 
 from collections.abc import Callable
 from datetime import UTC, datetime, timedelta
@@ -121,7 +126,9 @@ def _expiring(keep_ms: int, wiring: Wiring) -> Push:
 
     def push(key: None, change: tuple[str, int], time: int) -> None:
         assert context.row is not None
-        store.put(b"t" + time.to_bytes(8) + context.row[4].to_bytes(8), change[0].encode())
+        row, _ = change
+        offset = context.row[4]
+        store.put(b"t" + time.to_bytes(8) + offset.to_bytes(8), row.encode())
         wiring.forward(key, change, time)
 
     def expire(wall_ms: int) -> None:

@@ -6,6 +6,8 @@ For example:
 
     write [copies-2]
       read customers [latest-1]   decodes only `name`, and stores each key's row so that the next one can retract it
+
+The plan's "ledger" lists what each store holds and how it grows, for EXPLAIN.
 """
 
 from collections.abc import Callable, Mapping
@@ -94,6 +96,7 @@ class SourceTables:
         return ()
 
     def _schema_watch(self, sql: SqlBinder, name: str) -> SchemaWatch | None:
+        """Return the check that notices when a table's records get another schema or key, if its schema is known."""
         details = self.details
         if details is None or name not in details.schemas:
             return None
@@ -103,7 +106,8 @@ class SourceTables:
         mentioned = names_in(written_query)
         named_fields = [field for column, field in source.fields.items() if column.lower() in mentioned]
         known = details.schemas[name]
-        relies_on_table_key = source.is_latest and details.is_key_proven and details.query != self.query
+        is_rewritten_for_key = details.query != self.query
+        relies_on_table_key = source.is_latest and details.is_key_proven and is_rewritten_for_key
         if not relies_on_table_key:
             known = attrs.evolve(known, key=[])
         return SchemaWatch(source, self.columns[name], known, details.created_ms, named_fields)

@@ -2,6 +2,9 @@
 
 They keep rows in the order of the compared value, so a move touches only the rows that it passes. The key of each
 input row is the sort key of that value, in hexadecimal. See `sorted_rows.py`.
+
+A change is a row with a weight: n adds the row n times, and a negative weight retracts it. The stores can keep several
+groups of rows, and these operators use only the group `WHOLE`.
 """
 
 from collections import Counter
