@@ -9,6 +9,9 @@ A topic's "history id" is shared with its restored and mirrored copies, which ha
 offset at which such a copy ends, if the sink had already read beyond it. The leader epoch reveals a cut.
 
 A position without an identity is trusted, and gets an identity when it next advances.
+
+A "drill" is a trial failover, whose records are discarded when it ends. A `Resumption` says where reading continues
+from a stored position, which offsets are `lost`, and whether the reader `has_moved` to another cluster's copy.
 """
 
 from collections.abc import Callable
@@ -139,7 +142,8 @@ def rewind_past_drill(
     # Another cluster's copy can also lack an epoch because compaction had removed the epoch's records.
     if position is None or resumption.has_moved:
         return resumption
-    if not (is_discarded or (resumption.lost and lacks_failover(stored, position))):
+    may_be_from_drill = is_discarded or (resumption.lost and lacks_failover(stored, position))
+    if not may_be_from_drill:
         return resumption
     if group is not None and group.leader_epoch < 0 and group.offset <= position.offset:
         lost = range(group.offset, stored.offset)
@@ -219,7 +223,8 @@ class OffsetLedger:
         `stored` is the current entry, which the sink must have read under its lock. Raises RetriableError if
         another worker has already written part of the batch.
         """
-        tag, leader_epoch = self.tag_of(place.topic), self.epoch_before(place, covered.stop)
+        tag = self.tag_of(place.topic)
+        leader_epoch = self.epoch_before(place, covered.stop)
         if stored is not None and stored.position != self._superseded.get(place):
             is_of_other_topic = bool(tag) and stored.topic_tag not in (0, tag)
             # A worker at the restored cluster has gone back to the cut, and this one still reads the old cluster.

@@ -146,5 +146,6 @@ class DecryptFields(_WithKeys):
                 except Unreadable as error:
                     raise RejectedRecord(f"its field {name}: {error}") from None
                 fields = with_field(fields, name, content and from_json(content))
-                erased = [name, *erased] if content is None else erased
+                if content is None:  # the person's key has been deleted
+                    erased.insert(0, name)
         return fields | {ERASED_FIELDS: erased} if erased else fields

@@ -1,4 +1,9 @@
-"""The settings of a topic as a source and as a sink, and the conversion between its bytes and records."""
+"""The settings of a topic as a source and as a sink, and the conversion between its bytes and records.
+
+Rafka's own headers say more about a record. A "table header" declares the column types and the primary key of a row in
+plain JSON. A "generation header" lets a source find the rows that are gone from its table. A "link" is the one topic
+between a pipeline's two connectors, in which each record's last header has its own topic name ("stream") and its types.
+"""
 
 import re
 from collections.abc import Callable, Sequence

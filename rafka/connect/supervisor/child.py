@@ -53,13 +53,16 @@ class ConnectorProcess(SupervisedChild[Popen[bytes]]):
         self, pipeline: ConnectPipeline, index: int, settings: RunSettings, selector: selectors.BaseSelector
     ) -> None:
         super().__init__()
-        self.pipeline, self.task = pipeline, pipeline.tasks[index]
+        self.pipeline = pipeline
+        self.task = pipeline.tasks[index]
         self.status = ConnectorStatus(pipeline.name, self.task.role, self.task.type_name, settings.instance)
         self.written_topics: tuple[str, ...] = ()
         """The topics that the task's processes have written records to."""
         self.turned_at = time.monotonic()
         """When the task was last seen to complete a pass of its loop."""
-        self._index, self._settings, self._selector = index, settings, selector
+        self._index = index
+        self._settings = settings
+        self._selector = selector
         self._pipes: dict[int, tuple[bytearray, Callable[[str], None]]] = {}
         """For each open pipe from the process: its incomplete last line, and the handler of its lines."""
         self._earlier = dict.fromkeys(COUNTS, 0)
@@ -91,8 +94,10 @@ class ConnectorProcess(SupervisedChild[Popen[bytes]]):
         """Have the connector end after its present batch, or at once."""
         if self.process is None and not self.has_ended:
             self.status.state = "stopped"
-        if at_once or not self.is_stopping:
-            self.stop(0 if at_once else STOP_S if self.status.state in WORKING else IDLE_STOP_S)
+        if at_once:
+            self.stop(0)
+        elif not self.is_stopping:
+            self.stop(STOP_S if self.status.state in WORKING else IDLE_STOP_S)
 
     def launch(self) -> Popen[bytes]:
         reports, write_end = os.pipe()
@@ -127,17 +132,17 @@ class ConnectorProcess(SupervisedChild[Popen[bytes]]):
         assert process.stdin is not None
         with suppress(BrokenPipeError):
             process.stdin.close()
-        status, last_report = self.status, self._last_report
+        status = self.status
+        last_report = self._last_report
         self._earlier = {name: getattr(status, name) for name in COUNTS}
         status.memory_bytes = 0
         if last_report.get("state") == "failed":
-            status.state, status.error = "failed", last_report["error"]
+            status.state = "failed"
+            status.error = last_report["error"]
             self._log(f"failed: {status.error}")
         elif last_report.get("state") == "finished" or self.is_stopping:
-            status.state, status.error = (
-                "finished" if last_report.get("state") == "finished" else "stopped",
-                "",
-            )
+            status.state = "finished" if last_report.get("state") == "finished" else "stopped"
+            status.error = ""
             rejected = f", {status.rejected:,} rejected" if status.rejected else ""
             self._log(f"{status.state}: {counted(status.written, 'record')} written{rejected}")
         else:
@@ -152,10 +157,12 @@ class ConnectorProcess(SupervisedChild[Popen[bytes]]):
         )
         self._failed_starts = self._failed_starts + 1 if made_no_progress else 0
         if self._failed_starts >= ATTEMPTS_MAX:
-            status.state, status.error = "failed", f"{ATTEMPTS_MAX} starts in a row have failed: {error}"
+            status.state = "failed"
+            status.error = f"{ATTEMPTS_MAX} starts in a row have failed: {error}"
             self._log(f"failed: {status.error}")
         else:
-            status.state, status.error = "restarting", error
+            status.state = "restarting"
+            status.error = error
             status.restarts += 1
             self._log(f"{error}; starting again in {self.pause_s:g} s")
 
@@ -219,7 +226,8 @@ class ConnectorProcess(SupervisedChild[Popen[bytes]]):
                 self._log("running again")
             elif report["state"] == "rejecting" and status.state != "rejecting":
                 self._log(f"warning: {report['error']}")
-            status.state, status.error = report["state"], report["error"]
+            status.state = report["state"]
+            status.error = report["error"]
 
 
 def _tell(process: Popen[bytes], line: str) -> None:

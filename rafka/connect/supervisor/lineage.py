@@ -28,8 +28,11 @@ _CONTENT_SETTINGS: Final = (
 
 def pipeline_record(connectors: Sequence[ConnectorProcess]) -> ProgramRecord:
     """Return the record of a pipeline. Its state is that of the connector that is worse off."""
-    first, last = connectors[0], connectors[-1]
-    name, reads, writes = first.pipeline.name, first.task.reads, last.task.writes
+    first = connectors[0]
+    last = connectors[-1]
+    name = first.pipeline.name
+    reads = first.task.reads
+    writes = last.task.writes
     worst = min(connectors, key=lambda connector: _STATES_WORST_FIRST.index(connector_state(connector)))
     # With a placeholder in the topic's name, the records decide which topics are written.
     has_open_outputs = writes is not None and PLACEHOLDER in writes.topic
@@ -96,7 +99,8 @@ def _host_of(url: str) -> str:
     """Return only a URL's host and port, because its user, path and query may all hold credentials."""
     try:
         parts = urlsplit(url)
-        host, port = parts.hostname or "", parts.port
+        host = parts.hostname or ""
+        port = parts.port
     except ValueError:
         return ""
     return f"{host}:{port}" if port else host

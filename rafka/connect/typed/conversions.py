@@ -92,14 +92,15 @@ def each_item(step: Conversion, item: DataType | None) -> Conversion:
     def convert(items: Any) -> Any:
         if not isinstance(items, list):
             return items
-        return [
-            None
-            if element is None
-            else convert(element)
-            if isinstance(element, list) and not has_container_items
-            else step(element)
-            for element in items
-        ]
+        results: list[Any] = []
+        for element in items:
+            if element is None:
+                results.append(None)
+            elif isinstance(element, list) and not has_container_items:
+                results.append(convert(element))
+            else:
+                results.append(step(element))
+        return results
 
     return convert
 

@@ -67,7 +67,9 @@ def _decimal(scale: int, content: Any) -> str:
         return str(content)
     if abs(scale) > SCALE_MAX:
         raise ValueError(f"a decimal's scale is at most {SCALE_MAX:,}")
-    return f"{Decimal(f'{int.from_bytes(raw_bytes(content), signed=True)}E{-scale:d}'):f}"
+    digits = int.from_bytes(raw_bytes(content), signed=True)
+    number = Decimal(f"{digits}E{-scale:d}")
+    return f"{number:f}"
 
 
 def unscaled(content: Any, scale: int | None) -> tuple[bytes, int]:
@@ -76,12 +78,13 @@ def unscaled(content: Any, scale: int | None) -> tuple[bytes, int]:
     if not isinstance(exponent, int) or abs(exponent) > SCALE_MAX:
         raise ValueError("it is no finite decimal")
     scale = max(0, -exponent) if scale is None else scale
-    whole, rest = divmod(
-        int(Decimal((sign, digits, max(0, exponent + scale)))), 10 ** max(0, -exponent - scale)
-    )
+    shift = exponent + scale  # the result is the digits times 10**shift
+    shifted_left = int(Decimal((sign, digits, max(0, shift))))
+    whole, rest = divmod(shifted_left, 10 ** max(0, -shift))
     if rest:
         raise ValueError(f"it has more than {scale} digits after the point")
-    return whole.to_bytes((~whole if whole < 0 else whole).bit_length() // 8 + 1, signed=True), scale
+    bits_without_sign = (~whole if whole < 0 else whole).bit_length()
+    return whole.to_bytes(bits_without_sign // 8 + 1, signed=True), scale
 
 
 def date_of_days(days: int) -> str:
@@ -143,7 +146,9 @@ def _bits(length: int, content: Any) -> str:
     data = raw_bytes(content)
     if data == _MARK:
         return PLACEHOLDER
-    return f"{int.from_bytes(data, 'little'):0{length if length <= 8 * len(data) + 64 else 1}b}"
+    is_unlimited = length > 8 * len(data) + 64
+    width = 1 if is_unlimited else length
+    return f"{int.from_bytes(data, 'little'):0{width}b}"
 
 
 def _without_zone(text: str) -> str:

@@ -48,7 +48,8 @@ def run_batches(run: TaskRun, topics: KafkaInput, step: WasmStep) -> None:
     # The offsets are those of the consumer group, so the function that looks up a sink's own offsets returns none.
     topics.join(lambda _: None, run.new_context())
     while not run.context.stopping.is_set():
-        batches, transaction = topics.poll_batches(loops.POLL_S), _Transaction(run, step, targets)
+        batches = topics.poll_batches(loops.POLL_S)
+        transaction = _Transaction(run, step, targets)
         if batches:
             try:
                 unread = transaction.take(batches)
@@ -76,7 +77,9 @@ class _Targets:
 
     def __init__(self, run: TaskRun, topics: KafkaInput, outputs: Sequence[str]) -> None:
         assert run.task.reads is not None
-        self._inputs, self._topics, self._outputs = run.task.reads.topic, topics, outputs
+        self._inputs = run.task.reads.topic
+        self._topics = topics
+        self._outputs = outputs
         self._topic_of = run.task.encoder().topic_of
         self._known: dict[str, tuple[TopicTerms, float]] = {}
 
@@ -97,7 +100,9 @@ class _Transaction:
     """Runs the module on the records of one poll, and collects the results and dead letters to commit."""
 
     def __init__(self, run: TaskRun, step: WasmStep, targets: _Targets) -> None:
-        self._task, self._sandbox, self._targets = run.task, step.sandbox, targets
+        self._task = run.task
+        self._sandbox = step.sandbox
+        self._targets = targets
         self._due = time.monotonic() + TRANSACTION_S
         self._size_bytes = self.read = 0
         self.runs: list[TailRun] = []
@@ -115,7 +120,8 @@ class _Transaction:
             if self._is_full():
                 unread.setdefault(topic_partition, adjacent[0].start)
                 continue
-            records, index = _decoded(adjacent), 0
+            records = _decoded(adjacent)
+            index = 0
             while index < len(records.tails) and not self._is_full():
                 results = self._sandbox.run(
                     records, index, f"{topic_partition.topic}-{topic_partition.partition}"
@@ -160,27 +166,16 @@ class _Transaction:
         targets = {
             output: self._targets.find(topic_partition.topic, output) for output in sorted(set(outputs))
         }
-        sizes, has_keyless = list(map(len, tails)), NO_KEY in hashes
+        sizes = list(map(len, tails))
         self._size_bytes += sum(sizes)
-        refused: dict[int, str] = {}
-        input_times, now_ms = records.times[start : start + results.taken], time.time_ns() // 1_000_000
-        # Test the extreme size and timestamps first, to avoid checking every result in the usual case.
-        # Each entry has the size, the key hash and the timestamp of a worst case, as `_refusal` takes them.
-        extremes = [
-            (max(sizes), NO_KEY if has_keyless else 0, min_or_max(input_times)) for min_or_max in (min, max)
-        ]
-        if any(
-            _refusal(*target, *worst_case, now_ms) for target in targets.values() for worst_case in extremes
-        ):
-            for source, size, output, key in zip(sources, sizes, outputs, hashes, strict=True):
-                if reason := _refusal(*targets[output], size, key, input_times[source], now_ms):
-                    refused.setdefault(source, reason)
+        input_times = records.times[start : start + results.taken]
+        refused = _refused_inputs(results, sizes, input_times, targets)
         for source, reason in refused.items():
             self._reject(topic_partition, records, start + source, reason)
         indices_by_partition: dict[tuple[str, int], list[int]] = defaultdict(list)
         (topic, terms), *others = targets.values()
-        # Fast path: all results go to the same partition.
-        if not (others or refused) and (terms.partitions == 1 or max(hashes) == NO_KEY):
+        is_for_one_partition = not others and (terms.partitions == 1 or max(hashes) == NO_KEY)
+        if is_for_one_partition and not refused:
             indices_by_partition[topic, topic_partition.partition % terms.partitions] = list(
                 range(len(tails))
             )
@@ -199,6 +194,32 @@ class _Transaction:
             )
 
 
+def _refused_inputs(
+    results: WasmResults,
+    sizes: Sequence[int],
+    input_times: Sequence[int],
+    targets: dict[int, tuple[str, TopicTerms]],
+) -> dict[int, str]:
+    """Return the reason, by the index of the input record, for each input with a result that its topic would refuse."""
+    _, _, _, sources, outputs, hashes = results
+    now_ms = time.time_ns() // 1_000_000
+    # Test the worst size, key and timestamps first, to avoid checking every result in the usual case.
+    largest = max(sizes)
+    worst_key = NO_KEY if NO_KEY in hashes else 0
+    extreme_times = min(input_times), max(input_times)
+    may_be_refused = any(
+        _refusal(topic, terms, largest, worst_key, time_ms, now_ms)
+        for topic, terms in targets.values()
+        for time_ms in extreme_times
+    )
+    refused: dict[int, str] = {}
+    if may_be_refused:
+        for source, size, output, key in zip(sources, sizes, outputs, hashes, strict=True):
+            if reason := _refusal(*targets[output], size, key, input_times[source], now_ms):
+                refused.setdefault(source, reason)
+    return refused
+
+
 def _refusal(topic: str, terms: TopicTerms, size_bytes: int, key_hash: int, time_ms: int, now_ms: int) -> str:
     """Return why a topic would refuse a result, or "" if it would accept it."""
     if size_bytes > terms.record_bytes:
@@ -214,11 +235,13 @@ def _refusal(topic: str, terms: TopicTerms, size_bytes: int, key_hash: int, time
 def _joined(batches: list[ConsumerBatch]) -> Iterator[list[ConsumerBatch]]:
     """Yield neighbouring batches of one partition, since a producer may have sent each record by itself."""
     for _, partition_batches in groupby(batches, attrgetter("place")):
-        adjacent, size_bytes = list[ConsumerBatch](), 0
+        adjacent = list[ConsumerBatch]()
+        size_bytes = 0
         for batch in partition_batches:
             if size_bytes >= READ_BYTES:
                 yield adjacent
-                adjacent, size_bytes = [], 0
+                adjacent = []
+                size_bytes = 0
             adjacent.append(batch)
             size_bytes += batch.size_bytes
         yield adjacent

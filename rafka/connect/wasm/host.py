@@ -48,7 +48,9 @@ class _Follower:
     """A thread that polls the catalogue, and saves each deployed module as a file in a folder."""
 
     def __init__(self, cluster: ConnectCluster, folder: Path, log: Callable[[str], None]) -> None:
-        self._cluster, self._folder, self._log = cluster, folder, log
+        self._cluster = cluster
+        self._folder = folder
+        self._log = log
         self._complaints: set[str] = set()
         self.wanted: dict[str, TransformDefinition] | None = None
         """The deployed transforms, by name; None until the catalogue has been read once."""
@@ -81,7 +83,9 @@ class _Follower:
     def _read_catalog(self, catalog: TransformCatalog) -> None:
         """Read the catalogue. A transform whose new definition is unusable keeps its previous definition."""
         catalog.refresh()
-        before, wanted, problems = self.wanted or {}, {}, dict(catalog.unreadable)
+        before = self.wanted or {}
+        wanted = {}
+        problems = dict(catalog.unreadable)
         for name, definition in catalog.definitions.items():
             try:
                 if before.get(name) != definition:
@@ -112,7 +116,8 @@ class _LogPublisher:
     """Writes lines to the logs topic, under their transforms' names. While it cannot, they are only printed."""
 
     def __init__(self, cluster: ConnectCluster, log: Callable[[str], None]) -> None:
-        self._cluster, self._log = cluster, log
+        self._cluster = cluster
+        self._log = log
         self._topic = team_topic(LOGS_TOPIC, selected_team())
         self._lines: queue.Queue[_LogLine] = queue.Queue(LINES_MAX)
         self.closing = threading.Event()
@@ -167,7 +172,8 @@ class TransformHost(Supervisor):
 
     def __init__(self, settings: RunSettings, folder: Path, registry: RegistryOptions, *, once: bool) -> None:
         super().__init__([])
-        self._settings, self._once = settings, once
+        self._settings = settings
+        self._once = once
         self._registry = registry
         self._stopping: set[str] = set()
         """The transforms whose workers were told to end. They are replaced even if the reason has gone since."""
@@ -251,14 +257,13 @@ class TransformHost(Supervisor):
         """Create a transform's worker. Only the worker parses the pipeline, so this process never compiles a
         module.
         """
-        module, name = self._follower.file_of(definition), definition.pipeline
+        module = self._follower.file_of(definition)
+        name = definition.pipeline
         task = ConnectTask(
             pipeline=name, type_name="wasm", reads=TopicSourceSettings(topic=(definition.input,))
         )
-        text, memory_bytes = (
-            definition.pipeline_text(module, self._registry),
-            WORKER_BYTES + definition.memory,
-        )
+        text = definition.pipeline_text(module, self._registry)
+        memory_bytes = WORKER_BYTES + definition.memory
         pipeline = ConnectPipeline(module, text, name, memory_bytes, (task,))
         log = partial(self._note, definition, f"{name} {task.role}: ")
         worker = ConnectorProcess(pipeline, 0, attrs.evolve(self._settings, log=log), self._selector)

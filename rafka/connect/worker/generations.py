@@ -51,7 +51,8 @@ class _KeyIndex:
     """
 
     def __init__(self, header: bytes, *, is_link: bool) -> None:
-        self._header, self._is_link = header, is_link
+        self._header = header
+        self._is_link = is_link
         self._owner = header.rpartition(b"/")[0]
         self._link_headers: dict[_Headers, int] = {}
         self._database = sqlite3.connect("")  # SQLite deletes the file, even after a crash
@@ -101,7 +102,8 @@ class _KeyIndex:
             size_bytes += len(key)
             if len(batch) >= TOMBSTONES_MAX or size_bytes >= TOMBSTONE_BYTES_MAX:
                 yield batch
-                batch, size_bytes = [], 0
+                batch = []
+                size_bytes = 0
         if batch:
             yield batch
 
@@ -124,7 +126,8 @@ class RowGenerations:
     """The generations of one source's tables. A table is identified by the `topic` that the source gives its rows."""
 
     def __init__(self, task: ConnectTask, context: ConnectorContext, positions: SourcePositions) -> None:
-        self._task, self._context = task, context
+        self._task = task
+        self._context = context
         self._tables = {
             stream.removeprefix(STREAM_PREFIX): _TableGeneration(*position)
             for stream, position in positions.items()
@@ -164,7 +167,8 @@ class RowGenerations:
 
     def changed_positions(self) -> dict[str, Any]:
         """Return what has to be committed since the last call."""
-        changed, self._changed = self._changed, set()
+        changed = self._changed
+        self._changed = set()
         return {STREAM_PREFIX + table: attrs.astuple(self._tables[table]) for table in sorted(changed)}
 
     def sweep(self, output: SourceOutput, count_written: Callable[[int], None]) -> None:

@@ -3,6 +3,11 @@
 A source's positions are stored as Kafka Connect does for an exactly-once source (KIP-618): as JSON in a compacted
 topic of the connector's own, written by the transactional producer that writes the records. A sink is a static
 member of the group `connect-<pipeline>`, so a restarted worker takes over at once, and its predecessor is fenced.
+
+A task `reads` topics, `writes` topics, or both. It is "linked" if its topic only connects the pipeline's two
+connectors. A topic's "history" has its id and the ids of the topics that it was restored or mirrored from. A
+"resumption" says whether a stored position is still in the log, and where to go on. A "gap" is a report to the user
+that records may be lost or repeated. The context's "ledger" has the topic ids and leader epochs for a sink's offsets.
 """
 
 import time
@@ -181,7 +186,8 @@ class _TopicWriter:
 
     def enqueue(self, records: Sequence[EncodedRecord]) -> list[BatchDelivery]:
         """Hand records to the producer as columns, in the order of each topic, and return their deliveries."""
-        deliveries, now_ms = [], time.time_ns() // 1_000_000
+        deliveries = []
+        now_ms = time.time_ns() // 1_000_000
         by_topic = sorted(records, key=attrgetter("topic"))
         for (topic, partition), run in groupby(by_topic, attrgetter("topic", "partition")):
             for chunk in _chunks(list(run)):
@@ -205,7 +211,9 @@ class KafkaOutput:
     """The SourceOutput of a real cluster: it commits records and positions with a transactional producer."""
 
     def __init__(self, cluster: ConnectCluster, task: ConnectTask, context: ConnectorContext) -> None:
-        self._cluster, self._context, self._is_linked = cluster, context, task.is_linked
+        self._cluster = cluster
+        self._context = context
+        self._is_linked = task.is_linked
         self._stack = ExitStack()
         self._writer = _TopicWriter(cluster, task, self._stack, f"connect-{task.pipeline}")
         self._guard = RetentionGuard(self._writer.admin, task, context.log)
@@ -270,7 +278,10 @@ class KafkaInput:
 
     def __init__(self, cluster: ConnectCluster, task: ConnectTask, instance: str) -> None:
         assert task.reads is not None
-        self._cluster, self._task, self._reads, self._instance = cluster, task, task.reads, instance
+        self._cluster = cluster
+        self._task = task
+        self._reads = task.reads
+        self._instance = instance
         self._histories: dict[str, TopicAncestry] = {}
         self._assignments = 0
         """Counts the rebalance callbacks, so that `poll` can discard records from before a rebalance."""
@@ -365,7 +376,8 @@ class KafkaInput:
         They are stored in the positions topic. The group's offsets cannot serve: they are deleted with a topic, and
         a new partition has none. Records of a recreated topic or a new partition would then be skipped.
         """
-        admin, context = self._writer.admin, self._context
+        admin = self._writer.admin
+        context = self._context
         position_records = PositionRecords(context.pipeline)
         ensure_state_topic(admin, position_records.partition.topic, POSITIONS_TOPIC)
         stored = stored_positions(self._cluster, admin, context)
@@ -452,8 +464,10 @@ class KafkaInput:
             self._commit_ends(partitions)
         firsts = consumer.beginning_offsets(partitions)
         ends = self._ends(partitions)
-        context, group_positions = self._context, self._group_positions(partitions)
-        stored = dict(group_positions) if sink_offsets is None or self._reads.start == "latest" else {}
+        context = self._context
+        group_positions = self._group_positions(partitions)
+        uses_group_offsets = sink_offsets is None or self._reads.start == "latest"
+        stored = dict(group_positions) if uses_group_offsets else {}
         sink_positions = {
             partition: position_of(offset)
             for partition, offset in (sink_offsets or {}).items()
@@ -470,6 +484,7 @@ class KafkaInput:
         for partition, resumption in self._resumptions(stored, topic_tag).items():
             if partition in sink_positions:
                 group_position = group_positions.get(partition)
+                # A drill is a trial failover, whose records are discarded when it ends.
                 rewound = rewind_past_drill(partition, stored[partition], resumption, group_position)
                 context.ledger.accept(partition, sink_positions[partition], rewound, context.report_gap)
                 self._warn_if_unverified(partition, sink_positions[partition], rewound, group_position)
@@ -491,7 +506,8 @@ class KafkaInput:
                 context.report_gap(
                     f"offsets {offset} to {firsts[partition] - 1} of {partition} were deleted before they were read"
                 )
-                offset, leader_epoch = firsts[partition], -1
+                offset = firsts[partition]
+                leader_epoch = -1
             consumer.seek(partition, offset, leader_epoch)
             self._settled[partition] = offset
         if sink_offsets is None:
@@ -559,7 +575,8 @@ class KafkaInput:
 
     def poll(self, timeout_s: float, records_max: int, bytes_max: int) -> list[RecordOrigin]:
         polled: list[RecordOrigin] = []
-        size_bytes, assignments = 0, self._assignments
+        size_bytes = 0
+        assignments = self._assignments
         while True:
             fitting = max(1, (bytes_max - size_bytes) // self._record_bytes)
             step = min(STEP_RECORDS, records_max - len(polled), fitting)
@@ -567,11 +584,14 @@ class KafkaInput:
             if self._assignments != assignments:
                 # A rebalance has moved the consumer back to the stored offsets, so these records would be
                 # duplicates.
-                polled, size_bytes, assignments = [], 0, self._assignments
+                polled = []
+                size_bytes = 0
+                assignments = self._assignments
             if records:
                 size = size_of(records)
                 polled += records
-                size_bytes, self._record_bytes = size_bytes + size, size // len(records) + 1
+                size_bytes += size
+                self._record_bytes = size // len(records) + 1
             if not records or len(polled) >= records_max or size_bytes >= bytes_max:
                 self._check_topics()
                 return list(map(with_own_time, polled)) if self._task.is_linked else polled
@@ -580,7 +600,9 @@ class KafkaInput:
         """Raise RetriableError if the consumer has gone over to a new topic of the same name, at its old offsets."""
         topology = self._consumer.machine.cluster.topology
         for topic, joined in self._histories.items():
-            if any(current_id := topology.topic_id(topic)) and current_id != joined.topic_id:
+            current_id = topology.topic_id(topic)
+            is_known = any(current_id)
+            if is_known and current_id != joined.topic_id:
                 raise RetriableError(f"the topic {topic} was made anew")
 
     def set_aside(self, letters: Sequence[EncodedRecord]) -> None:
@@ -620,10 +642,12 @@ class KafkaInput:
 
     def terms(self, topic: str) -> TopicTerms:
         """Return what a topic takes, after creating it if it is missing."""
-        admin, writes = self._writer.admin, self._task.writes
+        admin = self._writer.admin
+        writes = self._task.writes
         assert writes is not None
         self._writer.prepare([EncodedRecord(topic, None, None)])
-        size, needs_keys = int(writes.max_record), writes.compact
+        size = int(writes.max_record)
+        needs_keys = writes.compact
         past_ms = future_ms = inf
         with suppress(NotAuthorized):
             configs = admin.describe_configs(topic)
@@ -640,6 +664,7 @@ class KafkaInput:
             leader_epoch = self._consumer.leader_epoch_before(topic_partition, offset)
             self._consumer.seek(topic_partition, offset, leader_epoch)
         self._writer.prepare(letters)
+        # Called only for its warnings about timestamps that are too old for the topic.
         self._guard.kept([EncodedRecord(run.place.topic, None, None, timestamp=run.times[0]) for run in runs])
         with self._writer.producer.transaction(self._consumer):
             for (topic, partition), tails, times in runs:

@@ -55,7 +55,9 @@ class TaskRun:
 
     def attempt(self, life: Callable[[], None]) -> float | None:
         """Run one life. Return the pause before the next, or None if it has ended well. Raises FatalError."""
-        progress, read, turns = self.progress, self.progress.read, self.turns
+        progress = self.progress
+        read = self.progress.read
+        turns = self.turns
         try:
             life()
         except RetriableError as error:
@@ -90,12 +92,15 @@ class TaskRun:
         self.turns += 1
         progress.turns += 1
         if read:
-            self._rejections = self._rejections + read if rejected >= read and not written else 0
+            are_all_rejected = rejected >= read and not written
+            self._rejections = self._rejections + read if are_all_rejected else 0
         if self._rejections < REJECTIONS_MIN:
-            progress.state, progress.error = "running", ""
+            progress.state = "running"
+            progress.error = ""
         else:
             why = f"its last records were all rejected: {self.task.dead_letters} has them, with the reasons"
-            progress.state, progress.error = "rejecting", why
+            progress.state = "rejecting"
+            progress.error = why
         progress.read += read
         progress.written += written
         progress.rejected += rejected
@@ -123,6 +128,8 @@ def run_source(run: TaskRun, output: SourceOutput) -> None:
     positions = output.take_over()
     context = run.new_context()
     source: SourceConnector = task.instantiate(context)
+    # A source may mark each row with its table's "generation", which changes when it reads the table anew. A "sweep"
+    # then writes tombstones for the rows of earlier generations.
     generations = RowGenerations(task, context, positions)
 
     def dead_letter(record: ConnectRecord, reason: str) -> EncodedRecord:
@@ -179,7 +186,8 @@ class _Gathering:
     """Collects polled records into batches for a sink, and writes each batch when it is full or old enough."""
 
     def __init__(self, run: TaskRun, topics: SinkInput) -> None:
-        self._run, self._topics = run, topics
+        self._run = run
+        self._topics = topics
         self._decode = run.task.decoder()
         self._polled: list[RecordOrigin] = []
         self._size_bytes = self._assignments = 0
@@ -191,7 +199,8 @@ class _Gathering:
         self, partitions: Sequence[TopicPartition]
     ) -> Mapping[TopicPartition, SinkOffset | int] | None:
         """Forget what was polled, since every partition begins again at its stored offset."""
-        self._polled, self._size_bytes = [], 0
+        self._polled = []
+        self._size_bytes = 0
         self._assignments += 1
         with connecting():
             return self.sink.stored_offsets(partitions)
@@ -224,15 +233,20 @@ class _Gathering:
 
     def write(self) -> None:
         """Write what was polled."""
-        polled, self._polled, self._size_bytes = self._polled, [], 0
+        polled = self._polled
+        self._polled = []
+        self._size_bytes = 0
         if not polled:
             self._run.count()
+        # After an unexplained failure, the policy splits the batch to find the record that causes it.
         for part in self._run.policy.parts(polled):
             self._write(part)
 
     def _records_of(self, polled: list[RecordOrigin], letters: list[EncodedRecord]) -> list[ConnectRecord]:
         """Decode and transform records, and add those that are rejected to `letters`."""
-        task, decode, culprits = self._run.task, self._decode, self._run.policy.culprits
+        task = self._run.task
+        decode = self._decode
+        culprits = self._run.policy.culprits  # the records that have broken the connection at every attempt
         is_plain = not (culprits or task.transforms)
         if is_plain and isinstance(decode, TopicDecoder) and (decoded := decode.at_once(polled)):
             return decoded
@@ -249,7 +263,8 @@ class _Gathering:
 
     def _write(self, polled: list[RecordOrigin]) -> None:
         """Store the dead letters, then the records, then the group's offsets."""
-        task, topics = self._run.task, self._topics
+        task = self._run.task
+        topics = self._topics
         records: list[ConnectRecord] = []
         letters: list[EncodedRecord] = []
         for first in range(0, len(polled), DECODE_RECORDS):
@@ -265,7 +280,8 @@ class _Gathering:
         offsets = _covered(polled)
         self.sink.write(SinkBatch(records, offsets, reject))
         topics.commit({partition: covered.stop for partition, covered in offsets.items()})
-        self._run.count(len(polled), len(records) - (len(letters) - unreadable), len(letters))
+        rejected_by_sink = len(letters) - unreadable
+        self._run.count(len(polled), len(records) - rejected_by_sink, len(letters))
 
     @property
     def waiting(self) -> int:
@@ -302,7 +318,8 @@ def run_copy(run: TaskRun, topics: SinkInput) -> None:
     """Copy from topics to topics, each batch in one transaction with its offsets."""
     task = run.task
     assert task.reads is not None
-    decode, encode = task.decoder(), task.encoder()
+    decode = task.decoder()
+    encode = task.encoder()
     topics.join(lambda _: None, run.new_context())
     while not run.context.stopping.is_set():
         polled = topics.poll(POLL_S, COPY_RECORDS, COPY_BYTES)

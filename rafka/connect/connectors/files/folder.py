@@ -1,7 +1,9 @@
 """Tracks the files that the file source reads, through log rotation: renames, copies and compression.
 
 A "mark" (FileMark) is the read position in one file, with a fingerprint of what was read. A "blank" mark is one of
-which nothing has been delivered. Each mark is stored under its file's current name.
+which nothing has been delivered. Each mark is stored under its file's current name. The fingerprint covers the file's
+first `seen` bytes, and the bytes before `start` have been delivered. `origin` is the first name of a file that was
+rotated. A "packed" file is a compressed one, and `unnumbered` turns app.log.1 into app.log, and app.log into "".
 
 If a name no longer holds the content that was read, the file is searched for by its inode, and then by its content
 among the rotated files. The mark moves to the name where the file is found:
@@ -281,11 +283,13 @@ class FileFolder:
         mark = self.marks.setdefault(name, FileMark(modified_ns=listed.modified_ns))
         self._seen[name] = listed
         if mark.is_blank:
-            mark.inode, mark.size = listed.inode, listed.size
+            mark.inode = listed.inode
+            mark.size = listed.size
             if not listed.size:
                 self.unsaved.add(name)
         if not listed.size:
-            return self._reads_empty and not mark.digest
+            was_delivered = bool(mark.digest)
+            return self._reads_empty and not was_delivered
         return not (_is_unchanged(mark, listed) and _is_read(name, mark))
 
     def _opened(self, name: str, listed: FileVersion) -> BinaryIO:
@@ -319,6 +323,7 @@ class FileFolder:
         if mark is None or listed is None or mark.inode != listed.inode or mark.missing_since_s:
             return False
         if mark.is_blank:
+            # There is no content to recognise. Only a rotated file, or an empty one that was delivered, is trusted.
             return bool(mark.origin) or (mark.is_empty_record and _is_unchanged(mark, listed))
         with suppress(FileMoved):
             return _is_unchanged(mark, listed) or self._mark_for_file(mark, name, listed) is not None
@@ -402,11 +407,8 @@ class FileFolder:
                     # compressed ones.
                     copies = [] if is_packed(name) else packed.get(original_name, [])
                 self._find_copy(name, copies, listing, unclaimed, rotation)
-            if (
-                name not in rotation.moves
-                and name in changed
-                and (name in listing or not mark.missing_since_s)
-            ):
+            is_still_missing = mark.missing_since_s and name not in listing
+            if name not in rotation.moves and name in changed and not is_still_missing:
                 rotation.gone.append(name)
             if not original_name:
                 new_name = rotation.moves[name][0] if name in rotation.moves else ""
@@ -591,13 +593,15 @@ def _is_clearly_same_file(mark: FileMark, listed: FileVersion) -> bool:
 
     It could also be another file that begins with the same lines.
     """
-    return mark.modified_ns in (0, listed.modified_ns) or (
-        listed.size > mark.size and mark.seen >= EDGE_BYTES
-    )
+    is_unmodified = mark.modified_ns in (0, listed.modified_ns)
+    has_grown = listed.size > mark.size
+    has_long_fingerprint = mark.seen >= EDGE_BYTES
+    return is_unmodified or (has_grown and has_long_fingerprint)
 
 
 def _is_read(name: str, mark: FileMark) -> bool:
     """Return whether all records were delivered that the file had when it was last looked at."""
     if is_packed(name):
+        # `size` counts compressed bytes and `seen` uncompressed ones, so the two cannot be compared.
         return mark.start == mark.seen > 0 or not mark.size or mark.is_empty_record
     return mark.seen >= mark.size and (mark.start == mark.seen or mark.is_blank)

@@ -2,6 +2,10 @@
 
 A file that grows is read in "rounds". Each round parses the bytes that were added since the previous round; for
 CSV, the header lines are put in front of them. The file's mark (`marks.py`) records the progress.
+
+The mark has the byte offset at which the current round begins (`start`), and the number of its `records` that were
+delivered. It is "blank" while nothing was delivered. `mark.after(file, n)` takes a fingerprint (`digest`) of the first
+n bytes (`seen`), by which `mark.is_in(file)` notices that the file was replaced.
 """
 
 import codecs
@@ -168,7 +172,8 @@ class FileRound:
         content = file.read(wanted := min(size, WHOLE_BYTES_MAX))
         if len(content) < wanted:
             raise FileMoved
-        self.mark.after(file, size).start = size
+        self.mark.after(file, size)
+        self.mark.start = size
         problem = f"{self._name}: a whole file may have {WHOLE_BYTES_MAX:,} bytes, and it has {size:,}"
         return FileEntry(None, content, problem if size > wanted else "")
 
@@ -178,7 +183,7 @@ class FileRound:
         header = _first_lines(file, codec, self._first, mark.header_lines) if mark.start else b""
         try:
             for index, (line, record, _) in enumerate(self._records(self._chunks(file, header, end), codec)):
-                if self._format == "csv" and not mark.start and not index:
+                if self._format == "csv" and mark.start == 0 and index == 0:
                     mark.header_lines = line - 1
                 # Skip the records of this round that were delivered before a restart.
                 if index >= mark.records:

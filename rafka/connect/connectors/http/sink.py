@@ -315,9 +315,10 @@ class HttpSink(SinkConnector):
             may_still_run = (
                 time.monotonic() - self._unanswered_at < self.settings.conflict_wait.total_seconds()
             )
+            is_temporary = status >= 500 or status in TEMPORARY_STATUSES or (status == 409 and may_still_run)
             if pause_s is not None:
                 self._quiet_until = max(self._quiet_until, time.monotonic() + pause_s)
-            elif status < 500 and status not in TEMPORARY_STATUSES and not (status == 409 and may_still_run):
+            elif not is_temporary:
                 return problem
             failure = RetriableError(problem)
         raise failure

@@ -1,6 +1,9 @@
 """The sink `iceberg`, which appends records to an Apache Iceberg table exactly once.
 
 Each batch is one commit, which also stores the offsets in the table's properties (see `table.py`).
+
+An offset's "history" is two more numbers, by which a restored or mirrored copy of its topic is recognised. The worker's
+`context.ledger` compares stored offsets with the topics that are read, and computes the new ones.
 """
 
 import re
@@ -57,7 +60,8 @@ class IcebergSink(SinkConnector):
 
     def open(self) -> None:
         settings = self.settings
-        self.batch_records, self.batch_bytes = settings.max_records, settings.max_bytes
+        self.batch_records = settings.max_records
+        self.batch_bytes = settings.max_bytes
         self.batch_s = settings.every.total_seconds()
         self._times = TimeRules(settings.timestamp_units, truncates=settings.truncate_times)
         self._doubted_columns: set[str] = set()
@@ -69,9 +73,8 @@ class IcebergSink(SinkConnector):
         metadata = self._table.metadata
         if metadata and settings.partition_by is not None:
             name_of = metadata.schema().find_column_name
-            if [
-                (name_of(field.source_id), field.transform) for field in metadata.spec().fields
-            ] != settings.partitioning():
+            partitioning = [(name_of(field.source_id), field.transform) for field in metadata.spec().fields]
+            if partitioning != settings.partitioning():
                 self.context.log(
                     f"{settings.table} keeps its own partitioning, which differs from partition_by"
                 )
@@ -154,7 +157,8 @@ class IcebergSink(SinkConnector):
             if metadata is None and not len(rows.data):
                 return  # the columns of partition_by may still be unknown
             with catalog_errors():
-                if rows.columns is columns or table.give_columns(rows.columns, settings.partitioning()):
+                fits_table = rows.columns is columns
+                if fits_table or table.give_columns(rows.columns, settings.partitioning()):
                     files = table.write_files(rows.data)
                     table.append(files, lambda: self._advanced(batch))
                     break
@@ -176,9 +180,8 @@ class IcebergSink(SinkConnector):
             )
 
     def _write_version_hint(self) -> None:
-        if (
-            self.settings.is_rest
-        ):  # readers ask such a catalog, which may also forbid other files in its tables
+        if self.settings.is_rest:
+            # Readers ask a REST catalog for the current version, and it may forbid other files in its tables.
             return
         try:
             self._table.write_version_hint()

@@ -1,4 +1,8 @@
-"""The source and the sink `nats`, for streams of NATS JetStream."""
+"""The source and the sink `nats`, for streams of NATS JetStream.
+
+A stored position has two parts: an "identity", by which a recreated stream is noticed, and the progress.
+`resumed` returns the progress, or reports a recreated stream and returns None. A "gap" is such a report to the user.
+"""
 
 import asyncio
 import json
@@ -337,7 +341,8 @@ class NatsSource(SourceConnector):
         name = self._name
         config = ConsumerConfig(ack_policy=AckPolicy.EXPLICIT, filter_subject=self.settings.subject)
         if self._can_replay:
-            config.deliver_policy, config.opt_start_seq = DeliverPolicy.BY_START_SEQUENCE, self._last + 1
+            config.deliver_policy = DeliverPolicy.BY_START_SEQUENCE
+            config.opt_start_seq = self._last + 1
         if not self.context.is_dry_run:
             config.durable_name = name
             with suppress(NotFoundError):
@@ -353,7 +358,8 @@ class NatsSource(SourceConnector):
                 f"a look at {stream} would take messages from its consumers: give a file of samples"
             )
         consumer = await streams.add_consumer(stream, config)
-        self._consumer, self._stored_by = consumer.name, consumer.created
+        self._consumer = consumer.name
+        self._stored_by = consumer.created
         self._inbox = await link.client.subscribe(link.client.new_inbox(), pending_bytes_limit=BUFFER_BYTES)
 
     async def _was_recreated(self, link: _Link, info: StreamInfo, sequence: int, stored_by: float) -> bool:
@@ -418,7 +424,8 @@ class NatsSource(SourceConnector):
                     raise RetriableError("a delivery of NATS has gone missing")
                 if sequence.stream <= self._last:
                     continue
-            self._last, self._stored_by = sequence.stream, message.metadata.timestamp
+            self._last = sequence.stream
+            self._stored_by = message.metadata.timestamp
             sequences.append(sequence.stream)
             sent_headers = message.headers.pairs if message.headers is not None else ()
             headers = (*sent_headers, ("nats.sequence", b"%d" % sequence.stream))

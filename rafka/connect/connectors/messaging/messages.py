@@ -114,7 +114,9 @@ class AddressRule(NamedTuple):
             if placeholder[1] == "topic":
                 return record.topic
             key = (to_bytes(record.key) or b"").decode(errors="surrogateescape")
-            if not key or (self.separator and self.separator in key and placeholder[0] != template):
+            has_several_levels = self.separator and self.separator in key
+            is_whole_address = placeholder[0] == template
+            if not key or (has_several_levels and not is_whole_address):
                 raise RejectedRecord(f"its key is missing, or is not one part of {template}")
             return key
 

@@ -1,4 +1,8 @@
-"""The source and the sink `rabbitmq`, for queues, streams and exchanges, over AMQP 0-9-1."""
+"""The source and the sink `rabbitmq`, for queues, streams and exchanges, over AMQP 0-9-1.
+
+A stored position has two parts: an "identity", by which a recreated stream is noticed, and the progress.
+`resumed` returns the progress, or reports a recreated stream and returns None. A "gap" is such a report to the user.
+"""
 
 import asyncio
 import logging

@@ -1,4 +1,8 @@
-"""The source and the sink `redis`, for Redis streams on a single server or a primary. Both are exactly once."""
+"""The source and the sink `redis`, for Redis streams on a single server or a primary. Both are exactly once.
+
+A stored position has two parts: an "identity", by which a recreated stream is noticed, and the progress.
+`resumed` returns the progress, or reports a recreated stream and returns None. A "gap" is such a report to the user.
+"""
 
 import re
 import time
@@ -296,7 +300,8 @@ class RedisSource(SourceConnector):
     basic_position = staticmethod(basic_redis_position)
 
     def open(self, positions: SourcePositions) -> None:
-        self._client, self._group = self.settings.client(), f"rafka-{self.context.pipeline}"
+        self._client = self.settings.client()
+        self._group = f"rafka-{self.context.pipeline}"
         self._client.set_response_callback("XREAD", _parse_read)
         self._saved = dict(positions)
         self._count = FIRST_READ

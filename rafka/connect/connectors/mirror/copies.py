@@ -124,7 +124,8 @@ class CopyWriter:
             # The copy is new: it is empty, or has only the padding of an interrupted start.
             if end > first and not copy.has_moved:
                 raise _foreign(copy.place)
-            copy.next, copy.end = min(end, first), end
+            copy.next = min(end, first)
+            copy.end = end
             if end < first <= pad_max:
                 self._pad(copy, first)
             if is_padding or end < copy.end:
@@ -139,11 +140,13 @@ class CopyWriter:
                 copy.next = min(copy.next, start)
             copy.end = end
         elif last is not None:
-            copy.next, copy.end = _original_offset(last) + 1, end
+            copy.next = _original_offset(last) + 1
+            copy.end = end
         else:
             # Whatever was appended since the checkpoint has been deleted again. Each of those records stood for at
             # least one offset of the original, so resuming this far on skips nothing.
-            copy.next, copy.end = copy.next + end - copy.end, end
+            copy.next = copy.next + end - copy.end
+            copy.end = end
 
     def append(self, reads: Sequence[tuple[PartitionCopy, Sequence[RecordOrigin]]]) -> None:
         """Append the records that were read for each copy, and advance it."""
@@ -162,9 +165,8 @@ class CopyWriter:
         """Translate an offset of the original into the offset from which a consumer should read the copy."""
         if offset >= copy.next:
             return copy.end
-        guess = offset - (
-            copy.next - copy.end
-        )  # the answer, unless there is a gap or a marker after that offset
+        # This is the answer, unless there is a gap or a marker after that offset.
+        guess = offset - (copy.next - copy.end)
         # Without markers, the copy's offsets lag by at most `copy.next - copy.end`, which bounds the search.
         low, high = (0, copy.end) if copy.has_moved else (max(0, guess), min(offset, copy.end))
         if low < high:

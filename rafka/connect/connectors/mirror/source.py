@@ -5,7 +5,12 @@ The mirror writes the records itself (see `copies.py`). The positions that the w
 producer id, and a checkpoint for each partition. Both are committed before the first record that depends on them is
 written.
 
-`checkpoints.py` describes the fields of a checkpoint.
+A checkpoint (`checkpoints.py`) has the topic ids of the original (`source`) and of the `copy`, the original's `next`
+offset to read, and the copy's `end` offset.
+
+Either cluster may have been restored or failed over. A topic's "history" has the ids that it had before, and a "cut" is
+the offset from which its records were lost. A "resumption" says whether a checkpoint is still in the original's log.
+A "drill" is a trial failover, whose records are discarded when it ends.
 """
 
 import time
@@ -370,9 +375,8 @@ class MirrorSource(SourceConnector):
             firsts = self._source.list_offsets(dict.fromkeys(new, EARLIEST))
             ends = self._source.list_offsets(dict.fromkeys(new, LATEST))
         for name, original in self._topics.items():
-            if self._conformed.get(name) != (
-                shape := (len(original.description.partitions), original.configs)
-            ):
+            shape = len(original.description.partitions), original.configs
+            if self._conformed.get(name) != shape:
                 self._check_unused(name)
                 conform(self._target, self.settings.prefix + name, original)
                 self._conformed[name] = shape

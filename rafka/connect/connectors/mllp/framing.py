@@ -97,7 +97,8 @@ def _enhanced(code: str, accept: str, application: str) -> str:
     wanted = ("AL", "SU" if code == "AA" else "ER")
     if accept in wanted:
         return f"C{code[1]}"
-    return code if application in wanted or not {accept, application} & {"NE", "SU", "ER"} else ""
+    limits_answers = bool({accept, application} & {"NE", "SU", "ER"})
+    return code if application in wanted or not limits_answers else ""
 
 
 def acknowledgement(

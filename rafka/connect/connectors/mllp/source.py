@@ -1,4 +1,8 @@
-"""HL7 v2 over MLLP: each message becomes a record or a dead letter, and is answered once that is committed."""
+"""HL7 v2 over MLLP: each message becomes a record or a dead letter, and is answered once that is committed.
+
+A "delivery" is one message on its way to the worker. `deliver` waits for its commit, which `is_stored` then confirms.
+A delivery with a `problem` becomes a dead letter.
+"""
 
 import hmac
 import json
@@ -184,9 +188,8 @@ class MllpSource(ListeningSource):
         name = self._digest(
             [header.fields[:7], header.fields[8:], *(segment.fields for segment in message.segments[1:])]
         )
-        return InboundDelivery(
-            [record], len(content), None if problem else name, problem=problem
-        ), message.encoding
+        delivery = InboundDelivery([record], len(content), None if problem else name, problem=problem)
+        return delivery, message.encoding
 
     def _key_of_unreadable(self, content: bytes) -> str | None:
         """A dead letter gets its patient's key where that can be found, so that it can be erased by it."""

@@ -2,6 +2,9 @@
 
 It also handles what the log does not tell row by row: statements such as TRUNCATE and ALTER TABLE, and "gaps", which
 are changes that the source cannot read at all.
+
+A statement's `effects` list the tables that have lost rows (`emptied`), have none afterwards (`cleared`), have gained
+rows (`filled`), or have a new definition (`altered`). A table's "label" is the name that gives its topic.
 """
 
 from collections.abc import Mapping, Sequence

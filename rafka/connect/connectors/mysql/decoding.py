@@ -3,6 +3,9 @@
 A GTID (global transaction id) event begins each transaction. A TABLE_MAP event describes a table's columns, and the
 row events after it refer to it by a table id. An XA transaction is logged in two parts: its changes when it is
 prepared, and its outcome later, under the same XID.
+
+A "gap" is a place where changes may be missing. A "view" is a snapshot's transaction, which sees the tables as of one
+"point" of the log. The "anchor" is the event by which the source recognises this log after a restart.
 """
 
 from collections import deque
@@ -117,7 +120,8 @@ class BinlogDecoder:
 
     def take(self, events: RollbackFilter, batch: SourceBatch, timeout_s: float) -> None:
         """Add records until the batch is full or deletes a table's rows, or the log is quiet or at a view's point."""
-        self._remaining_bytes, snapshots = BATCH_BYTES, self._capture.snapshots
+        self._remaining_bytes = BATCH_BYTES
+        snapshots = self._capture.snapshots
         while self._remaining_bytes > 0 and not batch.swept_tables:
             event = self._waiting.popleft() if self._waiting else events.read(timeout_s)
             if event is None:
@@ -268,7 +272,7 @@ class BinlogDecoder:
         group = self._group
         op = ROW_EVENTS.get(event.kind, "u")
         assert group is not None
-        due = capture.snapshots.due
+        due = capture.snapshots.due  # the progress of each unfinished snapshot, by table
         if self._hold_if_xa(event):
             return
         if op not in self._ops and table not in due:
@@ -306,6 +310,7 @@ class BinlogDecoder:
         source = self._envelope_source(event, table)
         first_new = self._count_changes(label, len(pairs))
         for number, (before, after) in enumerate(pairs[first_new:], first_new):
+            # A snapshot that is being read must leave out its own version of these rows.
             for row in filter(None, (before, after)):
                 self._capture.snapshots.supersede(table, row)
             row_source = source | {"row": number} if source else {}

@@ -1,4 +1,7 @@
-"""Reads the rows of MySQL tables for snapshots, in key order, and in the same form as the binary log gives them."""
+"""Reads the rows of MySQL tables for snapshots, in key order, and in the same form as the binary log gives them.
+
+A value's "raw form" is that common form, from which a `RowFinisher` makes the value for the record.
+"""
 
 import threading
 from collections.abc import Callable, Iterator, Sequence
@@ -306,7 +309,8 @@ class _RowQuery:
                 if raw[index] is not None:
                     raw[index] = convert(raw[index])
             rows.append(self._finisher.row(raw))
-        self._rows_read, self.size_bytes = self._rows_read + len(rows), size_bytes
+        self._rows_read += len(rows)
+        self.size_bytes = size_bytes
         after = None
         if texts:
             after = ScanPlace(self._rows_read, self._table.key, list(map(_literal, self._key, texts[width:])))

@@ -168,6 +168,7 @@ class MysqlServer:
             return all(executed.covers(self.gtids(text)) for text in gtids)
         # Offsets are compared, because the server would read a whole log file to convert one to GTIDs.
         file, offset = self.committed_end()
+        # A file's name ends with its number, so a longer name is a later file.
         return (len(file), file, offset) > (len(last.file), last.file, last.offset)
 
     def gtids_before(self, file: str, offset: int) -> GtidSet:
@@ -188,7 +189,8 @@ class MysqlServer:
 
     def anchor(self) -> LogAnchor:
         """Return the beginning of the newest file, which also proves the right to read the log."""
-        anchor = self._anchor_at(file := max(self.files()), FIRST_OFFSET)
+        file = max(self.files())
+        anchor = self._anchor_at(file, FIRST_OFFSET)
         if anchor is None:
             raise UnexplainedError(f"the server sends nothing of {file}")
         return anchor
@@ -308,20 +310,20 @@ class MysqlServer:
         for _, _, index, _, column, *_ in self.rows(f"SHOW INDEX FROM {quoted(*table)}"):
             indexes.setdefault(index, []).append(column)
         # Without a primary key, the server marks the columns of a unique NOT NULL index as PRI.
-        in_key = {row[0] for row in rows if row[6]}
+        in_key = {name for name, _, _, _, _, _, is_in_key, *_ in rows if is_in_key}
+        unique_key = next((columns for columns in indexes.values() if set(columns) == in_key), [])
         references = FOREIGN_KEY.findall(definition)
         return MysqlTable(
-            [_column(row, is_document=self.is_mariadb and row[0] in documents) for row in rows],
-            indexes.get("PRIMARY")
-            or next((columns for columns in indexes.values() if set(columns) == in_key), []),
-            [(_unquoted(schema) or table[0], _unquoted(name)) for _, schema, name, _ in references],
-            [
+            columns=[_column(row, is_document=self.is_mariadb and row[0] in documents) for row in rows],
+            key=indexes.get("PRIMARY") or unique_key,
+            parents=[(_unquoted(schema) or table[0], _unquoted(name)) for _, schema, name, _ in references],
+            cascades=[
                 (_unquoted(name), event)
                 for name, _, _, rest in references
                 for event in re.findall(r"ON (DELETE|UPDATE) (?:CASCADE|SET)", rest)
             ],
-            [_rules(row, is_mariadb=self.is_mariadb) for row in rows],
-            crc32(COUNTER.sub("", definition).encode(errors="surrogatepass")),
+            rules=[_rules(row, is_mariadb=self.is_mariadb) for row in rows],
+            digest=crc32(COUNTER.sub("", definition).encode(errors="surrogatepass")),
         )
 
     def hints(self, table: TableName) -> dict[str, str]:

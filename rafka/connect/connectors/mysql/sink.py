@@ -179,8 +179,8 @@ class MysqlDatabase:
         return TableShape(
             columns,
             key,
-            defaulted=frozenset(row[0] for row in rows if row[6]),
-            generated=frozenset(row[0] for row in rows if row[7]),
+            defaulted=frozenset(column for column, *_, has_default, _, _ in rows if has_default),
+            generated=frozenset(column for column, *_, expression, _ in rows if expression),
             unique=list(map(set, indexes.values())),
             # With a second unique index or a trigger, writes to different rows can affect each other.
             is_ordered=len(indexes) > 1 or ("trigger", "") in relations,

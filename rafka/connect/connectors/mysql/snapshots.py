@@ -6,6 +6,8 @@ server has executed after a chunk was read.
 Two kinds read from a "view" instead, which is one transaction at a known point of the log: the first snapshot, which
 shows all tables as of one moment, and that of a table without a key, which has no order to be cut into chunks by.
 The source reads the log exactly up to that point, then the view, and then the log again.
+
+The base class keeps `due`, which has the progress of each unfinished snapshot. Its first table is read next.
 """
 
 from collections.abc import Iterator, Mapping, Sequence

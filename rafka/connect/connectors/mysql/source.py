@@ -12,6 +12,9 @@ written with every batch:
 
 A "view" is a transaction that sees the tables as of a known point in the log. A snapshot is read from a view, or in
 chunks between the changes (`snapshots.py`). An "anchor" is one event of the log, by which that log is recognised.
+
+While a chunk's "window" is open, the chunk is held back until the log has been read up to `snapshots.awaited`.
+A batch "renews" a table before its rows are read again, and "sweeps" it to delete the rows that have not come again.
 """
 
 import ssl
@@ -257,7 +260,8 @@ class MysqlSource(SourceConnector):
         if self._events is None:
             self._events = RollbackFilter(BinlogStream(self.settings), decoder.unfiltered)
             self._events.stream.start_after(decoder.done, self._server_id)
-        if snapshots.due and snapshots.view is None and snapshots.awaited is None and decoder.is_visible():
+        needs_chunk = snapshots.due and snapshots.view is None and snapshots.awaited is None
+        if needs_chunk and decoder.is_visible():
             snapshots.open_window(batch)
             if batch.renewed_tables:
                 return

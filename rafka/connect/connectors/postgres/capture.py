@@ -141,6 +141,7 @@ class TableCapture:
                 self.comparison.lose_rows(f"{label} was dropped")
             elif self._settings.selection.label(entry.schema, entry.name) != label:
                 self.comparison.lose_rows(f"{label} was renamed")
+        # A table has one mark for each way in which it is published.
         missing = [table for table in self.tables.values() if not self.publication.marks(table)]
         if missing or not self.publication.exists:
             self.publication.publish(missing, has_slot=has_slot)

@@ -146,9 +146,8 @@ class WalDecoder:
                 self._snapshots.truncated(oid)
                 if is_deleted:
                     delete_all_rows(batch, layout.label)
-                    self._remaining_bytes = (
-                        0  # the deletion follows the batch, and would remove later rows too
-                    )
+                    # End the batch: the deletion follows it, and would remove later rows too.
+                    self._remaining_bytes = 0
 
     def _add_change(self, layout: TableLayout, change: WalChange, batch: SourceBatch) -> bool:
         """Add the records of one row change. Return False if the change has to wait for the next batch."""

@@ -123,9 +123,8 @@ class Publication:
             options += ", publish_generated_columns = stored"
         with connection.transaction():
             connection.execute("SET LOCAL lock_timeout = '2s'")
-            if (
-                tables and has_slot
-            ):  # a write that began earlier would be neither in the log nor in a snapshot
+            if tables and has_slot:
+                # Without the lock, a write that began earlier would be neither in the log nor in a snapshot.
                 connection.execute(f"LOCK TABLE {targets} IN SHARE MODE")
             if not self.exists:
                 connection.execute(f"CREATE PUBLICATION {name} WITH ({options})")

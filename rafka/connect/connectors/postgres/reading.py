@@ -37,9 +37,9 @@ def _unescaped(text: str) -> str | None:
     """Decode one value in COPY's text format; None for its null."""
     if text == "\\N":
         return None
-    if text.startswith("\\\\") and text.find("\\", 2) < 0:  # as all of bytea
+    if text.startswith("\\\\") and text.find("\\", 2) < 0:  # a shortcut, which every bytea takes
         return text[1:]
-    text = text.replace("\\\\", "\0")  # which no text of PostgreSQL has
+    text = text.replace("\\\\", "\0")  # a safe placeholder, since no text in PostgreSQL has a NUL
     for letter, character in ESCAPES.items():
         text = text.replace("\\" + letter, character)
     return text.replace("\0", "\\")
@@ -54,8 +54,10 @@ def copy_rows(catalogue: TableCatalogue, query: str, bytes_max: int = BATCH_BYTE
     rows: list[RowTexts] = []
     size_bytes = 0
     is_cut = False
-    results = [first] if (first := wire.get_result()) else []
+    first = wire.get_result()
+    results = [first] if first else []
     while first and first.status == pq.ExecStatus.COPY_OUT:
+        # This does not block. The size is negative at the end, and 0 if no whole row has arrived yet.
         size, data = wire.get_copy_data(1)
         if size < 0:
             break

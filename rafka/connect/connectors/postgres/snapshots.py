@@ -5,6 +5,8 @@ interrupted first one, is interleaved with the changes, as `sql/snapshots.py` de
 message that the source writes to the log.
 
 A row is emitted after the rows that it refers to, so that a copy with the same foreign keys accepts it.
+
+The base class keeps `due`, which has the progress of each unfinished snapshot. Its first entry is read next.
 """
 
 from collections.abc import Mapping

@@ -8,6 +8,10 @@ with every batch:
 - "server" identifies the server whose log that is.
 - "catalogue" describes the tables, so that `comparison.py` can detect changes to them.
 - "default_truncate" has the pipeline's default for the setting `truncate`.
+
+An LSN is an offset in the log. `snapshots.due` has the unfinished snapshots. To "open a window" is to read a chunk of
+one, and to hold it back until a "watermark" message arrives through the log. A batch "renews" a table before its rows
+are read again, and "sweeps" it to delete the rows that have not come again.
 """
 
 import time

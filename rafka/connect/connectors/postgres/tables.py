@@ -126,9 +126,8 @@ class CapturedTable:
     @property
     def key(self) -> tuple[str, ...]:
         """The primary key, unless the replica identity is an index that lacks some of it; then that index."""
-        if self.identity == "i" and not (
-            self.primary_key and set(self.primary_key) <= set(self.identity_index)
-        ):
+        index_covers_key = self.primary_key and set(self.primary_key) <= set(self.identity_index)
+        if self.identity == "i" and not index_covers_key:
             return tuple(self.identity_index)
         return tuple(self.primary_key)
 
@@ -202,25 +201,26 @@ class TableCatalogue:
         existing = {row[0]: CatalogueEntry(*row) for row in self.rows(RELATIONS)}
         ancestors = {oid: _ancestors(existing, oid) for oid in existing}
         excluded = {oid for oid, entry in existing.items() if selection.is_excluded(entry.schema, entry.name)}
-        ranks = {
-            oid: rank
-            for oid, entry in existing.items()
-            if (rank := selection.rank(entry.schema, entry.name)) is not None
-            and (
-                selection.is_named(entry.schema, entry.name)
-                or (entry.kind != "f" and excluded.isdisjoint(ancestors[oid]))
-            )
-        }
+        ranks: dict[int, int] = {}  # each selected table's place in the setting `tables`
+        for oid, entry in existing.items():
+            rank = selection.rank(entry.schema, entry.name)
+            if rank is None:
+                continue
+            may_match_pattern = entry.kind != "f" and excluded.isdisjoint(ancestors[oid])
+            if may_match_pattern or selection.is_named(entry.schema, entry.name):
+                ranks[oid] = rank
         partition_oids = {oid for oid, above in ancestors.items() if not ranks.keys().isdisjoint(above)}
         described = self.describe([*ranks, *partition_oids])
         children = defaultdict(list)
         for oid in sorted(partition_oids & described.keys()):
             children[ancestors[oid][0]].append(described[oid])
         for oid, table in described.items():
-            table.partitions, table.ancestors = children[oid], ancestors[oid]
+            table.partitions = children[oid]
+            table.ancestors = ancestors[oid]
+        selected = [described[oid] for oid in sorted(ranks, key=ranks.__getitem__) if oid in described]
         tables = [
             table
-            for table in (described[oid] for oid in sorted(ranks, key=ranks.__getitem__) if oid in described)
+            for table in selected
             if table.oid not in partition_oids or selection.is_named(table.schema, table.name)
         ]
         heirs = [

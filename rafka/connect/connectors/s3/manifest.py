@@ -28,7 +28,8 @@ class PartitionManifest:
     """The manifest of one partition. The methods raise the storage library's errors, and RetriableError."""
 
     def __init__(self, store: S3Store, pipeline: str, place: TopicPartition) -> None:
-        self._store, self._folder = store, f"{FOLDER}/{pipeline}/{place.topic}+{place.partition}"
+        self._store = store
+        self._folder = f"{FOLDER}/{pipeline}/{place.topic}+{place.partition}"
         self._path = f"{self._folder}/manifest"
         self._tag: str | None = None
         """The ETag of the manifest as this worker last read or wrote it; None if it does not exist."""
@@ -57,7 +58,8 @@ class PartitionManifest:
             self._tag = response.meta["e_tag"]
             try:
                 content = json.loads(bytes(response.bytes()))
-                self._epoch, files = content["epoch"], content["files"]
+                self._epoch = content["epoch"]
+                files = content["files"]
                 self._generation = content.get("generation", 0)
                 if content["next_offset"] is not None:
                     offset = SinkOffset(content["next_offset"], content.get("topic_tag", 0))
@@ -122,7 +124,8 @@ class PartitionManifest:
             self._tag = self._store.put(self._path, content, mode=mode)["e_tag"]
         except (AlreadyExistsError, PreconditionError) as error:
             raise RetriableError(f"another worker has written {self._path}") from error
-        self.offset, self._generation = offset, generation
+        self.offset = offset
+        self._generation = generation
 
 
 def check_conditions(store: S3Store, pipeline: str) -> None:

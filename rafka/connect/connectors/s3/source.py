@@ -120,7 +120,8 @@ class S3Source(SourceConnector):
         if self._unread:
             with connector_errors():
                 return self._read(self._unread[0]["path"], self._unread[0]["e_tag"])
-        if self._listing_due and not self.settings.follow:
+        has_listed = self._listing_due != 0
+        if has_listed and not self.settings.follow:
             return SourceBatch(is_last=True)
         if time.monotonic() < self._listing_due:
             self.context.stopping.wait(timeout_s)
@@ -138,14 +139,11 @@ class S3Source(SourceConnector):
             path = listed["path"]
             position = self._positions.get(listed["path"], {})
             gone.discard(path)
-            is_wanted = fnmatchcase(path, self.settings.match) and not any(
-                part[:1] in "_." for part in path.split("/")
-            )
-            if (
-                is_wanted
-                and listed["size"]
-                and not (position.get("done") and position["tag"] == listed["e_tag"])
-            ):
+            is_hidden = any(part[:1] in "_." for part in path.split("/"))
+            if is_hidden or not fnmatchcase(path, self.settings.match) or not listed["size"]:
+                continue
+            is_read = position.get("done") and position["tag"] == listed["e_tag"]
+            if not is_read:
                 unread.append(listed)
         self._unread = deque(sorted(unread, key=lambda listed: listed["path"]))
         for path in gone:
@@ -174,7 +172,8 @@ class S3Source(SourceConnector):
                     batch.reject(record, problem)
                 else:
                     batch.records.append(record)
-                count, size_bytes = count + 1, size_bytes + size
+                count += 1
+                size_bytes += size
                 if index >= BATCH_RECORDS or size_bytes >= BATCH_BYTES:
                     is_done = False
                     break

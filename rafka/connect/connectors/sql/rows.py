@@ -129,9 +129,8 @@ class TableWriter:
             columns = key
         else:
             written = set(field_by_column)
-            if (
-                not key
-            ):  # in a plain insert null stands for a missing field, so that sparse records share a statement
+            if not key:
+                # In a plain insert, null stands for a missing field, so that sparse records share a statement.
                 written |= self._filled_columns - shape.defaulted - shape.generated
             columns = tuple(column for column in shape.columns if column in written)
         return _RowPlan(

@@ -13,6 +13,8 @@ A change from before an ALTER does not carry the row as it is now. So a snapshot
 "barrier", which is a watermark without a chunk.
 
 A snapshot can also have the rows that are gone deleted from the topic. `worker/generations.py` does that work.
+Each record carries its table's "generation". A batch's `renewed_tables` begin a new one, and for its `swept_tables` the
+worker deletes the keys that were last written in an earlier one. A table's "label" is the name that gives its topic.
 """
 
 from abc import ABC, abstractmethod

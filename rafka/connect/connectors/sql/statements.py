@@ -3,6 +3,8 @@
 Changes of different rows may be reordered. So the batch is cut into "rounds" in which no row occurs twice, and a
 round has one statement for each action (see RowAction). If the database refuses anything, the changes are rolled
 back and their two halves are tried in order, until the record at fault is found.
+
+An "action" is what the rows of one statement have in common: the table, the columns, and whether they are deleted.
 """
 
 from collections.abc import Hashable, Iterator, Sequence

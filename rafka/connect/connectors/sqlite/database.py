@@ -113,14 +113,15 @@ class SqliteDatabase:
         rows = self.execute(query, [name]).fetchall()
         if not rows:
             return None
+        key_by_position = {position: column for column, _, position, *_ in rows if position}
         return TableShape(
             {
                 column: DataType(_kind(declared), is_optional=not is_required or default is not None)
                 for column, declared, _, _, is_required, default in rows
             },
-            tuple(row[0] for row in sorted(rows, key=lambda row: row[2]) if row[2]),
-            generated=frozenset(row[0] for row in rows if row[3]),
-            defaulted=frozenset(row[0] for row in rows if row[5] is not None),
+            tuple(key_by_position[position] for position in sorted(key_by_position)),
+            generated=frozenset(column for column, _, _, is_hidden, *_ in rows if is_hidden),
+            defaulted=frozenset(column for column, *_, default in rows if default is not None),
             is_ordered=bool(self.execute(IS_ORDER_OBSERVABLE, [name, name]).fetchone()[0]),
         )
 

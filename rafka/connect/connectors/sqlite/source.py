@@ -1,6 +1,8 @@
 """The source `sqlite`, which polls a table for rows with a higher value in a "cursor" column.
 
 That misses no rows, because SQLite has one writer at a time: rows become visible in the order of a rising column.
+
+The position also has the table's "identity": digests of some rows, which reveal that the table was recreated.
 """
 
 import math
