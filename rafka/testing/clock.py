@@ -3,6 +3,8 @@
 Moving it adds an offset to the wall clock and brings the timers of consumer groups forward. The monotonic clock is
 left alone: a jump in it would expire broker sessions, the quorum's leader and every connection at once. See
 docs/decisions/0035-move-the-wall-clock-in-tests.md.
+
+A "shard" is the part of a coordinator that serves one partition of its internal topic. An "alarm" is a timer.
 """
 
 from collections.abc import Hashable
@@ -51,8 +53,9 @@ def skip_time(elapsed_ms: int, node: Node, now: Now) -> None:
         shard.rebalancer.alarms.set(EXPIRY, now.mono)
         node.groups.tick(index, now)
     if transactions := node.coordinators.find(TRANSACTION_STATE):
-        for index, ids in list(transactions.shards.items()):
-            ids.pick_overdue(list(ids.states), now)
+        for index, transaction_shard in list(transactions.shards.items()):
+            # The tick then ends the transactional ids that have timed out or expired.
+            transaction_shard.pick_overdue(list(transaction_shard.states), now)
             transactions.tick(index, now)
     node.out.alarms.set(node.log_manager.check_retention, now.mono)
     start_cleaning(node, now)
@@ -68,13 +71,16 @@ def has_caught_up(node: Node, now: Now) -> bool:
     next_alarm = node.out.alarms.next()
     offsets = node.partitions.by_name(OFFSETS_TOPIC) or {}
     transactions = node.coordinators.find(TRANSACTION_STATE)
-    return (
-        node.log_manager.is_idle
-        and (transactions is None or all(shard.is_idle for shard in transactions.shards.values()))
-        and (next_alarm is None or next_alarm > now.mono)
-        and all((shard.rebalancer.alarms.next() or 0) > now.mono for shard in node.groups.shards.values())
-        and not any(len(partition.acks) for partition in offsets.values())
-    )
+    if not node.log_manager.is_idle:
+        return False
+    if transactions is not None and not all(shard.is_idle for shard in transactions.shards.values()):
+        return False
+    is_node_alarm_due = next_alarm is not None and next_alarm <= now.mono
+    group_alarms = [shard.rebalancer.alarms for shard in node.groups.shards.values()]
+    if is_node_alarm_due or any((alarms.next() or 0) <= now.mono for alarms in group_alarms):
+        return False
+    has_unacknowledged_writes = any(len(partition.acks) for partition in offsets.values())
+    return not has_unacknowledged_writes
 
 
 def is_members_heartbeat(request: object) -> bool:
@@ -102,8 +108,9 @@ def _renew_offsets(shard: GroupShard, now: Now) -> None:
     A classic group counts offset retention from when it became empty. Other groups count it from each commit, so
     moving the clock would expire their offsets together with their members.
     """
-    for group in shard.modern or ():
-        offsets, used = shard.offsets.of.get(group.group_id, {}), group.subscribed_topics()
+    for group in shard.modern or ():  # all but the classic groups
+        offsets = shard.offsets.of.get(group.group_id, {})
+        used = group.subscribed_topics()
         offsets |= {
             key: replaced(commit, commit_timestamp=now.wall)
             for key, commit in offsets.items()

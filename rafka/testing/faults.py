@@ -214,6 +214,7 @@ class FaultyNode:
     """The lists of faults that apply, in order of precedence. The test's thread changes them."""
     clock: Clock
     watch: ConsumerWatch
+    """Observes the consumers' requests, to learn which partitions each connection fetches."""
     internal_ports: Sequence[int] = ()
     """The ports on which other nodes connect. Those connections get no faults."""
     kafka_answers: "KafkaAnswers | None" = None
@@ -245,7 +246,7 @@ class FaultyNode:
                 if passed is None:
                     return
                 event = passed
-                if self.watch.to_revoke:
+                if self.watch.to_revoke:  # the cooperative groups in which the test is forcing a rebalance
                     from rafka.testing.groups.rebalance import with_revocation
 
                     event = with_revocation(event, self.watch, self.node)
@@ -268,7 +269,8 @@ class FaultyNode:
 
     def drain(self) -> list[Effect]:
         """Return the turn's effects, without delayed and dropped responses."""
-        effects, self._effects = self._effects, []
+        effects = self._effects
+        self._effects = []
         for effect in self.node.drain():
             effects += self._outcome(effect) if isinstance(effect, Reply) else [effect]
         return effects
@@ -358,7 +360,9 @@ class FaultyNode:
 
     def _failed(self, event: Requested, fault: Fault) -> Requested | None:
         """Refuse a request, or one topic or partition of it; return the rest."""
-        key, body, image = (event.conn, event.correlation), event.body, self.node.image
+        key = (event.conn, event.correlation)
+        body = event.body
+        image = self.node.image
         if fault.topic is not None and isinstance(body, FetchRequest):
             if (topic := image.topic(fault.topic)) is not None:
                 partitions = self._fetched(event.conn, topic.name, fault.partition)
@@ -367,7 +371,8 @@ class FaultyNode:
         if fault.topic is not None and (
             split := split_off(event, fault.topic, fault.partition, fault.code, image)
         ):
-            rest, self._amendments[key] = split
+            rest, add_refused_part = split
+            self._amendments[key] = add_refused_part
             return rest
         self._amendments.pop(key, None)
         if isinstance(body, ProduceRequest) and body.acks == 0:

@@ -170,16 +170,12 @@ class Routes:
         by_partition: dict[int, list[Record]] = {}
         for index, record in zip(chosen, records, strict=True):
             by_partition.setdefault(index, []).append(record)
-        offsets = {
-            index: iter(
-                [
-                    offset
-                    for batch in _batches(share)
-                    for offset in self._append(topic, index, batch, timestamp)
-                ]
-            )
-            for index, share in by_partition.items()
-        }
+        offsets: dict[int, Iterator[int]] = {}
+        for index, share in by_partition.items():
+            written: list[int] = []
+            for batch in _batches(share):
+                written += self._append(topic, index, batch, timestamp)
+            offsets[index] = iter(written)
         return [(index, next(offsets[index])) for index in chosen]
 
     def _append(self, topic: str, index: int, batch: list[Record], timestamp: int) -> list[int]:
@@ -233,9 +229,9 @@ class Routes:
             problem = f"found {total} of {count}"
         with suppress(ClientError):
             for leader in self._leaders(topic, partition) if isolation else ():
-                if client.list_offset(leader, LATEST) > (
-                    stable := client.list_offset(leader, LATEST, isolation)
-                ):
+                end = client.list_offset(leader, LATEST)
+                stable = client.list_offset(leader, LATEST, isolation)
+                if end > stable:
                     problem += f"; an open transaction hides {leader} from offset {stable} on"
         return by_partition, problem
 

@@ -1,4 +1,9 @@
-"""The pytest inside a worker. It has the options, plugins and fixtures of the outer one, and runs a single test."""
+"""The pytest inside a worker. It has the options, plugins and fixtures of the outer one, and runs a single test.
+
+The "worker" is the process that the user's pytest starts for a simulated test. It runs each seed in a fork of itself,
+which ends by calling `end` with the result. Some fixtures work only once. For them, the first seed leaves a copy of its
+process with the fixtures set up, the "standby", which can run the remaining seeds.
+"""
 
 import inspect
 import os
@@ -80,9 +85,9 @@ class _TestWithFixtures:
             return search(self, self._item.name, self._command, progress)
         except SetUpSuspected as error:
             self._may_use_standby = False
-            if not self._still_passes_first_seed(error.phase, progress) and (
-                verdict := self._use_standby(progress)
-            ):
+            is_set_up_to_blame = not self._still_passes_first_seed(error.phase, progress)
+            verdict = self._use_standby(progress) if is_set_up_to_blame else None
+            if verdict:
                 doubt = SET_UP_ONCE.format(error=error)
                 if verdict.failure:
                     return evolve(verdict, failure=f"{verdict.failure}\n\nNote that {doubt}")
@@ -130,6 +135,7 @@ class _TestWithFixtures:
             return
         packages = {name.partition(".")[0] for name in sys.modules.keys() - modules_before_fixtures}
         if packages - UNCHANGED:
+            # The fixtures have imported further packages, whose threads and object hashes must repeat too.
             isolation.adapt_libraries()
             number_objects()
         if not self._standby.has_started:

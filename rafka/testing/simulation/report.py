@@ -111,8 +111,10 @@ def _requests(log: RunLog) -> list[StoryLine]:
     """Return the requests of the test and its applications that change something, without their routine fields."""
     lines = []
     for sender, time_ns, receiver, _, kind, text in log.arrows:
-        who, api = log.lanes[sender], text.partition(" ")[0]
-        if kind == "request" and sender >= log.fixed and who != HELPERS and api in REQUESTS:
+        who = log.lanes[sender]
+        api = text.partition(" ")[0]
+        is_from_client = sender >= log.fixed  # the clients' lanes come last
+        if kind == "request" and is_from_client and who != HELPERS and api in REQUESTS:
             topics = "".join(f" {name}" for name in re.findall(r"topic\w* \[\(name ([\w.-]+)", text))
             lines.append((time_ns, who, f"-> {log.lanes[receiver]}: {api}{topics}"))
     return lines

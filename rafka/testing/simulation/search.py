@@ -1,6 +1,9 @@
 """Runs a test's seeds, each in a fork of the worker process, and shrinks and reports the first that fails.
 
 To "shrink" a failure is to repeat its seed with fewer and fewer faults, to find those that the failure needs.
+
+A run's `files.shared` are the files that it has read after an earlier seed had written them. Its `suspect_phase` is set
+if it may have failed only because its fixtures were set up again. A verdict's "doubts" are warnings for the user.
 """
 
 import gc
@@ -90,7 +93,7 @@ def search(
     isolation.adapt_libraries()
     gc.disable()
     SeedRun(test.plan, 0, None).world.pass_time(WARM_UP_MS)
-    number_objects()
+    number_objects()  # hashes then no longer depend on addresses, so sets have the same order in every run
     try:
         _run_remaining_seeds(test, progress)
         verdict = _verdict(progress.ends)
@@ -116,7 +119,8 @@ def _run_remaining_seeds(test: RepeatableTest, progress: SearchProgress) -> None
         progress.ends.append(ended := _result_of_seed(test, seed, progress))
         if ended.suspect_phase and len(progress.ends) > 1:
             raise SetUpSuspected(ended)
-        if len(progress.ends) == 1 and (ended.skipped or ended.xfailed) and not ended.outcome.virtual_ns:
+        is_skipped_before_start = (ended.skipped or ended.xfailed) and not ended.outcome.virtual_ns
+        if len(progress.ends) == 1 and is_skipped_before_start:
             return  # a fixture has decided this before any fault, so the other seeds would only repeat it
 
 
@@ -133,12 +137,15 @@ def _result_of_seed(test: RepeatableTest, seed: int, progress: SearchProgress) -
     progress.shared_files = repeated.files.shared | progress.shared_files
     if first.outcome.is_ok == repeated.outcome.is_ok:
         return repeated
-    plan, paths = test.plan, first.files.shared
+    plan = test.plan
+    paths = first.files.shared
     if first.outcome.is_ok:
+        # The seed passes only on the files of earlier seeds.
         if plan.is_isolation_requested or plan.has_strict_files:
             return evolve(repeated, files_note=describe_reset(paths))
         progress.overrule(repeated.outcome, describe_failed_repetition(repeated.outcome, paths))
         return first
+    # The seed fails only on the files of earlier seeds. That is a real failure if the test compares its seeds.
     if not plan.is_isolation_requested and _tolerates_own_files(test, progress):
         return evolve(first, files_note=describe_disagreement(paths), suspect_phase="")
     progress.overrule(first.outcome, describe_failed_first_run(first.outcome, paths))
@@ -151,10 +158,11 @@ def _tolerates_own_files(test: RepeatableTest, progress: SearchProgress) -> bool
     A test that compares its seeds through a file does. A test that needs an empty database does not.
     """
     if progress.tolerates_own_files is None:
-        seed, only = test.plan.seeds[0], test.plan.only
+        seed = test.plan.seeds[0]
+        only = test.plan.only
         _run_seed(test, seed, only, progress.files, is_repetition=True, keeps_files=True)
         without_reset = copy(progress.files)
-        without_reset.left = {}
+        without_reset.left = {}  # a repetition resets only the files that are listed here
         progress.tolerates_own_files = repeat_seed(test, seed, only, without_reset).outcome.is_ok
     return progress.tolerates_own_files
 
@@ -312,7 +320,8 @@ def _work(work: Callable[[Callable[[object], NoReturn]], NoReturn], pipe: int) -
         modules = [name for name in list(sys.modules)[modules_before:] if name.startswith("rafka.")]
         leave(pickle.dumps((result, modules, compiled_codecs())), 0)
 
-    modules_before, exit_handlers = len(sys.modules), ExitHandlers()
+    modules_before = len(sys.modules)
+    exit_handlers = ExitHandlers()
     try:
         quiet = os.open(os.devnull, os.O_WRONLY)
         os.dup2(quiet, 1)

@@ -4,6 +4,10 @@ Removing such files after each seed would break the tests that collect results i
 files as they are. If it has read what an earlier seed has left, it is repeated, and `search.py` weighs both results.
 In a *repetition*, each file is reset to its *original*, the state from before the first seed, when it is first used.
 Afterwards all that the repetition has done to files is undone. The runs that shrink a failure are repetitions too.
+
+A file's *stamp* has a pair of size and modification time for the file and one for its SQLite log, or None for a missing
+one. A set of `FileCopies` returns the stamp None for a file of which it has no copy. The *standby* is a process that
+keeps the first seed's fixtures, in case they cannot be set up again.
 """
 
 import os
@@ -120,6 +124,7 @@ class FileWatch:
         if (left := self._inherited.get(path)) is None:
             return
         if FileAccess.DISCARD in access and left.stamp != MISSING:
+            # The run truncates, replaces or removes the file, so the earlier content no longer matters.
             del self._inherited[path]
         elif access & (FileAccess.READ | FileAccess.DISCARD):
             self._use.shared[path] = SharedFile(path, left.seed, self._seed)
@@ -133,7 +138,7 @@ class FileWatch:
             return False
         if FileAccess.CREATE not in access:
             return True
-        is_empty = not any(part and part[0] for part in left.stamp)  # as lock files are
+        is_empty = not any(size for size, _ in filter(None, left.stamp))  # as lock files are
         return FileAccess.DISCARD not in access and not (is_empty and original == MISSING)
 
     def _reset(self, path: str) -> None:
