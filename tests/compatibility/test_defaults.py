@@ -5,7 +5,7 @@ from pathlib import Path
 import pytest
 
 from rafka.cli.settings.sources import read_settings
-from rafka.cli.sql.command import _schemas
+from rafka.cli.sql.command import schema_readers
 from rafka.connect.pipeline.file import parse_pipeline
 from rafka.sql.columns import ValueShape
 from rafka.streams import Application, TestDriver, stream
@@ -67,7 +67,10 @@ def test_windows_stay_open_while_the_input_pauses(by_release):
 
 
 def test_queries_read_bytes_and_times_as_text(by_release):
-    assert by_release(lambda: _schemas("http://127.0.0.1:1", None, ())._as_text) == [("bytes", "times"), ()]
+    assert by_release(lambda: schema_readers("http://127.0.0.1:1", None, ())._as_text) == [
+        ("bytes", "times"),
+        (),
+    ]
 
 
 def test_a_broker_unpacks_large_records_unless_its_limit_is_set(by_release):
