@@ -84,6 +84,11 @@ class MysqlTable(NamedTuple):
     """A checksum of the whole definition."""
 
 
+def file_order(file: str) -> tuple[int, str]:
+    """Return the sort key of a log file. Its name ends with its number, so a longer name is a later file."""
+    return len(file), file
+
+
 class LogAnchor(NamedTuple):
     """A reference to one event, by which the source recognises the log that it has been reading.
 
@@ -168,8 +173,7 @@ class MysqlServer:
             return all(executed.covers(self.gtids(text)) for text in gtids)
         # Offsets are compared, because the server would read a whole log file to convert one to GTIDs.
         file, offset = self.committed_end()
-        # A file's name ends with its number, so a longer name is a later file.
-        return (len(file), file, offset) > (len(last.file), last.file, last.offset)
+        return (file_order(file), offset) > (file_order(last.file), last.offset)
 
     def gtids_before(self, file: str, offset: int) -> GtidSet:
         """Return the transactions before an offset of a log file. Only MariaDB supports this."""
@@ -189,7 +193,7 @@ class MysqlServer:
 
     def anchor(self) -> LogAnchor:
         """Return the beginning of the newest file, which also proves the right to read the log."""
-        file = max(self.files())
+        file = max(self.files(), key=file_order)
         anchor = self._anchor_at(file, FIRST_OFFSET)
         if anchor is None:
             raise UnexplainedError(f"the server sends nothing of {file}")
@@ -223,7 +227,7 @@ class MysqlServer:
     def has(self, anchor: LogAnchor) -> bool:
         """Return whether the log contains the anchor's event. A file that was purged is assumed to have had it."""
         if anchor.file not in (files := self.files()):
-            return anchor.file < min(files)
+            return file_order(anchor.file) < min(map(file_order, files))
         try:
             return self._anchor_at(anchor.file, anchor.offset) == anchor
         except UnexplainedError as error:
@@ -238,7 +242,7 @@ class MysqlServer:
     def purged(self) -> GtidSet:
         """Return the transactions that the log no longer has."""
         if self.is_mariadb:
-            return self.gtids_before(min(self.files()), FIRST_OFFSET)
+            return self.gtids_before(min(self.files(), key=file_order), FIRST_OFFSET)
         return self.gtids(self.rows("SELECT @@global.gtid_purged")[0][0])
 
     def check_logged(self, schemas: set[str]) -> None:

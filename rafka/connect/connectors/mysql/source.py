@@ -34,7 +34,7 @@ from rafka.connect.connectors.mysql.decoding import BinlogDecoder
 from rafka.connect.connectors.mysql.envelopes import envelope_source
 from rafka.connect.connectors.mysql.rollbacks import RollbackFilter
 from rafka.connect.connectors.mysql.scans import MysqlChunk
-from rafka.connect.connectors.mysql.server import LogAnchor, MysqlServer, MysqlTable, quoted
+from rafka.connect.connectors.mysql.server import LogAnchor, MysqlServer, MysqlTable, file_order, quoted
 from rafka.connect.connectors.mysql.settings import MysqlSourceSettings
 from rafka.connect.connectors.mysql.snapshots import MysqlSnapshots
 from rafka.connect.connectors.mysql.statements import TableName
@@ -312,9 +312,8 @@ class MysqlSource(SourceConnector):
         stream = self._events.stream if self._events else None
         if stream is None or stream.file not in files:
             return {}
-        return {
-            "bytes": max(0, sum(size for file, size in files.items() if file >= stream.file) - stream.offset)
-        }
+        sizes = [size for file, size in files.items() if file_order(file) >= file_order(stream.file)]
+        return {"bytes": max(0, sum(sizes) - stream.offset)}
 
     def close(self) -> None:
         if hasattr(self, "_snapshots"):
