@@ -3,6 +3,8 @@
 A group goes on reading after the restore point, until its topic is deleted. If it were put back to its position at
 the restore point, it would process records twice. So the positions come from a later point, whose internal topics
 have the last commits as well as the tombstones with which the deletion of the topic has removed them.
+
+A restore point is a consistent state of the cluster in a backup. A *cut* says which offsets of a partition it has.
 """
 
 from collections.abc import Callable
@@ -74,6 +76,7 @@ def _fold_logs(
     cuts = [cut._replace(start_offset=max(cut.start_offset, known_ends.get(cut.key, 0))) for cut in cuts]
     logs = {cut.key: CommittedRecords(cut, (), codecs) for cut in cuts}
 
+    # `replay` takes generator functions, hence the empty `yield from` in these two.
     def study(key: LogKey, batches: list[Batch]) -> Script[None]:
         logs[key].study(batches)
         yield from ()
@@ -85,6 +88,7 @@ def _fold_logs(
         yield from ()
 
     plan = yield from plan_replay(point, cuts)
+    # The first pass finds the batches whose transactions were not committed, and the second skips them.
     yield from replay(plan, study)
     yield from replay(plan, take)
     return {key: log.stable_offset for key, log in logs.items()}

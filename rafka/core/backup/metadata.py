@@ -3,6 +3,8 @@
 Topics keep their ids, on which encrypted batches depend. The new cluster has no nodes yet, and nothing that would
 let it act in the name of the original cluster: no backup, no mirror, no receipts, and no list of the original's
 objects. A diskless topic becomes a tiered topic with replicas, because its newest records are restored to disks.
+
+A restore point is a consistent state of the cluster in a backup. A *cut* says which offsets of a partition it has.
 """
 
 from collections.abc import Iterable, Iterator, Sequence
@@ -103,6 +105,7 @@ def switched_off(old: Image) -> list[str]:
     configs = old.topic_configs
     receipts = [name for name, config in configs.items() if config.get(RECEIPTS) == "on"]
     nodes = [name for name in old.broker_configs if name]
+    # A mirrored topic remembers its sources' topic ids, which can be stored only with the capability HISTORIES.
     former_copies = (
         [] if is_available(HISTORIES, old) else [name for name in old.topics if earlier_ids(old, name)]
     )
@@ -166,6 +169,7 @@ def _restored_records(
 
 
 def _is_restored(record: Message, old: Image) -> bool:
+    """Return whether a record passes to the new cluster unchanged."""
     if isinstance(record, TopicRecord):
         return record.name not in NOT_COPIED
     if not isinstance(record, ConfigRecord):
@@ -174,6 +178,7 @@ def _is_restored(record: Message, old: Image) -> bool:
     if resource_type == BROKER:
         return not resource and name != BACKUP_ENABLE
     if resource_type == TOPIC:
+        # TRANSFERS says of each topic setting whether it STAYS behind. Other names are the controller's bookkeeping.
         if name not in TRANSFERS:
             return not name.startswith(_TIES)
         is_frozen_by_mirror = name == READ_ONLY and MIRROR_STATE in old.own_config(resource)

@@ -109,6 +109,7 @@ class BrokerClient:
                 try:
                     sender_and_version[0].answered(result, now)
                 except Exception as error:
+                    # An exception that has interrupted only an optional service is contained, and the node goes on.
                     if not self.out.contains(error):
                         raise
         return bool(requests or results)

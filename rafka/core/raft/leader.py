@@ -4,6 +4,10 @@ Only this file raises the high watermark of a leader. The high watermark is the 
 the newest voter set has stored durably. If the leader is a voter, it counts itself up to where its own log is
 synced. The high watermark is unknown until a record of the leader's own epoch is committed (Raft §5.4.2; KIP-595;
 KAFKA-12619).
+
+A *ticket* is the number under which the outcome of a proposal is reported. An *observer* is a replica that does not
+vote. A fetch is *parked* while it waits for new records or a higher high watermark, which `role.has_news` announces.
+
 Source: Kafka's `LeaderState`, `KafkaRaftClient.handleFetchRequest`; KAFKA-15489 (check-quorum); KIP-1166.
 """
 
@@ -81,7 +85,9 @@ def read(raft: Replica, ticket: int) -> None:
     if len(role.waiters) >= raft.settings.waiting_max:
         raft.answer(ticket, ErrorCode.REQUEST_TIMED_OUT)
         return
-    if raft.log.handed_offset == raft.log.end_offset:  # otherwise a record of this turn serves
+    # Batches are handed to the disk at the end of the turn in which they were appended.
+    has_record_of_this_turn = raft.log.handed_offset != raft.log.end_offset
+    if not has_record_of_this_turn:
         append(raft, role, NO_OP, None)
     role.waiters.wait(raft.log.end_offset, ticket)
 
@@ -100,9 +106,9 @@ def take_back(raft: Replica, end_offset: int, error: ErrorCode) -> int | None:
     control_batch_ends = [
         batch.end_offset for batch in raft.log.batches if batch.kind in (LEADER_CHANGE, VOTERS)
     ]
-    end_offset = max(
-        end_offset, role.shown_offset, control_batch_ends[-1] if control_batch_ends else raft.log.start_offset
-    )
+    control_end = control_batch_ends[-1] if control_batch_ends else raft.log.start_offset
+    sent_end = role.shown_offset
+    end_offset = max(end_offset, sent_end, control_end)
     for ticket in role.waiters.abandon(end_offset):
         raft.answer(ticket, error)
     raft.log.truncate(end_offset)
@@ -365,6 +371,9 @@ def serve_observers(raft: Replica, role: Leader, now: int) -> None:
     Sending each batch and each high watermark to a thousand brokers would take so long that the controller could make
     only a few decisions a second. A round is therefore due only after a commit, and is followed by a pause that grows
     with the number of observers. The first commit after a quiet time still goes out at once.
+
+    `role.round_at` is the time of the next round, `paused_until` the end of the pause, and `round_offset` the high
+    watermark at the last round.
     """
     if role.high_watermark > role.round_offset:
         role.round_at = min(role.round_at, role.paused_until)
@@ -377,7 +386,8 @@ def serve_observers(raft: Replica, role: Leader, now: int) -> None:
         message = progress.parked
         if message is None:
             continue
-        if _lacks_commits(role, message) or progress.parked_until <= now + pause_ns // 4:
+        expires_soon = progress.parked_until <= now + pause_ns // 4
+        if _lacks_commits(role, message) or expires_soon:
             progress.parked = None
             answered += 1
             if not try_answer(raft, role, message):
@@ -388,6 +398,7 @@ def serve_observers(raft: Replica, role: Leader, now: int) -> None:
 
 
 def _is_paced(raft: Replica, role: Leader) -> bool:
+    """Whether there are so many observers that they are answered in rounds."""
     return len(role.observers) >= raft.settings.paced_observers_min
 
 

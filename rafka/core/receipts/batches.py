@@ -84,6 +84,7 @@ def hash_records(batch: Batch, codecs: Codecs, wanted: int = -1) -> CpuSteps[Rec
                 record_hashes.rows.update(zip(run_offsets, rows, strict=True))
             elif wanted in run_offsets:
                 record_hashes.rows[wanted] = rows[run_offsets.index(wanted)]
+            # The estimated CPU time of finding, decoding and hashing the run. The caller may pause here.
             yield 3 * cost + run_bytes
     except CorruptRecord as error:
         raise _unreadable(error.reason) from None
@@ -96,10 +97,11 @@ def hash_records(batch: Batch, codecs: Codecs, wanted: int = -1) -> CpuSteps[Rec
 def _runs(batch: Batch, codecs: Codecs) -> Iterator[tuple[list[RecordRow], int, int]]:
     """Yield a batch's records in runs, each with its size and the cost of finding it. Raises CorruptRecord."""
     data, header = batch
-    if header.codec == NONE and len(data) <= _ONE_RUN_BYTES:  # half the work of a stream
+    if header.codec == NONE and len(data) <= _ONE_RUN_BYTES:  # decoding at once takes half the work
         yield rows_of(data), len(data), header.count * ITEM_NS
         return
     for piece, records, cost in RecordStream(data, header, codecs):
+        # From the start of the first record to the end of the last.
         run = piece[records[0][0] : records[-1][2]] if records else b""
         yield rows_in(run, header, len(records)), len(run), cost
 

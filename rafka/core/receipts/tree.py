@@ -102,7 +102,9 @@ class HashTree:
                 return
             # The tile is full. Its root becomes the next entry of the tier above.
             self.unsaved[full_tiles(self.size - 1) + tier] = tile
-            edge[tier], leaf, tier = b"", _root_in(tile, 0, WIDTH), tier + 1
+            edge[tier] = b""
+            leaf = _root_in(tile, 0, WIDTH)
+            tier += 1
 
     def forget(self) -> None:
         """Free the tiles and roots that were kept for the next proof."""
@@ -127,12 +129,12 @@ class HashTree:
         return roots
 
     def path(self, index: int, size: int) -> Script[list[bytes]]:
-        """Return the roots of a leaf's `inclusion_spans`. Each tile that was full at that size gives four at once."""
+        """Return the sibling hashes from a leaf up to the root of a tree of a size. Each full tile gives four."""
         path: list[bytes] = []
         tier = 0
         slot = index
         # Climb while the tile that holds the entry was full at this size.
-        while slot // WIDTH + 1 << HEIGHT * (tier + 1) <= size:
+        while (slot // WIDTH + 1) << (HEIGHT * (tier + 1)) <= size:
             tile = yield from self._tile(tier, slot // WIDTH)
             for height in range(HEIGHT):
                 sibling = (slot % WIDTH >> height) ^ 1
@@ -150,7 +152,8 @@ class HashTree:
         if size == 0:
             return self.layout.start, NO_EPOCH
         # The last leaves of that size may be in deleted tiles, so use the highest tier whose entry ends there.
-        tier = ((size & -size).bit_length() - 1) // HEIGHT
+        trailing_zeros = (size & -size).bit_length() - 1
+        tier = trailing_zeros // HEIGHT
         index = (size >> HEIGHT * tier) - 1
         tile = yield from self._tile(tier, index // WIDTH)
         end_offset, epoch, _ = ENTRY.unpack_from(tile, index % WIDTH * ENTRY.size)
@@ -192,6 +195,7 @@ class HashTree:
         return HashTree(self.layout, size, edge, self.first, self.first_offset, unsaved)
 
     def _perfect_root(self, span: LeafSpan) -> Script[bytes]:
+        """Return the root of a subtree whose number of leaves is a power of two. Its entries lie in one tile."""
         start, end = span
         tier = ((end - start).bit_length() - 1) // HEIGHT
         index = start >> HEIGHT * tier
@@ -201,7 +205,7 @@ class HashTree:
 
     def _tile(self, tier: int, index: int) -> Script[bytes]:
         """Return the tile with this index in its tier: from the edge, from memory, or else from its file."""
-        size_when_full = index + 1 << HEIGHT * (tier + 1)
+        size_when_full = (index + 1) << (HEIGHT * (tier + 1))
         if self.size < size_when_full:
             return self.edge[tier]
         number = full_tiles(size_when_full - 1) + tier

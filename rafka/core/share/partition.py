@@ -13,7 +13,9 @@ With a retry backoff, a released record *waits* before it can be acquired again.
 coordinator the record is simply available, and a new leader begins the pause again. A waiting record holds the start
 offset back for long, so the in-flight limit then counts only the incomplete records.
 
-In this module, `span` is an `InFlightRange`: consecutive offsets that are in the same state.
+In this module, `span` is an `InFlightRange`: consecutive offsets that are in the same state. Its `first_size` is the
+number of records with which it was first delivered. The last range has the offsets that were never delivered.
+`in_flight.isolate(first, last)` splits ranges at these offsets, and returns the ranges between them.
 
 Sources: KIP-932, KIP-1191, KIP-1206, KIP-1222; Kafka's `SharePartition`.
 """

@@ -26,6 +26,9 @@ on a deposed shard, whose state is a committed prefix of the log: a fork takes o
 list, and only while no write to that list is pending.
 
 A list has at most one write pending. Meanwhile, requests to change the list get BUSY and are retried.
+
+A list is *closed* when its topic is deleted or no longer tiered. All its extents are then removed, and at last the
+list itself.
 """
 
 from collections.abc import Callable, Sequence
@@ -201,11 +204,14 @@ class ExtentShard:
         self._pending.pop(key, None)
         self.tails.cover(key, head)
         if head is None:
-            for topic_id in self.lists.pop(key, ExtentList()).extents.bytes_by_uploader:
-                heirs = self._heirs.get((topic_id, key[1]), {})
+            _, partition = key
+            deleted = self.lists.pop(key, ExtentList())
+            for topic_id in deleted.extents.bytes_by_uploader:
+                uploader = topic_id, partition
+                heirs = self._heirs.get(uploader, {})
                 heirs.pop(key, None)
                 if not heirs:
-                    self._heirs.pop((topic_id, key[1]), None)
+                    self._heirs.pop(uploader, None)
             return
         self.lists.setdefault(key, ExtentList()).head = head
         self.highest_version = max(self.highest_version, head.version)
@@ -397,16 +403,18 @@ class ExtentShard:
         offset = request.offset
         match request.operation:
             case ExtentOperation.OPEN:
-                seen = max(head.metadata_offset, self.image.offset)
-                return head._replace(
-                    version=self._next_version(), leader_epoch=request.leader_epoch, metadata_offset=seen
-                ), self.tails.first_generation() if self._is_diskless(key) else []
+                opened = head._replace(
+                    version=self._next_version(),
+                    leader_epoch=request.leader_epoch,
+                    metadata_offset=max(head.metadata_offset, self.image.offset),
+                )
+                generation_records = self.tails.first_generation() if self._is_diskless(key) else []
+                return opened, generation_records
             case ExtentOperation.APPEND:
                 return self._appended(key, head, request.extents)
             case ExtentOperation.TRIM if offset > head.end_offset:
-                return head._replace(
-                    start_offset=offset, end_offset=offset, last_epoch=request.last_epoch
-                ), []
+                emptied = head._replace(start_offset=offset, end_offset=offset, last_epoch=request.last_epoch)
+                return emptied, []
             case ExtentOperation.TRIM:
                 return head._replace(start_offset=max(head.start_offset, offset)), []
             case ExtentOperation.CUT if self._is_diskless(key):
@@ -515,6 +523,7 @@ class ExtentShard:
         )
 
     def _first_epoch(self, key: ListKey) -> int:
+        """Return the leader epoch in which a partition's tiering was last switched off, or 0 if it never was."""
         topic = self.image.topic_by_id(Uuid(key[0]))
         return 0 if topic is None else first_tiering_epoch(self.image, topic.name, key[1])
 
@@ -530,11 +539,13 @@ class ExtentShard:
         return topic is not None and is_diskless(self.image.own_config(topic.name))
 
     def _parent_of(self, key: ListKey) -> ListKey | None:
+        """Return the list from which a fork's partition inherits its extents, or None if it inherits none."""
         topic = self.image.topic_by_id(Uuid(key[0]))
         origin = None if topic is None else fork_origin(self.image, topic.name)
         return None if origin is None or key[1] >= origin.partitions else (origin.topic_id, key[1])
 
     def _has_parent_ended(self, key: ListKey) -> bool:
+        """Return whether the tiering of a fork's parent has been switched off since the fork was created."""
         fork = self.image.topic_by_id(Uuid(key[0]))
         return fork is not None and has_parent_ended(self.image, fork.name)
 
@@ -543,10 +554,13 @@ class ExtentShard:
 
         A metadata image in which the parent is deleted or no longer tiered already has all of the parent's forks.
         """
-        if self._forks[0] != self.image.offset:
+        cached_offset, fork_ids_by_parent = self._forks
+        if cached_offset != self.image.offset:
             pairs = ((origin.topic_id, fork.topic_id) for fork, origin in all_forks(self.image))
-            self._forks = self.image.offset, grouped(pairs)
-        forks = [(topic_id, key[1]) for topic_id in self._forks[1].get(key[0], ())]
+            fork_ids_by_parent = grouped(pairs)
+            self._forks = self.image.offset, fork_ids_by_parent
+        parent_id, partition = key
+        forks = [(topic_id, partition) for topic_id in fork_ids_by_parent.get(parent_id, ())]
         if self._is_outdated(key, self.lists[key].head):  # a later fork waits for the new list instead
             forks = [fork_key for fork_key in forks if self._has_parent_ended(fork_key)]
         return any(
@@ -582,8 +596,9 @@ class ExtentShard:
         """
         if written := self.tails.due_records(now):
             return ShardDecision(written)
-        # Before `_tidy_at`, no list is looked at.
-        for _ in range(min(len(self._untidy), REMOVALS_MAX if now.mono >= self._tidy_at else 0)):
+        if now.mono < self._tidy_at:
+            return ShardDecision()
+        for _ in range(min(len(self._untidy), REMOVALS_MAX)):
             key, _ = self._untidy.popitem()
             extent_list = self.lists.get(key)
             if (
@@ -599,6 +614,7 @@ class ExtentShard:
         empty.
         """
         head = extent_list.head
+        # An image older than the one in which the list was opened may not show the topic as tiered yet.
         has_ended = self.image.offset >= head.metadata_offset and not self._is_tiered(key)
         has_ended = has_ended or self._is_outdated(key, head)
         if not head.is_closed and has_ended and not self._is_awaited(key):

@@ -95,14 +95,13 @@ def _group(
         answered_indexes = answered.setdefault(topic.topic_id if by_id else topic.name, set())
         indexes = [index for index in dict.fromkeys(topic.partition_indexes) if index not in answered_indexes]
         answered_indexes.update(indexes)
-        rows = [
-            _partition(index, None, ErrorCode.UNSTABLE_OFFSET_COMMIT)
-            if require_stable and offsets.pending.has(asked.group_id, (name or "", index))
-            else _partition(
-                index, committed_in_topic(asked.group_id, name or "", index, offsets, topics), code
-            )
-            for index in indexes
-        ]
+        rows = []
+        for index in indexes:
+            if require_stable and offsets.pending.has(asked.group_id, (name or "", index)):
+                rows.append(_partition(index, None, ErrorCode.UNSTABLE_OFFSET_COMMIT))
+            else:
+                committed = committed_in_topic(asked.group_id, name or "", index, offsets, topics)
+                rows.append(_partition(index, committed, code))
         answers.append(
             OffsetFetchResponseTopics(
                 name="" if version >= 10 else topic.name,

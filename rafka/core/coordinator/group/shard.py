@@ -12,6 +12,9 @@ member has joined since.
 An alarm that fires late means that the node was paused, so heartbeats and joins may be waiting unread in its
 sockets. The shard then holds all alarms for a grace period. An alarm is held only once, so a slow node still
 expires dead members.
+
+`Group.is_restored` is true while no request has touched a classic group. A `GroupUpdate` collects the records
+("rows"), replies and log lines of one decision.
 """
 
 from collections import Counter, deque
@@ -322,7 +325,9 @@ class GroupShard:
     def _modern_type_of(self, event: Requested) -> str | None:
         """Return the type whose manager takes a request. A consumer group serves classic members too."""
         body = event.body
-        if isinstance(body, DeleteGroupsRequest) and body.groups_names:  # `split` has left one group
+        if isinstance(body, DeleteGroupsRequest) and body.groups_names:
+            # The request was split, and names one group. Only a share group, which commits no offsets here, is
+            # deleted by its manager.
             group = self._modern(body.groups_names[0])
             return None if group is None or group.commits_offsets else group.group_type
         if not isinstance(body, MembershipRequest):
@@ -399,6 +404,7 @@ class GroupShard:
             self._grace_until = MonoNs(now.mono + min(now.mono - due, GRACE_NS_MAX))
 
     def _on_alarm(self, key: Hashable, update: GroupUpdate) -> None:
+        """Handle an alarm. The key of a classic group's alarm has a name, the group id, and possibly a member id."""
         assert isinstance(key, tuple)
         if key == EXPIRY:
             self._forget_expired(update)

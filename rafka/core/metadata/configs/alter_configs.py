@@ -107,15 +107,18 @@ def incremental_alter_configs(
     records: list[Message] = []
     results: list[AlterConfigsResourceResponse] = []
     for resource, requested in zip(resources, request.resources, strict=True):
-        outcome = _refusal_of_form(resource, duplicates, requested.configs) or (
-            _tenant_altered(resource, request, context)
-            if resource[0] == TENANT
-            else accept_proposal(resource[1], requested.configs, context.image)
-            if resource[0] == RECEIPT_FACTS
-            else accept_mark(resource[1], requested.configs, context)
-            if resource[0] == STORE_FACTS
-            else _altered(resource, requested.configs, context)
-        )
+        resource_type, name = resource
+        outcome: list[Message] | Refusal
+        if refusal := _refusal_of_form(resource, duplicates, requested.configs):
+            outcome = refusal
+        elif resource_type == TENANT:
+            outcome = _tenant_altered(resource, request, context)
+        elif resource_type == RECEIPT_FACTS:
+            outcome = accept_proposal(name, requested.configs, context.image)
+        elif resource_type == STORE_FACTS:
+            outcome = accept_mark(name, requested.configs, context)
+        else:
+            outcome = _altered(resource, requested.configs, context)
         code, message = _result_of(outcome, records)
         results.append(
             AlterConfigsResourceResponse(
@@ -394,6 +397,7 @@ def _broker_checked(
     resource: Resource, wanted: Mapping[str, str], current: Mapping[str, str], context: ControllerContext
 ) -> dict[str, str] | Refusal:
     """Validate a dynamic broker layer and return its canonical values."""
+    _, broker_id = resource  # empty for the cluster-wide layer
     fixed = [
         n for n in wanted if n not in current and not (n in STORED_SETTINGS and STORED_SETTINGS[n].dynamic)
     ]
@@ -401,15 +405,15 @@ def _broker_checked(
         return _bad(
             f"Cannot update these configs dynamically: {', '.join(map(_explained, fixed[:_NAMED_MAX]))}"
         )
-    if not resource[1] and (own_only := [name for name in PER_BROKER if name in wanted]):
+    if not broker_id and (own_only := [name for name in PER_BROKER if name in wanted]):
         what = ", ".join(own_only)
         return _bad(
             f"Cannot update these configs at default cluster level, broker id must be specified: {what}"
         )
     cluster_wide = (*BOUND_SETTINGS, *CLUSTER_WIDE, *BACKUP_SETTINGS)
-    if resource[1] and (shared := [name for name in cluster_wide if name in wanted]):
+    if broker_id and (shared := [name for name in cluster_wide if name in wanted]):
         return _bad(f"{shared[0]} applies to the whole cluster: set it for all brokers, without a broker id")
-    is_other = bool(resource[1]) and int(resource[1]) != context.node_id
+    is_other = bool(broker_id) and int(broker_id) != context.node_id
     layers = context.image.layers()
     if is_other:  # another broker's static settings are unknown
         layers = Layers({}, layers.all_brokers, {})
@@ -417,7 +421,7 @@ def _broker_checked(
         layer = {name: STORED_SETTINGS[name].parse(text) for name, text in wanted.items()}
         after = (
             Layers(layer, layers.all_brokers, layers.static)
-            if resource[1]
+            if broker_id
             else Layers(layers.this_broker, layer, layers.static)
         )
         check_flush(after.merged())
@@ -430,7 +434,7 @@ def _broker_checked(
         return _bad(refused(error).message or "")
     if names_racks(layer) and not names_racks(current) and (refusal := capability_refusal(RACKS, context)):
         return refusal
-    refusal = backup_refusal(layer, context) if not resource[1] else None
+    refusal = backup_refusal(layer, context) if not broker_id else None
     return refusal or refusal_of_bounds(layers.merged(), after.merged(), context) or layer
 
 

@@ -5,6 +5,11 @@ mirrored topics writable. A rewind truncates a topic to given offsets, and makes
 
 Every change gives the mirror a new revision. An action that has already happened succeeds again, because a request
 may be repeated after its response was lost. A rewind is the exception: it truncates to its offsets each time.
+
+A *drill* is a failover that is to be undone, and a *rejoin* is the rewind that undoes a failover. A *promotion* is a
+failover after the source's writes have stopped and everything has been copied. A *consistent point* is a stored state
+of the source in which no transaction is half committed. A *fact* is a list of numbers that the metadata keeps about a
+partition, and a *notice* is a fact that only informs the operator.
 """
 
 import re
@@ -180,8 +185,10 @@ def _create(request: AlterMirrorRequest, entry: dict[str, str], context: Control
         raise _Refused(refusal.message or "", refusal.code)
     wanted = _checked(_parsed(request), context) | {STATE: MIRRORING}
     if entry:
+        # The request need not name the entries that the controller has added.
         assigned = {name: entry.get(name) for name in _ASSIGNED}
-        if assigned | entry != assigned | wanted:
+        is_repeated_request = (assigned | entry) == (assigned | wanted)
+        if not is_repeated_request:
             raise _Refused(f"The mirror {request.name} exists already.", ErrorCode.DUPLICATE_RESOURCE)
     elif len(context.image.mirror_configs) >= MIRRORS_MAX:
         raise _Refused(f"A cluster has at most {MIRRORS_MAX} mirrors.", ErrorCode.POLICY_VIOLATION)
@@ -204,10 +211,9 @@ def _alter(request: AlterMirrorRequest, entry: dict[str, str], context: Controll
     if is_rerouted and kept:  # or whoever may alter a mirror could have its secret sent to any server
         raise _Refused(f"Give {kept[0]} again with a new address or login.", ErrorCode.INVALID_CONFIG)
     _checked(entry, context)
-    excluded_before, excluded = (
-        set(entries(settings.get("groups.exclude", ""))) for settings in (before, entry)
-    )
-    if excluded_before - excluded or any(entry.get(name) != before.get(name) for name in _SHAPING_POINTS):
+    excluded_before = set(entries(before.get("groups.exclude", "")))
+    no_longer_excluded = excluded_before - set(entries(entry.get("groups.exclude", "")))
+    if no_longer_excluded or any(entry.get(name) != before.get(name) for name in _SHAPING_POINTS):
         return without_point(request.name, entry, context.image)
     return []
 
@@ -299,8 +305,9 @@ def _delete(request: AlterMirrorRequest, context: ControllerContext) -> list[Mes
     records: list[Message] = [RemoveTopicRecord(topic_id=topic.topic_id) for topic in topics]
     stopped = topics_of(image, request.name, STOPPED)
     records += _without_drill(stopped, image)
-    is_in_use = bool(stopped)
-    return records if is_in_use else records + acl_changes(request.name, (), image)
+    if stopped:  # the clients of the topics that have failed over still need the copied ACLs
+        return records
+    return records + acl_changes(request.name, (), image)
 
 
 def _without_drill(topics: list[TopicImage], image: Image) -> list[Message]:
@@ -322,7 +329,10 @@ def _failover(request: AlterMirrorRequest, context: ControllerContext) -> list[M
     records = [record for topic in followed for record in _fail_over(topic, image, request)]
     if not request.is_drill:
         records += _without_drill(_requested_topics(request, image, STOPPING, STOPPED), image)
-    return records + leap_records(context) if followed else records
+    if not followed:
+        return records
+    # The source's producers may go on writing here, so new producer ids leap far away from theirs.
+    return records + leap_records(context)
 
 
 def _requested_topics(request: AlterMirrorRequest, image: Image, *states: str) -> list[TopicImage]:
@@ -368,6 +378,7 @@ def _rewind(request: AlterMirrorRequest, wanted: AlteredMirrorTopic, image: Imag
         records += _adopt(mirror, wanted, image)
         if request.is_rejoin:
             records += without_failover(image, topic.name)
+            # The metadata remembers the discarded leader epochs, from which consumers learn of the truncation.
             records += discard_records(image, topic)
     elif (overrides[MIRROR_NAME], overrides[MIRROR_STATE]) != (mirror, MIRRORING):
         raise _Refused(f"{topic.name} is {overrides[MIRROR_STATE]} in the mirror {overrides[MIRROR_NAME]}.")
@@ -411,6 +422,7 @@ def _adopt(mirror: str, wanted: AlteredMirrorTopic, image: Image) -> list[Messag
         raise _Refused(f"{name} needs a source, and an offset for every partition.")
     after = {key: text for key, text in overrides.items() if key not in (READ_ONLY, MIRROR_DRILL)}
     after |= topic_marks(mirror, wanted.source_topic_id, wanted.origins)
+    # The topic stores the ids that its records have had, so that clients can tell it from a recreated topic.
     own_ids = earlier_ids(image, name) or [image.topics[name].topic_id]
     history = history_records(image, name, [*wanted.earlier_ids, *own_ids, wanted.source_topic_id])
     return [*config_changes(TOPIC, name, overrides, after), *history]

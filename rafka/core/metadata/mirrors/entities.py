@@ -4,8 +4,9 @@ An entity has a key, such as `user:alice`, and a content, which maps names to te
 entity does not exist. The metadata has a *mark* for each entity that a mirror has copied. A mirror changes and removes
 only the entities that it has marked, so it never overwrites what an administrator of this cluster has created.
 
-A mark outlasts a failover, and even the removal of its entity. `rafka mirror reverse` hands the marks to the reversed
-mirror, which therefore also follows the changes that were made in between.
+A mark is removed when the mirror removes its entity. It outlasts a failover, and the removal of the entity by an
+administrator. `rafka mirror reverse` hands the marks to the reversed mirror, which therefore also follows the changes
+that were made in between.
 """
 
 import json

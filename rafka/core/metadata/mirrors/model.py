@@ -8,6 +8,9 @@ All of this metadata is stored as ConfigRecords, which nodes of every version pr
 
 A mirrored topic is first `mirroring`. After a failover it is `stopping` until each partition has its CUT fact. It
 is then `stopped`: an ordinary, writable topic that remembers where it came from.
+
+A *rewind* truncates a topic, and makes it follow the source from there. A *consistent point* is a state of the source
+in which no transaction is half committed.
 """
 
 from collections.abc import Iterable, Mapping
@@ -106,13 +109,13 @@ class MirrorFact(StrEnum):
     SKIPPED = "skipped"
     """The start and end of the last records that the source deleted before they were copied."""
     THINNED = "thinned"
-    """The start and end of the last offsets that came compacted so late that tombstones may have been among them."""
+    """The start and end of the last offsets that were copied so late that compaction may have removed tombstones."""
     UNPROVEN = "unproven"
     """The start and end of the last records that the source had compacted or erased when they were to be compared."""
     REVIVED = "revived"
     """The start and end of the last offsets that the source had again, after the whole log here had been deleted."""
     OVERCOMPACTED = "overcompacted"
-    """1: the source has turned compaction off, which followed late. The first partition has it for the whole topic."""
+    """1: the copy may have been compacted after the source turned compaction off. The first partition has it."""
     HELD = "held"
     """1: the topic's legal hold was copied from the source. The first partition has it for the whole topic."""
     POINT = "point"
@@ -243,7 +246,9 @@ def topics_of(image: Image, mirror: str, *states: str) -> list[TopicImage]:
 def has_failed_over(settings: Mapping[str, str], mirror: str, from_cluster: str) -> bool:
     """Return whether a topic with these settings came from that cluster by that mirror, and has stopped following."""
     is_stopped = settings.get(MIRROR_NAME) == mirror and settings.get(MIRROR_STATE) == STOPPED
-    return is_stopped and from_cluster in entries(settings.get(MIRROR_ORIGINS, ""))[-1:]
+    # These are the ids of the clusters that the records have passed through. The last is the direct source.
+    origins = entries(settings.get(MIRROR_ORIGINS, ""))
+    return is_stopped and from_cluster in origins[-1:]
 
 
 def source_id(image: Image, topic: str) -> Uuid:

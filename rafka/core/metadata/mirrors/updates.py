@@ -1,8 +1,19 @@
 """UpdateMirror: a broker tells the controller what it has seen at a mirror's source, or done to a partition.
 
-Reported topics and ACLs are accepted only if the mirror still has the revision under which they were read. A fact
-(`MirrorFact`) that ends a step of a failover or a rewind is accepted only from the current leader epoch. A stale
-report is dropped without an error, because its sender sees the change in the metadata and starts again.
+A mirror copies topics from another cluster, its source. A request reports one of four things:
+
+    facts       lists of numbers about partitions (`MirrorFact`); only such a request has no source cluster id
+    a point     a state of the source in which no transaction is half committed (`points.py`)
+    entities    the source's group settings, SCRAM users and quotas (`entities.py`)
+    topics      the source's topics, and possibly its ACLs
+
+A failover makes a topic writable once each leader has reported its CUT fact, the offset at which the copied records
+end. A rewind truncates a topic, and lasts until the leader reports its REWIND fact back. The fact HELD says that a
+topic's legal hold was copied from the source.
+
+What was read at the source is accepted only if the mirror's revision has not changed since. A fact that ends a step
+of a failover or a rewind is accepted only from the current leader epoch. A stale report is dropped without an error,
+because its sender sees the change in the metadata and starts again.
 """
 
 from collections.abc import Iterable, Mapping
@@ -151,7 +162,10 @@ def _update_point(mirror: Mirror, request: UpdateMirrorRequest, image: Image) ->
 def _follow(
     mirror: Mirror, wanted: SourceTopic, planned: dict[str, str], context: ControllerContext
 ) -> list[Message] | Refusal:
-    """Return the records that create a topic like the source's, or bring it up to date."""
+    """Return the records that create a topic like the source's, or bring it up to date.
+
+    `planned` collects the names of the request's new topics, so that `check_collision` can compare them.
+    """
     image, name = context.image, mirror.prefix + wanted.name
     if not 0 < len(wanted.leader_epochs) <= PARTITIONS_MAX or max(wanted.leader_epochs) > EPOCH_MAX:
         return Refusal(
@@ -177,7 +191,9 @@ def _follow(
             return refusal
         added = _ahead(new_partitions(len(topic.partitions), placed, overrides, context), wanted)
         records += (partition_record(topic.topic_id, partition) for partition in added)
-    if lacks_history(image, name, wanted.earlier_ids):  # the copy began before the upgrade was finalized
+    # A copy stores the ids that its records have had in other clusters. It lacks them if it was created before the
+    # upgrade was finalized.
+    if lacks_history(image, name, wanted.earlier_ids):
         records += history_records(image, name, [*wanted.earlier_ids, *earlier_ids(image, name)])
     if wanted.settings is not None:
         kept = {key: text for key, text in overrides.items() if key not in mirror.followed_settings}

@@ -95,6 +95,7 @@ def _end_previous(draft: Draft, request: BrokerRegistrationRequest, previous: Br
     """
     reports_incarnations = LOG_COMPARISON.is_in(_features(request))
     if not reports_incarnations:
+        # This broker's release does not report the ends of its logs, so no election may compare logs now.
         draft.all_report_logs = False
     if previous is None:
         replace_incarnation(draft, request.broker_id, was_clean=False)
@@ -136,6 +137,7 @@ def _refusal(request: BrokerRegistrationRequest, context: ControllerContext) -> 
     finalized = {**dict.fromkeys(features, 0), **context.image.features}
     if any(unsupported_reason(level, "it", features.get(name)) for name, level in finalized.items()):
         return ErrorCode.UNSUPPORTED_VERSION
+    # The broker lacks a capability that the cluster uses, or runs a release from before a finalized upgrade.
     if lacks_required(features, context.image) or is_left_behind(features, context.image):
         return ErrorCode.UNSUPPORTED_VERSION
     return ErrorCode.NONE
@@ -198,9 +200,11 @@ def broker_heartbeat(
     before = _state_of(broker)
     after = _next_state(request, broker, context.image, heartbeats, is_caught_up=is_caught_up)
     draft = Draft(context.image)
+    # A replica whose log has lost records leaves the ELR first, or unfencing its broker could elect it.
     demote_shortened(draft, request)
     _transition(draft, broker, before, after)
     _report_directories(draft, request, context.image)
+    # A leaderless partition may now elect the replica that has reported the longest log.
     compare_logs(draft, request, context, heartbeats, now.mono)
     if after is BrokerControlState.SHUTDOWN_NOW:
         heartbeats.stopped((broker.node_id, broker.epoch))

@@ -4,6 +4,9 @@ Only the active controller keeps this state, in memory; a new controller gives e
 session. A session belongs to one incarnation, identified by its broker epoch. Fencing and controlled shutdown
 are recorded only in the image.
 
+A clock's *reading* is the number of ms by which that wall clock is ahead of the controller's monotonic clock. It
+stays the same as time passes, so readings from different moments can be compared.
+
 Source: `BrokerHeartbeatManager` and `BrokerHeartbeatTracker` of Kafka 4.4; KIP-631.
 """
 
@@ -154,8 +157,10 @@ class Heartbeats:
             return do_agree, reference
         readings = {controller_id: own, **self.clocks(own)}
         majority = agreed(readings.values())
-        do_agree, reference = majority is not None, readings[controller_id] if majority is None else majority
-        self._vote, self._vote_uses_left = (do_agree, reference, own), len(readings) // CLOCKS_PER_HEARTBEAT
+        do_agree = majority is not None
+        reference = readings[controller_id] if majority is None else majority
+        self._vote = do_agree, reference, own
+        self._vote_uses_left = len(readings) // CLOCKS_PER_HEARTBEAT
         return do_agree, reference
 
     def stopped(self, incarnation: Incarnation) -> None:

@@ -70,7 +70,8 @@ def is_left_behind(features: Mapping[str, Range], image: Image) -> bool:
 def leader_records(image: Image, *, is_upgrading: bool, created_by: int) -> list[Message]:
     """Return the record by which a new active controller keeps the way back to older nodes open, if it is needed.
 
-    `is_upgrading` and `created_by` describe the controller's data directory, as in `NodeIdentity`.
+    `is_upgrading` says that an older release may have written this node's own broker registration, which then
+    counts too. `created_by` is the release that created the controller's data directory.
     """
     level = release_level(image)
     if level >= RELEASE_0_2:

@@ -127,15 +127,17 @@ def elect_by_logs(
     # A candidate whose log was synced has every committed record, so no other report is needed.
     is_clean = any(node_id in candidates and logs[node_id].is_synced for node_id in electable)
     # Otherwise wait until every candidate has reported, or every replica if there is no candidate.
-    if not (is_clean or is_forced or all(node_id in logs for node_id in candidates or partition.replicas)):
+    have_all_reported = all(node_id in logs for node_id in candidates or partition.replicas)
+    if not (is_clean or is_forced or have_all_reported):
         return False
-    # The logs of all candidates are corrupt.
-    if not is_forced and candidates and not any(node_id in readable for node_id in candidates):
+    are_all_candidates_corrupt = bool(candidates) and not any(node_id in readable for node_id in candidates)
+    if are_all_candidates_corrupt and not is_forced:
         return False
     # After waiting for all reports, a longer log counts even if its broker cannot lead now. The election then waits
     # for it.
     compared = electable if is_clean or is_forced else list(readable)
-    # Another replica's later epoch may be a branch that was never committed. It is only better than nothing.
+    # A replica that is no candidate may end in a later epoch that was never committed. It is elected only if no
+    # compared candidate has any records.
     preferred = [node_id for node_id in compared if node_id in candidates and logs[node_id].end_offset > 0]
     leader = next(
         (node_id for node_id in _longest(logs, preferred or compared) if node_id in electable), NO_LEADER

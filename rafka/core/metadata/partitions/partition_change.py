@@ -142,9 +142,8 @@ class PartitionChange:
         else:
             self.replicas = self.isr = (leader,)
             self.directories = {leader: directory}
-        if leader != before.leader or (
-            leader != NO_LEADER and self.draft.has_new_disk(leader, self.partition)
-        ):
+        is_on_new_disk = leader != NO_LEADER and self.draft.has_new_disk(leader, self.partition)
+        if leader != before.leader or is_on_new_disk:
             self._leader = leader
 
     def _complete_reassignment(self) -> None:
@@ -152,7 +151,8 @@ class PartitionChange:
             return
         isr = _without(self.isr, self.removing)
         replicas = _without(self.replicas, self.removing)
-        if not isr or not replicas or _without(self.adding, isr):
+        still_catching_up = _without(self.adding, isr)
+        if not isr or not replicas or still_catching_up:
             return
         if len(self.adding) < len(self.removing) and _without(replicas, isr):
             return  # a shrinking replica set must be entirely in sync
@@ -232,19 +232,12 @@ class PartitionChange:
     def _last_leader(self) -> int:
         """Return the last leader if ISR and ELR are empty and it may lead again."""
         last_known = self.partition.last_known_elr
-        if (
-            not self.draft.has_elr
-            or self.isr
-            or self._elr
-            or len(last_known) != 1
-            or self.draft.has_new_disk(last_known[0], self.partition)
-        ):
+        if not self.draft.has_elr or self.isr or self._elr or len(last_known) != 1:
             return NO_LEADER
-        if self.draft.compares_logs(self.partition):
+        last_leader = last_known[0]
+        if self.draft.has_new_disk(last_leader, self.partition) or self.draft.compares_logs(self.partition):
             return NO_LEADER
-        return (
-            last_known[0] if last_known[0] in self.replicas and self._may_lead(last_known[0]) else NO_LEADER
-        )
+        return last_leader if last_leader in self.replicas and self._may_lead(last_leader) else NO_LEADER
 
     # ---- the record ------------------------------------------------------------------------------
 
@@ -305,17 +298,16 @@ class PartitionChange:
         """Return the replicas outside the ISR and the ELR that had every committed record when they last ran."""
         before = self.partition
         has_leader = (before.leader if self._leader == UNCHANGED_LEADER else self._leader) != NO_LEADER
-        # From now on the leader may commit records that the replicas outside its ISR lack.
-        is_settled = (self.is_confirmed and self._is_enough(self.isr)) or (
-            has_leader and len(self.replicas) == 1
-        )
-        if is_settled or self._is_unclean:
+        has_confirmed_minimum = self.is_confirmed and self._is_enough(self.isr)
+        leads_alone = has_leader and len(self.replicas) == 1
+        if has_confirmed_minimum or leads_alone or self._is_unclean:
+            # From now on the leader may commit records that the replicas outside its ISR lack.
             return ()
         former = _without((*before.isr, *before.elr, *before.last_known_elr), self.erased)
         return tuple(
             node_id
             for node_id in _without(self.replicas, (*self.isr, *self._elr))
-            # Beside a leader, a failed replica may be deleted and copied again.
+            # While there is a leader, a replica whose directory is LOST may be deleted and copied again.
             if node_id in former
             and not (has_leader and self.directories.get(node_id, before.directory_of(node_id)) == LOST)
         )

@@ -7,6 +7,10 @@ marked `removing`. Once the leader's AlterPartition shows all new replicas in sy
 A second reassignment replaces the first: `adding` and `removing` are relative to the original replicas.
 Cancellation restores those.
 
+A `Draft` collects the metadata records of one controller decision, and `PartitionChange.decide` adds one to it. A
+partition *compares logs* if the controller may elect a crashed replica by the length of its log. The members of its
+last known ELR then still count as holders of the committed records.
+
 Source: `ReplicationControlManager.alterPartitionReassignment` and `PartitionReassignmentRevert` of Kafka 4.4,
 with two differences:
 
@@ -114,14 +118,16 @@ def _altered(
 def move(draft: Draft, topic: TopicImage, partition: PartitionImage, target: ReplicaIds) -> None:
     """Start a reassignment, replacing any running one."""
     change = PartitionChange(draft, topic, partition)  # no unclean election for a move
+    # The ISR without the replicas that a running move was adding, and that this move does not want.
     isr = tuple(
         node_id for node_id in partition.isr if node_id in target or node_id not in partition.adding_replicas
     )
-    count = len(_original(partition))
+    original_count = len(_original(partition))
     needed: ReplicaIds = ()
     crashed = partition.last_known_elr if draft.compares_logs(partition) else ()
     holders = (*partition.isr, *partition.elr, *crashed)
-    if isr and (isr == holders or draft.is_enough(topic, isr, count)):
+    is_safe_without_unwanted = bool(isr) and (isr == holders or draft.is_enough(topic, isr, original_count))
+    if is_safe_without_unwanted:
         change.isr = isr
     elif partition.leader == NO_LEADER:
         needed = partition.replicas  # the most complete replica is unknown
@@ -165,9 +171,11 @@ def _must_be_unclean(change: PartitionChange) -> bool:
     is_led = before.leader != NO_LEADER
     compared = before.last_known_elr if not is_led and change.draft.compares_logs(before) else ()
     eligible = [node_id for node_id in (*before.elr, *compared) if node_id in change.replicas]
-    return not change.isr and not any(
-        change.draft.may_lead(node_id, before) or not is_led for node_id in eligible
-    )
+    if change.isr:
+        return False
+    if not is_led:
+        return not eligible
+    return not any(change.draft.may_lead(node_id, before) for node_id in eligible)
 
 
 def _has_leader_candidate(change: PartitionChange) -> bool:

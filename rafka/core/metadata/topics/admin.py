@@ -3,6 +3,9 @@
 Each topic of a request succeeds or fails independently, and all records are written in one batch. A topic
 that a request names twice, by name or id, is refused.
 
+The handlers run on the controller. A `Refusal` is an error code with a message, and `context.may_mutate` charges
+partitions to the client's controller mutation quota (KIP-599).
+
 Source: `ControllerApis` and `ReplicationControlManager` of Kafka 4.4.
 """
 
@@ -78,6 +81,7 @@ def create_topics(request: CreateTopicsRequest, context: ControllerContext) -> C
 
 
 def _partition_count(topic: CreatableTopic, context: ControllerContext) -> int:
+    """Return a new topic's number of partitions. A fork starts with the records and partitions of its parent topic."""
     names = (
         prefix_of(topic.name) + (config.value or "") for config in topic.configs if config.name == FORK_OF
     )
@@ -128,14 +132,16 @@ def delete_topics(request: DeleteTopicsRequest, context: ControllerContext) -> C
     if not context.settings.delete_topic_enable:
         refusal = _deletion_disabled(context.version)
         return ControllerResult(
-            DeleteTopicsResponse(responses=[_kept(s.name, s.topic_id, refusal) for s in states]), []
+            DeleteTopicsResponse(responses=[_not_deleted(s.name, s.topic_id, refusal) for s in states]), []
         )
     results: list[DeletableTopicResult] = []
     names: dict[str, int] = {}
     ids: dict[Uuid, int] = {}
     for state in states:
-        if (state.name is None) == (state.topic_id == ZERO_UUID):
-            results.append(_kept(state.name, state.topic_id, _unclear(state)))
+        has_name = state.name is not None
+        has_id = state.topic_id != ZERO_UUID
+        if has_name == has_id:
+            results.append(_not_deleted(state.name, state.topic_id, _unclear(state)))
         elif state.name is not None:
             names[state.name] = names.get(state.name, 0) + 1
         else:
@@ -145,6 +151,7 @@ def delete_topics(request: DeleteTopicsRequest, context: ControllerContext) -> C
     results += _chosen_by_name(names, ids, context, chosen)
     records: list[Message] = []
     for topic in chosen:
+        # The audit log, the list of tiered objects and topics under a legal hold can refuse their deletion.
         protected = refusal_of_deletion(topic.name, context)
         if topic.name == REMOTE_EXTENTS:
             from rafka.core.metadata.topics.extents_topic import refusal_while_tiered
@@ -155,7 +162,7 @@ def delete_topics(request: DeleteTopicsRequest, context: ControllerContext) -> C
             results.append(DeletableTopicResult(name=topic.name, topic_id=topic.topic_id))
             records.append(RemoveTopicRecord(topic_id=topic.topic_id))
         else:
-            results.append(_kept(topic.name, topic.topic_id, protected or THROTTLED))
+            results.append(_not_deleted(topic.name, topic.topic_id, protected or THROTTLED))
     return ControllerResult(DeleteTopicsResponse(responses=results), records)
 
 
@@ -179,10 +186,12 @@ def _chosen_by_id(
     for topic_id, count in ids.items():
         topic = context.image.topic_by_id(topic_id)
         if count > 1:
-            kept.append(_kept(None, topic_id, Refusal(ErrorCode.INVALID_REQUEST, "Duplicate topic id.")))
+            kept.append(
+                _not_deleted(None, topic_id, Refusal(ErrorCode.INVALID_REQUEST, "Duplicate topic id."))
+            )
         elif topic is None:
             message = "This server does not host this topic ID."
-            kept.append(_kept(None, topic_id, Refusal(ErrorCode.UNKNOWN_TOPIC_ID, message)))
+            kept.append(_not_deleted(None, topic_id, Refusal(ErrorCode.UNKNOWN_TOPIC_ID, message)))
         else:
             chosen.append(topic)
     return kept
@@ -196,12 +205,12 @@ def _chosen_by_name(
     for name, count in names.items():
         topic = context.image.topic(name)
         if count > 1:
-            kept.append(_kept(name, ZERO_UUID, DUPLICATE))
+            kept.append(_not_deleted(name, ZERO_UUID, DUPLICATE))
         elif topic is None:
-            kept.append(_kept(name, ZERO_UUID, _unknown_topic()))
+            kept.append(_not_deleted(name, ZERO_UUID, _unknown_topic()))
         elif topic.topic_id in ids:
             message = "The provided topic name maps to an ID that was already supplied."
-            kept.append(_kept(name, topic.topic_id, Refusal(ErrorCode.INVALID_REQUEST, message)))
+            kept.append(_not_deleted(name, topic.topic_id, Refusal(ErrorCode.INVALID_REQUEST, message)))
             if topic in chosen:
                 chosen.remove(topic)
         else:
@@ -209,7 +218,7 @@ def _chosen_by_name(
     return kept
 
 
-def _kept(name: str | None, topic_id: Uuid, refusal: Refusal) -> DeletableTopicResult:
+def _not_deleted(name: str | None, topic_id: Uuid, refusal: Refusal) -> DeletableTopicResult:
     return DeletableTopicResult(
         name=name, topic_id=topic_id, error_code=refusal.code, error_message=refusal.message
     )

@@ -79,6 +79,7 @@ def plan_topic(wanted: CreatableTopic, context: ControllerContext) -> TopicPlan 
     requested = {config.name: config.value for config in wanted.configs if config.value is not None}
     configs = checked(wanted.name, requested, context)
     marks: tuple[Message, ...] = ()
+    # Origins are the topics that this topic's data is derived from. It inherits their encryption key.
     if wanted.origins:
         from rafka.core.metadata.topics.origins import inherited_settings, origin_records
 
@@ -98,7 +99,7 @@ def plan_topic(wanted: CreatableTopic, context: ControllerContext) -> TopicPlan 
     placed = _manual(wanted, context.image) if wanted.assignments else _automatic(wanted, context)
     if isinstance(placed, Refusal):
         return placed
-    # Registries and connectors keep their state in one compacted partition, whatever floor there is.
+    # Registries and connectors keep their state in one compacted partition, so the minimum count does not apply.
     is_state = len(placed) == 1 and "compact" in configs.get("cleanup.policy", "")
     if refusal := (
         (None if is_state else refusal_of_count(wanted.name, PARTITIONS, len(placed), context.image))
@@ -108,6 +109,7 @@ def plan_topic(wanted: CreatableTopic, context: ControllerContext) -> TopicPlan 
     ):
         return refusal
     partitions = new_partitions(0, placed, configs, context)
+    # A topic that is restored from a backup with its offsets continues the original's leader epochs and ids.
     if (restore := restore_mark_in(configs.get(RESTORE_MARK))) and restore.keeps_offsets:
         from rafka.core.metadata.topics.restores import continued_history
 

@@ -3,6 +3,10 @@
 A request for a missing topic may create it. The response then waits for the records to be committed, and shows the
 new topic.
 
+Rafka's own clients can ask for two more things. `with_history` adds the ids that a mirrored topic has had in other
+clusters, and the leader epochs of its failovers. `with_protections` adds a topic's *origins*, the topics that its
+data is derived from, and whether it is encrypted or preserved by a legal hold.
+
 Source: `KafkaApis.handleTopicMetadataRequest` and `KRaftMetadataCache` of Kafka 4.4; KIP-516 (topic ids).
 """
 

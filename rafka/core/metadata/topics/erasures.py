@@ -2,6 +2,11 @@
 
 An erasure orders the brokers to remove the records of one key that were written before a given leader epoch. Adding
 one therefore also raises the topic's leader epochs. See `config/security/erasures.py`.
+
+A *fork* is a topic that starts with the records of its parent. A topic under a *legal hold* refuses erasures. A
+request has the hashes of new keys, or erasures that are `adopted` as text from another topic, such as a mirror's
+source. With `stored_partition`, it is instead a leader's report of how many erasures it has applied in the object
+store.
 """
 
 from collections.abc import Sequence
@@ -44,6 +49,7 @@ def erase_records(request: EraseRecordsRequest, context: ControllerContext) -> C
     refusal = _refusal(request, topic, context) if records else None
     if refusal is not None:
         return _refused(refusal)
+    # The response has the new length of the topic's list. Each added erasure is one ConfigRecord.
     count = len(erasures_of(image, topic.name)) + sum(isinstance(record, ConfigRecord) for record in records)
     for fork in descendants(image, topic.topic_id):
         passed_on = erasure_records(image, fork, inherited(wanted))
@@ -63,7 +69,7 @@ def erase_records(request: EraseRecordsRequest, context: ControllerContext) -> C
 
 
 def _for_saved_records(image: Image, topic: TopicImage, wanted: Sequence[Erasure]) -> list[Message]:
-    """Return the records that pass a mirrored topic's new erasures on to the records that it has saved at a truncation.
+    """Pass a mirrored topic's new erasures on to the topic that holds the records which a truncation has cut off.
 
     `rafka erase` ran at the other cluster, which does not know of those records.
     """
@@ -83,6 +89,7 @@ def covering_all(erasures: Sequence[Erasure], topic: TopicImage) -> list[Erasure
 
 
 def _fitted(erasures: Sequence[Erasure], topic: TopicImage) -> list[Erasure]:
+    """Return the erasures with their number of covered partitions capped at the topic's."""
     return [
         erasure._replace(partitions=min(erasure.partitions, len(topic.partitions))) for erasure in erasures
     ]
@@ -122,7 +129,8 @@ def erasure_records(image: Image, topic: TopicImage, wanted: Sequence[Erasure]) 
 
 def _stored(request: EraseRecordsRequest, topic: TopicImage, image: Image) -> list[Message]:
     """Return the record of a leader's report of its progress with erasures, unless the report has nothing new."""
-    existing, index, count = image.erasures.get(topic.name), request.stored_partition, request.stored_count
+    existing = image.erasures.get(topic.name)
+    index, count = request.stored_partition, request.stored_count
     if (
         existing is None
         or index >= len(topic.partitions)

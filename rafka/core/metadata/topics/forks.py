@@ -72,7 +72,10 @@ def plan_fork(wanted: CreatableTopic, context: ControllerContext) -> TopicPlan |
         return keyed
     image, made = context.image, plan.topic
     partitions = [evolve(partition, leader_epoch=FIRST_EPOCH) for partition in made.partitions]
-    erasures = numbered(wanted.name, list(dict.fromkeys(inherited(erasures_of(image, parent.name)))), 1)
+    # An erasure is an order to remove the records of a key. The parent's erasures apply to all inherited records.
+    inherited_erasures = inherited(erasures_of(image, parent.name))
+    erasures = numbered(wanted.name, list(dict.fromkeys(inherited_erasures)), first=1)
+    # The marks are further metadata records that are written with the topic.
     marks = origin_record(image, wanted.name, parent), *erasures, *plan.marks
     return TopicPlan(TopicImage(made.name, made.topic_id, partitions), keyed, marks)
 

@@ -101,6 +101,7 @@ class AuditSender(TopicWriter):
             self.brokers.out.alarms.set(self._resume, MonoNs(0))
 
     def _resume(self, now: Now) -> None:
+        """Send the next batch. `TopicWriter` also calls this after the backoff that follows a failure."""
         if not self.is_open or (topic := self.find_topic(creation().topics[0])) is None:
             return
         image = self.brokers.image
@@ -112,6 +113,7 @@ class AuditSender(TopicWriter):
         elif (broker := image.brokers.get(leader)) is None or not broker.address(self.brokers.listener):
             self._request.retry("the topic has no leader", now)
         elif not self.brokers.listener and broker.endpoints[0].security_protocol:
+            # This node has no inter-broker listener, and the leader's first listener is not PLAINTEXT (0).
             self._request.retry(_NO_LISTENER, now)
         else:
             self.produce(topic, 0, entries, now)
@@ -125,6 +127,7 @@ class AuditSender(TopicWriter):
         return entries
 
     def _written(self, _code: ErrorCode, now: Now, /) -> None:
+        """Remove the entries of a committed batch from the queue, and report the events that were dropped."""
         for _ in range(self._in_flight):
             self._queue_bytes -= len(self.queue.popleft())
         self._is_busy = False

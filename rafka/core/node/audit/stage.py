@@ -3,6 +3,9 @@
 The node that a client asks records the request and its outcome. The node that authorizes the request records the
 rule that decided it; for a forwarded request, that node is the controller. On the audit topic's leader, this stage
 also takes the entries that other nodes send.
+
+Each kind of event has a *limiter*, which lets only some entries into the log at once. It counts the others, and
+`_flush` records those counts.
 """
 
 import json
@@ -58,7 +61,8 @@ _KEYS_MAX: Final = 100
 _SUBMISSION_BYTES_MAX: Final = 1 << 20
 _CATALOGUES: Final = ("_rafka_views", "rafka-transforms")
 """A write to these topics makes a worker copy data, so it is recorded with the names of the views or transforms."""
-ADMINISTRATION: Final = keys_with(FORWARDED) & keys_with(EXCLUSIVE) | {
+# The writes that are forwarded to the controller, and the administrative writes that a broker serves itself.
+ADMINISTRATION: Final = (keys_with(FORWARDED) & keys_with(EXCLUSIVE)) | {
     API_KEYS[name]
     for name in (
         "DeleteRecords",
@@ -131,6 +135,7 @@ class AuditStage:
             rule=shortened(str(decision.rule)),
         )
         self._record(entry, now)
+        # An access that the limiter has only counted, without its details, is recorded again when it recurs.
         if digest is not None and self._limiters[ALLOWED].has_listed(entry):
             self._seen[digest] = None
 
@@ -152,6 +157,7 @@ class AuditStage:
     def admit(self, request: Requested, client: ClientIdentity, now: Now) -> Requested | None:
         """Watch an administrative request, or take the entries of another node."""
         body: Any = request.body
+        # `creation()` is the request by which a node creates the audit topic itself.
         if request.api_key in ADMINISTRATION and not client.is_forwarded and body != creation():
             entry = _entry(REQUEST, client, APIS[request.api_key].name)
             self._open[request.conn] = entry._replace(request=request_summary(body))
@@ -161,6 +167,7 @@ class AuditStage:
         elif (
             isinstance(body, ProduceRequest) and body.acks == CHAINED_ACKS and self.peers.may_be_node(client)
         ):
+            # The special value of `acks` marks another node's audit entries, which this node appends as the leader.
             reply = bind(self._reply, (request.conn, request.correlation))
             if entries := _submitted(body):
                 self.sender.appender.append(entries, f"{client.principal} at {client.host}", reply, now)
@@ -202,7 +209,7 @@ class AuditStage:
             self._record(entry._replace(request=shortened(entry.request)), now)
 
     def allows_plain(self, produce: PlainProduce, _client: ClientIdentity, _now: Now) -> bool:
-        """See `RequestStage`."""
+        """Return whether a produce may skip `admit`, which it may unless it writes to one of the `_CATALOGUES`."""
         return not self._catalogue_name(produce.head.topic, produce.head.topic_id)
 
     def disconnected(self, conn: ConnId) -> None:
@@ -271,7 +278,7 @@ def _entry(event: str, client: ClientIdentity, api: str) -> AuditEntry:
 
 def _keys_text(partitions: list[Any]) -> str:
     """Return the keys of a write to a catalogue. The write is not authorized yet, so little of it is read."""
-    batch = partitions[0].records or b"" if len(partitions) == 1 else b""
+    batch = (partitions[0].records or b"") if len(partitions) == 1 else b""
     with suppress(CorruptRecord):
         if len(batch) <= _SUBMISSION_BYTES_MAX:
             check(memoryview(batch))

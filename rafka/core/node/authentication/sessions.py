@@ -40,6 +40,7 @@ class OpenSessions:
         self.out, self.image, self.router = node.out, node.image, node.router
         self._watches: dict[EntityKey, _Watch] = {}
         self._keys: dict[ConnId, list[EntityKey]] = {}
+        """The entities on which each connection depends, as keys of `image.carried`, which has their records."""
         self._checked_offset = -1
 
     def on_connected(self, conn: ConnId, client: ClientIdentity, _now: Now) -> None:
@@ -108,6 +109,7 @@ class OpenSessions:
 
 def _reason_to_end(before: Message | None, after: Message | None) -> str:
     """Return why a change of an entity ends the sessions that rest on it; "" if it does not."""
+    # A revocation is a ConfigRecord whose value is its time. Its removal ends no session.
     if isinstance(after, ConfigRecord):
         is_new = not isinstance(before, ConfigRecord) or before.value != after.value
         return "the user is revoked" if is_new else ""

@@ -32,12 +32,14 @@ class KeyRetirementGuard:
     def __init__(self, node: NodeContext) -> None:
         self.node = node
         self._released: Requested | None = None
+        """The request that `release` is passing to the router, which offers it to `take` again."""
 
     def take(self, request: Requested, client: ClientIdentity, now: Now) -> bool:
-        """Hold a request back if it retires a key; see `RequestCheck`."""
+        """Hold a request back if it retires a key. Return False if the router is to serve the request as usual."""
         if client.is_forwarded or request is self._released or not self._retired_keys(request):
             return False
-        if node_without(KEY_COUNTS, self.node.image) is not None:
+        can_all_nodes_count = node_without(KEY_COUNTS, self.node.image) is None
+        if not can_all_nodes_count:
             return False
         # A broker usually leaves the authorization to the controller, but a count is costly and tells of records.
         authorization = self.node.authorization
@@ -71,10 +73,12 @@ class KeyRetirementGuard:
 
 
 def _removes(step: Any, key_id: str) -> bool:
+    """Whether a change of a setting removes a key: by subtracting it, or by setting a list without it."""
     if step.name != KEY_IDS or not (named := entries(step.value or "")):
         return False
     operation = getattr(step, "config_operation", ConfigOperation.SET)
-    return bool(operation == (ConfigOperation.SUBTRACT if key_id in named else ConfigOperation.SET))
+    removing_operation = ConfigOperation.SUBTRACT if key_id in named else ConfigOperation.SET
+    return bool(operation == removing_operation)
 
 
 class _HeldRequest:
@@ -133,6 +137,7 @@ class _HeldRequest:
         return response.problem and f"on broker {broker}, {response.problem}"
 
     def _conclude(self, now: Now) -> None:
+        """Release or refuse the request, once no broker's response is outstanding."""
         if self._counts:
             return
         if self._uncounted:

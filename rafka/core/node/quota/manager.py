@@ -2,6 +2,9 @@
 
 The matching entity also says who shares a bucket: all clients of a user, of a client id, or of a pair of both. A
 default entity gives each name a bucket of its own. Source: Kafka's `ClientQuotaManager`.
+
+An entity is a tuple of (type, name) pairs, and a key is the name of a quota, such as producer_byte_rate. A bucket's
+*owner* identifies the clients that share it. A tenant is an isolated namespace in the cluster.
 """
 
 from collections.abc import Hashable
@@ -75,6 +78,7 @@ class QuotaManager:
         """Search the entities of one tenant, or with the scope "" those of the cluster."""
         user, client_id = visible_name(client.principal.partition(":")[2]), client.client_id or ""
         names = {USER: user, CLIENT_ID: _bounded(client_id)}
+        # A client id that begins like a tenant's stored names must not match that tenant's entities.
         for entity in candidates(user, "" if prefix_of(client_id) else client_id):
             owner = client.tenant, scope, *[names[entity_type] for entity_type, _ in entity]
             if limits := self._limits(stored_entity(entity, scope), key, owner):
@@ -116,10 +120,11 @@ class QuotaManager:
     def _rate(self, entity: QuotaEntity, key: str) -> float | None:
         """Return an entity's quota in units per second, or None. The unit of request time is the second."""
         quota: float | None
-        if entity[0][0] == BROKER:
+        entity_type, name = entity[0]
+        if entity_type == BROKER:
             quota = self._connection_rate
-        elif entity[0][0] == TENANT:
-            tenant = self.image.tenants.find(entity[0][1] or "")
+        elif entity_type == TENANT:
+            tenant = self.image.tenants.find(name or "")
             quota = None if tenant is None else tenant.quotas.get(key)
         else:
             quota = stored_quota(self.image, entity, key)

@@ -66,11 +66,13 @@ class MutedConnections:
         if request.conn != self._releasing:
             muted.held.append(request)
         elif muted.until_ns > now.mono:
+            # The request that was just released has prolonged the mute, and keeps its place at the front.
             muted.held.appendleft(request)
         else:
             return False
         if len(muted.held) > DELAYED_MAX or getattr(request.body, "acks", None) == 0:
-            self._stop_reading(request.conn)  # with acks=0 a client leaves without having given up
+            # A client with acks=0 may close its connection after sending. Reading that close would drop its requests.
+            self._stop_reading(request.conn)
         return True
 
     def remaining_ms(self, conn: ConnId, now: Now) -> int:

@@ -3,6 +3,11 @@
 A request is charged on arrival, and its response as it leaves. Neither is refused or shortened: the connection's
 next request waits. A new connection first waits for the existing debt of its token buckets, because a client could
 otherwise evade a quota by reconnecting. Requests between nodes are exempt.
+
+`charge(limits, amount, time)` takes an amount from token buckets, and returns the seconds that the client must wait.
+`wait_s` returns the same without taking anything. A *plain* produce is served without being decoded in full, and does
+not pass `admit`.
+
 Source: KIP-13, KIP-124, KIP-219, KIP-599, KIP-612.
 """
 

@@ -6,6 +6,9 @@ node that loses the leadership answers NOT_CONTROLLER; the next leader may still
 always the controller, and queues writes until it has elected itself.
 
 The parts that this module coordinates are in `core/node/controller`.
+
+If the metadata was restored from a backup, the original cluster may since have handed out epochs and producer ids. The
+*restore gate* replaces the decisions that are unsafe until those have been skipped.
 """
 
 from collections import deque

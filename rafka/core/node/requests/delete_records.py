@@ -6,6 +6,8 @@ The leader takes three steps for each partition:
 2. It raises the start of its local log, and makes the new start durable.
 3. It waits, up to the request's timeout, until the low watermark reaches the target. The low watermark is the lowest
    log start offset of the live replicas.
+
+`partition.purges` has the deletions that wait in step 3. `partition.following` is None on the leader.
 """
 
 from rafka.core.api.delete_records_request import DeleteRecordsRequest

@@ -45,7 +45,7 @@ class TopicListings:
         """Queue a Metadata request if it is a large listing, and return whether it is one."""
         request = event.body
         assert isinstance(request, MetadataRequest)
-        # A native session gets no partitions.
+        # A client of Rafka's native protocol gets topics without their partitions, so its listing is small.
         if not asks_for_all(request, event.api_version) or client.listener.is_native:
             return False
         if sum(size for _, size in self._sizes(client)) <= UNDIVIDED_PARTITIONS_MAX:
@@ -75,7 +75,8 @@ class TopicListings:
             return
         parts: list[list[str]] = []
         room = 0
-        for name, size in self._sizes(self._requests[0][1]):
+        _, client = self._requests[0]
+        for name, size in self._sizes(client):
             if room <= 0:
                 parts.append([])
                 room = PARTITIONS_A_TURN
@@ -84,7 +85,9 @@ class TopicListings:
         self._sweep.begin(parts, now)
 
     def _describe(self, names: list[str], now: Now) -> int:
-        version = self._requests[0][0].api_version
+        """Describe one part of the listing. Return its cost as a whole turn's budget, so that the `Sweep` pauses."""
+        event, _ = self._requests[0]
+        version = event.api_version
         for topic in self._response_for(names, now).topics:
             if topic.error_code == ErrorCode.NONE:
                 # Encoding all partitions at the end would take one long turn.

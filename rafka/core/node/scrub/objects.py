@@ -1,5 +1,8 @@
 """Scrubs the objects of the tiered and diskless partitions that a broker leads.
 
+To scrub is to read stored data in order to find damage. An *extent* is a range of a partition's offsets that is stored
+in one object. The object consists of *chunks* of batches, and an index with the position and CRC of each chunk.
+
 Requests and downloads cost money, so a pass reads each object's index, but only a sample of its chunks. The index is
 at the object's end, so reading it finds every object that is missing, truncated or replaced. The sample moves on with
 each pass. The chunks bypass the cache that serves consumers.

@@ -1,5 +1,8 @@
 """The schedule of a scrub: passes over all partitions at intervals, one step at a time, at a limited rate.
 
+A scrub reads stored records to find damage before a client does. Its *target* is the local logs or the objects in the
+store. The *cursor* is the partition and offset that a pass has reached, and a *finding* is the position of damage.
+
 Between passes a scrubber only waits for an alarm. Its progress is saved in a file, so a broker that restarts every
 day still completes a pass that takes a week. The file also has the damage that was found. A restart or a change of
 leader forgets which logs and objects are damaged, so these findings are checked again after the start, and then at
@@ -33,7 +36,7 @@ START_DELAY_MS: Final = 60_000
 FIRST_PASS_DELAY_MS: Final = 600_000
 """The further wait before the first pass of a data directory, which spares short-lived brokers the work."""
 RECHECK_MS: Final = 3_600_000
-"""The interval at which findings are checked again. A shorter interval of the passes shortens all these three."""
+"""The interval at which findings are checked again. Like the two delays above, it is capped by `interval_ms`."""
 SAVE_MS: Final = 60_000
 RETRY_MS: Final = 10_000
 ATTEMPTS_MAX: Final = 3

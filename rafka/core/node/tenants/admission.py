@@ -47,7 +47,8 @@ class AdmissionStage:
 
     def __attrs_post_init__(self) -> None:
         self.listeners = tenant_listeners(self.settings.given)
-        for conn, client in self.router.clients.items():  # from before the first tenant
+        # Connections from before the first tenant stay outside any tenant, unless the node has not served them yet.
+        for conn, client in self.router.clients.items():
             if not client.tenant and not self.router.is_holding:
                 self._admitted[conn] = client.principal
 
@@ -57,8 +58,8 @@ class AdmissionStage:
         Otherwise admit the connection, and route the request again under the principal with the tenant's prefix.
         """
         conn = request.conn
-        # A request out of an Envelope has a negative connection id. Any other has lost its connection, and is
-        # dropped.
+        # The router marks every request without a known connection as forwarded. One out of an Envelope has a
+        # negative connection id. Any other has lost its connection, and is dropped.
         if client.is_forwarded:
             return request if conn < 0 else None
         if self._admitted.get(conn) == client.principal or request.api_key == _API_VERSIONS:
@@ -94,9 +95,8 @@ class AdmissionStage:
         """Close the connections that would not be given the same tenant again."""
         for conn, principal in list(self._admitted.items()):
             with suppress(TenantAccessError):
-                if self._select(
-                    self.router.clients[conn], visible_principal(principal)
-                ) == prefix_of_principal(principal):
+                prefix = self._select(self.router.clients[conn], visible_principal(principal))
+                if prefix == prefix_of_principal(principal):
                     continue
             self._forget(conn)
             self._closing.add(conn)
@@ -126,6 +126,7 @@ class AdmissionStage:
         return prefix
 
     def _select(self, client: ClientIdentity, principal: str) -> str:
+        """Return the prefix of a client's tenant, or "" for none. Raises TenantAccessError."""
         listener = client.listener
         tenant = select_tenant(
             self.image.tenants,

@@ -1,4 +1,9 @@
-"""Counts the authorized requests of tenants, enforces their limits of storage and groups, and reports their usage."""
+"""Counts the authorized requests of tenants, enforces their limits of storage and groups, and reports their usage.
+
+A tenant is an isolated namespace in the cluster. In its account, `counted` has running totals, and `held` has its
+storage and groups at the last measurement, plus those added since. A *plain* produce is one that is served without
+being decoded in full. `stages.amend` passes a request's response through a function before it is sent.
+"""
 
 from typing import Any, Final
 
@@ -60,6 +65,7 @@ class LimitStage:
             if account.is_full(STORAGE):
                 self.refusals.refuse_at_limit(request, account, STORAGE, now)
                 return None
+            # Even a tiny segment takes several blocks of the disk, so new segments count as storage.
             for topic in body.topic_data if account.limit(STORAGE) is not None else ():
                 for data in topic.partition_data:
                     self.meter.count_segments(account, topic.name, topic.topic_id, data.index)
@@ -113,9 +119,10 @@ class LimitStage:
         if topic is None or not topic.partitions or runtime is None:
             return False
         shard = runtime.shards.get(partition_for(group_id, len(topic.partitions)))
-        return not (
-            shard is None or group_id in shard.groups or (shard.modern and shard.modern.find(group_id))
-        )
+        if shard is None or group_id in shard.groups:
+            return False
+        # `shard.groups` has the classic groups, and `shard.modern` the consumer, share and streams groups.
+        return not (shard.modern and shard.modern.find(group_id))
 
     def _with_usage(self, response: DescribeConfigsResponse, _now: Now) -> object:
         usage = {
@@ -128,6 +135,7 @@ class LimitStage:
 
 
 def _creates_fork(body: object) -> bool:
+    """Whether a request creates a topic that starts with another topic's records, which count as its storage."""
     return isinstance(body, CreateTopicsRequest) and any(
         config.name == FORK_OF for topic in body.topics for config in topic.configs
     )

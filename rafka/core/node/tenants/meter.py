@@ -71,7 +71,8 @@ class TenantAccount:
             return False
         used = self.held[measure] + sum(report[measure] for report in self.elsewhere.values())
         if measure == STORAGE:
-            used += self.traffic.appended_bytes - self.held[PRODUCED]
+            appended_since_measurement = self.traffic.appended_bytes - self.held[PRODUCED]
+            used += appended_since_measurement
         return used >= limit
 
     def totals(self) -> Counter[str]:
@@ -82,7 +83,7 @@ class TenantAccount:
         return totals
 
     def fetched(self, response: Any, _now: Now) -> object:
-        """Count the records in a response, as its amendment."""
+        """Count the bytes of the records in a response, and return the response unchanged."""
         self.counted[FETCHED] += fetched_bytes(response)
         return response
 
@@ -123,15 +124,14 @@ class UsageMeter:
         """Return each tenant's usage of this broker at this moment, and change nothing."""
         usage_by_prefix = {prefix: account.totals() for prefix, account in self.accounts.items()}
         for partition in self.coordinators.partitions:
-            if (
-                partition.following is None
-                and (usage := usage_by_prefix.get(prefix_of(partition.topic))) is not None
-            ):
+            is_leader = partition.following is None
+            if is_leader and (usage := usage_by_prefix.get(prefix_of(partition.topic))) is not None:
                 usage[PARTITIONS] += 1
                 usage[STORAGE] += _stored_bytes(partition.log)
         for group_id in group_ids(self.coordinators):
             usage = usage_by_prefix.get(prefix_of(group_id))
             if usage is not None:
+                # A lineage group only stores which topics a program reads and writes, and is counted apart.
                 usage[LINEAGE_GROUPS if group_id.endswith(LINEAGE_SUFFIX) else GROUPS] += 1
         return usage_by_prefix
 
@@ -149,9 +149,8 @@ class UsageMeter:
         if partition is not None:
             partition_key = (partition.topic_id, index)
             count = partition.log.segment_count
-            account.held[STORAGE] += SEGMENT_BYTES_LEAST * max(
-                0, count - account.segments.get(partition_key, count)
-            )
+            new_segments = max(0, count - account.segments.get(partition_key, count))
+            account.held[STORAGE] += SEGMENT_BYTES_LEAST * new_segments
             account.segments[partition_key] = count
 
     def ask_brokers(self) -> None:

@@ -109,7 +109,7 @@ class UsageWriter(TopicWriter):
             return True
         if not self._stop_by_ns:
             self._stop_by_ns = now.mono + STOP_NS
-            # Not in this turn, whose responses to parked fetches are not counted yet.
+            # The last records wait for the next turn of the event loop, when this turn's fetch responses are counted.
             self.brokers.out.alarms.set(self._finish, now.mono)
         if not self._has_finished or self._file.is_busy:
             return False
@@ -154,6 +154,7 @@ class UsageWriter(TopicWriter):
             self._due_ns = now.mono  # so that bills learn of the gap at once
 
     def _save(self) -> None:
+        """Save the records that must survive a restart, and the start of this run unless it has ended cleanly."""
         # After several crashes the earliest start stays, since the runs in between may have written no record.
         running_since_ms = 0 if self._has_finished else self._crashed_since_ms or self._since_ms
         records = {key: payload for key, payload in self._unsent.items() if key in self._saved_keys}
@@ -170,12 +171,14 @@ class UsageWriter(TopicWriter):
             self.produce(topic, 0, records, now)
 
     def _written(self, _code: ErrorCode, _now: Now, /) -> None:
+        """Forget the records of a committed batch, except those that have been replaced meanwhile."""
         sent, self._in_flight = self._in_flight or {}, None
         self._unsent = {key: payload for key, payload in self._unsent.items() if sent.get(key) != payload}
         if self._saved_keys:
             self._save()
 
     def _resume(self, _now: Now, /) -> None:
+        """Allow another attempt. `TopicWriter` calls this after the backoff that follows a failure."""
         self._in_flight = None  # the next tick sends again
 
     def _details(self) -> dict[str, str | int]:

@@ -2,6 +2,8 @@
 
 A known id is accepted at once. For an unknown one the request waits until the registry's topic has been read to its
 end. If that fails the error is retriable, because the id may well be registered.
+
+The checks are generators that yield their estimated CPU time, so that the caller can pause them for other work.
 """
 
 from collections.abc import Callable
@@ -89,7 +91,9 @@ class SchemaCheck:
         sides = ("key", config.key_schema_validation), ("value", config.value_schema_validation)
         for data, records, cost in RecordStream(*batch, self.codecs, bounds_of(config), topic):
             for index, record in enumerate(records, count):
-                _, position = read_varint(data, record[1])  # the offset delta
+                offset_delta_position = record[1]
+                # The key follows the offset delta, and the value follows the key. Each begins with its size.
+                _, position = read_varint(data, offset_delta_position)
                 for side, is_checked in sides:
                     size, position = read_varint(data, position)
                     if is_checked and size >= 0:

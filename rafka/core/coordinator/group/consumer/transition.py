@@ -84,7 +84,10 @@ class GroupTransition:
         owned: Collection[TopicIdPartition] | None,
         client_reason: str | None = None,
     ) -> None:
-        """Store a member's metadata, update the group, target and member epochs, and renew the member's session."""
+        """Store a member's metadata, update the group, target and member epochs, and renew the member's session.
+
+        `owned` has the partitions that the member reports, or is None if it does not report them.
+        """
         group = self.group
         before = group.members.get(member_id)
         assignor = self.assignor()
@@ -186,11 +189,13 @@ class GroupTransition:
         budget = STEP_COST_MAX
         is_resolved = True
         for regex in group.regexes:
-            if regex not in group.patterns and budget > 0:  # after a load
+            # `regexes` has the subscribed expressions, `patterns` their matchers, and `resolved` the stored results.
+            # Matchers are not stored, so they are missing after the group has been loaded.
+            if regex not in group.patterns and budget > 0:
                 try:
                     group.patterns[regex] = TopicPattern(regex, image.topics, group.group_id)
                 except GroupError:
-                    continue  # Apache Kafka accepted it as coordinator: its stored topics stay
+                    continue  # only Apache Kafka, an earlier coordinator, can compile it: keep its result
                 budget -= group.patterns[regex].setup_cost
             pattern = group.patterns.get(regex)
             if pattern is not None:

@@ -74,6 +74,7 @@ def check_join(
     size_max: int,
 ) -> None:
     """Check that an existing group can take a member. A static member may repeat its own join."""
+    # The holder is the member that has this instance id now, or else the joining member itself.
     holder_id = group.static_members.get(request.instance_id or "", request.member_id)
     if holder_id not in group.members and len(group.members) >= size_max:
         raise GroupError(
@@ -119,6 +120,8 @@ def check_epoch(group: StreamsGroup, request: StreamsGroupHeartbeatRequest, owne
 
 def check_owned(group: StreamsGroup, configured: ConfiguredTopology, owned: TaskRoles) -> None:
     """Check that the reported tasks exist, or did until their topics were replaced."""
-    for task in owned if configured.obstacle is None else ():
+    if configured.obstacle is not None:  # topics are missing or wrongly partitioned, so the tasks are unknown
+        return
+    for task in owned:
         if not configured.has(task) and task not in group.holders:
             raise GroupError(ErrorCode.INVALID_REQUEST, f"The topology has no task {task[0]}_{task[1]}.")

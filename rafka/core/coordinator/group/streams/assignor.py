@@ -38,12 +38,8 @@ def assign_tasks(
     if not members:
         return {}
     # In this order, a member that must give up tasks keeps some of every subtopology.
-    tasks = [
-        (name, index)
-        for index, name in sorted(
-            (index, name) for name, count in task_counts.items() for index in range(count)
-        )
-    ]
+    by_partition = sorted((index, name) for name, count in task_counts.items() for index in range(count))
+    tasks = [(name, index) for index, name in by_partition]
     placement, holders = _TaskPlacement(members), _holders(members)
     owners = {
         task: [member_id]
@@ -84,6 +80,7 @@ class _TaskPlacement:
         self.assignment: dict[str, dict[TaskId, int]] = {member_id: {} for member_id in sorted(members)}
         self._members = members
         self._on_process: set[tuple[TaskId, str]] = set()
+        """The task and the process id of each replica that has been placed."""
 
     def place(
         self, tasks: Sequence[TaskId], role: int, preferences: Iterable[Mapping[TaskId, list[str]]]
@@ -121,11 +118,14 @@ class _TaskPlacement:
         processes = sorted(by_process.values())
         for task in tasks:
             # Take processes off the heap until the least loaded member of one may run the task.
-            taken = [heapq.heappop(processes)]
-            while not self._may_run(taken[-1][0][2], task):
-                taken.append(heapq.heappop(processes))
-            load, turn, member_id = taken[-1][0]
-            heapq.heapreplace(taken[-1], (load + 1, turn, member_id))
+            taken = []
+            while True:
+                threads = heapq.heappop(processes)
+                taken.append(threads)
+                load, turn, member_id = threads[0]
+                if self._may_run(member_id, task):
+                    break
+            heapq.heapreplace(threads, (load + 1, turn, member_id))
             self._add(member_id, task, role)
             for threads in taken:
                 heapq.heappush(processes, threads)

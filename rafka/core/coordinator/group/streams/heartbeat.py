@@ -5,6 +5,9 @@
     3  compute a target assignment for that epoch, unless a delay is running
     4  move the member one step towards its target
 
+`write` stores the group's records, and applies them at once. `_configured` has the tasks that follow from the
+topology and the existing topics. Its `obstacle` says why there can be no tasks yet, such as a missing topic.
+
 Source: `GroupMetadataManager.streamsGroupHeartbeat` of Kafka 4.4.
 """
 
@@ -74,7 +77,8 @@ class StreamsHeartbeat:
         after = self._reconcile(owned)
         store.set_timer(group, (SESSION, self._member_id), config.streams_session_timeout_ms, self._update)
         if self._joins and group.creation_error.startswith(REFUSED_BY_POLICY):
-            group.creation_error = ""  # it would stop the member, and the limit may have changed
+            # A limit has refused the internal topics. That status would stop the new member, and may be outdated.
+            group.creation_error = ""
         create_missing(group, store, client, self._update)
         if self._request.shutdown_application:
             group.request_shutdown(self._member_id)

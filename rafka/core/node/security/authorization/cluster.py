@@ -1,4 +1,9 @@
-"""The rules of the APIs for the cluster, settings and delegation tokens. Each function is an `AccessStep`."""
+"""The rules of the APIs for the cluster, settings and delegation tokens. Each function is an `AccessStep`.
+
+A step takes a request or a response, and returns it without the parts that the client may not have. `access.require`
+refuses the whole request. `access.withhold` removes the items that a check refuses, and adds their errors to the
+response. `access.may` checks a right and reports the decision, while `access.holds` checks it silently.
+"""
 
 from typing import Any, Final
 
@@ -42,6 +47,7 @@ def configs(operation: AclOperation, access: RequestAccess, body: Any) -> Any:
     """Withhold the resources whose settings the client may not describe or alter."""
 
     def check(resource: Any) -> Refusal | None:
+        # Brokers use these two resource types to store their own bookkeeping in the metadata.
         if resource.resource_type in (RECEIPT_FACTS, STORE_FACTS):
             return access.refusal(rights.CLUSTER_ACTION, CLUSTER_NAME)
         resource_type = _CONFIG_RESOURCES.get(resource.resource_type, ResourceType.CLUSTER)
@@ -54,6 +60,7 @@ def configs(operation: AclOperation, access: RequestAccess, body: Any) -> Any:
             and access.policy.settings.authorization.has_strict_holds
             and any(config.name == LEGAL_HOLD for config in resource.configs)
         ):
+            # A legal hold keeps a topic's records. With strict holds, changing one needs a right on the cluster.
             return access.refusal(rights.ALTER_CLUSTER_CONFIGS, CLUSTER_NAME)
         return None
 

@@ -1,4 +1,9 @@
-"""The rules of the group APIs that need more than one right. Each function is an `AccessStep`."""
+"""The rules of the group APIs that need more than one right. Each function is an `AccessStep`.
+
+A step takes a request or a response, and returns it without the parts that the client may not have. `access.require`
+refuses the whole request. `access.withhold` removes the items that a check refuses, and adds their errors to the
+response. `access.may` checks a right and reports the decision, while `access.holds` checks it silently.
+"""
 
 from collections.abc import Iterator
 from functools import partial
@@ -100,6 +105,7 @@ def visible_offsets(access: RequestAccess, response: Any) -> Any:
 
 def visible_groups(access: RequestAccess, response: Any) -> Any:
     """List all groups to a client that may describe the cluster, and else those that it may describe."""
+    # Lacking this right is no denial, so the decision is reported only if the client has the right.
     if access.holds(rights.DESCRIBE_CLUSTER) and access.may(rights.DESCRIBE_CLUSTER):
         return response
     return replaced(response, groups=access.visible(rights.DESCRIBE_GROUP, response.groups))

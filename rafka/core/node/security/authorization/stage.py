@@ -6,6 +6,10 @@ controller has no authorizer, the broker authorizes it before it is forwarded.
 
 A right that is withdrawn while a request waits no longer serves it. Records are checked as they are read or appended
 (`records.py`), other writes pass `readmit` after a wait, and other reads are checked again as their response leaves.
+
+A rule has steps for the request (`before`) and for the response (`after`). An item that a step refuses is *withheld*:
+it is removed from the request, and its error is added to the response. A *plain* produce is served without being
+decoded in full, and skips `admit` if the connection's cached rights (`grants`) allow it.
 """
 
 from collections import Counter
@@ -85,7 +89,7 @@ class AuthorizationStage:
         return self.policy.decide(client, "", rights.CLUSTER_ACTION, CLUSTER_NAME).is_allowed
 
     def allows_plain(self, produce: PlainProduce, _client: ClientIdentity, now: Now) -> bool:
-        """See `RequestStage`. A topic's first produce goes through `admit`, which fills the cache."""
+        """Return whether the cache allows a produce. A topic's first produce goes through `admit`, which fills it."""
         grants, stages = self.records.current(produce.conn, now), self._stages
         if grants is None:
             return False
@@ -114,10 +118,11 @@ class AuthorizationStage:
         self._stages.cleared.clear()
 
     def admit(self, request: Requested, client: ClientIdentity, now: Now) -> Requested | None:
-        """See `RequestStage`."""
+        """Return the request without its withheld items, or None if it has been answered or dropped."""
         if request.api_key == PRODUCE and self._is_cached(request, now):
             return request
         if client.is_forwarded:
+            # Every request without a known connection counts as forwarded, but an Envelope's has a negative id.
             if request.conn >= 0:
                 return None  # its connection has ended, and with it the knowledge of its principal
         elif (
@@ -140,11 +145,11 @@ class AuthorizationStage:
         return self._authorize(RequestAccess(self.policy, request, client, now))
 
     def disconnected(self, conn: ConnId) -> None:
-        """See `RequestStage`."""
+        """Forget a connection's cached rights."""
         self.records.disconnected(conn)
 
     def _may_lose_groups(self, client: ClientIdentity) -> bool:
-        """Return whether a controller of an older or unknown version may miss a denial. This broker then checks too."""
+        """Return whether an older controller may miss an ACL that denies a group of users. This broker then checks."""
         image = self._quorum.image
         if client.groups == () or (image.controllers and node_without(GROUP_ACLS, image) is None):
             return False
@@ -184,9 +189,10 @@ class AuthorizationStage:
             )
         if body is request.body:
             return request
-        if body is None or not (
+        has_work_for_handler = body is not None and (
             rule.needs_handler or getattr(body, array_of(type(body), request.api_version))
-        ):
+        )
+        if not has_work_for_handler:
             self._reply(request, RULES[key].api.response())
             return None
         return Requested(request.conn, request.correlation, key, request.api_version, request.client_id, body)

@@ -1,4 +1,13 @@
-"""The rules of the APIs that describe, create and delete topics. Each function is an `AccessStep`."""
+"""The rules of the APIs that describe, create and delete topics. Each function is an `AccessStep`.
+
+A step takes a request or a response, and returns it without the parts that the client may not have. `access.require`
+refuses the whole request. `access.withhold` removes the items that a check refuses, and adds their errors to the
+response. `access.may` checks a right and reports the decision, while `access.holds` checks it silently.
+`access.may_instead` accepts a right on the cluster in place of one on the topic.
+
+A topic's *origins* are the topics that its data is derived from. A *fork* starts with the records of its parent
+topic. A *legal hold* keeps a topic's records, and an *erasure* removes the records of a key.
+"""
 
 from collections.abc import Iterable
 from functools import partial
@@ -167,13 +176,15 @@ def delete(access: RequestAccess, body: Any) -> Any:
 
     def check(topic: Any) -> Refusal | None:
         is_named = isinstance(topic, str) or topic.name is not None
-        if is_named == (getattr(topic, "topic_id", ZERO_UUID) != ZERO_UUID):
+        has_id = getattr(topic, "topic_id", ZERO_UUID) != ZERO_UUID
+        if is_named == has_id:
             return Refusal(ErrorCode.INVALID_REQUEST, "A topic needs either a name or an id.")
         name = access.name_of(topic)
         if name is None:
             return Refusal(ErrorCode.UNKNOWN_TOPIC_ID)
         is_allowed = access.may_instead(rights.DELETE_CLUSTER, rights.DELETE_TOPIC, name)
-        if not (access.holds(rights.DELETE_CLUSTER) or access.holds(rights.DESCRIBE_TOPIC, name)):
+        is_visible = access.holds(rights.DELETE_CLUSTER) or access.holds(rights.DESCRIBE_TOPIC, name)
+        if not is_visible:
             return access.refusal(rights.DESCRIBE_TOPIC, name) if is_allowed else rights.DELETE_TOPIC.refusal
         if is_allowed:
             return None
