@@ -11,7 +11,8 @@ be kept out, because it votes without registering; `configs/protections.py` repo
 Until an upgrade is finalized (`nodes/releases.py`), the controller also withholds capabilities whose use would make
 a return to the previous release impossible.
 
-In this module, `own` is the settings that a topic, a broker or a tenant overrides.
+In this module, `own` is the settings that a topic, a broker or a tenant overrides. `image.carried` has the records
+that the image keeps verbatim. The key of a ConfigRecord there is (CONFIG, resource type, resource name, setting name).
 """
 
 from collections.abc import Callable, Mapping

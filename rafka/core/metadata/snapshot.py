@@ -88,7 +88,7 @@ def parts_of_image(image: Image) -> Iterator[Message | PartitionRange]:
         for resource, settings in configs.items():
             for name, text in settings.items():
                 yield ConfigRecord(resource_type=resource_type, resource_name=resource, name=name, value=text)
-    yield from image.carried.values()
+    yield from image.carried.values()  # the records that the image keeps verbatim, such as credentials
     # A cluster that was restored from a backup has a first producer id, below which no id is valid.
     if image.first_producer_id:
         yield ProducerIdsRecord(
@@ -116,7 +116,11 @@ def restore(image: Image, records: Iterable[Message], offset: int) -> None:
 
 
 def _compare(old: Image, new: Image) -> None:
-    """Add the differences between two images to the old image's `changes`."""
+    """Add the differences between two images to the old image's `changes`, on which the node then acts.
+
+    `led` lists the changed partitions, and `unclean` those that may have had an unclean leader. `configured` lists
+    the topics whose settings or erasures (orders to remove a key's records) may differ, and "" for broker settings.
+    """
     changes = old.changes
     changes.is_unseen = changes.quotas = True
     changes.deleted += [topic for topic in old.topics.values() if topic.topic_id not in new.topics_by_id]

@@ -11,6 +11,10 @@ operation is a barrier. A crash therefore leaves a prefix of the operations.
 
 Appends that fail on a full disk are retried, as is a truncation whose position cannot be read. Any other log
 failure, or damage at that position, is fatal: `on_dead` is called and no further token is acknowledged.
+
+A *token* is the number by which Raft learns that a write is durable. A *script* is a generator that yields disk
+operations and receives their results.
+
 Source: Kafka's `FileQuorumStateStore`, `KafkaRaftLog`, `Snapshots`; KIP-630.
 """
 
@@ -198,7 +202,7 @@ class RaftStorage:
                 self._asked.popleft()
                 self._appends.append((effect.token, effect.batches[-1].end_offset))
                 self._batches.extend(effect.batches)
-            elif self._appends:
+            elif self._appends:  # any other operation waits until the earlier appends are durable
                 return
             else:
                 self._asked.popleft()
@@ -246,6 +250,7 @@ class RaftStorage:
         self.out.alarms.set(self.retry, MonoNs(self._retry_at))
 
     def _run(self, effect: TruncateLog | ResetLog | SaveSnapshot | DeleteBefore, now: Now) -> None:
+        """Run an operation that needs the log to itself. A failed snapshot or truncation is retried after a pause."""
         self._is_busy = True
 
         def done(failed: StorageError | None, now: Now) -> None:

@@ -73,6 +73,7 @@ def _election(log: Log, entries: list[Entry]) -> Script[ElectionState]:
 
 
 def _moves(log: Log, entries: list[Entry]) -> Script[Moves]:
+    """Read the voters' new addresses, which `rafka quorum rewrite` stores when the voters have moved."""
     size = next((entry.size for entry in entries if entry.name == MOVES), None)
     if size is None:
         return {}
@@ -110,7 +111,9 @@ def _snapshots(files: RaftStorage, entries: list[Entry]) -> Script[tuple[VoterSe
             bootstrap_voters = parsed.voters
         else:
             newest = Snapshot(snapshot_id, data, parsed.voters)
-    return bootstrap_voters, newest if newest is None or _is_of_use(log, newest.id) else None
+    if newest is not None and not _is_of_use(log, newest.id):
+        return bootstrap_voters, None
+    return bootstrap_voters, newest
 
 
 def _is_of_use(log: Log, snapshot: SnapshotId) -> bool:

@@ -101,11 +101,12 @@ class StreamsGroupManager:
             return ErrorCode.NONE if epoch == tasks.epoch else ErrorCode.STALE_MEMBER_EPOCH
         for topic in request.topics:
             by_id = self.store.image.topic_by_id(topic.topic_id)
-            reader = group.readers.get(topic.name if by_id is None else by_id.name)
+            subtopology_id = group.readers.get(topic.name if by_id is None else by_id.name)
             for partition in topic.partitions:
-                if reader is None or epoch < tasks.since.get(
-                    (reader, partition.partition_index), tasks.epoch
-                ):
+                if subtopology_id is None:
+                    return ErrorCode.STALE_MEMBER_EPOCH
+                assigned_in_epoch = tasks.since.get((subtopology_id, partition.partition_index), tasks.epoch)
+                if epoch < assigned_in_epoch:
                     return ErrorCode.STALE_MEMBER_EPOCH
         return ErrorCode.NONE
 
@@ -138,7 +139,7 @@ class StreamsGroupManager:
         owned = None
         if request.active_tasks is not None:
             owned = roles_of(request.active_tasks, request.standby_tasks or (), request.warmup_tasks or ())
-        if request.topology is not None:
+        if request.topology is not None:  # only a joining member sends it
             group = self._join(
                 request, admission.checked_topology(request.topology), config.streams_max_size, update
             )
@@ -205,6 +206,7 @@ def _leave(write: StreamsWriter, request: StreamsGroupHeartbeatRequest) -> Strea
     group, member_id, epoch = write.group, request.member_id, request.member_epoch
     if epoch == admission.STATIC_LEAVE_EPOCH:
         tasks = group.tasks_of(member_id)
+        # The tasks count as assigned in epoch 0, with which the successor will join.
         since = dict.fromkeys(tasks.since, 0)
         write.current(
             member_id, MemberTasks(epoch, tasks.previous_epoch, tasks.state, tasks.assigned, {}, since)
