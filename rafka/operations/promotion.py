@@ -1,6 +1,10 @@
 """A promotion together with its checks, and the comparison of erasures between a mirror's two clusters.
 
-These involve two clusters, so they are procedures (`client/mirrors/procedure.py`) and take no session.
+A *mirror* copies topics from a source cluster into a target cluster. A *promotion* stops the writes at the source,
+waits for the last records, and makes the copies writable. An *erasure* is an order to remove one key's records.
+
+The functions are procedures (`client/mirrors/procedure.py`): generators in which `at(side, script)` runs requests at
+one of the two clusters.
 """
 
 from collections.abc import Iterable, Sequence

@@ -58,7 +58,7 @@ class NewTopic:
     """The setting overrides of the old topic, which the new one gets at the end."""
     mark: RestoreMark
     origins: list[str]
-    """The old topic and its own origins, whose masks the new topic needs."""
+    """The old topic and the topics that it got its data from. Their masks, which hide fields, apply here too."""
     is_closed: bool = True
     """Whether the topic has the mark. Apache Kafka and older versions of Rafka refuse it."""
     groups: list[str] = attrs.field(factory=list)

@@ -1,4 +1,9 @@
-"""Searches a backup for a restore point: the last that has some topics, or the last that is whole."""
+"""Searches a backup for a restore point: the last that has some topics, or the last that is whole.
+
+A *restore point* is one saved state of the cluster, and its *image* is the metadata at that time. A *chain* is a full
+copy together with the incremental points that build on it. Reading a point costs requests to the object store, so the
+searches bisect: `bisect_left(points, x=True, key=test)` finds the first point that passes the test.
+"""
 
 from bisect import bisect_left
 from collections.abc import Collection, Iterator, Sequence
@@ -30,7 +35,10 @@ def last_point_with(reader: BackupReader, catalogue: Catalogue, names: Collectio
 def point_with_namesake(
     reader: BackupReader, catalogue: Catalogue, point: PointId, name: str
 ) -> PointId | None:
-    """Return the last restore point with an earlier topic of this name, unless the one in `point` continues it."""
+    """Return the last restore point that has an earlier, deleted topic of the same name, if there is one.
+
+    That topic does not count if the topic in `point` continues its records, as after a restore with the same offsets.
+    """
     image = _image_at(reader, point)
     topic_id = image.topics[name].topic_id
     earlier = sorted(
@@ -49,14 +57,19 @@ def point_with_namesake(
 def _last_with(reader: BackupReader, points: Sequence[PointId], names: Collection[str]) -> PointId | None:
     def lacks_topics(point: PointId) -> bool:
         image = _image_at(reader, point)
+        # A topic with RESTORE_MARK was itself being restored, and so is incomplete.
         return any(name not in image.topics or RESTORE_MARK in image.own_config(name) for name in names)
 
     index, lacking = len(points) - 1, len(points)
     while lacks_topics(points[index]):
         if index == 0:
             return None
-        index, lacking = max(index - 1 - (len(points) - index) // 8, 0), index
-    return points[bisect_left(points, x=True, lo=index + 1, hi=lacking, key=lacks_topics) - 1]
+        lacking = index
+        step = 1 + (len(points) - index) // 8
+        index = max(index - step, 0)
+    # The point at `index` has the topics, and the one at `lacking` does not.
+    first_lacking = bisect_left(points, x=True, lo=index + 1, hi=lacking, key=lacks_topics)
+    return points[first_lacking - 1]
 
 
 def point_after_deletion(
@@ -112,7 +125,9 @@ def _last_whole_point(
 
     earlier = [point for point in catalogue.points if point.time_ms < damaged.time_ms]
     whole_points: list[PointId] = []
-    for points in reversed([list(chain) for _, chain in groupby(earlier, key=lambda point: point.chain)]):
+    chains = [list(chain) for _, chain in groupby(earlier, key=lambda point: point.chain)]
+    for points in reversed(chains):
+        # Chains can overlap in time, so an older chain may still have a later point.
         if whole_points and points[-1].time_ms < whole_points[0].time_ms:
             break
         # Each point builds on those before it in its chain, so the whole points come first.

@@ -4,6 +4,16 @@ The records are read twice. The first pass checks them all, and finds the aborte
 The second pass writes them: with a producer at new offsets, or at their old offsets (`undelete.py`).
 
 The session must have the client id RESTORE_CLIENT_ID, the only one that may use a topic while it is filled.
+
+Terms:
+
+- A *restore point* is one saved state of the cluster. Its *image* is the metadata, and a *cut* is the range of
+  offsets that it has of one partition.
+- A topic's *mark* is a setting that the topic has while it is filled. The mark says what is being restored, so that a
+  second run can continue, and makes the topic *closed* to other clients. Removing the mark *opens* the topic.
+- An *erasure* is an order of `rafka erase` to remove one key's records.
+- A topic's *origins* are the topics whose data it holds, and its *earlier ids* are those of the topics whose offsets
+  it continues.
 """
 
 from collections.abc import Collection, Iterable, Mapping, Sequence
@@ -90,6 +100,7 @@ class TopicRestore:
     names: Mapping[str, str]
     """The new name of each topic, by its name in the backup."""
     saved: Sequence[SavedErasures] = ()
+    """The erasures from `--erasures`, which apply in addition to the backup's own."""
     keeps_offsets: bool = False
     skipped_groups: Collection[str] = ()
 
@@ -258,7 +269,8 @@ def _live_erasures(session: ClusterSession, topic: NewTopic) -> list[SavedErasur
     try:
         history = session.perform(look_up_histories, [old.name]).get(old.name)
         live_ids = {history.topic_id, *history.earlier_ids} if history else set()
-        if topic.name != old.name and live_ids.intersection((old.topic_id, *topic.mark.earlier_ids)):
+        is_same_history = not live_ids.isdisjoint((old.topic_id, *topic.mark.earlier_ids))
+        if topic.name != old.name and is_same_history:
             return [SavedErasures(old.topic_id, export_list(session, old.name).erasures)]
         reason = "the cluster no longer has the topic, or hides it"
     except RafkaError as error:
@@ -270,6 +282,7 @@ def _live_erasures(session: ClusterSession, topic: NewTopic) -> list[SavedErasur
 
 
 def _keep_later_protections(topic: NewTopic, image: Image, newest: Image) -> None:
+    """Keep a legal hold that the old topic got after the restore point. Tell the user of it, and of a later key."""
     for name, text in tightened_settings(image, newest, topic.old).items():
         if name == LEGAL_HOLD:
             topic.own[name] = text
@@ -278,6 +291,10 @@ def _keep_later_protections(topic: NewTopic, image: Image, newest: Image) -> Non
 
 
 def _new_topic(image: Image, old: str, name: str, point: PointId) -> NewTopic:
+    """Plan the new topic `name` for the backed-up topic `old`. Raises RafkaError if that cannot be restored alone.
+
+    A setting's fate says whether the new topic gets its value (FOLLOWS), a derived one (TRANSLATED) or none (STAYS).
+    """
     topic = image.topics[old]
     overrides = image.own_config(old)
     if old in topics_left_out(image):
@@ -288,6 +305,7 @@ def _new_topic(image: Image, old: str, name: str, point: PointId) -> NewTopic:
         raise RafkaError(f"at {iso(point.time_ms)}, {old} was itself being restored: try another --at")
     if old in INTERNAL_TOPICS:
         raise RafkaError(f"{old} is internal, so it is restored only with its cluster: leave out --topic")
+    # A conflict is a pair of things that exclude each other. Only those between a feature and this restore count.
     for conflict in conflicts_of(kinds_in(overrides), TopicOperation.RESTORE_TOPIC):
         if conflict.second is TopicOperation.RESTORE_TOPIC:
             raise RafkaError(conflict.explain(old))
@@ -307,7 +325,10 @@ def _new_topic(image: Image, old: str, name: str, point: PointId) -> NewTopic:
 
 
 def _first_epoch(topic: NewTopic, cuts: list[Cut], age_ms: int) -> int:
-    """Return a leader epoch that the old topic has not reached, by the rule for a restored cluster."""
+    """Return a leader epoch that the old topic has not reached, since running clients remember its epochs.
+
+    The old topic may have had elections after the restore point, so one epoch is skipped for each second since.
+    """
     epochs = [
         *(cut.last_epoch for cut in cuts),
         *(partition.leader_epoch for partition in topic.old.partitions),
@@ -331,7 +352,8 @@ def _without_finished(
     session: ClusterSession, topics: list[NewTopic], marks: Mapping[str, RestoreMark | None]
 ) -> list[NewTopic]:
     """Leave out the topics that an interrupted run has opened. It opens them in order, after it has filled all."""
-    if not marks.get(topics[-1].name):
+    was_interrupted = bool(marks.get(topics[-1].name))
+    if not was_interrupted:
         return topics
     protections = session.perform(look_up_protections, marks)
 
@@ -367,12 +389,13 @@ def _continues(topic: NewTopic, marks: Mapping[str, RestoreMark | None]) -> bool
 
 
 def _study(logs: _BackedUpLogs, topics: Mapping[Uuid, NewTopic]) -> None:
-    """Make the first pass."""
+    """Make the first pass: check the batches, find the aborted transactions, and count each codec's bytes."""
 
     def study(key: LogKey, batches: list[Batch]) -> Script[None]:
+        topic_id, _ = key
         logs.committed[key].study(batches)
         for view, header in batches:
-            topics[key[0]].codecs[header.codec] += 0 if header.is_control else len(view)
+            topics[topic_id].codecs[header.codec] += 0 if header.is_control else len(view)
         yield from ()  # `replay` expects a generator, although this callback does no I/O
 
     logs.reader.run(replay(logs.plan, study))
@@ -387,7 +410,8 @@ def _fill(logs: _BackedUpLogs, topics: Mapping[Uuid, NewTopic], session: Cluster
         }
 
         def send(key: LogKey, batches: list[Batch]) -> Script[None]:
-            topic = topics[key[0]]
+            topic_id, partition = key
+            topic = topics[topic_id]
             enqueue, name = producers[topic.compression].enqueue, topic.name
             for record in logs.committed[key].records(batches):
                 time_ms = None if record.timestamp is None or record.timestamp < 0 else record.timestamp
@@ -396,7 +420,7 @@ def _fill(logs: _BackedUpLogs, topics: Mapping[Uuid, NewTopic], session: Cluster
                     record.value,
                     key=record.key,
                     headers=record.headers,
-                    partition=key[1],
+                    partition=partition,
                     timestamp=time_ms,
                 )
                 topic.count(record)
@@ -440,11 +464,13 @@ def _fill_at_old_offsets(
     with logs.progress_of("restored") as progress:
 
         def write(key: LogKey, batches: list[Batch]) -> Script[None]:
+            topic_id, _ = key
             for batch in batches:
+                _, header = batch
                 records = list(logs.committed[key].records([batch]))
-                writers[key].write(batch[1], records)
+                writers[key].write(header, records)
                 for record in records:
-                    topics[key[0]].count(record)
+                    topics[topic_id].count(record)
                 progress.advance(len(records))
             yield from ()
 

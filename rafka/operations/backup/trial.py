@@ -3,7 +3,7 @@
 The trial cannot affect the backed-up cluster or its surroundings:
 
 - Only `BackupReader`, which refuses every write, has access to the store. All records are downloaded, so the broker
-  needs neither the store nor a pin. Its tiered topics get an empty store in the temporary directory.
+  depends on no object of the backup. Its tiered topics get an empty store in the temporary directory.
 - Of the given settings, the broker gets only the encryption keys. Of the cluster-wide settings in the restored
   metadata, it keeps only the defaults of topics. A restore removes mirrors in any case.
 - The broker listens on loopback, and admits only a user with a random password.
@@ -146,6 +146,7 @@ def _isolate(image: Image) -> None:
     topic_defaults = {synonym for setting in TOPIC_SETTINGS.values() for synonym in setting.synonyms}
     for name in sorted(image.broker_configs.get("", {}).keys() - topic_defaults):
         image.apply(ConfigRecord(resource_type=BROKER, resource_name="", name=name, value=None))
+    # `carried` holds metadata records under keys that begin with the kind of record.
     for key in [key for key in image.carried if key[0] == QUOTA]:
         del image.carried[key]
     suspend_retention(image)

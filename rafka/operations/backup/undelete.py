@@ -2,6 +2,9 @@
 
 Each step can be repeated. A batch is stored only if the log ends where the batch begins, so an interrupted restore
 goes on at the ends of the logs.
+
+A `Cut` is the range of offsets that the backup has of one partition. A `Rebatcher` packs the records that are
+restored into new batches, in which they keep their offsets and leader epochs.
 """
 
 from collections.abc import Mapping
@@ -83,6 +86,7 @@ def _append(partition: TopicPartition, batch: bytearray, cluster: NetworkClient)
     # The log ends elsewhere. That is fine if an attempt whose response was lost has stored the batch.
     end = (yield from list_offsets(cluster, {partition: LATEST}))[partition].offset
     if end <= Header(batch).last_offset:
+        # This code is retriable, so the caller makes another attempt.
         raise BrokerError(ErrorCode.REQUEST_TIMED_OUT, str(partition), result.error_message)
 
 
@@ -145,7 +149,10 @@ def _commit(
         offsets = [(partition, position.offset) for partition, position in positions.items()]
         yield from alter_start_offsets(node, group_id, offsets)
         return
-    wanted = {partition: Position(*position[:2]) for partition, position in positions.items()}
+    wanted = {
+        partition: Position(position.offset, position.leader_epoch)
+        for partition, position in positions.items()
+    }
     request = commit_request(cluster.topology, group_id, wanted, "", -1)
     for committed, position in zip(request.topics[0].partitions, positions.values(), strict=True):
         committed.committed_metadata = position.metadata

@@ -111,7 +111,8 @@ class DocumentIndex:
             if document:
                 self._positions.setdefault(rules.applied(document), []).append(position)
         self._shapes = {frozenset(path for path, _ in document) for document in self._positions if document}
-        self._single_fields = {field for document in self._positions for field in document}
+        """The set of field paths of each wanted document."""
+        self._wanted_fields = {field for document in self._positions for field in document}
         self._single_values = {
             text for document in self._positions if len(document) == 1 for _, text in document
         }
@@ -127,10 +128,10 @@ class DocumentIndex:
         """
         fields = self._rules.applied(document)
         if len(fields) == 1:
-            (field,) = fields
-            return field in self._single_fields or field[1] in self._single_values
-        return any(
-            shared in self._positions
-            for shape in self._shapes
-            if (shared := frozenset(field for field in fields if field[0] in shape))
-        )
+            ((path, text),) = fields
+            return (path, text) in self._wanted_fields or text in self._single_values
+        for shape in self._shapes:
+            shared_fields = frozenset((path, text) for path, text in fields if path in shape)
+            if shared_fields and shared_fields in self._positions:
+                return True
+        return False

@@ -2,6 +2,10 @@
 
 The cluster erases exact bytes. One key can have several *spellings*: its bytes under each version of its schema, or
 the same JSON with other spacing. `documents.py` has the rules by which two spellings are equal.
+
+Keys are compared as *documents*: sets of their fields' paths and values. A schema's *rules* are its defaults and
+renamed fields, which must not make two documents differ. A `DocumentIndex` finds the wanted documents under one
+schema's rules. The *position* of a wanted key is its index in the user's list.
 """
 
 from collections.abc import Sequence
@@ -40,6 +44,7 @@ class KeyMatch(NamedTuple):
     positions: Sequence[int] = ()
     """The positions of the wanted keys that the key stands for."""
     is_similar: bool = False
+    """Whether the key equals no wanted key, but has a wanted key's values among other fields."""
     problem: str = ""
     """Why the key cannot be compared, if it names a schema that is not available."""
 

@@ -1,4 +1,9 @@
-"""Reads a whole topic, to find where the wanted keys occur and how they are spelled."""
+"""Reads a whole topic, to find where the wanted keys occur and how they are spelled.
+
+The *wanted keys* are those that the user has asked to erase, and a key's *position* is its index in that list. The
+*spellings* of a key are its different byte forms, such as one for each version of its schema. The search also samples
+the other keys: if a program's output has keys that its inputs lack, the person may have another key there.
+"""
 
 from collections import Counter
 from collections.abc import Iterator
@@ -99,13 +104,16 @@ def search_topic(cluster: ClusterSession, topic: str, matcher: KeyMatcher) -> To
     search = TopicSearch()
     first_times_ms: dict[TopicPartition, int] = {}
     for partition, (key, value, headers, timestamp, offset) in stored_records(cluster, topic):
+        # At least 1, because a `complete_since_ms` of 0 means that nothing was deleted.
         first_times_ms.setdefault(partition, max(timestamp, 1))
         search.total_count += 1
         if key is None:
             search.keyless_count += 1
             continue
         match = matcher.match(topic, key, headers)
-        if not match.positions:  # an earlier run may have erased the key from the topic's origin
+        # Wanted keys stay out of the sample. An earlier run may have erased them from the program's input, and they
+        # would then look like changed keys.
+        if not match.positions:
             search.sample.add(match.identity)
         search.similar_count += match.is_similar
         if match.problem:

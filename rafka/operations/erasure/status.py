@@ -2,6 +2,11 @@
 
 A rebuilt view is free of every key that was erased before the rebuild, and a fork shares its source's erasures, so
 these two can be judged without the keys. Any other copy cannot, and is never reported as done.
+
+A *copy* is anything that may hold the erased records. They are found in the *lineage*, the graph of topics and of
+what reads and writes them. A *fork* is a topic that began with another topic's records. In a reported copy,
+`is_certain` says that it must have received the records, and `is_known` that it counts when the erasure is judged
+done.
 """
 
 from collections.abc import Iterator
@@ -44,6 +49,7 @@ def topic_status(
     if stored:
         for copy in _DownstreamStatus(cluster, topic, open_catalog).copies():
             outcome.add(copy)
+    # The brokers report on the backup's list of erasures only if the cluster has a backup.
     if BACKUP_LIST in outcome.copies:
         why = "those from before an erasure have the records until they expire"
         outcome.add(CopyOutcome(BACKUP_OBJECTS, UNCHECKED, why, is_certain=False, is_known=False))
@@ -100,9 +106,12 @@ class _DownstreamStatus:
             self._graph.nodes[edge.source] for edge in self._graph.incoming(node.id) if edge.role == FORK
         )
         source = next((source.name for source in sources if source.name in self._clean_topics), None)
-        if source is None or node.name != saved_name(source):
-            return source is not None
-        # The lists hash a key with different salts, so only the times of their last erasures can be compared.
+        if source is None:
+            return False
+        if node.name != saved_name(source):
+            return True
+        # This topic has the records that a mirror saved before it truncated the source, and its own list of erasures.
+        # The two lists hash a key with different salts, so only the times of their last erasures can be compared.
         with suppress(RafkaError):
             return last_erasure_ms(self._cluster, node.name) >= last_erasure_ms(self._cluster, source)
         return False

@@ -3,6 +3,10 @@
 A query is rebuilt from its sources, as by CREATE OR REPLACE. `rafka sql --run` does that work, erases the outdated
 rows (`sql/views/history.py`), and deletes the old version's changelogs, repartition topics and state files. The new
 definition notes which erasures it includes, so that a later command knows whether the query is clean.
+
+An *erasure* is an entry in a topic's list of erased keys. It starts a new leader epoch, and the brokers remove the
+key's records of all earlier epochs. The rebuild erases the key of each removed row and then writes a tombstone for
+the readers. That tombstone's key may name the person too, so it is erased last, once the readers have passed it.
 """
 
 from collections.abc import Callable, Collection, Iterator, Mapping
@@ -58,6 +62,15 @@ CatalogOpener = Callable[[str], QueryCatalog]
 """Returns the catalogue of a team, or the shared one for ""."""
 
 
+def _dummy_key(view: ViewDefinition) -> bytes:
+    """Return a key that belongs to no row: the application name, which differs for each version of a query.
+
+    It is erased for the side effects. The topic gets a new leader epoch, and the brokers replace their journals
+    (write-ahead logs), which may still have records of the query's deleted topics.
+    """
+    return view.application.encode()
+
+
 class QueryEraser:
     """The erasure of one view or INSERT query. Its methods raise RafkaError."""
 
@@ -69,6 +82,7 @@ class QueryEraser:
         eraser: TopicEraser,
         limit: WaitLimit,
     ) -> None:
+        """`graph` shows what reads and writes each topic, and `node` is this query's node in it."""
         self._graph, self._node = graph, node
         self._eraser, self._cluster, self._limit = eraser, eraser.cluster, limit
         catalogs = self._cluster.perform(read_catalogs, Compression())
@@ -86,7 +100,8 @@ class QueryEraser:
     def correct_appending(self, *, erases_outputs: bool) -> CopyOutcome:
         """Clean an INSERT that only appends, apart from its topic. That is erased by key, as a pipeline's output is."""
         # Every query has the changelog of its last step, which holds no rows.
-        if sum(edge.role == INTERNAL for edge in self._graph.outgoing(self._node.id)) > 1:
+        internal_topic_count = sum(edge.role == INTERNAL for edge in self._graph.outgoing(self._node.id))
+        if internal_topic_count > 1:
             return self._outcome(NOT_DONE, f"its state has the person: {self._recreating()}")
         if not self._has_failed_records():
             if erases_outputs and not self._eraser.is_dry_run:
@@ -110,6 +125,7 @@ class QueryEraser:
         """
         replacement = self._catalog.contents().replacements.get(self._view.name)
         latest = replacement.version if replacement else self._view
+        # A version's `erasure.until_ms` is the time of the last erasure of its sources that it includes.
         is_requested = latest.erasure is not None and latest.erasure.until_ms >= max(sources_ms.values())
         if not is_requested and (obstacle := self._obstacle(allows_loss=allows_loss)):
             return self._outcome(NOT_DONE, obstacle)
@@ -124,14 +140,14 @@ class QueryEraser:
             need_topic_permissions, [team_topic(VIEWS_TOPIC, self._team)], AclOperation.WRITE
         )
         self._delete_failed_records()
-        self._catalog.rebuild(
-            self._view.name, ViewErasure(max(last_erasure_ms(self._cluster, topic) for topic in sources_ms))
-        )
+        until_ms = max(last_erasure_ms(self._cluster, topic) for topic in sources_ms)
+        self._catalog.rebuild(self._view.name, ViewErasure(until_ms))
         return None
 
     def finish(self) -> CopyOutcome:
         """Wait for the rebuild, and then erase the tombstones of the rows that it has removed."""
-        if self._node.state in ("stopped", "silent") and not self._is_rebuilt():
+        has_no_runner = self._node.state in ("stopped", "silent")
+        if has_no_runner and not self._is_rebuilt():
             return self._outcome(PENDING, f"it is rebuilt when `rafka sql --run` runs: then {AGAIN}")
         if not self._limit.wait_for(self._is_rebuilt):
             return self._outcome(PENDING, f"it is being rebuilt, as SHOW VIEWS shows: {AGAIN}")
@@ -153,10 +169,9 @@ class QueryEraser:
                 return self._outcome(NOT_DONE, why)
             # An erasure of keys that no record had needs no rebuild.
             return CopyOutcome(self._node.title, UNCHECKED, why, is_certain=False)
-        is_finished = self._is_rebuilt() and self._eraser.last_erasures(
-            view.name, [view.application.encode()]
-        )
-        if not is_finished or (view.erasure and view.erasure.problem) or self._tombstones():
+        has_begun_last_step = self._is_rebuilt() and self._has_erased_dummy_key(view)
+        rebuild_left_rows = view.erasure and view.erasure.problem
+        if not has_begun_last_step or rebuild_left_rows or self._tombstones():
             return self._outcome(NOT_DONE, f"it is rebuilt, but its old rows remain: {repeat}")
         return self._outcome(DONE, "rebuilt")
 
@@ -186,29 +201,37 @@ class QueryEraser:
 
     def _erase_tombstones(self, view: ViewDefinition) -> CopyOutcome:
         """Erase the keys of the removed rows, which may name the person, when all readers have seen the removal."""
-        topic, marker = view.name, view.application.encode()
+        topic, dummy_key = view.name, _dummy_key(view)
         self._eraser.watch(topic)
-        if self._tombstones() or not self._eraser.last_erasures(topic, [marker]):
-            # This erasure begins a leader epoch, which protects any row that comes back from now on. It also makes
-            # the brokers replace their journals, which may have records of the deleted topics.
-            self._eraser.erase(topic, [marker])
+        if self._tombstones() or not self._has_erased_dummy_key(view):
+            # Start a new leader epoch, and erase the tombstones' keys only below it. The query is running, and a row
+            # that it writes under one of these keys from now on must stay.
+            self._eraser.erase(topic, [dummy_key])
             if not self._eraser.await_leaders(topic, self._limit):
                 return self._outcome(PENDING, f"a leader does not know of the erasure yet: {AGAIN}")
-        boundary = self._eraser.last_erasures(topic, [marker])[marker]
+        boundary = self._eraser.last_erasures(topic, [dummy_key])[dummy_key]
         if tombstones := self._tombstones():
-            offsets = dict(sorted(tombstones.values()))
+            last_offsets = dict(sorted(tombstones.values()))
             for reader in self._readers():
-                if not self._limit.wait_for(partial(has_passed, self._cluster, reader, offsets)):
+                if not self._limit.wait_for(partial(has_passed, self._cluster, reader, last_offsets)):
                     return self._outcome(
                         PENDING, f"{reader.title} has yet to read the removal of rows: {AGAIN}"
                     )
             self._cluster.perform(erase_before, topic, boundary, list(tombstones))
+            # None makes the command wait for all of the topic's erasures, and not only up to the dummy key's.
             self._eraser.accepted[topic] = None
         self._eraser.cleaned_ms[topic] = boundary.time_ms
         return self._outcome(DONE, "rebuilt")
 
+    def _has_erased_dummy_key(self, view: ViewDefinition) -> bool:
+        """Whether some run has begun `_erase_tombstones` for this version of the query."""
+        return bool(self._eraser.last_erasures(view.name, [_dummy_key(view)]))
+
     def _tombstones(self) -> dict[bytes, tuple[TopicPartition, int]]:
-        """Return the position of each tombstone that is all that the rebuild has left of its key."""
+        """Return the partition and offset of each tombstone that the rebuild has written, by key.
+
+        Such a key has been erased and has no value left. A key that was never erased is an ordinary removed row's.
+        """
         tombstones, other_keys = {}, set()
         for partition, (key, value, _, _, offset) in stored_records(self._cluster, self._view.name):
             if key is not None and value is None:
@@ -226,7 +249,8 @@ class QueryEraser:
         for edge in self._graph.outgoing(topic_node_id(self._view.name)):
             reader = self._graph.nodes[edge.target]
             is_idle_group = reader.kind == GROUP and reader.state in ("empty", "dead")
-            if reader.is_part and reader.kind not in (VIEW, INSERT, SHARE_GROUP) and not is_idle_group:
+            is_program_or_group = reader.is_part
+            if is_program_or_group and reader.kind not in (VIEW, INSERT, SHARE_GROUP) and not is_idle_group:
                 yield reader
 
     def _has_failed_records(self) -> bool:
@@ -245,7 +269,7 @@ class QueryEraser:
         # An interrupted run may have deleted the topic.
         with suppress(BrokerError):  # the query's next failure may have created it already
             admin.perform(lambda _: create_derived_topic(topic, self._view.source_topics, 1, {}), topic)
-        self._eraser.erase(topic, [self._view.application.encode()])  # to have the journals replaced
+        self._eraser.erase(topic, [_dummy_key(self._view)])  # to have the brokers' journals replaced
 
     def _current(self) -> ViewDefinition:
         if (view := self._catalog.contents().definitions.get(self._node.name)) is None:
