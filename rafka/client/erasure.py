@@ -6,6 +6,11 @@ hold erased records: a replica, a partition's objects in tiered storage, a broke
 Brokers answer at different times, and a replica may fetch erased records from another after it has answered. So a
 replica counts as done only if it is erased up to the highest end offset that any replica reports for the affected
 batches, and the leader is among those that have answered.
+
+Progress is counted in entries of that list. In a DescribeErasures response, `count` is how many the broker knows, and
+`matched` has the indexes of those that have removed a record. `store_count` and `backup_count` say how many have
+reached the object store and the backup. A replica has applied `erased_count` entries up to `erased_offset`, and its
+affected batches end at `end_offset`.
 """
 
 from collections.abc import Iterable, Iterator, Mapping, Sequence
@@ -65,14 +70,16 @@ def erase_keys(_topology: Topology, topic: str, keys: Sequence[bytes]) -> Steps[
 
     Only hashes of the keys are sent. It returns before the copies are rewritten.
     """
-    before, wanted = (yield from _described(topic)), list(dict.fromkeys(keys))
+    before = yield from _described(topic)
+    wanted = list(dict.fromkeys(keys))
     positions: dict[bytes, int] = {}
     count, epoch = 0, max([partition.leader_epoch for partition in before.partitions], default=0)
     for start in range(0, len(wanted), ERASURES_AT_ONCE):
         chunk = wanted[start : start + ERASURES_AT_ONCE]
         hashes = [Uuid(key_hash(key, before.topic_id)) for key in chunk]
         request = EraseRecordsRequest(topic=topic, topic_id=before.topic_id, key_hashes=hashes)
-        count, epoch = (yield from _erase(request)), epoch + 1
+        count = yield from _erase(request)
+        epoch += 1  # the controller raises the leader epoch with each request
         positions |= {key: position for position, key in enumerate(chunk, count - len(chunk))}
     return AcceptedErasure(topic, positions, count, epoch)
 

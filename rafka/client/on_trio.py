@@ -298,7 +298,8 @@ class TrioDriver(EventLoopDriver):
 
     def schedule_turn(self) -> None:
         """Schedule a turn if the machine needs one. Work from before the start waits for the start."""
-        if self.pid is not None:
+        is_started = self.pid is not None
+        if is_started:
             self.check_open()
         super().schedule_turn()
 

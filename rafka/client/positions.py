@@ -11,6 +11,9 @@ under another id, and a restored topic has the same id although it has lost its 
 
 `resume_from` is the decision, and `look_up_resumptions` is the script that collects the facts for it. Pipelines and
 stream applications store ids in a shortened form, so ids are compared as `Identity` values.
+
+A *mirror* copies topics from another cluster, and a *failover* makes the copies writable. A *drill* is a practice
+failover, which is undone by truncating the records that were written during it.
 """
 
 from collections.abc import Callable, Iterable, Mapping
@@ -137,6 +140,7 @@ def resume_from(
     """
     own_identity = shorten(facts.history.topic_id)
     has_moved = bool(stored.topic) and any(facts.history.topic_id) and stored.topic != own_identity
+    # Another topic id is fine if the topic is a copy of the one that was read.
     if has_moved and facts.history.identities(shorten).isdisjoint((stored.topic, stored.history)):
         return Resumption(Continuity.REPLACED, None)
     if stored.offset == 0:

@@ -106,7 +106,11 @@ def need_topic_permissions(
 
 
 def _may_have_unreported_delete() -> Steps[bool]:
-    """All on the cluster allows deleting any topic. Where brokers do not report that, Alter is its sign."""
+    """Whether the user may be allowed to delete a topic although its authorized operations lack Delete.
+
+    The permission All on the cluster allows deleting any topic, which older brokers do not report. All includes
+    Alter, so a user with Alter on the cluster gets the benefit of the doubt.
+    """
     if is_usable(TOPIC_ORIGINS, (yield from call(versions_request(), ApiVersionsResponse))):
         return False
     request = DescribeClusterRequest(include_cluster_authorized_operations=True)

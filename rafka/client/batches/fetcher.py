@@ -2,6 +2,9 @@
 
 At most one such check and one fetch are in flight to each leader. Fetches use a connection of their own, because a
 broker delays them until there are records. A response is used only if its reader is still at the fetched offset.
+
+The check, or *validation*, detects a truncated log (KIP-320). An `EpochQuery` asks the new leader where the leader
+epoch of the last `fetched` record ends. A reader's `place` is its topic and partition.
 """
 
 from collections.abc import Iterable
@@ -116,7 +119,7 @@ class BatchFetcher(Generic[R]):
                 if reader is not None and reader.next_fetch == position.offset:
                     self._take(reader, data, position.leader_epoch, now)
             if answer.throttle_time_ms and not answer.error_code:
-                return  # the link waits
+                return  # a throttled response omits partitions, and the connection pauses by itself
         for reader in readers.values():
             self._retry(reader, now)
 
@@ -148,10 +151,11 @@ class BatchFetcher(Generic[R]):
                 valid.append(reader)
             elif reader.retry_at <= now.mono:
                 query, leader = reader.query(epoch), topology.leader(*reader.place)
-                if query.fetched.leader_epoch > epoch and reader.failures >= REFRESHES_MAX:
+                is_ahead_of_metadata = query.fetched.leader_epoch > epoch
+                if is_ahead_of_metadata and reader.failures >= REFRESHES_MAX:
                     reader.forget_epochs()
                     valid.append(reader)
-                elif query.fetched.leader_epoch > epoch or leader < 0:
+                elif is_ahead_of_metadata or leader < 0:
                     self._retry(reader, now)
                 elif leader not in self._queries:
                     by_leader.setdefault(leader, []).append((reader, query))

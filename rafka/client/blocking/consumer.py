@@ -62,9 +62,8 @@ class Consumer(BlockingClient[ConsumerMachine]):
             if inherited.consuming.group_instance_id is not None:  # the processes would fence each other
                 refuse_fork("a consumer with a group_instance_id")
             subscription = inherited.subscription()
-            if not subscription and (
-                topics or inherited.assignment()
-            ):  # each process would read every record
+            # Without a group, each process would read every record.
+            if not subscription and (topics or inherited.assignment()):
                 refuse_fork("a consumer that reads outside a group")
             successor = make_consumer(bootstrap, options, environment)
             successor.listener.kinds = inherited.listener.kinds

@@ -3,6 +3,10 @@
 A record counts as processed when the application polls again. Only then may its offset be committed automatically
 (`safe`), or its partition be revoked. So a member joins a rebalance in a poll, as in Kafka. Rebalance callbacks
 (`callbacks.py`) delay the join further.
+
+The machine does no I/O: a driver calls `_tick` after each event and at the time that `_due` returns. A function that
+returns `Steps` is a *script*, a generator that yields requests. `run` starts one and returns a `Pending`, which is
+like a future. For an assigned partition, `place` is its topic and index, and `at(offset)` adds the leader epoch.
 """
 
 from collections.abc import Callable, Iterable, Mapping
@@ -56,6 +60,7 @@ class ConsumerMachine(ClientMachine):
         self.listener = CallbackQueue()
         """The queue of rebalance callbacks, which the wrapping `Consumer` runs."""
         self._checkpoint = ConsumerCheckpoint()
+        """The positions to which the consumer returns if the transaction that commits its offsets aborts."""
         self._reconciler: AssignmentReconciler | None = None
         """Applies incremental rebalances. None unless the group uses the protocol of KIP-848."""
         self._member = None if consuming.group_id is None else self._new_member()
@@ -79,6 +84,7 @@ class ConsumerMachine(ClientMachine):
         """An error for the next poll to raise."""
         self._auto_commit = AutoCommitter(self, consuming, self._member)
         self._followed = FollowedTopics(self.cluster)
+        """The topics that were given to `follow`. Its `added` returns their partitions that are not assigned yet."""
         self._will_close = False
         self._closing: Pending[None] | None = None
         self._closed = Pending[None]()
@@ -123,8 +129,10 @@ class ConsumerMachine(ClientMachine):
         self._must_be_open()
         if self._topics:
             raise ClientError("partitions are assigned by the group: call subscribe([]) first")
+        # The next tick commits what was processed of the old assignment.
         self._auto_commit.left |= self._offsets_to_commit()
-        self._auto_commit.due, self._followed.names = MonoNs(0), []
+        self._auto_commit.due = MonoNs(0)
+        self._followed.names = []
         self._set_assignment(partitions)
 
     def follow(self, topics: Iterable[str], now: Now) -> Pending[None]:
@@ -471,13 +479,15 @@ class ConsumerMachine(ClientMachine):
         """
         if member.is_lost or self._refusals or self._is_processing or self._poll_deadline() <= now.mono:
             return False
-        return not self._assigned or (self.consuming.enable_auto_commit and not self.listener.kinds)
+        has_callbacks = bool(self.listener.kinds)
+        return not self._assigned or (self.consuming.enable_auto_commit and not has_callbacks)
 
     def _begin_rejoin(self, member: AnyMembership, now: Now) -> None:
         if self._fenced is not None or now.mono < self._rejoin_at:
             return
         if not self.listener.is_busy:
             self._announce_revocation()
+        # If that has queued a callback, the join waits until the callback has run.
         if not self.listener.is_busy:
             offsets = self._offsets_to_commit()
             self._give_up(Revoked)

@@ -68,8 +68,10 @@ class AssignedPartition(BatchReader):
         If the look-up replaces a position that was out of range and the leader has changed since, that position is
         tried again, because the new leader may have deleted fewer records.
         """
-        if self.refused is not None and 0 <= self.refused[1] < leader_epoch:
-            position = self.refused[0]
+        if self.refused is not None:
+            refused_position, refusing_epoch = self.refused
+            if 0 <= refusing_epoch < leader_epoch:
+                position = refused_position
         committed = self.committed
         self.seek(*position)
         self.committed, self.failures = committed, 0

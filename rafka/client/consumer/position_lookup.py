@@ -65,7 +65,11 @@ class PositionLookup:
         return has_ended
 
     def _look_up(self, states: list[AssignedPartition]) -> Steps[Positions]:
-        """Return the starting offsets of the partitions whose leaders answer."""
+        """Return the starting offsets of the partitions whose leaders answer.
+
+        A partition's `place` is its topic and index, and `reset` is the timestamp that a seek has asked for. Its
+        `fallback` is a position that replaces `auto_offset_reset` if the group has no offset.
+        """
         times = {state.place: state.reset for state in states}
         positions = {state.place: state.fallback for state in states if state.fallback is not None}
         if self._group is not None:

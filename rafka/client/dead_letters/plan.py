@@ -1,4 +1,9 @@
-"""Says beforehand what a redrive would send, and who would get the records again."""
+"""Says beforehand what a redrive would send, and who would get the records again.
+
+A *letter* is a record in a dead-letter topic, the *queue*. It names the source record that a program has given up on,
+its *origin*. A *redrive* appends those records to their topics again, and stores its *progress*: which letters it has
+passed.
+"""
 
 from collections import Counter
 from collections.abc import Mapping
@@ -84,6 +89,8 @@ def plan_one(
 def _fill(
     topology: Topology, plan: RedrivePlan, progress: Mapping[TopicPartition, RedriveProgress], codecs: Codecs
 ) -> Steps[None]:
+    """Read the letters in the plan's ranges, and add their counts, their topics' readers and the warnings."""
+
     def count(letter: DeadLetter) -> None:
         if progress[letter.queue].has_passed(letter.offset):
             return

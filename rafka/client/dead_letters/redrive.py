@@ -5,6 +5,15 @@ such a pending batch sends it again with that id, and the partition's leader dro
 
 A transaction would not do: share groups and most consumers read uncommitted records by default, so they would get the
 records of an interrupted attempt as well.
+
+A *letter* is a record in a dead-letter topic, the *queue*. Its `queue` is its own partition, and its `origin` is
+where the failed record was. The *progress* in each partition of the queue is stored as a committed offset with
+metadata:
+
+    position   all letters before this offset were sent or skipped
+    singles    the offsets of later letters that were sent
+    pending    the batch that is being sent; `moved` advances the two fields above and clears this one
+    room       how many more offsets fit into the metadata
 """
 
 from collections.abc import Hashable, Mapping, Sequence
@@ -146,6 +155,7 @@ class Redrive:
             yield from self._recall_redriven(partition)
 
     def _resume(self, partition: TopicPartition, pending: PendingBatch) -> Steps[None]:
+        """Send the pending batch of an interrupted attempt again, under the same producer id."""
         letters: list[DeadLetter] = []
         offsets = range(max(pending.offsets[0], self._logs[partition].start), pending.offsets[-1] + 1)
         yield from visit_letters(self._topology, partition, offsets, self._codecs, letters.append)
@@ -165,6 +175,7 @@ class Redrive:
             yield from self._store(partition, self._progress[partition].moved(singles=pending.offsets))
 
     def _recall_redriven(self, partition: TopicPartition) -> Steps[None]:
+        """Read the recently passed letters into `_redriven`, so that further letters of their records are skipped."""
         progress = self._progress[partition]
 
         def recall(letter: DeadLetter) -> None:
@@ -250,7 +261,8 @@ class Redrive:
             base_offset = yield from self._append(batch, pending.producer_id)
         except BrokerError as error:
             is_bad_record = error.code in _BAD_RECORD
-            if is_bad_record or (is_first_attempt and error.code not in MAYBE_WRITTEN):
+            was_never_written = is_first_attempt and error.code not in MAYBE_WRITTEN
+            if is_bad_record or was_never_written:
                 yield from self._store(partition, self._progress[partition]._replace(pending=None))
             if not is_bad_record:
                 raise

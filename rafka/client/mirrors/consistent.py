@@ -11,6 +11,10 @@ which is called "here", to that state, and then fails over:
     5  Fail over, which aborts the transactions that were open at the point.
 
 The point is kept until the last step, so an interrupted procedure can be run again. The mirror can also be resumed.
+
+The functions are generators, in which `at(TARGET, script)` runs requests at that cluster. A partition's range in the
+point has its log `start`, its last `stable` offset and its `end`. The partition is truncated at that end, its *cut*.
+A *drill* is a failover that can be undone.
 """
 
 from rafka.client.errors import ClientError
@@ -69,7 +73,8 @@ def fail_over_consistently(
 ) -> MirrorProcedure[ConsistentFailover]:
     """Fail all topics of a mirror over to its consistent point. Raises ClientError if it has none."""
     status = yield from status_of(name)
-    if not status.followed:
+    is_still_copying = bool(status.followed)
+    if not is_still_copying:
         return ConsistentFailover((yield from fail_over(name, is_drill=is_drill)))
     _need_point(status)
     if is_drill:
@@ -91,7 +96,7 @@ def fail_over_consistently(
     saved = yield from _return_to(name, names, ranges, codecs)
     # An offset that the mirror had sent before it was paused may have arrived since.
     changed += yield from groups.restore()
-    # Nothing is separated from its offsets, so pipelines have no more to report than after a promotion.
+    # `is_promotion` keeps pipelines from warning of a loss: their output and their offsets match at the point.
     topics = yield from fail_over(name, is_promotion=True, is_drill=is_drill, is_consistent=True)
     return ConsistentFailover(topics, status.point_ms, saved, sorted(set(changed)), deleted)
 
@@ -157,9 +162,8 @@ class _PointGroups:
     def _wanted_for(self, group_id: str, group: CommittedGroup) -> GroupCommits:
         if group_id in self._at_point:
             return within_cuts(self._at_point[group_id], self._cuts)
-        is_copied = (
-            self._selection.selects(group_id) and not prefix_of(group_id) and not group.has_had_members
-        )
+        is_of_tenant = bool(prefix_of(group_id))
+        is_copied = self._selection.selects(group_id) and not is_of_tenant and not group.has_had_members
         # A copied group that the point lacks made its first commit after the point.
         return {} if is_copied else within_cuts(group.commits, self._cuts)
 

@@ -1,6 +1,9 @@
 """Works out what follows a move from a mirror's source to its target, what stays behind, and what is repeated.
 
 The functions only compare what `inventory.py` has read. "Here" is the target cluster.
+
+A *mirror* copies topics from the source into the target, where their names may get a `prefix`. A *move* makes the
+copies writable: a promotion first waits for the last records, and a failover does not.
 """
 
 from collections.abc import Collection, Iterator, Mapping
@@ -182,6 +185,7 @@ class MoveComparison:
             )
         if behind and not self.waits:
             return REPEATS, f" that is {counted(behind, 'offset')} behind, which `promote` waits for"
+        # Only a share group's start offsets are copied. It has finished all later records but the `unfinished` ones.
         finished = sum(
             max(self.source.ends.get(partition, 0) - offset - group.unfinished[partition], 0)
             for partition, offset in offsets.items()

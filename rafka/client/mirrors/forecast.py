@@ -1,6 +1,10 @@
 """Predicts what a reversed mirror will copy, so that `reverse` can report the findings of `rafka mirror check`.
 
 The target is the former source ("here"), and the source is the cluster that has taken over.
+
+A *mirror* copies topics between clusters. After a failover, a *reversal* makes the former source copy from the other
+cluster. The prediction reads both clusters' *inventories* (topics, groups, users, ACLs and quotas), and adds to the
+target's what the mirror will copy. `at(side, script)` runs requests at one cluster.
 """
 
 import json
@@ -35,27 +39,29 @@ def compare_after_reversal(
     existing = [
         status
         for status in (yield from at(TARGET, describe_mirrors, name, with_entities=True))
-        if status.revision >= 0
+        if status.revision >= 0  # a deleted mirror has the revision -1
     ]
     # As in `reverse`: a new mirror inherits the original's settings, and a partial reversal selects no new topics.
     base = existing[0] if existing else original
-    if not topics and original.state == STOPPED:
+    is_full_reversal = not topics and original.state == STOPPED
+    if is_full_reversal:
+        # An earlier partial reversal may have left the pattern empty.
         include = base.settings.get("topics.include", ".*") or original.settings.get("topics.include", ".*")
     else:
         include = base.settings.get("topics.include", ".*") if existing else ""
     mirror = with_selection(base, {"topics.include": include, **settings})
 
-    local_topics, their_topics = (
-        set((yield from at(TARGET, topic_names))),
-        (yield from at(SOURCE, topic_names)),
-    )
+    local_topics = set((yield from at(TARGET, topic_names)))
+    their_topics = yield from at(SOURCE, topic_names)
     moved = {topic.name for topic in reversible_topics(original, topics)}
     moved.update(topic for topic in their_topics if mirror.selects_topic(topic) and topic not in local_topics)
     copied = moved.union(topic.name for status in existing for topic in status.topics)
     source = yield from take_inventory(SOURCE, moved)
     target = yield from take_inventory(TARGET, moved)
+    # A mirror's `entities` are the keys ("kind:name") of the group settings, users and quotas that it has copied.
     owned = {key for status in (original, *existing) for key in status.entities}
-    target = _with_entities(mirror, source, _with_copies(mirror, copied, source, target), owned)
+    target = _with_copies(mirror, copied, source, target)
+    target = _with_entities(mirror, source, target, owned)
     return MoveComparison(mirror, moved, copied, source, target, is_whole=not topics, waits=True)
 
 
@@ -115,6 +121,7 @@ def _with_entities(
         if f"User:{name}" not in (*source.super_users, *target.super_users)
         if name not in target.users or EntityKind.USER.key(name) in owned
     }
+    # In a key, a quota's name is a JSON list of pairs such as ["user", "ann"].
     quota_keys = (key.partition(":") for key in owned)
     owned_quotas = {
         entity_text(entity_of(map(tuple, json.loads(name))))

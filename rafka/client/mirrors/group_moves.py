@@ -1,4 +1,10 @@
-"""What a promotion or a truncation of mirrored topics must do about the groups of the target cluster ("here")."""
+"""What a promotion or a truncation of mirrored topics must do about the groups of the target cluster ("here").
+
+A *mirror* copies topics and group offsets from a source cluster, and a *promotion* makes the copies writable once
+they are complete. A *cut* is the offset at which a partition is truncated. A *consistent point* is an earlier state
+of the source in which all transactions are whole, and to which a failover can return. `at(side, script)` runs
+requests at one cluster, and `yield Patience(reason)` waits a moment.
+"""
 
 from collections.abc import Callable, Collection, Mapping, Sequence
 from typing import Final
@@ -33,7 +39,8 @@ def await_groups(mirror: Mirror, topics: Collection[str]) -> MirrorProcedure[boo
     once its members are gone. A member that died with its cluster stays listed until its session expires.
     Return whether there was anything to wait for.
     """
-    if mirror.prefix:  # a group that has had members here is this region's own
+    # A mirror that prefixes its topics' names leaves alone the groups that have had members here.
+    if mirror.prefix:
         return False
     local = yield from at(TARGET, group_progress)
     group_ids = [
@@ -142,7 +149,9 @@ def move_share_groups_back(
         for partition in group.offsets.keys() & cuts.keys():
             start, end = group.offsets[partition], ends[partition]
             offset = min(start, cuts[partition], source_offsets.get(partition, start))
-            has_finished_later = group.unfinished.get(partition, 0) < end - start and end > cuts[partition]
+            unfinished_count = group.unfinished.get(partition, 0)
+            has_finished_any = unfinished_count < end - start
+            has_finished_later = has_finished_any and end > cuts[partition]
             if offset < start or has_finished_later:
                 offsets[partition] = offset
         if offsets and group.has_members:

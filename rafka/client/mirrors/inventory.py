@@ -1,4 +1,8 @@
-"""Reads everything in one of a mirror's clusters that applications depend on, so that two clusters can be compared."""
+"""Reads everything in one of a mirror's clusters that applications depend on, so that two clusters can be compared.
+
+A mirror copies topics from one cluster to another, but never those of tenants. `prefix_of` returns the tenant's
+prefix in a name, or "" if the name belongs to no tenant.
+"""
 
 from collections.abc import Callable, Collection, Mapping, Sequence
 from enum import StrEnum

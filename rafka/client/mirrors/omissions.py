@@ -1,10 +1,13 @@
-"""Finds the data that a mirror never copies by itself, so that a promotion or a reversal does not lose it
-unnoticed.
+"""Finds the data that a mirror never copies by itself, so that a promotion or reversal does not lose it unnoticed.
 
 There are two kinds: source records below the log start offset of the target cluster ("here"), and topics that have
 failed over to the source but that `reverse` has not been run for. Expired records do not count, because between a
 failover and its reversal each cluster applies retention to its own segments. Nor do the records of repartition
 topics that a stream application has read.
+
+A *promotion* makes the mirror's copies writable. A *reversal* then makes the former source copy from the cluster that
+took over. A partition's *cut* is the offset at which it stopped copying. `at(side, script)` runs requests at one
+cluster, and `chosen` filters a mirror's topics by name and state.
 """
 
 from collections.abc import Mapping, Sequence
@@ -50,7 +53,7 @@ def missing_at_start(
 ) -> MirrorProcedure[OffsetRanges]:
     """Return the source's offsets that are deleted here, in topics that the source still has."""
     names, prefix = [topic.name for topic in topics], status.settings.get(TOPIC_PREFIX, "")
-    # This cluster first, so that the source's start is never the older one.
+    # Read this cluster first. Otherwise, records that both clusters delete in between would look missing here.
     target_starts = (yield from at(TARGET, offsets_of, names, EARLIEST)) if names else {}
     ends = {
         TopicPartition(topic.removeprefix(prefix), index): start
@@ -161,6 +164,7 @@ def need_no_earlier_records(name: str, topics: Sequence[str], now_ms: int) -> Mi
         for topic in stopped
         for partition in topic.partitions
     }
+    # The reversal would delete the records here that lie below both the cut and the other cluster's log start.
     ends = {
         partition: min(cut, starts.get(partition, 0), target_ends.get(partition, 0))
         for partition, cut in cuts.items()

@@ -3,6 +3,10 @@
 The source has gone on taking writes, and is only read. The target cluster, which is called "here", truncates each
 partition to its *cut*, the offset at which the copied records end. From there the mirror copies what it has missed.
 A partition is copied again from its beginning only if it may have lost copied records since the failover.
+
+A *drill* is a practice failover, whose new records are discarded. After a real failover they are first saved in a
+separate topic. `at(side, script)` runs requests at one cluster, `yield Patience(reason)` waits a moment, `chosen`
+filters the mirror's topics by name and state, and `freeze` makes topics read-only.
 """
 
 from collections.abc import Sequence
@@ -102,9 +106,9 @@ def rejoin(name: str, topics: Sequence[str], codecs: Codecs, now_ms: int) -> Mir
     groups, own_groups = yield from _restore_groups(mirror, names, cuts)
     saved_names = [saved_name(topic.name) for topic in stopped if topic.is_consistent]
     duplicates = sorted((yield from at(TARGET, existing_topics, saved_names))) if saved_names else []
-    kept_records = {topic.name for topic in stopped if not topic.is_drill}
+    topics_to_save = {topic.name for topic in stopped if not topic.is_drill}
     lost = {
-        partition: PartitionCut(cut) for partition, cut in cuts.items() if partition.topic in kept_records
+        partition: PartitionCut(cut) for partition, cut in cuts.items() if partition.topic in topics_to_save
     }
     saved = (yield from save_lost(lost, ends, codecs)) if lost else {}
     own_topics = yield from at(TARGET, _own_topics, mirror, status)
@@ -132,11 +136,9 @@ def _need_same_history(
     settings = yield from at(SOURCE, settings_of, originals, [MIRROR_SOURCE])
     for original, epochs in (yield from at(SOURCE, _leader_epochs, list(originals))).items():
         topic = originals[original]
-        # `reverse` raises the leader epochs above that of the failover which it turns round.
-        if (
-            settings[original].get(MIRROR_SOURCE) == topic.topic_id.hex()
-            and max(epochs) >= topic.failover_epoch
-        ):
+        # `reverse` makes the source copy this cluster's topic, and raises its leader epochs above the failover's.
+        source_has_copied_topic = settings[original].get(MIRROR_SOURCE) == topic.topic_id.hex()
+        if source_has_copied_topic and max(epochs) >= topic.failover_epoch:
             raise ClientError(
                 f"the source has followed this cluster's {topic.name} since the failover, so the failover cannot be "
                 "undone: fail back with `rafka mirror promote` there, and `rafka mirror reverse` here"
@@ -195,12 +197,13 @@ def _restore_groups(
     The mirror never moves back an offset that a consumer here has committed. Return the groups that have changed,
     and the selected groups that only this cluster has.
     """
-    # With a prefix, a group of the same name here is another region's own.
+    # If the mirror prefixes its topics' names, a group here is independent of the source's group of the same name.
     at_source = {} if mirror.prefix else (yield from at(SOURCE, committed_groups, names, skips_hidden=True))
     own_groups: set[str] = set()
 
     def wanted_for(group_id: str, group: CommittedGroup) -> GroupCommits:
-        is_selected = mirror.groups.selects(group_id) and not prefix_of(group_id)
+        is_of_tenant = bool(prefix_of(group_id))
+        is_selected = mirror.groups.selects(group_id) and not is_of_tenant
         if is_selected and group_id in at_source:
             commits = at_source[group_id].commits
             return within_cuts(

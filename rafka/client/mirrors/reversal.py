@@ -1,6 +1,11 @@
 """What `reverse` means for everything but records: ACLs, and the topics that only the former source has.
 
 "Here" is the former source, which becomes the target of the reversed mirror. "The other cluster" has taken over.
+
+The *original* mirror, in the other cluster, copied from here until the failover. A partition's *cut* is the offset at
+which that copying stopped. A *consistent point* is an earlier state with only whole transactions, to which the
+failover may have returned. A mirror changes only the ACLs and *entities* (group settings, users and quotas) that it
+*owns*. `at(side, script)` runs requests at one cluster, and `chosen` filters a mirror's topics by name and state.
 """
 
 from collections.abc import Callable, Collection, Iterator, Mapping, Sequence
@@ -68,7 +73,9 @@ def reversible_topics(original: MirrorStatus, topics: Sequence[str]) -> list[Mir
     if original.settings.get(TOPIC_PREFIX):
         raise ClientError("a mirror with a prefix cannot be reversed")
     need_no_drill(original, topics, "in the other cluster")
-    if busy := chosen(original, topics, STOPPING, *([MIRRORING] if topics else [])):
+    # A topic that is still being copied is an error only if the user has named it.
+    busy_states = [STOPPING, MIRRORING] if topics else [STOPPING]
+    if busy := chosen(original, topics, *busy_states):
         raise ClientError(
             f"{busy[0].name} is still {busy[0].state} at the other cluster: promote it, or fail over"
         )
@@ -128,6 +135,7 @@ def _plan_acls(
     local_topics = set((yield from at(TARGET, topic_names)))
 
     def is_covered(acl: Acl) -> bool:
+        """Whether the reversal concerns an ACL. A partial one concerns only the ACLs that name one of its topics."""
         is_literal = acl.pattern_type == PatternType.LITERAL and acl.name != WILDCARD
         if is_literal and acl.resource_type == ResourceType.TOPIC:
             return acl.name in names or (
@@ -139,7 +147,8 @@ def _plan_acls(
 
     all_local = yield from at(TARGET, cluster_acls)
     theirs = set((yield from at(SOURCE, lambda _: describe_acls(AclFilter()))))
-    local, principals = sorted(filter(is_covered, all_local)), _essential_principals(original, all_local)
+    local = sorted(filter(is_covered, all_local))
+    principals = _essential_principals(original, all_local)
     permissions = [acl for acl in local if acl.permission == AclPermission.ALLOW]
     essential = {acl for acl in permissions if acl.principal in principals}
     return AclHandover(
@@ -155,8 +164,10 @@ def hand_over(
     original: MirrorStatus, settings: Mapping[str, str | None], topics: Sequence[str]
 ) -> MirrorProcedure[Sequence[Acl]]:
     """Have the reversed mirror own what the `original` mirror has copied from here. Return the ACLs to remove."""
-    name, acls = original.name, (yield from _plan_acls(original, settings, topics))
-    mirror, entities = Mirror(name, original.settings), list[str]()
+    name = original.name
+    acls = yield from _plan_acls(original, settings, topics)
+    mirror = Mirror(name, original.settings)
+    entities: list[str] = []
     if mirror.copies_group_settings or mirror.copies_users or mirror.copies_quotas:
         described = yield from at(SOURCE, describe_mirrors, name, with_entities=True)
         entities = [key for status in described for key in status.entities]
@@ -174,7 +185,8 @@ def reversal_findings(
     """Return what `reverse` would do here. Nothing is changed."""
     original = yield from status_of(name, SOURCE)
     stopped = reversible_topics(original, topics)
-    local_topics, their_topics = (yield from at(TARGET, topic_names)), (yield from at(SOURCE, topic_names))
+    local_topics = yield from at(TARGET, topic_names)
+    their_topics = yield from at(SOURCE, topic_names)
     mirror = Mirror(name, original.settings)
     own = [
         topic

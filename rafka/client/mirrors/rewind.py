@@ -4,6 +4,10 @@
 `truncate` resumes a mirror whose source has lost records. In both, "here" is the target cluster, whose logs are
 truncated. The offset at which a partition is truncated is its *cut*. The dropped records are first saved in a
 separate topic, and the groups that have read them are moved back to the cut. See docs/recovery/mirrors.md.
+
+The functions are generators, in which `at(side, script)` runs requests at one cluster and `yield Patience(reason)`
+waits a moment. `chosen` filters a mirror's topics by name and state: MIRRORING while they are copied, and STOPPED
+once they have failed over. A mirror's `revision` grows with each change, and is -1 after its deletion.
 """
 
 from collections import Counter
@@ -134,12 +138,15 @@ def reverse(
     missing.
     """
     source_mirror = yield from status_of(name, SOURCE)
-    target_id, source_id = (yield from at(TARGET, cluster_id)), (yield from at(SOURCE, cluster_id))
+    target_id = yield from at(TARGET, cluster_id)
+    source_id = yield from at(SOURCE, cluster_id)
     stopped = reversible_topics(source_mirror, topics)
     mirrors = yield from at(TARGET, describe_mirrors)
     existing = [mirror for mirror in mirrors if mirror.name == name and mirror.revision >= 0]
-    done = {topic.source_topic_id for mirror in existing for topic in chosen(mirror, (), MIRRORING)}
-    stopped = [topic for topic in stopped if topic.topic_id not in done]
+    already_reversed = {
+        topic.source_topic_id for mirror in existing for topic in chosen(mirror, (), MIRRORING)
+    }
+    stopped = [topic for topic in stopped if topic.topic_id not in already_reversed]
     taken_over = {topic.name: topic for mirror in mirrors for topic in chosen(mirror, (), STOPPED)}
     for candidate in stopped:
         if candidate.name in taken_over and _outdates(taken_over[candidate.name], candidate):
@@ -162,6 +169,7 @@ def reverse(
         yield from at(TARGET, alter_mirror, name, MirrorAction.CREATE, inherited | wanted)
     revoked: Sequence[Acl] = ()
     if stopped:
+        # The mirror takes over the ACLs that both clusters have, and the topics here become read-only.
         revoked = yield from hand_over(source_mirror, settings, topics)
         yield from freeze(TARGET, [stopped_topic.name for stopped_topic in stopped], [])
     moved = yield from discard_commits_after_point(mirrored_groups(source_mirror, settings), stopped)
@@ -205,10 +213,12 @@ def _lower_cuts(
     """Move the cuts back to where the histories parted, if that was before the failover."""
     for topic in stopped:
         failover_epoch = topic.failover_epoch
-        for partition in [
+        partitions = [
             partition for partition in cuts if partition.topic == topic.name and cuts[partition].offset
-        ]:
-            if 0 <= (shared := (yield from _shared_end(partition, failover_epoch))) < cuts[partition].offset:
+        ]
+        for partition in partitions:
+            shared = yield from _shared_end(partition, failover_epoch)
+            if 0 <= shared < cuts[partition].offset:
                 cuts[partition] = PartitionCut(shared, (yield from open_at(partition, shared)))
 
 
@@ -306,12 +316,14 @@ def _create(topology: Topology, wanted: CreatableTopic) -> Steps[None]:
 def truncate(name: str, codecs: Codecs) -> MirrorProcedure[Rewinding]:
     """Cut the partitions whose source has lost records, so that they follow it again.
 
-    The histories may part before the reported offset, which the next fetch shows, and then the cut is repeated. A log
-    that is copied anew has nothing left to show it by, so all of it is saved.
+    The logs may diverge before the reported offset. The brokers' next fetch shows that, and the cut is then repeated.
+    A compacted log is emptied and copied anew, which leaves nothing to compare, so all its records are saved.
     """
-    done, revision = Rewinding({}, {}, []), (yield from status_of(name)).revision
+    done = Rewinding({}, {}, [])
+    revision = (yield from status_of(name)).revision
     while True:
-        status, cuts = (yield from _once_compared(name, revision)), {}
+        status = yield from _once_compared(name, revision)
+        cuts = {}
         for partition, offset in status.diverged.items():
             if offset < done.cuts.get(partition, INT64_MAX):
                 cuts[partition] = PartitionCut(offset, (yield from open_at(partition, offset)))
@@ -384,6 +396,7 @@ def _rewind(
         for partition, cut in cuts.items()
         if "compact" in policies[partition.topic]["cleanup.policy"]
     }
+    # These are the compacted partitions whose records below the cut are not known to be at the source.
     unproven = (yield from _unconfirmed_cuts(compacted, ends, codecs)) if can_compare else compacted
     cuts = {**cuts, **unproven}
     groups = yield from at(TARGET, _move_groups_back, cuts)
@@ -395,6 +408,7 @@ def _rewind(
         partition: 0 if ends[partition] > cut.offset and partition in compacted else cut.offset
         for partition, cut in cuts.items()
     }
+    # If an unproven log is emptied, all its records are saved, because the source may not bring them back.
     whole = {partition: PartitionCut(0) for partition in unproven if not offsets[partition]}
     saved = yield from save_lost({**cuts, **whole}, ends, codecs)
     if revoked:
@@ -445,7 +459,7 @@ def await_truncation(name: str, revision: int) -> MirrorProcedure[None]:
 def _unconfirmed_cuts(
     cuts: Mapping[TopicPartition, PartitionCut], ends: Mapping[TopicPartition, int], codecs: Codecs
 ) -> MirrorProcedure[dict[TopicPartition, PartitionCut]]:
-    """Return lower cuts for the compacted partitions whose records contradict their leader epochs."""
+    """Return lower cuts for the compacted partitions whose records below the cut may differ from the source's."""
     shared = {partition: min(cut.offset, ends[partition]) for partition, cut in cuts.items()}
     offsets = yield from unconfirmed_offsets(shared, codecs)
     return {partition: PartitionCut(offset) for partition, offset in offsets.items()}
@@ -499,7 +513,8 @@ def save_lost(
         saved = saved_name(partition.topic)
         offset = max(starts[partition], min([cut.offset, *cut.aborted.values()]))
         while offset < ends[partition]:
-            batches = yield from at(TARGET, read_from, partition, offset, int(offset < stable[partition]))
+            isolation = READ_COMMITTED if offset < stable[partition] else 0
+            batches = yield from at(TARGET, read_from, partition, offset, isolation)
             if not batches:
                 raise ClientError(f"{partition} has lost the offset {offset} meanwhile: try again")
             lost = [

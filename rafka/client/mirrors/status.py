@@ -214,7 +214,9 @@ class MirrorStatus:
         """All that keeps something from being copied. Partitions with the same problem share a line."""
         partitions_by_problem: dict[str, list[str]] = {}
         for topic, partition in self.followed:
-            if partition.problem and (self.state == MIRRORING or partition.problem != partition.error):
+            # A divergence is reported even while the mirror is not copying.
+            is_divergence = partition.problem != partition.error
+            if partition.problem and (self.state == MIRRORING or is_divergence):
                 partitions_by_problem.setdefault(partition.problem, []).append(
                     f"{topic.name}-{partition.index}"
                 )

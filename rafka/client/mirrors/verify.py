@@ -5,6 +5,10 @@ A topic that has failed over is compared up to its *cut*, the offset at which it
 Each cluster compacts by itself. So in a compacted topic, a record that only one cluster has is a difference only if
 no later record of its key follows it. A tombstone that only one has counts only while the other has a value of that
 key.
+
+The functions are generators, in which `at(side, script)` runs requests at one cluster. `chosen` filters a mirror's
+topics by name and state: MIRRORING while they are copied, and STOPPED once they have failed over. A mirror is
+*reversed* if its former source now copies from this cluster.
 """
 
 from collections import deque
@@ -31,6 +35,7 @@ from rafka.core.config.setting import INT64_MAX
 from rafka.core.config.topic import MIRROR_SOURCE, MIRROR_STATE, MIRRORING, STOPPED
 from rafka.core.metadata.mirrors.model import Mirror
 from rafka.core.record.compression import Codecs
+from rafka.core.record.reader import RecordRow
 from rafka.core.shape import field, mutable, value
 
 TARGET, SOURCE = MirrorSide.TARGET, MirrorSide.SOURCE
@@ -85,12 +90,19 @@ def verify(name: str, topics: Sequence[str], codecs: Codecs) -> MirrorProcedure[
     comparisons: list[PartitionComparison] = []
     gone = yield from orphans(status, chosen(status, topics))
     replaced = [topic.name for topic in chosen(status, topics, STOPPED) if gone.get(topic.name) == REPLACED]
-    for copied in () if status.settings.get(TOPIC_PREFIX) else (yield from _copied_back(replaced)):
-        del gone[copied]
+    # `gone` has the topics that the source has deleted or replaced. A replacement that was copied from this cluster
+    # can still be compared.
+    if not status.settings.get(TOPIC_PREFIX):
+        for copied in (yield from _copied_back(replaced)):
+            del gone[copied]
     failovers: dict[str, int] = {}
     for topic in chosen(status, topics):
         if topic.name in gone:
-            comparisons.append(PartitionComparison(TopicPartition(topic.name, 0), 0, 0, 0, gone[topic.name]))
+            comparisons.append(
+                PartitionComparison(
+                    TopicPartition(topic.name, 0), start=0, end=0, offset=0, difference=gone[topic.name]
+                )
+            )
             continue
         source = topic.name.removeprefix(status.settings.get(TOPIC_PREFIX, ""))
         while True:
@@ -152,6 +164,7 @@ def _topics_left_behind(status: MirrorStatus) -> MirrorProcedure[list[PartitionC
 def _compare_topic(
     topic: MirrorTopicStatus, source: str, codecs: Codecs, failovers: dict[str, int]
 ) -> MirrorProcedure[list[PartitionComparison]]:
+    """Compare each partition in the offsets that both clusters have. `source` is the topic's name at the source."""
     names, starts, ends, settings = {TARGET: topic.name, SOURCE: source}, {}, {}, {}
     keys = ["cleanup.policy", MIRROR_SOURCE, MIRROR_STATE]
     for side, name in names.items():  # the source last, so that its end is never the older one
@@ -160,7 +173,7 @@ def _compare_topic(
         settings[side] = (yield from at(side, settings_of, [name], keys))[name]
     is_compacted = any("compact" in side_settings["cleanup.policy"] for side_settings in settings.values())
     is_reversed = yield from _is_reversed(topic, settings[SOURCE], failovers)
-    source_end = yield from at(SOURCE, offsets_of, [source])
+    source_watermarks = yield from at(SOURCE, offsets_of, [source])
     comparisons = []
     for partition in topic.partitions:
         target_partition, source_partition = (
@@ -181,11 +194,11 @@ def _compare_topic(
         offset, difference = yield from (
             _compacted(*cursors, later_ends, codecs) if is_compacted else _exact(*cursors)
         )
-        if not difference and limit > source_end.get(source_partition, 0):
-            offset, difference = source_end.get(source_partition, 0), _ONLY[TARGET]
+        if not difference and limit > source_watermarks.get(source_partition, 0):
+            offset, difference = source_watermarks.get(source_partition, 0), _ONLY[TARGET]
         is_left = (partition.cut_offset >= 0 or topic.state == STOPPED) and not is_reversed
         first = max(partition.cut_offset, starts[SOURCE].get(source_partition, 0))
-        left = range(first, source_end.get(source_partition, 0)) if is_left else range(0)
+        left = range(first, source_watermarks.get(source_partition, 0)) if is_left else range(0)
         comparisons.append(PartitionComparison(target_partition, start, end, offset, difference, left))
     if topic.state != MIRRORING and not is_reversed:
         comparisons += (
@@ -195,7 +208,7 @@ def _compare_topic(
                 0,
                 left_behind=range(starts[SOURCE].get(extra, 0), end),
             )
-            for extra, end in sorted(source_end.items())
+            for extra, end in sorted(source_watermarks.items())
             if extra.partition >= len(topic.partitions)
         )
     return comparisons
@@ -224,7 +237,9 @@ def unconfirmed_offsets(
     ends: Mapping[TopicPartition, int], codecs: Codecs
 ) -> MirrorProcedure[dict[TopicPartition, int]]:
     """Return where compacted partitions differ below these ends, or cannot be compared."""
-    names, starts, stable, offsets = sorted({partition.topic for partition in ends}), [], [], {}
+    names = sorted({partition.topic for partition in ends})
+    starts, stable = [], []  # the offsets at the target, and then those at the source
+    offsets = {}
     for side in (TARGET, SOURCE) if names else ():
         starts.append((yield from at(side, offsets_of, names, EARLIEST)))
         stable.append((yield from at(side, offsets_of, names, LATEST, READ_COMMITTED)))
@@ -245,13 +260,12 @@ def _unconfirmed(
 
     It matches if both clusters have the same last batch, or else the same records.
     """
-    lasts = []
+    last_batches = []
     for side in (TARGET, SOURCE):
-        lasts += [
-            bytes(batch.data)
-            for batch in (yield from at(side, read_from, topic_partition, end - 1, 0, 1))[:1]
-        ]
-    if len(lasts) == 2 and lasts[0] == lasts[1]:
+        batches = yield from at(side, read_from, topic_partition, end - 1, 0, 1)
+        if batches:
+            last_batches.append(bytes(batches[0].data))
+    if len(last_batches) == 2 and last_batches[0] == last_batches[1]:
         return -1
     if min(stable) < end:
         return min(stable)
@@ -287,7 +301,11 @@ def _exact(target: _BatchCursor, source: _BatchCursor) -> MirrorProcedure[tuple[
 def _compacted(
     target: _BatchCursor, source: _BatchCursor, later_ends: tuple[int, int], codecs: Codecs
 ) -> MirrorProcedure[tuple[int, str]]:
-    """Compare two compacted logs record by record. Return the first differing offset and the reason, or -1 and ""."""
+    """Compare two compacted logs record by record. Return the first differing offset and the reason, or -1 and "".
+
+    Each pair, such as `later_ends`, has the target's item first. After the comparison, the logs are read on up to
+    `later_ends`, for records that have replaced the unmatched ones.
+    """
     unmatched: dict[bytes | None, tuple[int, str]] = {}
     """The newest record of each key, if only one side has it."""
     live = set[bytes | None](), set[bytes | None]()
@@ -301,26 +319,36 @@ def _compacted(
         rows = []
         for cursor, batch in zip((target, source), batches, strict=True):
             is_due = batch is not None and _base_of(batch) == base
-            rows.append(
-                {row[4]: row for row in batch.rows(codecs, start, INT64_MAX)} if batch and is_due else {}
-            )
+            rows.append(_rows_by_offset(batch, start, codecs) if batch and is_due else {})
             if is_due:
                 cursor.skip()
-        if batches[0] and batches[1] and bytes(batches[0].data) == bytes(batches[1].data):
-            rows[0] = rows[1] = rows[0] | rows[1]  # a failover may have aborted it on one side
-        for offset, row in sorted((rows[0] | rows[1]).items()):
-            unmatched.pop(row[0], None)
-            if rows[0].get(offset, row) != row:
+        target_batch, source_batch = batches
+        target_rows, source_rows = rows
+        if target_batch and source_batch and bytes(target_batch.data) == bytes(source_batch.data):
+            # Equal batches match, even if a failover has aborted their transaction on one side and so hides the rows.
+            target_rows = source_rows = target_rows | source_rows
+        for offset, row in sorted((target_rows | source_rows).items()):
+            key, content, _, _, _ = row
+            unmatched.pop(key, None)
+            if target_rows.get(offset, row) != row:
                 return offset, "the records differ"
-            holders = [keys for keys, side_rows in zip(live, rows, strict=True) if offset in side_rows]
-            for keys in holders:
-                (keys.discard if row[1] is None else keys.add)(row[0])
-            if len(holders) == 1 and any(row[0] in keys for keys in live):
-                unmatched[row[0]] = offset, _ONLY[TARGET if offset in rows[0] else SOURCE]
+            for live_keys, side_rows in zip(live, (target_rows, source_rows), strict=True):
+                if offset in side_rows and content is None:
+                    live_keys.discard(key)
+                elif offset in side_rows:
+                    live_keys.add(key)
+            is_on_one_side = (offset in target_rows) != (offset in source_rows)
+            if is_on_one_side and any(key in live_keys for live_keys in live):
+                unmatched[key] = offset, _ONLY[TARGET if offset in target_rows else SOURCE]
     for cursor, end in zip((target, source), later_ends, strict=True):
         cursor.end = end
         yield from _forget_overwritten(unmatched, cursor, codecs)
     return min(unmatched.values(), default=(-1, ""))
+
+
+def _rows_by_offset(batch: FetchedBatch, start: int, codecs: Codecs) -> dict[int, RecordRow]:
+    """Return a batch's visible records from `start` on. A row is a key, value, headers, timestamp and offset."""
+    return {row[4]: row for row in batch.rows(codecs, start, INT64_MAX)}
 
 
 def _forget_overwritten(
@@ -328,6 +356,6 @@ def _forget_overwritten(
 ) -> MirrorProcedure[None]:
     """Drop the unmatched records whose keys have a later record, which explains why compaction removed them."""
     while unmatched and (batch := (yield from cursor.peek())) is not None:
-        for row in batch.rows(codecs, 0, INT64_MAX):
-            unmatched.pop(row[0], None)
+        for key, _, _, _, _ in batch.rows(codecs, 0, INT64_MAX):
+            unmatched.pop(key, None)
         cursor.skip()

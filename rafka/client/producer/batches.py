@@ -296,7 +296,8 @@ class ProducerBatch:
         """Note that the deliveries are settled."""
         self.is_settled, self.data, self.deliveries = True, None, []
         if self.columns is not None:
-            self.columns[1].whole.part_settled(self.columns[1], out)
+            _, part = self.columns
+            part.whole.part_settled(part, out)
 
     def add(self, record: Record, delivery: Delivery, size_bytes: int) -> None:
         """Append a record."""
@@ -344,7 +345,8 @@ class ProducerBatch:
                 half.sequence = sequence_after(self.sequence, index * middle)
             halves.append(half)
         if self.columns is not None:
-            self.columns[1].indices = ()
+            _, old_part = self.columns
+            old_part.indices = ()  # the parts of the halves stand for these records now
         return halves[0], halves[1]
 
 

@@ -228,18 +228,16 @@ class ProducerMachine(ClientMachine):
         now: Now,
         reservation: Reservation | None,
     ) -> None:
-        """Take buffer space for records and queue them. If that is interrupted, repair the batches and the
-        accounting.
-        """
+        """Take buffer space for records and queue them. After an interruption, repair the batches and the count."""
         try:
             self._buffer.take(size, reservation)
             self.taken += len(record.records) if isinstance(record, SizedColumns) else 1
             self._queue(record, delivery, size, partition, now)
         except BufferFull:
             raise
-        except (
-            BaseException
-        ):  # a signal handler can raise anything, and `close` must still send the earlier records
+        except BaseException:
+            # A signal handler can raise anything, and `close` must still send the earlier records. `trim` removes a
+            # half-added record, and returns how many records the batch has left.
             for queue in self._busy.values():
                 if queue.batches and not queue.batches[-1].trim():
                     self._open.pop(queue.batches.pop(), None)
@@ -362,7 +360,8 @@ class ProducerMachine(ClientMachine):
         self._busy.setdefault((topic, partition), queue)
         batch = queue.tail(size, limit, now, self.producing.delivery_timeout_ms * MS)
         if not batch.records:
-            self._serial = self._open[batch] = self._serial + 1
+            self._serial += 1
+            self._open[batch] = self._serial
         return queue, batch
 
     def _fail_unplaced(self, delivery: AnyDelivery, size_bytes: int, error: ClientError) -> None:
@@ -438,9 +437,7 @@ class ProducerMachine(ClientMachine):
             self._end(error)
 
     def _expire(self, now: Now) -> None:
-        """Fail the batches whose delivery deadline has passed, and withdraw unsent requests that hold only such
-        batches.
-        """
+        """Fail the batches that are past their deadline, and withdraw unsent requests that hold only such batches."""
         for key, queue in list(self._busy.items()):
             for batch in [batch for batch in (*queue.in_flight, *queue.batches) if batch.due <= now.mono]:
                 if batch.is_settled:
@@ -658,7 +655,9 @@ class ProducerMachine(ClientMachine):
         if self._transactions is not None:
             error = self._transactions.fail(error)
         if batch.columns is not None and (batch.is_in_doubt or batch.sent_to >= 0):
-            batch.columns[1].whole.in_doubt_count += batch.count
+            # The batch is one part of a `send_batch`, whose result counts the records that may have been written.
+            _, part = batch.columns
+            part.whole.in_doubt_count += batch.count
         for delivery in batch.deliveries:
             self.out.fail(delivery, error)
         queue.failed(batch, is_refused=is_refused)

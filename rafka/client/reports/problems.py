@@ -1,6 +1,9 @@
 """Words a `ClusterHealth` as sentences, with a remedy for each problem.
 
 A *problem* makes the cluster unhealthy. A *notice* is worth knowing, but leaves it healthy.
+
+A *silent* voter has stopped fetching the metadata, and a *late* one is behind. A *receipt* is a signed proof that a
+record is in a partition's hash tree.
 """
 
 from collections.abc import Callable, Collection, Iterable, Iterator, Sequence
@@ -131,6 +134,7 @@ def notices(found: ClusterHealth) -> Iterator[str]:
 
 
 def _shortened(health: ClusterHealth, *, is_final: bool) -> str:
+    """Name the committed offsets that replicas have lost. `is_final` means that no other replica gives them back."""
     return _some(
         f"offsets {log.start_offset} to {log.end_offset - 1} of {log.topic}-{log.partition} on broker {log.broker}"
         for log in health.faults.shortened

@@ -46,6 +46,7 @@ class ShareConsumerMachine(ClientMachine):
         self._refusals = 0
         """The number of consecutive joins that have failed."""
         self._inbox = ShareInbox(self.out)
+        """The fetched `records`, an `error` for the next poll, and an acknowledgement's `failure` for a commit."""
         self._sessions: dict[int, ShareSessionClient] = {}
         self._given: OrderedDict[tuple[str, int, int], LockedRecord] = OrderedDict()
         """The records that the application has and has not acknowledged, roughly in the order of expiry."""
@@ -101,7 +102,8 @@ class ShareConsumerMachine(ClientMachine):
             locked = self._inbox.records.popleft()
             self._given[_key(locked.record)] = locked
             records.append(locked.record)
-        self._demand, self._was_empty = min(max(limit, 1), self.sharing.max_poll_records), not records
+        self._demand = min(max(limit, 1), self.sharing.max_poll_records)
+        self._was_empty = not records
         return records
 
     def readable(self) -> Pending[None]:
@@ -275,11 +277,13 @@ class ShareConsumerMachine(ClientMachine):
             self._inbox.error, member.error = member.error, None
             self._rejoin_at = MonoNs(now.mono + self.cluster.backoff_ns(self._refusals))
         if self._poll_deadline <= now.mono:
-            if member.is_stable:  # it may be the only member with some partitions
+            # The application has stopped polling. Leave, so that partitions which only this member has are reassigned.
+            if member.is_stable:
                 self._leave(now)
         elif not member.is_stable and self._rejoin_at <= now.mono and self._inbox.error is None:
             self._joining = self.scripts.run(member.join(self._topics), now, "joining the group")
         elif not member.is_reconciled:
+            # The coordinator has sent a new assignment: give up the partitions that it lacks, and take the new ones.
             member.release(member.surplus())
             member.acquire()
 
@@ -320,11 +324,8 @@ class ShareConsumerMachine(ClientMachine):
         ]
         if ready and not ready[0].is_busy and not any(session.is_fetching for session in ready):
             node = ready[0].node
-            wait_ms = (
-                self.sharing.fetch_max_wait_ms // len(ready)
-                if all(session.is_dry for session in ready)
-                else 0
-            )
+            were_all_empty = all(session.is_dry for session in ready)
+            wait_ms = self.sharing.fetch_max_wait_ms // len(ready) if were_all_empty else 0
             self._sessions[node] = self._sessions.pop(node)  # to the end of the line
             self._sessions[node].fetch(by_node[node], self._demand, wait_ms, now)
 

@@ -4,6 +4,10 @@ A catalogue is the compacted topic that holds the definitions of continuous quer
 
 Every request is made with the user's own permissions. A look-up that fails is noted, and the others go on, because
 callers such as `rafka topic delete` must work on a cluster that is partly down.
+
+A program, such as a pipeline, registers its topics and state in a *record*. It stores the record as offset metadata
+in a group of its own, a *lineage group*. A *fork* is a topic that began with another topic's records. The
+`BrokerProber` asks many brokers at once, and remembers the `silent` ones that have not answered.
 """
 
 import json
@@ -210,9 +214,7 @@ class LineageSurvey:
                 yield from self._find_dead_letter_topics()
 
     def _fetch_offsets(self, node: int, group_ids: list[str]) -> Steps[None]:
-        """Fetch the offsets of some groups from their coordinator. A lineage group's offsets hold a program's
-        record.
-        """
+        """Fetch some groups' offsets from their coordinator. A lineage group's offsets hold a program's record."""
         request = OffsetFetchRequest(
             groups=[OffsetFetchRequestGroup(group_id=group_id, topics=None) for group_id in group_ids]
         )

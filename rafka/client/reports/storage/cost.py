@@ -7,7 +7,7 @@ the model.
 
 from collections import Counter, defaultdict
 from collections.abc import Mapping
-from typing import Final
+from typing import Final, NamedTuple
 
 from rafka.client.errors import check
 from rafka.client.network.discovery import fetch_metadata
@@ -175,6 +175,14 @@ class ClusterUse:
         )
 
 
+class _TrafficCounters(NamedTuple):
+    """One broker's counters for one topic."""
+
+    produced_bytes: int = 0
+    fetched_bytes: int = 0
+    store_reads: int = 0
+
+
 def cluster_use(
     topology: Topology, first: StorageReport, last: StorageReport, apart_ms: float
 ) -> Steps[ClusterUse]:
@@ -199,7 +207,7 @@ def use_of(
     first, last = samples
     racks = {broker.node_id: broker.rack for broker in metadata.brokers if broker.rack}
     sizes = {storage.name: storage for storage in last.topics()}
-    counts = _counted(first, last)  # (produced bytes, fetched bytes, store reads), by topic and broker
+    counts = _counted(first, last)
     scale = MONTH_MS / apart_ms  # from the time between the samples to a month
     topics, billed = [], last.billed_bytes()
     bundles = _bundles(settings, counts, samples, scale)
@@ -210,6 +218,9 @@ def use_of(
             continue
         topic_settings, size, by_node = settings[name], sizes[name], counts[name]
         copies = _copies(topic, racks)
+        copied_bytes = sum(
+            counters.produced_bytes * copies.get(node, 0) for node, counters in by_node.items()
+        )
         topics.append(
             TopicUse(
                 name=name,
@@ -221,11 +232,10 @@ def use_of(
                 disk_bytes=size.disk_bytes,
                 led_bytes=size.led_bytes,
                 stored_bytes=billed[name],
-                produced_bytes=scale * sum(counters[0] for counters in by_node.values()),
-                fetched_bytes=scale * sum(counters[1] for counters in by_node.values()),
-                copied_bytes=scale
-                * sum(counters[0] * copies.get(node, 0) for node, counters in by_node.items()),
-                gets=scale * sum(counters[2] for counters in by_node.values()),
+                produced_bytes=scale * sum(counters.produced_bytes for counters in by_node.values()),
+                fetched_bytes=scale * sum(counters.fetched_bytes for counters in by_node.values()),
+                copied_bytes=scale * copied_bytes,
+                gets=scale * sum(counters.store_reads for counters in by_node.values()),
                 is_diskless=is_diskless(topic_settings),
                 may_be_diskless=_may_be_diskless(name, topic_settings),
                 bundles=bundles[name],
@@ -245,7 +255,9 @@ def use_of(
         for storage in sizes.values()
         if storage.unlisted_partitions
     )
-    writing = {node for by_node in counts.values() for node, counters in by_node.items() if counters[0]}
+    writing = {
+        node for by_node in counts.values() for node, counters in by_node.items() if counters.produced_bytes
+    }
     return ClusterUse(topics, len(set(racks.values())), gaps, len(writing))
 
 
@@ -262,7 +274,7 @@ def _may_be_diskless(name: str, topic_settings: Mapping[str, str]) -> bool:
 
 def _bundles(
     settings: Mapping[str, Mapping[str, str]],
-    counts: Mapping[str, dict[int, tuple[int, ...]]],
+    counts: Mapping[str, dict[int, _TrafficCounters]],
     samples: tuple[StorageReport, StorageReport],
     scale: float,
 ) -> Mapping[str, float]:
@@ -275,7 +287,7 @@ def _bundles(
         # A counter that has fallen was reset by a restart.
         measured = scale * (answer.bundle_puts if risen < 0 else risen)
         able = (name for name, topic_settings in settings.items() if _may_be_diskless(name, topic_settings))
-        taken = {name: counts[name][node][0] for name in able if node in counts[name]}
+        taken = {name: counts[name][node].produced_bytes for name in able if node in counts[name]}
         diskless_bytes = sum(size for name, size in taken.items() if is_diskless(settings[name]))
         all_bytes = sum(taken.values())
         for name, size in taken.items():
@@ -287,22 +299,21 @@ def _bundles(
     return shares
 
 
-def _counted(first: StorageReport, last: StorageReport) -> Mapping[str, dict[int, tuple[int, ...]]]:
-    """Return how much `_counters` have risen between two samples, by topic and broker."""
-    counts = defaultdict[str, dict[int, tuple[int, ...]]](dict)
+def _counted(first: StorageReport, last: StorageReport) -> Mapping[str, dict[int, _TrafficCounters]]:
+    """Return how much the counters have risen between two samples, by topic and broker."""
+    counts = defaultdict[str, dict[int, _TrafficCounters]](dict)
     for node in first.answers.keys() & last.answers.keys():
         earlier = {topic.topic_id: _counters(topic) for topic in first.answers[node].topics}
         for row in last.answers[node].topics:
             now = _counters(row)
-            risen = tuple(
-                new - old for new, old in zip(now, earlier.get(row.topic_id, (0, 0, 0)), strict=True)
-            )
+            before = earlier.get(row.topic_id, _TrafficCounters())
+            risen = _TrafficCounters(*(new - old for new, old in zip(now, before, strict=True)))
             counts[row.name][node] = now if min(risen) < 0 else risen  # they begin anew with a restart
     return counts
 
 
-def _counters(row: DescribedStorageTopic) -> tuple[int, ...]:
-    return row.produced_bytes, row.fetched_bytes, row.store_reads
+def _counters(row: DescribedStorageTopic) -> _TrafficCounters:
+    return _TrafficCounters(row.produced_bytes, row.fetched_bytes, row.store_reads)
 
 
 def _copies(topic: MetadataResponseTopic, racks: Mapping[int, str]) -> dict[int, float]:

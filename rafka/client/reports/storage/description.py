@@ -37,12 +37,15 @@ class TopicStorage:
     fork_of: str
     disk_bytes: int
     led_bytes: int
+    """The part of `disk_bytes` that is on the leaders."""
     stored_bytes: int
     inherited_bytes: int
     stored_objects: int
     lag_bytes: int
+    """The bytes that wait for their upload. `lag_ms` is the longest wait."""
     lag_ms: int
     unlisted_partitions: int
+    """The partitions whose leaders wait for the list of their stored objects. `unlisted_ms` is the longest wait."""
     unlisted_ms: int
     problem: str
 

@@ -71,7 +71,9 @@ def letter_facts(letter: DeadLetter) -> LetterFacts | None:
     if letter.origin is None:
         return None
     count = dict(letter.headers).get(f"{SHARE_PREFIX}delivery.count") or b""
-    return LetterFacts(*letter.origin[:5], int(count) if count.isdigit() and len(count) < 10 else None)
+    deliveries = int(count) if count.isdigit() and len(count) < 10 else None
+    topic, partition, offset, consumer, reason, _ = letter.origin
+    return LetterFacts(topic, partition, offset, consumer, reason, deliveries)
 
 
 def add_dead_letters(
