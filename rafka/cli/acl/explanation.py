@@ -2,6 +2,9 @@
 
 The command reads the ACLs and the authorizer's settings from a broker, and runs the broker's own `Authorizer` on
 them locally.
+
+An ACL on a subject of the schema registry is stored as an ACL on a topic name. For such an ACL, `registry_of` returns
+the registry's own topic, and for any other ACL it returns None.
 """
 
 from collections.abc import Iterator
@@ -90,7 +93,6 @@ def doubts_about(scope: AclScope, added: list[Acl]) -> Iterator[str]:
         yield f"{principal} is one name: for several, repeat --for"
     # Whatever overrides a deny rule, such as being a super user, does so for all resource names of that type. It is
     # therefore enough to test one deny rule for each resource type and operation.
-    # What overrides a denial does so for all names of its kind, so one of each is enough.
     denials = {
         (registry_of(acl), acl.resource_type, acl.operation): acl
         for acl in added
@@ -102,9 +104,8 @@ def doubts_about(scope: AclScope, added: list[Acl]) -> Iterator[str]:
             network = network_of(acl.host)
             operation = operations_of(acl)[0] if acl.operation is AclOperation.ALL else acl.operation
             host = "" if network is None else str(network.network_address)
-            if (
-                explanation := explain_right(scope, settings, acl._replace(operation=operation), host)
-            ).allowed:
+            explanation = explain_right(scope, settings, acl._replace(operation=operation), host)
+            if explanation.allowed:
                 notes = explanation.notes[:1] if registry_of(acl) is not None else []
                 why = "; ".join((explanation.rule, *notes))
                 yield f"{principal} may still {explanation.operation} {explanation.resource}: {why}"
@@ -138,10 +139,8 @@ def explain_right(
     elif direct.allowed and not describe.allowed:
         decided, notes = describe, [f"a permission on a subject needs Describe on {topic}", *describe.notes]
     else:
-        decided, notes = (
-            direct,
-            [*direct.notes, "permissions on subjects apply only in a server with --subject-acls"],
-        )
+        decided = direct
+        notes = [*direct.notes, "permissions on subjects apply only in a server with --subject-acls"]
     return AccessExplanation(
         direct.principal, direct.operation, direct.resource, decided.allowed, decided.rule, notes
     )

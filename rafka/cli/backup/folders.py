@@ -122,6 +122,7 @@ def _folders_in(store_url: str, reader: BackupReader) -> list[_StoreFolder]:
         folder.objects += 1
         folder.size_bytes += entry.size
         folder.written_ms = max(folder.written_ms, entry.modified_ms)
+        # A restored cluster that still reads segments of this backup leaves a pin, which is named after its home.
         if parts[0] == ROOT and parts[2:-1] == [PINS]:
             folder.borrowers.append(f"{SEGMENTS}/{parts[-1]}")
 
@@ -146,5 +147,6 @@ def _identify(folder: _StoreFolder, listed: list[_StoreFolder]) -> None:
     folder.cluster_id = state.cluster_id
     image = image_of(state.metadata)
     for other in listed:
+        # Only a cluster with this internal topic, which lists its tiered objects, has a home.
         if REMOTE_EXTENTS in image.topics and other.name == folder_of(home_of(image)):
             other.cluster_id, other.backup = state.cluster_id, folder.name

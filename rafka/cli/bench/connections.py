@@ -111,7 +111,9 @@ class PipelinedConnection:
                 break
             start = body + size
             frame = buffer[body:start]
-            responses.append(self._body(frame, self._header(frame, 0)[1])[0])
+            _, header_end = self._header(frame, 0)
+            response, _ = self._body(frame, header_end)
+            responses.append(response)
         self._start, self._end = start, end
         return responses
 

@@ -11,6 +11,9 @@ node is
  dispensable   if it is a registered broker that is down and holds no replicas.
 
 The journal is a broker's shared write-ahead log, which it cannot use while the previous release would not read it.
+
+The facts also have the `obstacles` to a rollback, the features that are `withheld` until the upgrade is finalized,
+and the nodes to roll back next (`next_back`).
 """
 
 import sys
@@ -209,6 +212,7 @@ def _restart(facts: UpgradeFacts, nodes: Sequence[int], release: int) -> _NextSt
         return None
     if step.action is NodeAction.RESTART:
         text = f"restart node {step.node} with {_version(release)}"
+        # Without a node to restart, a step only says what the cluster is waiting for.
         wait = facts.step(())
         return _NextStep("restart", text, step.node, absence=wait.reason if wait else "")
     return _NextStep("refused", f"wait, as {step.reason}", reasons=[step.reason])

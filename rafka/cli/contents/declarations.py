@@ -1,4 +1,8 @@
-"""Collects what the files of `rafka plan` and `rafka apply` declare, with the file and line of each declaration."""
+"""Collects what the files of `rafka plan` and `rafka apply` declare, with the file and line of each declaration.
+
+A file may name *prefixes*. `--prune` deletes the topics, users and other items whose names have such a prefix, and
+that no file declares.
+"""
 
 from collections import defaultdict
 from collections.abc import Callable, Hashable, Iterable

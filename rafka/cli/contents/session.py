@@ -122,16 +122,17 @@ class ContentsSession:
         while True:
             tried = {_identity(action) for action in (*done, *(failure.action for failure in failed))}
             temporary = [problem for problem in plan.problems if problem.is_temporary]
-            if due := [
+            due = [
                 action for action in plan.actions if not action.is_pruning and _identity(action) not in tried
-            ]:
+            ]
+            if due:
                 perform(due)
-            elif (
-                failed
-                or not temporary
-                or not timer.wait(f"{temporary[0].kind} {temporary[0].name}: {temporary[0].reason}")
-            ):
+            elif failed or not temporary:
                 break
+            else:
+                awaited = temporary[0]
+                if not timer.wait(f"{awaited.kind} {awaited.name}: {awaited.reason}"):
+                    break
             plan = plan_contents(self.wanted, self.observe(), prune=self.prune)
         pruning = [action for action in first.actions if action.is_pruning]
         if pruning and not (failed or plan.problems):

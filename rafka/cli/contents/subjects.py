@@ -187,13 +187,9 @@ class _Session:
             if pinned_version is None:
                 version = await self._version_of(subject, referrers)
             else:
-                version = (
-                    pinned_version
-                    if await self._request_or_none(
-                        "GET", f"{subject_path(subject)}/versions/{pinned_version}"
-                    )
-                    else None
-                )
+                path = f"{subject_path(subject)}/versions/{pinned_version}"
+                registered = await self._request_or_none("GET", path)
+                version = pinned_version if registered else None
             if version is None:
                 return None
             references.append(SchemaReference(name, subject, version))

@@ -42,6 +42,7 @@ def keys_in_file(
         line = data.count(b"\n", 0, error.start) + 1
         raise InputError(line, "this is not UTF-8: use --encoding, such as --encoding cp1252") from None
     suffix = PurePath(name).suffix.lower()
+    # Without a column, a JSON object or array on a single line is one key, unless the file is named .json.
     if suffix == ".json" or (is_container(data) and (column is not None or "\n" in text.strip())):
         with suppress(ValueError):  # a .json file may also have a document on each line
             return list(_json_items(load_json(text, is_exact=True), column))

@@ -2,6 +2,9 @@
 
 The file names each key by its position in the command or in the file of keys. It has no key, no hash of a key and
 no record.
+
+That position, such as "line 3", is the key's *label*. A *copy* is any place that may hold the erased records, such as
+a replica, a view or an outside database. A key's other *spellings* are other bytes with the same content.
 """
 
 import json

@@ -1,4 +1,10 @@
-"""The report of what follows a move between a mirror's clusters, for `rafka mirror check` and the dry runs."""
+"""The report of what follows a move between a mirror's clusters, for `rafka mirror check` and the dry runs.
+
+A *mirror* copies topics from a source cluster into the target ("here"). A *move* makes the copies writable: a
+promotion first waits for the last records, and a failover does not. A *finding* says what the move means for one
+item, such as a topic, a group or a user: for example, that it follows, stays behind or repeats work. Findings come
+from comparing the two clusters' *inventories*, their lists of such items.
+"""
 
 from collections import Counter
 from collections.abc import Mapping, Sequence
@@ -52,6 +58,7 @@ def move_findings(
         clusters.run(need_source(status), ANSWER_TIMEOUT_S)
         # The source is read first, so that what is copied in between does not count as missing.
         source = clusters.run(take_inventory(MirrorSide.SOURCE, moved), ANSWER_TIMEOUT_S)
+        # Erasures are the orders of `rafka erase` to remove a key's records.
         # A move that waits gets the erasures too, unless the mirror is paused.
         gets_erasures = waits and status.state == MIRRORING
         erasures = [] if gets_erasures else clusters.run(erasure_findings(status, topics), ANSWER_TIMEOUT_S)
@@ -179,9 +186,8 @@ def warn_of_findings(findings: Sequence[MoveFinding]) -> None:
     troubles = (
         finding for finding in findings if finding.outcome not in (MoveOutcome.FOLLOWS, MoveOutcome.UNKNOWN)
     )
-    for (outcome, kind), alike in grouped(
-        ((finding.outcome, finding.kind), finding) for finding in troubles
-    ).items():
+    by_outcome_and_kind = grouped(((finding.outcome, finding.kind), finding) for finding in troubles)
+    for (outcome, kind), alike in by_outcome_and_kind.items():
         # Every removal is named, because no later check can show it.
         shown = alike if outcome is MoveOutcome.REMOVED else alike[:WARNINGS_A_KIND]
         warn(f"{outcome}: {_line(finding)}" for finding in shown)

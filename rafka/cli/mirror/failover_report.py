@@ -1,4 +1,9 @@
-"""What `rafka mirror failover` says about the state in which it has left the topics and the groups."""
+"""What `rafka mirror failover` says about the state in which it has left the topics and the groups.
+
+A failover stops copying from the source cluster, and makes the `stopped` topics writable. A partition's *cut* is the
+offset at which its copied records end. A *consistent* failover first returns to an earlier *point* at which all
+transactions are whole. A *drill* is a failover that can be undone.
+"""
 
 from collections.abc import Sequence
 from typing import Final, NamedTuple
@@ -55,9 +60,8 @@ def lag_report(
     lag_ms = max((partition.lag_ms for partition, _ in pairs), default=-1)
     if lag_ms < 0:
         return FailoverReport({"known_lag": lag, "lag_seconds": None}, warnings=warnings)
-    seconds = max(
-        round(lag_ms / 1000, 1), 0.1 if lag else 0.0
-    )  # a copy that lacks records is not complete now
+    # A copy that lacks records must not be reported as complete 0.0 s ago.
+    seconds = max(round(lag_ms / 1000, 1), 0.1 if lag else 0.0)
     line = f"the copy was last known to be complete {seconds} s ago: newer records and topics may be missing"
     return FailoverReport(
         {"known_lag": lag, "lag_seconds": seconds}, [] if is_consistent else [line], warnings

@@ -7,6 +7,9 @@ lock, and refuse while a broker holds it.
 After a crash, acknowledged records may be only in the data directory's journal, its shared write-ahead log. Only
 `repair` and `adopt` replay the journal. The other commands refuse a log that lacks such records, unless
 its broker is running and is about to write them.
+
+A broker records how far each log was synced, its *durable end*, so that a log which has become shorter is noticed. A
+*stray* directory is a log that a broker has put aside, because its metadata has no such partition.
 """
 
 import os
@@ -381,6 +384,7 @@ def recorded_ends(data_dir: Path) -> "DurableEnds":
     record, files = DurableEnds(), ReadOnlyRunner(str(data_dir))
     with suppress(StorageError):
         entries = files.run(entries_of(ROOT)) or []
+        # These files show that the directory is a restored copy, or that Kafka may have changed the logs since.
         if not any(entry.name in (RESTORED, RECOVERY_POINTS) for entry in entries):
             files.run(record.read(entries))
     return record

@@ -1,4 +1,9 @@
-"""The changes to a partition's files that `rafka log repair` and `rafka log adopt` make."""
+"""The changes to a partition's files that `rafka log repair` and `rafka log adopt` make.
+
+A repair starts from a `LogReport`, the result of reading all files. Its `synced_offset` is the offset that the log is
+known to have reached, and `missing_from` is the log start offset if the oldest segments are missing. A batch is
+*sound* if it is whole, has a valid CRC and fits the segment's offsets. An adoption gives a log to another topic.
+"""
 
 import shutil
 import time
@@ -69,7 +74,7 @@ class RepairPlan:
             kept = self._sound_ranges(segment, limit)
         else:
             kept, self._end_offset = None, segment.end_offset
-        # All batches have valid CRCs, but the chain shows that one of them does not belong here.
+        # Each batch is sound, but the checksum over all of them DIFFERS, and does not tell which batch is wrong.
         is_unlocated = DIFFERS in findings and kept == [range(segment.size_bytes)]
         if is_unlocated or self._end_offset - base_offset > RELATIVE_OFFSET_MAX:
             raise RafkaError(
@@ -98,6 +103,7 @@ class RepairPlan:
                 yield content[position : position + header.size_bytes], header
 
     def _lose(self, start: int, end: int) -> None:
+        """Add the offsets from `start` up to `end` to `lost`, and merge them with the last range if the two touch."""
         if start >= end:
             return
         if self.lost and start <= self.lost[-1].stop:
@@ -139,8 +145,9 @@ def give_to_topic(path: Path, topic_id: Uuid, leader_epoch: int) -> None:
             file.unlink()
     for file in sorted(path.glob(f"*{SUFFIX}")):
         data = memoryview(bytearray(file.read_bytes()))
+        batches = split(data) if data else []
         # A log's epochs must not be above that of its leader. No CRC covers them.
-        newer = [batch for batch in split(data) if batch[1].leader_epoch > leader_epoch] if data else []
+        newer = [(view, header) for view, header in batches if header.leader_epoch > leader_epoch]
         for view, header in newer:
             patch(view, header.base_offset, leader_epoch)
         if newer:

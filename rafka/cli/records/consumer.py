@@ -137,12 +137,15 @@ class ConsoleConsumer:
         """Ask a new leader where its log diverges from the records read."""
         partition_key = reader.place
         epoch = self._topology.epoch(*reader.place)
-        if not reader.needs_validation(epoch) or (query := reader.query(epoch)).fetched.leader_epoch > epoch:
+        if not reader.needs_validation(epoch):
+            return
+        query = reader.query(epoch)
+        is_ahead_of_metadata = query.fetched.leader_epoch > epoch
+        if is_ahead_of_metadata:
             return
         connection = self.cluster.node(self.cluster.leader(*partition_key))
-        (epoch_end,) = (
-            connection.call(epoch_request([query]), OffsetForLeaderEpochResponse).topics[0].partitions
-        )
+        response = connection.call(epoch_request([query]), OffsetForLeaderEpochResponse)
+        (epoch_end,) = response.topics[0].partitions
         self._check(epoch_end.error_code, reader)
         if self.ends is not None:  # the log may now end before the offset that is waited for
             self.ends[partition_key] = min(

@@ -52,9 +52,8 @@ class Transcoder:
         """
         write_key = self._writer(topic, "key", *key)
         write_value = self._writer(topic, "value", *value)
-        # A record that was copied from another topic may name its old schema in a header, so that header is
-        # removed.
-        # Readers prefer an id in a header, as in a copied record, to the one that is written here.
+        # A record that was copied from another topic may name its old schema in a header. That header is removed,
+        # because readers would prefer it to the id that is written here.
         stale = {ID_HEADERS[part] for part, (schema, _) in (("key", key), ("value", value)) if schema}
         return lambda record, line: Record(
             write_key(record.key, line),
@@ -74,19 +73,19 @@ class Transcoder:
     def _decoded(
         self, data: bytes | None, part: str, partition: PartitionKey, row: RecordRow
     ) -> bytes | None:
+        if data is None:
+            return None
+        topic, index = partition
+        _, _, headers, _, offset = row
         try:
-            return (
-                None
-                if data is None
-                else json_text_of(self._lookup, schema_data(data, row[2], partition[0], part))
-            )
+            return json_text_of(self._lookup, schema_data(data, headers, topic, part))
         except RegistryUnavailable as error:
             raise RafkaError(str(error)) from error
         except Unreadable as error:
-            cause = partition[0], part, str(error)
+            cause = topic, part, str(error)
             if cause not in self._warned and len(self._warned) < WARNINGS_MAX:
                 self._warned.add(cause)
-                where = f"the {part} at {partition[0]}-{partition[1]} offset {row[4]}"
+                where = f"the {part} at {topic}-{index} offset {offset}"
                 click.echo(f"warning: {where}, and any like it, is printed as it is: {error}", err=True)
             return data
 

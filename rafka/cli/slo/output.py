@@ -1,4 +1,8 @@
-"""Prints the report of `rafka slo report` as a table or as JSON."""
+"""Prints the report of `rafka slo report` as a table or as JSON.
+
+The `LevelLedger` has the report's period. A `ServiceLevel` has the objective of one tenant or of the cluster, and its
+figures for the `whole` period and for each time step. Its *budget* is the downtime that the objective allows.
+"""
 
 from collections.abc import Sequence
 

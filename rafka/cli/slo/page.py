@@ -1,6 +1,9 @@
 """Renders a service-level report as one HTML page with charts.
 
 The page has no script and loads nothing, so it can be mailed or printed.
+
+The `LevelLedger` has the report's period, divided into time *steps*. A `ServiceLevel` has the objective and the
+measurements of one tenant, or of the whole cluster.
 """
 
 from collections.abc import Iterable, Iterator, Sequence

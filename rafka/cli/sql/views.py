@@ -1,7 +1,8 @@
 """Creates, lists, drops and runs the continuous queries of `rafka sql`.
 
 A continuous query is a materialized view or an INSERT INTO a topic. Its definition is stored in a topic of the
-cluster, and `rafka sql --run` keeps its result up to date.
+cluster, the *catalog*, and `rafka sql --run` keeps its result up to date. There is a shared catalog, and teams may have
+their own. A query's `application` is its consumer group. A *spool* buffers a topic's records and infers their columns.
 """
 
 import signal
@@ -55,6 +56,7 @@ def views_in(cluster: ConnectionPool, bootstrap: str) -> dict[str, ViewDefinitio
         catalogs = catalog.session.perform(read_catalogs, Compression())
     for team in sorted(topics.keys() - catalogs.keys()):
         _warn(f"without Read on {topics[team]}, a view is read as a topic of changes")
+    # Later catalogs win: first come other teams', then the shared one (""), and last the selected one.
     teams = sorted(catalogs, key=lambda team: (team == catalog.team, not team))
     return {view.name: view for team in teams for view in catalogs[team].definitions.values() if view.is_view}
 
@@ -62,6 +64,7 @@ def views_in(cluster: ConnectionPool, bootstrap: str) -> dict[str, ViewDefinitio
 def warn_of_stale_views(topics: Collection[str], views: dict[str, ViewDefinition], bootstrap: str) -> None:
     """Warn of the views among `topics` that are not being kept up to date, and of those that they are made from."""
     names = {topic for topic in topics if topic in views}
+    # Add the views that these are made from, at any depth.
     while more := {topic for name in names for topic in views[name].source_topics if topic in views} - names:
         names |= more
     if not names:
@@ -72,6 +75,7 @@ def warn_of_stale_views(topics: Collection[str], views: dict[str, ViewDefinition
             if own_names := names.intersection(contents.definitions):
                 statuses += catalog.statuses(contents, own_names, is_brief=True)
     for status in statuses:
+        # A view whose group is hidden from the user only looks stopped.
         if status.is_hidden and status.state != "broken":
             continue
         if status.state != "running":

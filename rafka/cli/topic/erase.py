@@ -255,8 +255,9 @@ def _erase_keys(  # noqa: PLR0913 – one parameter for each option
     if report_path is None:
         refuse_idle(click.get_current_context(), ("reference",), "--report")
     else:
-        earlier_runs(report_path)
+        earlier_runs(report_path)  # refuses a file that is no report, before anything is erased
         need_writable(str(report_path))
+    # For scripts of release 0.2.0, keys match only by their bytes, and most copies downstream only cause warnings.
     # A command with --follow or --registry was not written for 0.2.0, which has neither option.
     has_registry = (
         click.get_current_context().get_parameter_source("registry_url") is ParameterSource.COMMANDLINE
