@@ -10,6 +10,9 @@ measured again when half of the room is used, and by the first append after INTE
 while little room is left.
 
 `core/reserve.py` covers the case in which the volume fills up nevertheless.
+
+The *journal* is a write-ahead log that all partitions share. A log *writes behind* if it acknowledges batches from
+the journal, and writes them to its own segment later. A *handover* makes another replica the leader.
 """
 
 from collections.abc import Callable, Collection
@@ -155,7 +158,8 @@ class FreeSpaceGuard:
             is_roomy = isinstance(event, Measured) and event.usable_bytes >= WRITE_BEHIND_BYTES
             self.behind_journal.writes_behind = is_roomy
         self._measure_below = self._room_bytes // 2
-        self.is_low = self._room_bytes < (self._refused_bytes if now.mono < self._refused_until else 1)
+        needed_bytes = self._refused_bytes if now.mono < self._refused_until else 1
+        self.is_low = self._room_bytes < needed_bytes
         if self.is_low:
             self._reclaim_journal()
         else:

@@ -459,9 +459,8 @@ class _ServiceRoute:
     def take(self, request: Requested, client: ClientIdentity, now: Now) -> bool:
         """Offer a request to the service, and return whether it was taken, so that no other handler gets it."""
         is_for_service = SERVICES[self.name].if_asked
-        if self.builder.context.services[self.name] is None and not (
-            is_for_service and is_for_service(request)
-        ):
+        is_built = self.builder.context.services[self.name] is not None
+        if not is_built and not (is_for_service and is_for_service(request)):
             return False
         if self._is_unavailable():
             is_meant_for_it = is_for_service is not None and is_for_service(request)

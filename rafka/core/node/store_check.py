@@ -73,7 +73,8 @@ class StoreCheck:
         self._folder, self._nonce = folder, nonce
         self._own_nonce = self._last_failure = self.problem = ""
         self._failures = 0
-        self._mark_at = now.mono + (HEAD_START_NS if release_level(image) else 0)
+        is_upgraded = bool(release_level(image))
+        self._mark_at = now.mono + (HEAD_START_NS if is_upgraded else 0)
         self._step(now)
 
     def answered(self, event: PeerEvent, now: Now) -> None:

@@ -142,10 +142,8 @@ class AclFilter(NamedTuple):
         if self.pattern_type == PatternType.MATCH:
             is_named = self.name is None or acl.covers(self.name)
         else:
-            is_named = self.name in (None, acl.name) and self.pattern_type in (
-                PatternType.ANY,
-                acl.pattern_type,
-            )
+            has_pattern_type = self.pattern_type in (PatternType.ANY, acl.pattern_type)
+            is_named = has_pattern_type and self.name in (None, acl.name)
         return (
             is_named
             and self.principal in (None, acl.principal)
