@@ -47,7 +47,6 @@ from rafka.io.drivers.interfaces import Driver
 from rafka.io.drivers.selection import DriverChoice, choose
 from rafka.io.drivers.sockets import bound_socket
 from rafka.io.entropy import SystemEntropy
-from rafka.io.kafka_directory import prepare_rollback, take_over_from_kafka
 from rafka.io.log_output import LogOutput, open_log_output
 from rafka.io.loop_watchdog import watching_loop
 from rafka.io.storage.datadir import META, DataDir, is_full, need_unused, open_data_dir
@@ -114,7 +113,10 @@ def run(  # noqa: PLR0913 – one keyword for each option of the command
     directory = _open(node_settings.log_dirs or data_dir, node_settings, notes)
     try:
         remove_ready_file(ready_file)  # a killed broker may have left one with a stale address
-        take_over_from_kafka(directory.path, notes)
+        if directory.has_kafka_checkpoints():
+            from rafka.io.kafka_directory import take_over_from_kafka
+
+            take_over_from_kafka(directory.path, notes)
         identity = _identity(directory, node_settings, notes)
         reporter = StartupReporter(
             notes, ready_file, on_ready, is_broker=BROKER in node_settings.membership.roles
@@ -132,7 +134,10 @@ def run(  # noqa: PLR0913 – one keyword for each option of the command
             raise RafkaError(reporter.failure)
         return code
     finally:
-        prepare_rollback(directory.path, notes)
+        if directory.has_kafka_checkpoints():
+            from rafka.io.kafka_directory import prepare_rollback
+
+            prepare_rollback(directory.path, notes)
         directory.close()
         remove_ready_file(ready_file)
 

@@ -1,18 +1,22 @@
 """Takes a data directory over from Apache Kafka before a node starts, and prepares a rollback after it has stopped.
 
-The caller holds the directory's lock. `core/log/recovery/takeover.py` and `handback.py` have the steps. They are
-imported on demand, because most directories have never been Kafka's.
+The caller holds the directory's lock. `core/log/recovery/takeover.py` and `handback.py` have the steps. Import
+this module only if `DataDir.has_kafka_checkpoints`, because most directories have never been Kafka's.
 """
 
 import os
 from collections.abc import Callable
-from contextlib import closing
-from pathlib import Path
+from contextlib import closing, suppress
 
 from rafka.core.effects import Note
-from rafka.core.errors import StorageError
+from rafka.core.errors import RafkaError, StorageError
 from rafka.core.log.formats.checkpoint import LOG_START
 from rafka.core.log.formats.kafka_checkpoints import RECOVERY_POINTS, read_kafka_states
+from rafka.core.log.recovery.handback import (
+    empty_kafka_checkpoints,
+    unapplied_log_starts,
+    write_kafka_checkpoints,
+)
 from rafka.core.metadata.features import LEVEL_MAX, LEVEL_MIN
 from rafka.core.node.quorum.config import DIRECTORY as METADATA_DIRECTORY
 from rafka.core.node.restart.high_watermarks import HIGH_WATERMARKS
@@ -21,22 +25,18 @@ from rafka.io.storage.script_runner import ReadOnlyRunner, ReadWriteRunner
 
 REFUSAL = "cannot be taken over from Kafka, and is unchanged:"
 FINDINGS_SHOWN = 10
-DAMAGE_REMEDY = (
-    "If other brokers have a damaged partition in sync, move its directory away. Otherwise start Kafka and stop it "
-    "cleanly, or give up the damaged batches with `rafka log repair --drop-damaged`"
-)
 
 
 def take_over_from_kafka(path: str, notes: Callable[[Note], None]) -> None:
     """Convert the directory if Kafka was the last to use it, and empty Kafka's checkpoints.
 
-    Raises RafkaError, without having changed anything, if Rafka cannot serve all of Kafka's records.
+    Raises RafkaError, without having changed anything, if Rafka cannot read the metadata, or a record format that
+    Kafka serves. A damaged partition is only reported, because it must not keep the others from being served.
     """
     if os.path.exists(f"{path}/{RECOVERY_POINTS}"):
         _convert(path, notes)
     if _was_taken_over(path):
-        from rafka.core.log.recovery.handback import empty_kafka_checkpoints
-
+        _report_unapplied_starts(path, notes)
         with closing(ReadWriteRunner(path)) as files:
             files.run(empty_kafka_checkpoints())
 
@@ -45,8 +45,6 @@ def prepare_rollback(path: str, notes: Callable[[Note], None]) -> None:
     """Write Kafka's checkpoints in a directory that was taken over from Kafka. A failure is only reported."""
     if not _was_taken_over(path):
         return
-    from rafka.core.log.recovery.handback import write_kafka_checkpoints
-
     try:
         with closing(ReadWriteRunner(path)) as files:
             files.run(write_kafka_checkpoints(METADATA_DIRECTORY))
@@ -57,6 +55,14 @@ def prepare_rollback(path: str, notes: Callable[[Note], None]) -> None:
 
 def _was_taken_over(path: str) -> bool:
     return os.path.exists(f"{path}/{LOG_START}") and not os.path.exists(f"{path}/{RECOVERY_POINTS}")
+
+
+def _report_unapplied_starts(path: str, notes: Callable[[Note], None]) -> None:
+    hint = "unless the topic was created again since the migration, delete them with `rafka topic trim`"
+    with suppress(RafkaError):  # the node does not need this checkpoint
+        for log, offset in ReadOnlyRunner(path).run(unapplied_log_starts()).items():
+            fields = {"log": log, "start_in_kafka": offset, "hint": hint}
+            notes(Note("warning", "records deleted in Kafka are served", fields))
 
 
 def _convert(path: str, notes: Callable[[Note], None]) -> None:
@@ -72,15 +78,21 @@ def _convert(path: str, notes: Callable[[Note], None]) -> None:
     states = reader.run(read_kafka_states()) or {}
     notes(Note("info", "inspecting Kafka's logs", {"logs": len(states)}))
     reports = reader.run(inspect_kafka_logs(states))
-    damage = [finding for report in reports for finding in report.findings if finding.kind == DAMAGE]
+    blocking = [
+        report for report in reports if report.has_old_format or report.directory == METADATA_DIRECTORY
+    ]
+    damage = [finding for report in blocking for finding in report.findings if finding.kind == DAMAGE]
     if damage:
         lines = [f"  {finding.file}: {finding.what}" for finding in damage[:FINDINGS_SHOWN]]
         if len(damage) > FINDINGS_SHOWN:
             lines.append(f"  and {len(damage) - FINDINGS_SHOWN} more, which `rafka log verify` lists")
-        if any(report.is_damaged and not report.has_old_format for report in reports):
-            lines.append(DAMAGE_REMEDY)
         raise DataDirError(path, "\n".join([REFUSAL, *lines]))
-    Path(path, HIGH_WATERMARKS).unlink(missing_ok=True)
+    with suppress(FileNotFoundError):
+        os.unlink(f"{path}/{HIGH_WATERMARKS}")
     with closing(ReadWriteRunner(path)) as files:
         files.run(take_over(reports))
+    for report in reports:
+        if report.is_damaged:
+            hint = "it is offline unless other replicas have it; see `rafka log verify`"
+            notes(Note("warning", "damaged log taken over", {"log": report.directory, "hint": hint}))
     notes(Note("info", "taken over from Kafka", {"logs": len(reports)}))

@@ -24,7 +24,6 @@ from rafka.core.types import MonoNs, Now, WallMs
 from rafka.io.broker import check_object_store, serving, tls_of, with_keys, with_login_helpers, with_store
 from rafka.io.drivers.selection import choose
 from rafka.io.entropy import SystemEntropy
-from rafka.io.kafka_directory import take_over_from_kafka
 from rafka.io.log_output import LogOutput
 from rafka.io.storage.datadir import open_data_dir
 from rafka.net.compression import Compression
@@ -119,7 +118,10 @@ class Runner:
             data_dir, settings.node_id if "node.id" in settings.given else None
         )
         try:
-            take_over_from_kafka(directory.path, notes)
+            if directory.has_kafka_checkpoints():
+                from rafka.io.kafka_directory import take_over_from_kafka
+
+                take_over_from_kafka(directory.path, notes)
             ids = (directory.node_id, directory.cluster_id, directory.directory_id)
             identity = NodeIdentity(
                 *ids, directory.path, is_upgrading=directory.is_upgrading(), created_by=directory.created_by()

@@ -1,5 +1,6 @@
 """The takeover of Apache Kafka's data directory, and the files for a rollback."""
 
+import errno
 import shutil
 import struct
 from contextlib import closing
@@ -9,7 +10,8 @@ from confluent_kafka import TopicPartition
 
 from rafka import testing
 from rafka.cli.node.log import inspected, reopen
-from rafka.core.errors import RafkaError
+from rafka.core.errors import RafkaError, StorageError
+from rafka.core.log.recovery import inspection
 from rafka.core.metadata.records import encode
 from rafka.core.raft.storage.records import snapshot_bytes
 from rafka.core.raft.voters import NO_VOTERS
@@ -46,6 +48,9 @@ REFUSED = {
     "old format": ({0: old_messages(range(9))}, {}, "before Kafka 0.11"),
     "one short old message": ({0: old_messages([0], b"")}, {}, "before Kafka 0.11"),
     "old format in a rolled segment": ({0: old_messages([0]), 1: batches([1])}, {}, "before Kafka 0.11"),
+}
+DAMAGED = {
+    "flipped bit in a rolled segment": ({0: FLIPPED, 10: batches([10])}, {"synced": 11}, "CRC"),
     "flipped bit": ({0: FLIPPED}, {"synced": 10}, "CRC"),
     "cut inside a batch": ({0: TEN[:-3]}, {"synced": 10}, "ends inside a batch"),
     "lost segment": ({0: TEN, 20: batches([20])}, {"cleaned": 10}, "offsets 10 to 20 are missing"),
@@ -95,6 +100,56 @@ def test_what_cannot_be_served_is_refused_unchanged(tmp_path, layout):
     for command in ("verify", "repair"):
         assert in_process("log", command, tmp_path / "t-0").returncode == 1
     assert contents_of(tmp_path) == before
+
+
+@pytest.mark.parametrize("layout", DAMAGED)
+def test_a_damaged_log_stays_offline_and_whole_while_the_node_serves(data, tmp_path, layout):
+    files, checkpoints, reason = DAMAGED[layout]
+    leave_as_kafka(data, files, **checkpoints)
+    segments = {path: path.read_bytes() for path in data.glob("t-0/*.log")}
+    for _ in range(2):
+        assert in_process("log", "verify", data).returncode == 1
+        with testing.broker(data_dir=data) as broker:
+            assert any(reason in note.fields["reason"] for note in broker.notes if note.name == "log offline")
+        assert {path: path.read_bytes() for path in data.glob("t-0/*.log")} == segments
+    assert (
+        in_process("log", "repair", data / "t-0", "--drop-damaged", "--keep-in", tmp_path / "kept").returncode
+        == 0
+    )
+    assert 2 in recovered(data)[0]
+
+
+def test_an_unreadable_segment_does_not_stop_the_takeover(tmp_path, monkeypatch):
+    def fail(segment, *_arguments, **_options):
+        raise StorageError("read", segment.file, errno.EIO, "Input/output error")
+
+    monkeypatch.setattr(inspection, "scan", fail)
+    leave_as_kafka(tmp_path, {0: TEN}, synced=10)
+    notes = []
+    take_over_from_kafka(str(tmp_path), notes.append)
+    assert [note.fields["log"] for note in notes if note.name == "damaged log taken over"] == ["t-0"]
+
+
+def test_a_damaged_metadata_log_is_refused_unchanged(data):
+    leave_as_kafka(data, {0: TEN})
+    (data / f"__cluster_metadata-0/{FAR:020}.log").touch()
+    before = contents_of(data)
+    with pytest.raises(RafkaError, match="are missing"):
+        take_over(data)
+    assert contents_of(data) == before
+
+
+def test_start_offsets_that_an_earlier_takeover_ignored_are_reported_and_not_applied(tmp_path):
+    leave_as_kafka(tmp_path, {0: TEN}, start=8)
+    (tmp_path / "recovery-point-offset-checkpoint").unlink()  # all that 0.3.0 does with Kafka's checkpoints
+    notes = []
+    take_over_from_kafka(str(tmp_path), notes.append)
+    assert [(note.fields["log"], note.fields["start_in_kafka"]) for note in notes] == [("t-0", 8)]
+    assert recovered(tmp_path) == (list(range(10)), 10)
+    leave_as_kafka(tmp_path, {0: TEN}, start=8)
+    take_over(tmp_path)
+    prepare_rollback(str(tmp_path), pytest.fail)
+    take_over_from_kafka(str(tmp_path), pytest.fail)
 
 
 def test_the_metadata_version_decides_whether_kafka_is_new_enough(tmp_path):

@@ -17,6 +17,11 @@ from rafka.client.mirrors.procedure import MirrorSide
 from rafka.core.errors import RafkaError, StorageError
 from rafka.formats.units import counted
 
+DAMAGE_REMEDY = (
+    "Rafka copies a damaged partition again from an in-sync replica. Without one, the partition is offline until you "
+    "give up the damaged batches with `rafka log repair --drop-damaged`"
+)
+
 
 @click.group(
     cls=CommandGroup,
@@ -85,7 +90,6 @@ def _directory_findings(path: str) -> Iterator[MoveFinding]:
     from rafka.core.log.formats.kafka_checkpoints import RECOVERY_POINTS, read_kafka_states
     from rafka.core.log.recovery.inspection import DAMAGE
     from rafka.core.log.recovery.takeover import inspect_kafka_logs
-    from rafka.io.kafka_directory import DAMAGE_REMEDY
     from rafka.io.storage.script_runner import ReadOnlyRunner
 
     reader = ReadOnlyRunner(path)

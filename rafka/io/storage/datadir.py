@@ -34,7 +34,9 @@ from collections.abc import Iterator, Mapping
 
 from rafka.core.config.properties import read_properties
 from rafka.core.errors import DISK_FULL, RafkaError
+from rafka.core.log.formats.checkpoint import LOG_START
 from rafka.core.log.formats.journal import FINALIZED, JOURNAL
+from rafka.core.log.formats.kafka_checkpoints import RECOVERY_POINTS
 from rafka.core.metadata.features import RELEASE, RELEASE_MARKER, release_in_marker
 from rafka.core.metadata.topics.names import CLUSTER_METADATA
 from rafka.core.shape import evolve, mutable, value
@@ -87,6 +89,10 @@ class DataDir:
         from rafka.io.storage.backup import mark_if_copied
 
         mark_if_copied(self.path, f"{self.path}/{META}", self._lock)
+
+    def has_kafka_checkpoints(self) -> bool:
+        """Return whether a broker of Apache Kafka has ever used the directory."""
+        return any(os.path.exists(f"{self.path}/{name}") for name in (RECOVERY_POINTS, LOG_START))
 
     def is_upgrading(self) -> bool:
         """Return whether release 0.1.0 may still need the directory, because an upgrade from it is not finalized.

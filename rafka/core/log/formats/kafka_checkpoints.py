@@ -47,7 +47,7 @@ def read_kafka_states() -> Script[dict[File, KafkaLogState] | None]:
     checkpoints = []
     for name in (RECOVERY_POINTS, LOG_START, REPLICATED_UP_TO, CLEANED_UP_TO):
         text = (yield from content(File(name), sizes[name])) if sizes.get(name) else offsets_text({})
-        checkpoints.append(_offsets_in(name, bytes(text)))
+        checkpoints.append(offsets_in(name, bytes(text)))
     recovery_points, log_starts, high_watermarks, cleaner_offsets = checkpoints
     return {
         File(entry.name): KafkaLogState(
@@ -74,7 +74,8 @@ def offsets_text(offsets: Mapping[File, int]) -> bytes:
     return f"0\n{len(lines)}\n{''.join(lines)}".encode()
 
 
-def _offsets_in(name: str, text: bytes) -> dict[str, int]:
+def offsets_in(name: str, text: bytes) -> dict[str, int]:
+    """Return the offset of each log's directory in the checkpoint `name`. Raises RafkaError."""
     malformed = RafkaError(
         f"Kafka's {name} is malformed: start Kafka and stop it cleanly, which rewrites the file"
     )

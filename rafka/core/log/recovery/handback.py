@@ -22,12 +22,37 @@ from rafka.core.log.formats.checkpoint import (
     replace,
 )
 from rafka.core.log.formats.index import INDEX, TIME_ENTRY_BYTES, TIME_INDEX, time_entries
-from rafka.core.log.formats.kafka_checkpoints import REPLICATED_UP_TO, offsets_text, partition_index
+from rafka.core.log.formats.kafka_checkpoints import (
+    REPLICATED_UP_TO,
+    offsets_in,
+    offsets_text,
+    partition_index,
+)
 from rafka.core.log.segment import base_offset_of, file_name
 from rafka.core.script import Script
 from rafka.core.types import NO_ANSWER, File
 
 CHECKPOINTS = (LOG_START, CLEANED_UP_TO, REPLICATED_UP_TO)
+
+
+def unapplied_log_starts() -> Script[dict[str, int]]:
+    """Return the start offsets in Kafka's checkpoint that lie above those of their logs. Raises RafkaError.
+
+    A takeover by Rafka 0.3.0 or earlier leaves them. They cannot be applied later, because the checkpoint has no topic
+    ids, and a topic may have been created again since.
+    """
+    root_sizes = yield from _sizes_in(ROOT)
+    if not root_sizes.get(LOG_START):
+        return {}
+    text = yield from content(File(LOG_START), root_sizes[LOG_START])
+    unapplied = {}
+    for directory, offset in offsets_in(LOG_START, bytes(text)).items():
+        sizes = yield from _sizes_in(File(directory))
+        bases = [base for base in map(base_offset_of, sizes) if base is not None]
+        own_start = log_start_in((yield from _text_of(File(directory), LOG_START, sizes))) or 0
+        if bases and offset > max(own_start, min(bases)):
+            unapplied[directory] = offset
+    return unapplied
 
 
 def empty_kafka_checkpoints() -> Script[None]:
@@ -93,6 +118,11 @@ def _complete_last_segment(directory: File, sizes: Mapping[str, int], seed: int)
         epochs = epochs_in((yield from _text_of(directory, EPOCHS, sizes)))
         if not epochs or epochs[-1][0] < link.epoch:
             yield from _replace(File(f"{directory}/{EPOCHS}"), epochs_text([(link.epoch, link.epoch_start)]))
+
+
+def _sizes_in(directory: File) -> Script[dict[str, int]]:
+    entries = (yield from entries_of(directory)) or []
+    return {entry.name: entry.size for entry in entries}
 
 
 def _text_of(directory: File, name: str, sizes: Mapping[str, int]) -> Script[bytes]:

@@ -17,9 +17,10 @@ it was synced, and a gap between two segments is damage only if compaction does 
 """
 
 from collections.abc import Callable, Mapping, Sequence
+from errno import EIO
 from itertools import pairwise
 
-from rafka.core.errors import CorruptRecord
+from rafka.core.errors import CorruptRecord, StorageError
 from rafka.core.log.compaction.swap import SWAP, committed_swaps
 from rafka.core.log.directory import IDENTITY, content, entries_of, topic_id_in
 from rafka.core.log.durable_ends import DurableEnds
@@ -196,10 +197,16 @@ class _Inspector:
         bases = sorted(names)
         obsolete_below = max((base for base in bases if base <= state.log_start), default=0)
         for base in bases:
-            if base >= obsolete_below:
+            if base < obsolete_below:
+                continue
+            try:
                 yield from self._segment(base, names[base], is_last=base == bases[-1])
-                if names[base].endswith(SWAP):
-                    obsolete_below = report.segments[-1].end_offset
+            except StorageError as error:
+                if error.errno != EIO:
+                    raise
+                self._found(DAMAGE, names[base], -1, f"cannot be read: {error.text}")
+            if names[base].endswith(SWAP):
+                obsolete_below = report.segments[-1].end_offset
         self._judge_gaps(state)
         if (
             report.segments

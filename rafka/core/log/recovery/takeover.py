@@ -1,6 +1,6 @@
 """Converts a data directory that Apache Kafka has used into one that recovery can open.
 
-`inspect_kafka_logs` only reads. If it finds no damage, `take_over` makes these changes, and alters no batch:
+`inspect_kafka_logs` only reads. `take_over` then makes these changes, and alters no batch:
 
 - It removes the checksums and checkpoints of an earlier run of Rafka, which Kafka has not kept up to date.
 - It copies each log's start offset and cleaner offset from Kafka's checkpoints into the log's directory.
@@ -54,7 +54,7 @@ def inspect_kafka_logs(states: Mapping[File, KafkaLogState]) -> Script[list[LogR
 
 
 def take_over(reports: Sequence[LogReport]) -> Script[None]:
-    """Convert all logs of a data directory, none of which may be damaged. Raises StorageError."""
+    """Convert all logs of a data directory. Recovery then takes the damaged ones offline. Raises StorageError."""
     ends = DurableEnds()
     yield from ends.discard()
     for report in reports:
@@ -63,7 +63,9 @@ def take_over(reports: Sequence[LogReport]) -> Script[None]:
         if report.topic_id is not None:
             # With this entry, a log that has lost its last segment is reported, and does not count as complete.
             committed = min(report.kafka.high_watermark, report.kafka.recovery_point)
-            ends.put((report.topic_id, partition_index(report.directory)), DurableEnd(0, committed))
+            # Without a synced offset, recovery would cut off damage in the last segment as a torn write.
+            synced = report.kafka.recovery_point if report.is_damaged else 0
+            ends.put((report.topic_id, partition_index(report.directory)), DurableEnd(synced, committed))
     yield from ends.save()
     ensure((yield Unlink(File(RECOVERY_POINTS))))
     ensure((yield SyncDir(ROOT)))
