@@ -3,11 +3,13 @@
 An empty directory may be new, or may replace a lost disk. So an empty node first asks the voters in its settings:
 
 - If any voter is running, the cluster exists, and the node joins it without a vote.
-- A voter that has never run answers on its controller port with its directory id. Once all others have answered so,
-  the voter with the lowest id, the *founder*, formats itself with these voters and starts. The others then join, and
-  find themselves in its set of voters.
-- A founder without the broker role also waits for the question of an empty broker. A single controller has no other
-  way to tell a new cluster from a lost disk.
+- Otherwise the node stays unformatted, unless the operator has declared the cluster new. No node can tell a new
+  cluster from one whose voters have all lost their disks while its brokers are down.
+- In a new cluster, a voter that has never run answers on its controller port with its directory id. Once all others
+  have answered so, the voter with the lowest id, the *founder*, formats itself with these voters and starts. The
+  others then join, and find themselves in its set of voters.
+- The operator may forget to withdraw the declaration. So the founder listens for some seconds first, and founds
+  nothing if a formatted node looks for its controllers.
 
 The question is an ApiVersions request, which a running node answers without a login.
 """
@@ -19,7 +21,6 @@ import time
 from collections.abc import Callable, Mapping
 from contextlib import ExitStack, suppress
 from enum import Enum, auto
-from pathlib import Path
 from threading import Event, Thread
 from typing import Final
 
@@ -44,11 +45,14 @@ WAITING: Final = ".awaits-cluster"
 """Marks a directory that this module has formatted, until the node has seen a running voter."""
 POLL_S: Final = 0.2
 TIMEOUT_S: Final = 2.0
+LISTEN_S: Final = 3.0
+"""How long a founder listens. A formatted node tries to reach its controllers about once a second."""
 NOTE_INTERVAL_S: Final = 10.0
 _CORRELATION_ID: Final = b"rafk"
 _EMPTY: Final = b"empty voter "
-_ADVICE: Final = (
-    "a new cluster needs all voters and a broker, each with an empty directory; else use `rafka format`"
+_AWAITS_VOTERS: Final = "a new cluster needs all of its voters"
+_NOT_NEW: Final = (
+    "a formatted node or a client has called this voter, so the cluster is not new: restore the voters"
 )
 
 
@@ -65,26 +69,46 @@ def is_first_start(path: str) -> bool:
     return is_waiting or not os.path.exists(f"{path}/{META}")
 
 
-def format_at_first_start(path: str, settings: Settings, notes: Callable[[Note], None]) -> None:
-    """Format a directory for which `is_first_start` holds, and return once the node may start. Raises RafkaError.
-
-    It does nothing for a node that `storage/auto_format.py` formats, or for a controller that knows no list of voters.
-    """
+def can_format_itself(settings: Settings) -> bool:
+    """Return False for a node that `storage/auto_format.py` formats, and for a controller without a list of voters."""
     roles = settings.membership.roles
-    voters = _voters(settings)
     is_standalone = BROKER in roles and is_only_controller(settings)
-    if is_standalone or (CONTROLLER in roles and not voters):
+    return not is_standalone and (CONTROLLER not in roles or bool(_voters(settings)))
+
+
+def format_at_first_start(
+    path: str, settings: Settings, notes: Callable[[Note], None], *, is_new_cluster: bool
+) -> None:
+    """Format a directory for which `is_first_start` holds, if that is safe. Raises RafkaError.
+
+    In a new cluster it returns only once the node may start.
+    """
+    if not can_format_itself(settings):
         return
+    if is_new_cluster:
+        _format_for_new_cluster(path, settings, notes)
+    elif settings.given.get(CLUSTER_ID) and not os.path.exists(f"{path}/{META}"):
+        answers = (_ask(settings, node_id, address) for node_id, address in _peers(settings))
+        if PeerState.RUNNING in answers:
+            _format(path, settings, random_uuid(), NO_VOTERS)
+            _finish(path, notes, NO_VOTERS)
+
+
+def _format_for_new_cluster(path: str, settings: Settings, notes: Callable[[Note], None]) -> None:
     identity = identity_of(path, settings.node_id)
     directory_id = (identity.directory_id if identity else None) or random_uuid()
-    is_founder = identity is None and settings.node_id == min(voters, default=None)
+    is_founder = identity is None and settings.node_id == min(_voters(settings), default=None)
     if identity is None and not is_founder:
         # The directory id must be durable before the founder learns it.
         _format(path, settings, directory_id, NO_VOTERS)
     first_voters = _await_cluster(settings, directory_id, notes, is_founder=is_founder)
     if is_founder:
         _format(path, settings, directory_id, first_voters)
-    Path(path, WAITING).unlink()
+    _finish(path, notes, first_voters)
+
+
+def _finish(path: str, notes: Callable[[Note], None], first_voters: VoterSet) -> None:
+    os.unlink(f"{path}/{WAITING}")
     why = "all voters are empty, so the cluster is new" if len(first_voters) else "a voter is running"
     notes(Note("info", "formatted", {"data": path, "why": why}))
 
@@ -94,6 +118,13 @@ def _voters(settings: Settings) -> dict[int, Address]:
         endpoint = controller_endpoints(settings)[0]
         return {settings.node_id: (endpoint.host, endpoint.port)}
     return {node_id: split_address(address) for node_id, address in static_voters(settings.given).items()}
+
+
+def _peers(settings: Settings) -> list[tuple[int, Address]]:
+    """Return the other voters. A broker may know only their addresses, for which -1 stands in as the id."""
+    if voters := _voters(settings):
+        return [(node_id, address) for node_id, address in voters.items() if node_id != settings.node_id]
+    return [(-1, address) for address in settings.membership.bootstrap]
 
 
 def _cluster_id(settings: Settings) -> str:
@@ -109,30 +140,30 @@ def _await_cluster(
     settings: Settings, directory_id: Uuid, notes: Callable[[Note], None], *, is_founder: bool
 ) -> VoterSet:
     """Wait until a voter is running, or until this founder may begin. Return the first voters in the latter case."""
-    member, voters = settings.membership, _voters(settings)
-    # A broker may know only the controllers' addresses, for which -1 stands in as the id.
-    peers = [(node_id, address) for node_id, address in voters.items() if node_id != settings.node_id]
-    peers += [(-1, address) for address in member.bootstrap if not voters]
-    has_empty_broker = Event()
-    if BROKER in member.roles:
-        has_empty_broker.set()
+    peers = _peers(settings)
+    has_heard_formatted_node = Event()
+    listen_until_s = time.monotonic() + LISTEN_S
     note_at_s = 0.0
+    noted_why = ""
     with ExitStack() as stack:
-        if CONTROLLER in member.roles:
-            stack.callback(_EmptyVoter(settings, directory_id, has_empty_broker).close)
+        if CONTROLLER in settings.membership.roles:
+            stack.callback(_EmptyVoter(settings, directory_id, has_heard_formatted_node).close)
         while True:
             answers = [(node_id, _ask(settings, node_id, address)) for node_id, address in peers]
             if any(answer is PeerState.RUNNING for _, answer in answers):
                 return NO_VOTERS
             empty_voters = {node_id: answer for node_id, answer in answers if isinstance(answer, bytes)}
-            if is_founder and len(empty_voters) == len(peers) and has_empty_broker.is_set():
+            seems_new = time.monotonic() >= listen_until_s and not has_heard_formatted_node.is_set()
+            if is_founder and len(empty_voters) == len(peers) and seems_new:
                 return _voter_set(settings, empty_voters | {settings.node_id: directory_id})
-            if time.monotonic() >= note_at_s:
+            why = _NOT_NEW if is_founder and has_heard_formatted_node.is_set() else _AWAITS_VOTERS
+            if time.monotonic() >= note_at_s or why != noted_why:
+                noted_why = why
                 note_at_s = time.monotonic() + NOTE_INTERVAL_S
                 silent = ",".join(
                     f"{host}:{port}" for node_id, (host, port) in peers if node_id not in empty_voters
                 )
-                notes(Note("info", "waiting for the other nodes", {"unanswered": silent, "why": _ADVICE}))
+                notes(Note("info", "waiting for the other nodes", {"unanswered": silent, "why": why}))
             time.sleep(POLL_S)
 
 
@@ -146,8 +177,8 @@ def _voter_set(settings: Settings, directory_ids: Mapping[int, Uuid]) -> VoterSe
     )
 
 
-def _question(settings: Settings, role: str) -> bytes:
-    client_id = f"empty {role} of {_cluster_id(settings)}".encode()
+def _question(settings: Settings) -> bytes:
+    client_id = f"empty node of {_cluster_id(settings)}".encode()
     # The API key of ApiVersions, its version 0, and the rest of the request header.
     request = struct.pack(">hh4sh", 18, 0, _CORRELATION_ID, len(client_id)) + client_id
     return len(request).to_bytes(4) + request
@@ -162,7 +193,7 @@ def _ask(settings: Settings, node_id: int, address: Address) -> Uuid | PeerState
     member = settings.membership
     try:
         with socket.create_connection(address, TIMEOUT_S) as connection:
-            connection.sendall(_question(settings, BROKER if BROKER in member.roles else CONTROLLER))
+            connection.sendall(_question(settings))
             answer = connection.recv(1 << 16)
     except OSError:
         return PeerState.UNKNOWN
@@ -177,7 +208,7 @@ def _ask(settings: Settings, node_id: int, address: Address) -> Uuid | PeerState
 class _EmptyVoter:
     """A thread that answers on the controller port for a voter that has never run."""
 
-    def __init__(self, settings: Settings, directory_id: Uuid, has_empty_broker: Event) -> None:
+    def __init__(self, settings: Settings, directory_id: Uuid, has_heard_formatted_node: Event) -> None:
         name = settings.membership.controller_names[0]
         listener = next(listener for listener in settings.listeners if listener.name == name)
         try:
@@ -186,8 +217,8 @@ class _EmptyVoter:
             raise RafkaError(f"cannot listen at {listener.host}:{listener.port}: {error.strerror}") from error
         self._socket.settimeout(POLL_S)
         self._answer = _answer_prefix(settings, settings.node_id) + directory_id
-        self._question_of_a_broker = _question(settings, BROKER)
-        self._has_empty_broker = has_empty_broker
+        self._question = _question(settings)
+        self._has_heard_formatted_node = has_heard_formatted_node
         self._is_closed = False
         self._thread = Thread(target=self._serve, name="first-start", daemon=True)
         self._thread.start()
@@ -202,6 +233,7 @@ class _EmptyVoter:
             with suppress(OSError), self._socket.accept()[0] as connection:
                 connection.settimeout(TIMEOUT_S)
                 with suppress(TimeoutError):  # a closed connection could pass for a running TLS listener
-                    if connection.recv(1 << 16) == self._question_of_a_broker:
-                        self._has_empty_broker.set()
+                    # A probe of the port sends nothing, or at most a line end.
+                    if not self._question.startswith(connection.recv(1 << 16).strip()):
+                        self._has_heard_formatted_node.set()
                 connection.sendall(self._answer)

@@ -278,19 +278,28 @@ def run(  # noqa: PLR0913 – one parameter for each option
 
 
 def _format_container(settings: Mapping[str, str], options: Mapping[str, Any]) -> None:
-    """Format the empty directory of a cluster's node, as Kafka's container images do."""
+    """Format the empty directory of a cluster's node where that is safe. Kafka's container images always do."""
     from rafka.core.config.quorum import is_clustered
+
+    if not is_clustered(settings):
+        return
+    from rafka.cli.settings.environment import NEW_CLUSTER, is_new_cluster
     from rafka.io.broker import settings_of
     from rafka.io.first_start import format_at_first_start, is_first_start
     from rafka.io.log_output import open_log_output
 
     path = _data_dir(settings, options["data_dir"])
-    if is_clustered(settings) and is_first_start(path):
+    log_options = (options["log_level"], options["log_format"])
+    is_new = is_new_cluster(os.environ)
+    if is_first_start(path):
         node_settings = settings_of(
             settings, *(options[name] for name in ("data_dir", "listen", "advertise", "node_id"))
         )
-        format_at_first_start(
-            path, node_settings, open_log_output(options["log_level"], options["log_format"])
+        format_at_first_start(path, node_settings, open_log_output(*log_options), is_new_cluster=is_new)
+    elif is_new:
+        _warn(
+            *log_options,
+            f"remove {NEW_CLUSTER}, so that voters without their disks cannot form another cluster",
         )
 
 

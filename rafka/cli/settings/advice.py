@@ -4,8 +4,11 @@ import hashlib
 import shlex
 from collections.abc import Sequence
 
+from rafka.cli.settings.environment import NEW_CLUSTER
+from rafka.cli.settings.sources import ENVIRONMENT
 from rafka.core.config.quorum import CLUSTER_ID, CONTROLLER, static_voters
 from rafka.core.config.settings import Settings
+from rafka.io.first_start import can_format_itself
 from rafka.io.storage.auto_format import is_only_controller
 from rafka.io.storage.datadir import uuid_text
 
@@ -15,6 +18,13 @@ def format_advice(settings: Settings, options: Sequence[str]) -> str:
 
     `options` are the arguments of `rafka run` from which the settings came.
     """
+    commands = _format_commands(settings, options)
+    if ENVIRONMENT in options and can_format_itself(settings):
+        return f"{commands}\nOr, only for a new cluster, start all its nodes once with {NEW_CLUSTER}=true."
+    return commands
+
+
+def _format_commands(settings: Settings, options: Sequence[str]) -> str:
     command = "  " + shlex.join(["rafka", "format", *options])
     if is_only_controller(settings):
         return f"{command} --standalone"

@@ -10,7 +10,6 @@ Sources: Kafka's `KafkaDockerWrapper`; `libkafka.sh` of Bitnami's image.
 
 import re
 from collections.abc import Callable, Mapping
-from pathlib import Path
 
 from rafka.core.config.broker import BROKER_SETTINGS
 from rafka.core.config.quorum import CLUSTER_ID
@@ -21,6 +20,7 @@ from rafka.core.errors import ConfigError
 
 APACHE, BITNAMI = "KAFKA_", "KAFKA_CFG_"
 CLUSTER_IDS = ("CLUSTER_ID", "KAFKA_KRAFT_CLUSTER_ID")
+NEW_CLUSTER = "RAFKA_NEW_CLUSTER"
 UNRELATED = re.compile(r"_(OPTS|VERSION|HOME|SERVICE_HOST|PORT)$|_(JMX|LOG4J|SERVICE_PORT|PORT_\d+)_")
 """Variables for the JVM, and those that Kubernetes sets for a service named kafka: not worth a warning."""
 OF_SCRIPTS = re.compile(
@@ -35,10 +35,10 @@ OF_CLIENTS = (f"{BITNAMI}MAX_REQUEST_SIZE", f"{BITNAMI}MAX_PARTITION_FETCH_BYTES
 def read_environment(variables: Mapping[str, str], warn: Callable[[str], None]) -> dict[str, str]:
     """Return the broker settings among the variables. `warn` gets a sentence about each variable that is skipped."""
     settings: dict[str, str] = {}
-    variables = with_file_variables(variables)
+    variables = with_file_variables(variables, warn)
     for variable in sorted(variables, key=lambda candidate: (candidate.startswith(BITNAMI), candidate)):
         text = variables[variable]
-        if OF_SCRIPTS.fullmatch(variable):
+        if OF_SCRIPTS.fullmatch(variable) or OF_SCRIPTS.fullmatch(variable.removesuffix("_FILE")):
             continue
         if variable in CLUSTER_IDS:
             settings[CLUSTER_ID] = text
@@ -59,22 +59,35 @@ def read_environment(variables: Mapping[str, str], warn: Callable[[str], None]) 
     return settings
 
 
-def with_file_variables(variables: Mapping[str, str]) -> dict[str, str]:
-    """Return the variables that are not empty. As in Bitnami's image, NAME_FILE may name a file with NAME's value."""
+def is_new_cluster(variables: Mapping[str, str]) -> bool:
+    """Return whether the operator allows nodes with empty data directories to form a cluster."""
+    return variables.get(NEW_CLUSTER, "").strip().lower() in ("true", "1")
+
+
+def with_file_variables(variables: Mapping[str, str], warn: Callable[[str], None]) -> dict[str, str]:
+    """Return the variables that are not empty. As in Bitnami's image, NAME_FILE may name a file with NAME's value.
+
+    NAME_FILE stays in the result only if its file cannot be read.
+    """
     resolved = {variable: text for variable, text in variables.items() if text.strip()}
     for variable in list(resolved):
         name = variable.removesuffix("_FILE")
         if name != variable and (OF_SCRIPTS.fullmatch(name) or name == f"{BITNAMI}SASL_ENABLED_MECHANISMS"):
-            resolved[name] = file_text(variable, Path(resolved.pop(variable)))
+            try:
+                resolved[name] = file_text(variable, resolved[variable])
+                del resolved[variable]
+            except ConfigError as error:
+                warn(str(error))
     return resolved
 
 
-def file_text(variable: str, path: Path) -> str:
+def file_text(variable: str, path: str) -> str:
     """Read the file that a variable names, without its last line ends. Raises ConfigError."""
     try:
-        return path.read_text("utf-8", "replace").rstrip("\n")
+        with open(path, encoding="utf-8", errors="replace") as file:
+            return file.read().rstrip("\n")
     except OSError as error:
-        raise ConfigError(variable, str(path), f"cannot be read: {error.strerror}") from None
+        raise ConfigError(variable, path, f"cannot be read: {error.strerror}") from None
 
 
 def _name_of(variable: str) -> str:

@@ -2,7 +2,6 @@
 
 import re
 from collections.abc import Callable, Mapping
-from pathlib import Path
 
 from rafka.cli.settings.environment import file_text
 from rafka.core.config.quorum import INTER_BROKER, controller_names
@@ -14,7 +13,6 @@ from rafka.core.config.security.sasl import (
     JAAS_CONFIG,
     PLAIN,
 )
-from rafka.core.config.security.secret import HIDDEN
 from rafka.core.config.setting import entries
 from rafka.core.errors import ConfigError
 from rafka.core.security.sasl.jaas import format_jaas, parse_jaas_file
@@ -32,10 +30,6 @@ def login_settings(
     warn: Callable[[str], None],
 ) -> dict[str, str]:
     """Return the defaults for the SASL listeners `listeners`. Raises ConfigError."""
-    if not listeners:
-        if CLIENT_USERS in variables:
-            warn(f"{CLIENT_USERS} protects nothing: no listener has SASL")
-        return {}
     if CLIENT_USERS in variables and CLIENT_PASSWORDS not in variables:
         warn(f"{CLIENT_USERS} creates no user without {CLIENT_PASSWORDS}")
     # A default for one mechanism would override a listener's or the node's own login module.
@@ -45,7 +39,7 @@ def login_settings(
         if JAAS_CONFIG not in settings and override_name(JAAS_CONFIG, listener) not in settings
     ]
     return _from_jaas_file(settings, variables, unconfigured, warn) | _from_users(
-        settings, variables, unconfigured
+        settings, variables, unconfigured, warn
     )
 
 
@@ -68,7 +62,7 @@ def _from_jaas_file(
     if option is None:
         return {}
     try:
-        sections = parse_jaas_file(file_text("KAFKA_OPTS", Path(option[1])), option[1])
+        sections = parse_jaas_file(file_text("KAFKA_OPTS", option[1]), option[1])
     except ConfigError as error:  # the file only grants logins, and the settings may have their own
         warn(f"the JAAS file is not used: {error}")
         return {}
@@ -82,9 +76,12 @@ def _from_jaas_file(
 
 
 def _from_users(
-    settings: Mapping[str, str], variables: Mapping[str, str], listeners: list[str]
+    settings: Mapping[str, str],
+    variables: Mapping[str, str],
+    listeners: list[str],
+    warn: Callable[[str], None],
 ) -> dict[str, str]:
-    clients = _clients(variables)
+    clients = _clients(variables, warn)
     broker = _node_user(variables, "KAFKA_INTER_BROKER", "user")
     controller = _node_user(variables, "KAFKA_CONTROLLER", "controller_user")
     if not (clients or broker or controller):
@@ -104,7 +101,9 @@ def _from_users(
         else:
             login = broker if settings.get(INTER_BROKER, listener).upper() == listener else {}
             users = clients | login
-        if not users:
+        offered = _mechanisms(settings, listener)
+        has_own_login = any(override_name(JAAS_CONFIG, listener, name) in settings for name in offered)
+        if not users or (is_controller and has_own_login):
             continue
         if is_controller and CONTROLLER_MECHANISM in settings:
             derived[override_name(ENABLED_MECHANISMS, listener)] = settings[CONTROLLER_MECHANISM]
@@ -119,14 +118,15 @@ def _from_users(
     return derived
 
 
-def _clients(variables: Mapping[str, str]) -> dict[str, str]:
+def _clients(variables: Mapping[str, str], warn: Callable[[str], None]) -> dict[str, str]:
     """Return the password of each client user."""
     if CLIENT_PASSWORDS not in variables:
         return {}
     names = re.findall(r"[^,;\s]+", variables.get(CLIENT_USERS, "user"))
     passwords = re.findall(r"[^,;\s]+", variables[CLIENT_PASSWORDS])
     if len(names) != len(passwords):
-        raise ConfigError(CLIENT_PASSWORDS, HIDDEN, f"needs one password for each name in {CLIENT_USERS}")
+        warn(f"{CLIENT_PASSWORDS} creates no user: it needs one password for each name in {CLIENT_USERS}")
+        return {}
     return dict(zip(names, passwords, strict=True))
 
 

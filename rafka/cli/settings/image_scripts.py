@@ -1,27 +1,31 @@
 """The settings that the start scripts of Apache's, Confluent's and Bitnami's Kafka images derive from variables.
 
 `environment.py` translates the variables that each name one setting. The settings from this module only fill in what
-no source has set, except that a demand for client certificates always applies. Bitnami's default users and passwords
-are public, so they are not created.
+no source has set, except that only --set overrides a demand for client certificates. Bitnami's default users and
+passwords are public, so they are not created.
 
 Sources: `configure` of Apache's image, whose variables Confluent's shares; `libkafka.sh` of Bitnami's image.
 """
 
 import os
 import re
-from collections.abc import Callable, Mapping, Sequence
-from pathlib import Path
+from collections.abc import Callable, Collection, Mapping, Sequence
 
-from rafka.cli.settings.environment import BITNAMI, file_text, with_file_variables
-from rafka.cli.settings.image_logins import login_settings
+from rafka.cli.settings.environment import (
+    BITNAMI,
+    file_text,
+    is_new_cluster,
+    read_environment,
+    with_file_variables,
+)
 from rafka.core.config.quorum import CONTROLLER, ROLES, VOTERS, controller_names, static_voters
 from rafka.core.config.security.listeners import override_name
 from rafka.core.config.setting import entries
 from rafka.core.errors import ConfigError
-from rafka.io.storage.datadir import META
+from rafka.io.storage.datadir import HARMLESS, META
 
-ROOT = Path("/")
-"""The root of the paths that the images have built in."""
+ROOT = ""
+"""The prefix of the paths that the images have built in."""
 OWN_DATA = "var/lib/rafka/data"
 VOLUMES = {"bitnami/kafka": "bitnami/kafka/data", "var/lib/kafka/data": "var/lib/kafka/data"}
 """The data directory in each of the other images' volumes."""
@@ -31,47 +35,58 @@ MOUNTED_CONFIGURATIONS = ("bitnami/kafka/config/server.properties", "mnt/shared/
 CLIENT_AUTH = "ssl.client.auth"
 STRICTNESS = ("none", "requested", "required")
 KEY_SETTINGS = ("ssl.keystore.location", "ssl.keystore.key", "ssl.key.location")
+TRUST_SETTINGS = ("ssl.truststore.location", "ssl.truststore.certificates")
 
 Warn = Callable[[str], None]
 
 
 def with_image_settings(
-    given: Mapping[str, str], environment: Mapping[str, str], warn: Warn
+    given: Mapping[str, str], overridden: Collection[str], environment: Mapping[str, str], warn: Warn
 ) -> dict[str, str]:
-    """Return a node's settings with those that the images' scripts would add. Raises ConfigError."""
-    variables = with_file_variables(environment)
-    settings = dict(given)
-    if initial_controllers := entries(variables.get("KAFKA_INITIAL_CONTROLLERS", "")):
-        # The directory ids are left out. A voter that came back with its old id and an empty disk could lose metadata.
-        voters = {VOTERS: ",".join(voter.rpartition(":")[0] for voter in initial_controllers)}
-        if settings.get("node.id", "") in map(str, static_voters(voters)):
-            settings = voters | settings
-    if "KAFKA_ADVERTISED_LISTENERS" in variables and not {"KAFKA_LISTENERS", f"{BITNAMI}LISTENERS"} & set(
-        variables
-    ):
+    """Return a node's settings with those that the images' scripts would add. Raises ConfigError.
+
+    `overridden` has the names of the settings that come from --set.
+    """
+    variables = with_file_variables(environment, lambda _: None)  # `read_environment` has warned already
+    settings = _first_voters(given, variables) | dict(given)
+    explicit = {*read_environment(environment, lambda _: None), *overridden}
+    if "KAFKA_ADVERTISED_LISTENERS" in variables and "listeners" not in explicit:
         settings |= _derived_listeners(settings)
-    if settings.get("log.dirs") == str(ROOT / OWN_DATA):
-        settings["log.dirs"] = str(_data_directory(warn))
+    if settings.get("log.dirs") == f"{ROOT}/{OWN_DATA}" and "log.dirs" not in explicit:
+        settings["log.dirs"] = _data_directory(warn)
     protocols = _protocols(settings)
     tls_listeners = [name for name, protocol in protocols.items() if protocol.endswith("SSL")]
+    for name, demand in _client_auth(settings, variables, tls_listeners, warn).items():
+        if name in overridden:
+            warn(f"--set {name} overrides a variable that makes client certificates {demand}")
+        else:
+            settings[name] = demand
     if tls_listeners:
-        settings = _apache_stores(settings, variables) | settings
-        settings = _bitnami_stores(settings, variables) | settings
-    settings |= _client_auth(settings, variables, tls_listeners, warn)
-    sasl_listeners = [name for name, protocol in protocols.items() if protocol.startswith("SASL")]
-    return login_settings(settings, variables, sasl_listeners, warn) | settings
+        settings = _with_stores(settings, variables, warn)
+    if sasl_listeners := [name for name, protocol in protocols.items() if protocol.startswith("SASL")]:
+        from rafka.cli.settings.image_logins import login_settings
+
+        return login_settings(settings, variables, sasl_listeners, warn) | settings
+    if "KAFKA_CLIENT_USERS" in variables:
+        warn("KAFKA_CLIENT_USERS protects nothing: no listener has SASL")
+    return settings
 
 
 def warn_of_unread_files(sources: Sequence[str], warn: Warn) -> None:
     """Name a mounted configuration file that the other images read by themselves."""
-    for path in (str(ROOT / name) for name in MOUNTED_CONFIGURATIONS):
-        if _exists(path) and path not in sources:
+    for path in (f"{ROOT}/{name}" for name in MOUNTED_CONFIGURATIONS):
+        if os.path.exists(path) and path not in sources:
             warn(f"{path} is not read, nor are any security settings in it: add --config {path}")
 
 
-def _exists(path: str | Path) -> bool:
-    """Unlike `Path.exists`, this does not raise for a folder that the user may not enter."""
-    return os.access(path, os.F_OK)
+def _first_voters(settings: Mapping[str, str], variables: Mapping[str, str]) -> dict[str, str]:
+    """Return Bitnami's initial controllers as a setting, if this node founds a cluster together with the others."""
+    controllers = entries(variables.get("KAFKA_INITIAL_CONTROLLERS", ""))
+    # The directory ids are left out. A voter that came back with its old id and an empty disk could lose metadata.
+    voters = {VOTERS: ",".join(voter.rpartition(":")[0] for voter in controllers)}
+    is_listed = settings.get("node.id", "") in map(str, static_voters(voters))
+    # A list of one would make a node its own only controller, even if the quorum has grown since.
+    return voters if is_new_cluster(variables) and is_listed and len(controllers) > 1 else {}
 
 
 def _names(listeners: str) -> list[str]:
@@ -95,80 +110,99 @@ def _derived_listeners(settings: Mapping[str, str]) -> dict[str, str]:
     return {"listeners": re.sub(r"://[^,]*:", "://0.0.0.0:", advertised)}
 
 
-def _data_directory(warn: Warn) -> Path:
+def _data_directory(warn: Warn) -> str:
     """Choose a volume that is mounted for another image, unless Rafka's own directory has data already."""
-    own_directory = ROOT / OWN_DATA
-    for volume, data in VOLUMES.items():
-        has_data = _exists(ROOT / data / META)
-        if not (has_data or os.path.ismount(ROOT / volume) or os.path.ismount(ROOT / data)):
+    own_directory = f"{ROOT}/{OWN_DATA}"
+    for volume_name, data_name in VOLUMES.items():
+        volume, data = f"{ROOT}/{volume_name}", f"{ROOT}/{data_name}"
+        has_data = os.path.exists(f"{data}/{META}")
+        if not (has_data or os.path.ismount(volume) or os.path.ismount(data)):
             continue
-        is_writable = os.access(ROOT / data, os.W_OK) or os.access(ROOT / volume, os.W_OK)
-        if not _exists(own_directory / META) and (has_data or is_writable):
-            return ROOT / data
-        warn(
-            f"the volume {ROOT / volume} is not used: make it writable, and set KAFKA_LOG_DIRS={ROOT / data}"
-        )
+        is_writable = os.access(data, os.W_OK) or os.access(volume, os.W_OK)
+        has_own_data = os.path.isdir(own_directory) and not HARMLESS.issuperset(os.listdir(own_directory))
+        if not has_own_data and (has_data or is_writable):
+            return data
+        warn(f"the volume {volume} is not used: make it writable, and set KAFKA_LOG_DIRS={data}")
     return own_directory
 
 
-def _apache_stores(settings: Mapping[str, str], variables: Mapping[str, str]) -> dict[str, str]:
-    """Return the stores and passwords that variables name as files in /etc/kafka/secrets."""
+def _with_stores(settings: dict[str, str], variables: Mapping[str, str], warn: Warn) -> dict[str, str]:
+    """Add the key store and the trust store of the scripts, as far as the settings lack them."""
+    needs_key = not any(name.endswith(KEY_SETTINGS) for name in settings)
+    checks_clients = any(name.endswith(CLIENT_AUTH) and _strictness(text) for name, text in settings.items())
     derived = {}
-    for part, store in (("keystore", "keystore"), ("key", "keystore"), ("truststore", "truststore")):
-        file_name = variables.get(f"KAFKA_SSL_{store.upper()}_FILENAME")
-        own_stores = KEY_SETTINGS if store == "keystore" else ("ssl.truststore.certificates",)
-        if file_name is None or any(name in settings for name in (*own_stores, f"ssl.{store}.location")):
-            continue
-        derived[f"ssl.{store}.location"] = str(ROOT / SECRETS / file_name)
+    if needs_key:
+        derived = _apache_store("keystore", variables) or _bitnami_stores(variables)
+    if (needs_key or checks_clients) and not any(name.endswith(TRUST_SETTINGS) for name in settings):
+        derived |= _apache_store("truststore", variables)
+        if "KAFKA_TLS_TRUSTSTORE_FILE" in variables:
+            derived["ssl.truststore.location"] = variables["KAFKA_TLS_TRUSTSTORE_FILE"]
+    is_bitnami = any(variable.startswith(f"{BITNAMI}SSL_") for variable in variables)
+    if is_bitnami and CLIENT_AUTH not in derived | settings:
+        warn(
+            "unlike in Bitnami's image, clients need no certificate: set KAFKA_TLS_CLIENT_AUTH to required or none"
+        )
+    return derived | settings
+
+
+def _apache_store(store: str, variables: Mapping[str, str]) -> dict[str, str]:
+    """Return the "keystore" or "truststore" and its passwords, which variables name as files in /etc/kafka/secrets."""
+    file_name = variables.get(f"KAFKA_SSL_{store.upper()}_FILENAME")
+    if file_name is None:
+        return {}
+    derived = {f"ssl.{store}.location": f"{ROOT}/{SECRETS}/{file_name}"}
+    for part in (store, "key") if store == "keystore" else (store,):
         variable = f"KAFKA_SSL_{part.upper()}_CREDENTIALS"
         if variable in variables:
-            derived[f"ssl.{part}.password"] = file_text(variable, ROOT / SECRETS / variables[variable])
+            derived[f"ssl.{part}.password"] = file_text(variable, f"{ROOT}/{SECRETS}/{variables[variable]}")
     return derived
 
 
-def _bitnami_stores(settings: Mapping[str, str], variables: Mapping[str, str]) -> dict[str, str]:
+def _bitnami_stores(variables: Mapping[str, str]) -> dict[str, str]:
     """Return the stores in Bitnami's folder of certificates. As there, clients then need certificates by default."""
     suffix = variables.get("KAFKA_TLS_TYPE", "JKS").lower()
-    candidates = (ROOT / folder / f"kafka.keystore.{suffix}" for folder in BITNAMI_CERTIFICATES)
-    key_store = next(filter(_exists, candidates), None)
-    derived = {}
-    if key_store is not None and not any(name.endswith(KEY_SETTINGS) for name in settings):
-        derived[CLIENT_AUTH] = variables.get("KAFKA_TLS_CLIENT_AUTH", "required")
-        derived["ssl.truststore.location"] = str(key_store.with_name(f"kafka.truststore.{suffix}"))
-        if suffix == "pem":
-            derived["ssl.certificate.location"] = str(key_store)
-            derived["ssl.key.location"] = str(key_store.with_suffix(".key"))
-        else:
-            derived["ssl.keystore.location"] = str(key_store)
-        if password := variables.get("KAFKA_CERTIFICATE_PASSWORD"):
-            parts = ("key",) if suffix == "pem" else ("key", "keystore", "truststore")
-            derived |= {f"ssl.{part}.password": password for part in parts}
-    if "KAFKA_TLS_TRUSTSTORE_FILE" in variables and "ssl.truststore.certificates" not in settings:
-        derived["ssl.truststore.location"] = variables["KAFKA_TLS_TRUSTSTORE_FILE"]
+    prefixes = (f"{ROOT}/{folder}/kafka" for folder in BITNAMI_CERTIFICATES)
+    prefix = next((prefix for prefix in prefixes if os.path.exists(f"{prefix}.keystore.{suffix}")), None)
+    if prefix is None:
+        return {}
+    derived = {CLIENT_AUTH: "required", "ssl.truststore.location": f"{prefix}.truststore.{suffix}"}
+    if suffix == "pem":
+        derived["ssl.certificate.location"] = f"{prefix}.keystore.pem"
+        derived["ssl.key.location"] = f"{prefix}.keystore.key"
+    else:
+        derived["ssl.keystore.location"] = f"{prefix}.keystore.{suffix}"
+    if password := variables.get("KAFKA_CERTIFICATE_PASSWORD"):
+        parts = ("key",) if suffix == "pem" else ("key", "keystore", "truststore")
+        derived |= {f"ssl.{part}.password": password for part in parts}
     return derived
 
 
 def _client_auth(
     settings: Mapping[str, str], variables: Mapping[str, str], tls_listeners: list[str], warn: Warn
 ) -> dict[str, str]:
-    """Return Bitnami's demands for client certificates. If a setting differs from its variable, the stricter wins."""
+    """Return Bitnami's demands for client certificates. A variable never weakens a setting."""
     derived = {}
     for variable, text in variables.items():
-        match = re.fullmatch(r"KAFKA_TLS_(?:(.+)_)?CLIENT_AUTH", variable)
+        match = re.fullmatch(r"KAFKA_TLS_(?:(.+)_)?CLIENT_AUTH(?:_FILE)?", variable)
         if match is None:
             continue
         listener, demand = match[1], text.strip().lower()
         if not tls_listeners or listener not in (None, *tls_listeners):
             warn(f"{variable} protects nothing: there is no such listener with TLS")
             continue
-        if demand not in STRICTNESS:
-            raise ConfigError(variable, text, f"must be one of {', '.join(STRICTNESS)}")
         name = CLIENT_AUTH if listener is None else override_name(CLIENT_AUTH, listener)
-        if name not in settings or settings[name].strip().lower() in STRICTNESS[: STRICTNESS.index(demand)]:
+        configured = settings.get(name, settings.get(CLIENT_AUTH))
+        if demand not in STRICTNESS:
+            error = ConfigError(variable, text, f"must give one of {', '.join(STRICTNESS)}")
+            if configured is None:
+                raise error
+            warn(str(error))
+        elif configured is None or _strictness(demand) > _strictness(configured):
             derived[name] = demand
-    is_bitnami = any(variable.startswith(f"{BITNAMI}SSL_") for variable in variables)
-    if tls_listeners and is_bitnami and CLIENT_AUTH not in {**settings, **derived}:
-        warn(
-            "unlike in Bitnami's image, clients need no certificate: set KAFKA_TLS_CLIENT_AUTH to required or none"
-        )
     return derived
+
+
+def _strictness(client_auth: str) -> int:
+    """Return the rank of a value of ssl.client.auth, which is 0 if it asks for no certificate."""
+    demand = client_auth.strip().lower()
+    return STRICTNESS.index(demand) if demand in STRICTNESS else 0

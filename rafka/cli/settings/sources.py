@@ -41,15 +41,11 @@ def read_settings(
     from rafka.formats.compatibility import selected_broker_defaults
     from rafka.tls.references import exposed_secrets, with_references_resolved
 
+    overrides = dict(pairs)
     merged = selected_broker_defaults()
-    for layer in [*(_read(source, warn) for source in sources), dict(pairs)]:
+    for layer in [*(_read(source, warn) for source in sources), overrides]:
         named = {ALIASES.get(name, name) for name in layer}
         merged = {name: text for name, text in merged.items() if ALIASES.get(name, name) not in named} | layer
-    if ENVIRONMENT in sources:
-        from rafka.cli.settings.image_scripts import warn_of_unread_files, with_image_settings
-
-        merged = with_image_settings(merged, os.environ, warn)
-        warn_of_unread_files(sources, warn)
     resolved = with_references_resolved(merged)
     # A setting under REFERENCE_OF holds a reference that the parent of a `--workers` process has already resolved.
     # A worker's settings were resolved by its parent.
@@ -64,6 +60,11 @@ def read_settings(
         text = merged[name].strip()
         if advice := next((why for sign, why in MISTAKES.items() if re.search(sign, text)), None):
             warn(f"{name} is read as {text!r}: {advice}")
+    if ENVIRONMENT in sources:
+        from rafka.cli.settings.image_scripts import warn_of_unread_files, with_image_settings
+
+        warn_of_unread_files(sources, warn)
+        return with_image_settings(resolved, overrides, os.environ, warn)
     return resolved
 
 

@@ -1,15 +1,17 @@
 """Environments that were written for Apache's, Confluent's and Bitnami's Kafka images."""
 
 import json
+import os
 import shutil
 import subprocess
 import sys
 from pathlib import Path
+from unittest.mock import patch
 
 import pytest
 
 from rafka.cli.settings import image_scripts
-from rafka.cli.settings.environment import read_environment
+from rafka.cli.settings.sources import read_settings
 from rafka.core.config.settings import Settings
 from rafka.core.errors import ConfigError
 from rafka.core.security.sasl.jaas import parse_jaas_file
@@ -18,8 +20,10 @@ from rafka.io.broker import tls_of
 from rafka.tls.authority import init_directory
 from tests.cli.command import in_process
 from tests.cli.members import Member
-from tests.cli.process import ENVIRONMENT, until
+from tests.cli.process import ENVIRONMENT, PATIENCE_S, until
 
+CLUSTER_ID = "5L6g3nShT-eMCtK--X86sw"
+"""The default of Apache's image."""
 PLAIN_MODULE = "org.apache.kafka.common.security.plain.PlainLoginModule"
 
 
@@ -27,13 +31,15 @@ PLAIN_MODULE = "org.apache.kafka.common.security.plain.PlainLoginModule"
 def settings_from(tmp_path, monkeypatch):
     """Return the settings for variables without their prefix KAFKA_, in an image whose root is `tmp_path`."""
     monkeypatch.setattr(image_scripts, "ROOT", tmp_path)
-    defaults = {"listeners": "PLAINTEXT://:9092", "log.dirs": str(tmp_path / image_scripts.OWN_DATA)}
+    defaults = put(
+        tmp_path / "image.properties",
+        f"listeners=PLAINTEXT://:9092\nlog.dirs={tmp_path / image_scripts.OWN_DATA}",
+    )
 
-    def read(**short_variables):
-        variables = {f"KAFKA_{name}": str(text) for name, text in short_variables.items()}
+    def read(*pairs, **short_variables):
         read.warnings = []
-        given = defaults | read_environment(variables, read.warnings.append)
-        return Settings.from_pairs(image_scripts.with_image_settings(given, variables, read.warnings.append))
+        with patch.dict(os.environ, {f"KAFKA_{name}": str(text) for name, text in short_variables.items()}):
+            return Settings.from_pairs(read_settings([str(defaults), "env:"], pairs, read.warnings.append))
 
     return read
 
@@ -62,7 +68,9 @@ def test_settings_of_clients_and_of_kafka_3_only_warn(settings_from):
 def test_a_volume_of_kafka_is_used_unless_rafka_has_its_own_data(settings_from, tmp_path):
     volume = put(tmp_path / "bitnami/kafka/data/meta.properties").parent
     assert settings_from().log_dirs == str(volume)
-    own = put(tmp_path / "var/lib/rafka/data/meta.properties").parent
+    own = tmp_path / "var/lib/rafka/data"
+    assert settings_from(LOG_DIRS=own).log_dirs == settings_from(("log.dirs", str(own))).log_dirs == str(own)
+    put(own / "1/meta.properties")  # with --workers, each node has a folder
     assert settings_from().log_dirs == str(own)
     assert "is not used" in settings_from.warnings[0]
 
@@ -99,6 +107,7 @@ def test_bitnamis_stores_require_client_certificates_by_default(settings_from, t
     [
         {"TLS_CLIENT_AUTH": "required"},
         {"TLS_CLIENT_AUTH": "required", "CFG_SSL_CLIENT_AUTH": "none"},
+        {"TLS_SASL_SSL_CLIENT_AUTH": "none", "CFG_SSL_CLIENT_AUTH": "required"},
         {"TLS_CLIENT_AUTH": "none", "CFG_SSL_CLIENT_AUTH": "required"},
         {"TLS_CLIENT_AUTH": "none", "TLS_SASL_SSL_CLIENT_AUTH": "required"},
         {"CFG_LISTENER_NAME_SASL_SSL_SSL_CLIENT_AUTH": "required"},
@@ -107,6 +116,54 @@ def test_bitnamis_stores_require_client_certificates_by_default(settings_from, t
 def test_a_demand_for_client_certificates_always_applies(settings_from, variables):
     settings = settings_from(CFG_LISTENERS="SASL_SSL://:1", **variables)
     assert settings.of_listener("SASL_SSL", "ssl.client.auth") == "required"
+
+
+def test_the_command_line_overrides_a_variable_with_a_warning(settings_from):
+    settings = settings_from(
+        ("ssl.client.auth", "none"), CFG_LISTENERS="SSL://:1", TLS_CLIENT_AUTH="required"
+    )
+    assert settings.of_listener("SSL", "ssl.client.auth") == "none"
+    assert "--set" in settings_from.warnings[0]
+
+
+def test_listeners_may_be_references(settings_from):
+    settings = settings_from(
+        ("config.providers", "env"),
+        ("config.providers.env.class", "org.apache.kafka.common.config.provider.EnvVarConfigProvider"),
+        ("listeners", "${env:KAFKA_BOUND}"),
+        BOUND="SSL://127.0.0.1:1",
+        ADVERTISED_LISTENERS="SSL://kafka:2",
+        TLS_CLIENT_AUTH="required",
+    )
+    assert settings.given["listeners"] == "SSL://127.0.0.1:1"
+    assert settings.of_listener("SSL", "ssl.client.auth") == "required"
+
+
+OWN_KEY = {"LISTENERS": "SSL://:1", "LISTENER_NAME_SSL_SSL_KEYSTORE_LOCATION": "own.pem"}
+VOTER = {
+    "NODE_ID": 1,
+    "PROCESS_ROLES": "controller",
+    "LISTENERS": "C://one:1",
+    "CONTROLLER_LISTENER_NAMES": "C",
+    "CONTROLLER_QUORUM_BOOTSTRAP_SERVERS": "one:1,two:1",
+}
+
+
+@pytest.mark.parametrize(
+    "working, leftover",
+    [
+        ({}, {"CLIENT_PASSWORDS_FILE": "/nonexistent"}),
+        ({}, {"TLS_CLIENT_AUTH_FILE": "/nonexistent"}),
+        ({"LISTENERS": "SASL_PLAINTEXT://:1"}, {"CLIENT_USERS": "a,b", "CLIENT_PASSWORDS": "one"}),
+        (OWN_KEY, {"SSL_KEYSTORE_FILENAME": "k.jks", "SSL_KEYSTORE_CREDENTIALS": "missing"}),
+        (OWN_KEY, {"SSL_TRUSTSTORE_FILENAME": "t.jks"}),
+        (OWN_KEY, {"TLS_TRUSTSTORE_FILE": "t.jks"}),
+        ({"NODE_ID": 1}, {"INITIAL_CONTROLLERS": "1@one:1:id,2@two:1:id"}),
+        (VOTER, {"INITIAL_CONTROLLERS": "1@one:1:id"}),
+    ],
+)
+def test_a_leftover_variable_does_not_change_a_complete_configuration(settings_from, working, leftover):
+    assert settings_from(**working, **leftover).revealed() == settings_from(**working).revealed()
 
 
 def test_a_demand_that_cannot_be_read_is_refused(settings_from, tmp_path):
@@ -143,7 +200,8 @@ def test_a_malformed_jaas_file_is_refused_without_its_text(text):
 class Container(Member):
     """A node that has only environment variables, and that nobody formats."""
 
-    def start(self, voters, **variables):
+    def start(self, voters, *, is_new=True, **variables):
+        variables["RAFKA_NEW_CLUSTER"] = str(is_new).lower()
         settings = self.settings | {
             "controller.quorum.voters": [f"{node.id}@{node.controller}" for node in voters]
         }
@@ -183,6 +241,19 @@ def parts(node):
     return sorted(row["part"] for row in json.loads(described.stdout)["replicas"]) if described.stdout else []
 
 
+@pytest.mark.parametrize("roles", [("controller", "broker"), ("broker,controller", "broker,controller")])
+def test_empty_nodes_form_no_cluster_unless_told_to(containers, roles):
+    nodes = containers(*roles)
+    for node in nodes:
+        node.start([voter for voter in nodes if voter.controller], is_new=False, CLUSTER_ID=CLUSTER_ID)
+    for node in nodes:
+        until(lambda node=node: node.ready.exists() or node.process.poll() is not None, "it serves or exits")
+        assert node.process.poll() == 1
+        assert "rafka format" in node.said
+        assert "RAFKA_NEW_CLUSTER" in node.said
+        assert not node.data.exists()
+
+
 def test_three_voters_form_one_cluster_and_a_lost_disk_forms_no_other(containers):
     first, second, third = voters = containers(*["broker,controller"] * 3)
     for node in (first, second):
@@ -195,13 +266,15 @@ def test_three_voters_form_one_cluster_and_a_lost_disk_forms_no_other(containers
         node.serve()
     until(lambda: parts(first) == ["leader", "voter", "voter"], "all three vote")
     first.lose_disk()
-    first.start(voters)
+    first.start(voters, is_new=False)
+    assert first.process.wait(PATIENCE_S) == 1, "the node does not guess the cluster's id"
+    first.start(voters, is_new=False, CLUSTER_ID=CLUSTER_ID)
     until(lambda: "observer" in parts(second), "the empty node follows without a vote")
     assert "a voter is running" in first.said
 
 
 def test_a_broker_and_a_controller_with_tls_and_bitnamis_users(containers, tmp_path):
-    controller, broker = containers("controller", "broker")
+    controller, broker, new_broker = containers("controller", "broker", "broker")
     tls = init_directory(tmp_path / "tls")
     variables = {
         "KAFKA_CFG_LISTENER_SECURITY_PROTOCOL_MAP": "CONTROLLER:SASL_SSL,PLAINTEXT:SASL_PLAINTEXT",
@@ -211,7 +284,7 @@ def test_a_broker_and_a_controller_with_tls_and_bitnamis_users(containers, tmp_p
         "KAFKA_CONTROLLER_PASSWORD": "c-pw",
         "KAFKA_INTER_BROKER_PASSWORD": "i-pw",
     }
-    for node in (controller, broker):
+    for node in (controller, broker, new_broker):
         node.settings |= tls.server_settings()
     controller.start([controller], **variables)
     controller.waits()
@@ -229,6 +302,8 @@ def test_a_broker_and_a_controller_with_tls_and_bitnamis_users(containers, tmp_p
             == code
         )
     controller.lose_disk()
+    new_broker.start([controller], **variables)
+    new_broker.waits()
     controller.start([controller], **variables)
-    controller.waits()
+    until(lambda: "a formatted node" in controller.said or controller.data.exists(), "the controller decides")
     assert not controller.data.exists()
