@@ -213,9 +213,8 @@ def _prepare(directory: DataDir, settings: Settings, notes: LogOutput) -> None:
         is_unauthenticated = listener.protocol == "PLAINTEXT" or (
             listener.protocol == "SSL" and client_auth.lower() != "required"
         )
-        if is_unauthenticated and not (
-            listener.host in ("localhost", "::1") or listener.host.startswith("127.")
-        ):
+        is_loopback = listener.host in ("localhost", "::1") or listener.host.startswith("127.")
+        if is_unauthenticated and not is_loopback:
             notes(Note("warning", "no authentication", {"listener": listener.name, "why": UNAUTHENTICATED}))
     # Reserve disk space that can be released when the disk is full.
     set_aside(directory.path)

@@ -65,7 +65,8 @@ class PeerState(Enum):
 
 def is_first_start(path: str) -> bool:
     """Return whether a directory is not formatted, or its node was stopped while it waited for the others."""
-    is_waiting = os.path.exists(f"{path}/{WAITING}") and not os.path.exists(f"{path}/{DIRECTORY}")
+    has_metadata_log = os.path.exists(f"{path}/{DIRECTORY}")
+    is_waiting = os.path.exists(f"{path}/{WAITING}") and not has_metadata_log
     return is_waiting or not os.path.exists(f"{path}/{META}")
 
 
@@ -197,6 +198,7 @@ def _ask(settings: Settings, node_id: int, address: Address) -> Uuid | PeerState
             answer = connection.recv(1 << 16)
     except OSError:
         return PeerState.UNKNOWN
+    # An empty voter's answer ends with its directory id of 16 bytes.
     if answer[:-16] == _answer_prefix(settings, node_id):
         return Uuid(answer[-16:])
     # A TLS listener answers plain text with an alert, or closes the connection.

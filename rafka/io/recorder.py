@@ -166,6 +166,7 @@ class FlightRecorder:
         """Record an event other than Received."""
         if self._state == "ended":  # lent buffers are no longer tracked
             return
+        # The results of disk operations that consist only of a file and a token have a short encoding.
         code = ANSWERS.get(event.__class__)
         if code is not None:
             name = event.file.encode()  # type: ignore[union-attr]  # answers have both
@@ -207,6 +208,7 @@ class FlightRecorder:
         special_effects: list[Effect] = []
         # A turn without input and effects does not start the timer of a flush.
         is_quiet = not effects and self._tell() == self._turn_end
+        # This also fills `special_effects` with the effects that `_track_effects` must see.
         checksums = digests(effects, special_effects)
         count = len(checksums)
         if count < len(TURNS):
@@ -268,9 +270,8 @@ class FlightRecorder:
             self._restart_encrypted(self._detector.key)
         buffered_bytes = self._tell()
         if self._state in ("full", "restarting"):
-            self._schedule.size_bytes += (
-                buffered_bytes  # still counted, to trigger the next attempt to freeze
-            )
+            # Discarded bytes count too, because the size triggers the next attempt to freeze.
+            self._schedule.size_bytes += buffered_bytes
             self._buffer.seek(0)
             self._turn_end = 0
             return

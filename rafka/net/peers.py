@@ -27,6 +27,9 @@ therefore needs its own retry delay.
 A connection that is idle for `idle_ms_max` is closed, and its failure count is dropped. This is earlier than the
 peer's connections.max.idle.ms, because a request sent while the peer closes the connection would be lost.
 
+The lane `SASL_PROBE` only tests whether a SASL listener answers. It does not log in, and closes its connection after
+the ApiVersions response.
+
 Sources: Kafka's NetworkClient, ClusterConnectionStates and InterBrokerSendThread; KIP-144 (backoff), KIP-601
 (setup).
 """
@@ -312,9 +315,10 @@ class Peers:
         lane.session = self._session(lane.key)
         self._conns[conn] = lane
         lane.listener = listener
-        lane.wants_ucx = listener in self.ucx_listeners and lane.key[2].startswith(BUSY_LANES)
+        host, port, lane_name = lane.key
+        lane.wants_ucx = listener in self.ucx_listeners and lane_name.startswith(BUSY_LANES)
         self._begin_setup(lane, now)
-        self._effect(Dial(conn, lane.key[0], lane.key[1], listener, lane.login))
+        self._effect(Dial(conn, host, port, listener, lane.login))
         self._effect(Send(conn, [lane.session.greet()]))
 
     def _needs_login(self, listener: str, lane_name: str) -> bool:
@@ -408,8 +412,9 @@ class Peers:
                 self._answered(lane, frame, now)
         except RemoteProtocolError as error:
             name = "login refused" if isinstance(error, LoginRefused) else "protocol violation"
-            # A login that is refused again for the same reason is not logged again.
-            if not isinstance(error, LoginRefused) or lane.failed != f"{name}: {error}" or not lane.failures:
+            is_same_failure = lane.failures > 0 and lane.failed == f"{name}: {error}"
+            is_repeated_refusal = isinstance(error, LoginRefused) and is_same_failure
+            if not is_repeated_refusal:
                 self._note("warning", name, lane, reason=str(error))
             self._close(lane, f"{name}: {error}", now)
             return

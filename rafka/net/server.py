@@ -108,7 +108,11 @@ class Server(Generic[W]):
     listener_protocols: dict[str, WireProtocol] = field(factory=dict)
     """By listener name, the protocol of its sessions. Other listeners use `protocol`."""
     room: MemoryPool = field(init=False)
-    """The memory for large requests."""
+    """The memory for large requests.
+
+    Its `under_way` has the connections with an incomplete request, `whole` those with complete but unanswered
+    ones, and `waiting` those that are paused until memory is free.
+    """
     _connections: dict[ConnId, _Connection] = field(factory=dict)
     _effects: list[Effect] = field(factory=list)
     _complaints: ClientWarnings = field(factory=ClientWarnings)
@@ -231,7 +235,7 @@ class Server(Generic[W]):
         if self._dynamic is None:  # open connections outlast a lowered limit
             assert len(self._connections) <= self.limits.connections_max
             assert all(count <= self.limits.connections_per_ip_max for count in self._per_ip.values())
-        assert (self._sweep_at is not None) >= bool(self._connections)
+        assert self._sweep_at is not None or not self._connections
         self.room.check()
         if self.peers is not None:
             self.peers.check()
@@ -261,10 +265,11 @@ class Server(Generic[W]):
         dynamic = self._dynamic
         limits: list[Limit | Limits] = [dynamic or self.limits]
         if dynamic is not None and port in dynamic.protected_ports:
+            # On a controller's port the static limits are a minimum: undoing too low a limit needs the quorum.
             limits.append(self.limits)
-        return max(limit.connections_max for limit in limits), max(
-            limit.connections_per_ip_max for limit in limits
-        )
+        total_max = max(limit.connections_max for limit in limits)
+        per_ip_max = max(limit.connections_per_ip_max for limit in limits)
+        return total_max, per_ip_max
 
     def _disconnected(self, event: Disconnected, now: Now) -> None:
         self._sendable.pop(event.conn, None)
@@ -318,6 +323,7 @@ class Server(Generic[W]):
             return
         session = connection.session
         self._take(event.conn, connection, event.data, self.limits.unanswered_max - session.unanswered, now)
+        # `rest` is what the session has left unread at its limit. Running produces may leave room for more.
         while (rest := session.frames.rest) is not None and not connection.is_closing:
             session.frames.rest = None
             self._take(event.conn, connection, rest, self.limits.unanswered_max - self._counted(session), now)
@@ -500,13 +506,12 @@ class Server(Generic[W]):
             )
             if is_waiting_for_us or connection.is_closing or conn in self.room.waiting:
                 continue
+            is_muted = connection.is_muted
+            blocks_memory = conn in self.room.under_way or (is_muted and conn in self.room.whole)
+            is_clients_delay = is_muted or not connection.is_paused
             if connection.active <= silent_since:
                 self._close(conn, connection, "idle for connections.max.idle.ms")
-            elif (
-                connection.active <= stalled_since
-                and (conn in self.room.under_way or (connection.is_muted and conn in self.room.whole))
-                and (connection.is_muted or not connection.is_paused)
-            ):
+            elif connection.active <= stalled_since and blocks_memory and is_clients_delay:
                 reason = "its request stands still while others wait for room"
                 self._effects += self._complaints.of(
                     connection.peer, "connection given up", now.mono, reason=reason

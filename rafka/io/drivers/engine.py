@@ -124,6 +124,7 @@ class Engine:
         self.connections: dict[int, SocketConnection] = {}
         self.exit_code: int | None = None
         self._slab = Slab()
+        """The receive buffer that all connections share."""
         self._ready: list[SocketConnection] = []
         """The connections to receive from."""
         self._unflushed: list[SocketConnection] = []
@@ -213,6 +214,7 @@ class Engine:
         batch of appends. After a long turn, though, the requests that arrived meanwhile must not wait for another.
         """
         code = self.turn()
+        # The result of a write whose sync is still running is deferrable: it needs no turn of its own.
         has_events = len(self.events) > self.disk.deferrable_answers
         return self.turn() if code is None and has_events and self._last_turn_ns < SHORT_TURN_NS else code
 
@@ -242,6 +244,7 @@ class Engine:
         perform = self._perform
         tally = self.tally
         for effect in machine.drain():
+            # `loop_watchdog.py` reads this from another thread, to notice an operation that hangs.
             tally.performing = effect
             perform[type(effect)](effect)
             if self._stop_at:
@@ -352,6 +355,7 @@ class Engine:
             conn.is_paused = True
 
     def _unread(self, effect: Unread) -> None:
+        """Keep bytes that the machine cannot take yet, and deliver them again before the next receive."""
         conn = self.connections.get(effect.conn)
         if conn is not None:
             assert conn.fill is None
@@ -455,6 +459,7 @@ class Engine:
         self._unsent_max = min(UNSENT_MAX, UNSENT_ALL_MAX // (self._blocked or 1))
 
     def _slice_failed(self, conn: SocketConnection, why: str) -> None:
+        """End a connection because a range of a file that it has to send cannot be read."""
         self.log_output(Note("error", "slice not sent", {"conn": conn.id, "why": why}))
         self._end(conn, f"{SLICE_FAILED} {why}")
 
@@ -622,9 +627,8 @@ class Engine:
         self.events.clear()
         if self.disk.pending != self._pending_at_stop or not self.disk.pending:
             self._pending_at_stop = self.disk.pending
-            self.tally.performing = Stop(
-                0
-            )  # a new object shows `loop_watchdog.py` that the disk makes progress
+            # A new object shows `loop_watchdog.py` that the disk makes progress.
+            self.tally.performing = Stop(0)
         if self._unflushed:
             self._flush_all()
         has_unsent = any(conn.has_unsent for conn in self.connections.values())

@@ -101,7 +101,7 @@ class Linux:
 
 
 def _syscall_function() -> Callable[..., int]:
-    """Return `RingKernel.syscall`."""
+    """Return `RingKernel.syscall`: that of Rafka's compiled module if it is installed, or else one on ctypes."""
     if MODULE is not None:
         return cast("Callable[..., int]", MODULE.system_call)
     function = ctypes.CDLL(None, use_errno=True).syscall
@@ -161,21 +161,22 @@ class Ring:
         layout.
         """
         sq_entries, cq_entries = params[0], params[1]
-        sq, cq = params[10:20], params[20:30]
-        size = max(sq[6] + 4 * sq_entries, cq[5] + _CQE.size * cq_entries)
+        sq_head_at, sq_tail_at, _, _, sq_flags_at, _, sq_array_at = params[10:17]
+        cq_head_at, cq_tail_at, _, _, _, cqes_at = params[20:26]
+        size = max(sq_array_at + 4 * sq_entries, cqes_at + _CQE.size * cq_entries)
         self._ring = self._kernel.map(self.fd, size, 0)
         self._sqes = self._kernel.map(self.fd, _SQE.size * sq_entries, SQES_OFFSET)
         self._words: memoryview = memoryview(self._ring)[: size & ~3].cast("I")
-        self._sq_head: int = sq[0] // 4
-        self._sq_tail: int = sq[1] // 4
-        self._cq_head: int = cq[0] // 4
-        self._cq_tail: int = cq[1] // 4
-        self._sq_flags: int = sq[4] // 4
+        self._sq_head: int = sq_head_at // 4
+        self._sq_tail: int = sq_tail_at // 4
+        self._cq_head: int = cq_head_at // 4
+        self._cq_tail: int = cq_tail_at // 4
+        self._sq_flags: int = sq_flags_at // 4
         self._sq_entries: int = sq_entries
         self._cq_entries: int = cq_entries
-        self._cqes: int = cq[5]
+        self._cqes: int = cqes_at
         for index in range(sq_entries):  # the indirection is unused: slot n is always SQE n
-            self._words[sq[6] // 4 + index] = index
+            self._words[sq_array_at // 4 + index] = index
         self._tail: int = self._words[self._sq_tail]
 
     @hot

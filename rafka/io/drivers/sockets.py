@@ -6,6 +6,8 @@ gets a writable view of its bytes, without a copy. A slab is reused or freed whe
 Sending gathers buffers into one `sendmsg`. A *slice* is a range of a file that is to be sent. One below
 `SENDFILE_MIN` is read and gathered with the buffers. A longer one goes by `sendfile`, after MSG_MORE so that header
 and data share packets. With TLS or UCX every slice is read, `TLS_GATHER_BYTES` at a time, as the stream takes them.
+
+The *machine* is the broker's logic, which does no I/O. A *turn* is one pass of the event loop.
 """
 
 import contextlib
@@ -299,9 +301,8 @@ class SocketConnection:
         while outgoing and len(buffers) < GATHER_MAX and size < share:
             first = outgoing[0]
             if isinstance(first, Slice):
-                if (
-                    first.length >= SENDFILE_MIN and HAS_SENDFILE and self.stream is self.sock
-                ) or size >= GATHER_BYTES_MAX:
+                uses_sendfile = first.length >= SENDFILE_MIN and HAS_SENDFILE and self.stream is self.sock
+                if uses_sendfile or size >= GATHER_BYTES_MAX:
                     break
                 first = self._read_slice(first, min(GATHER_BYTES_MAX, share - size), files)
             elif len(first) <= share - size:
@@ -352,9 +353,8 @@ def bound_socket(host: str, port: int) -> socket.socket:
     """Bind to a name or an address. "", "*" and "::" serve both IP families where the machine can. Raises OSError."""
     is_dual = host in ("", "*", "::") and socket.has_dualstack_ipv6()
     bind_host = "::" if is_dual else None if host in ("", "*") else host
-    name = (
-        bind_host.encode() if bind_host and bind_host.isascii() else bind_host
-    )  # text would load the IDNA tables
+    # Given a str, getaddrinfo would import the IDNA tables.
+    name = bind_host.encode() if bind_host and bind_host.isascii() else bind_host
     addresses = socket.getaddrinfo(name, port, type=socket.SOCK_STREAM, flags=socket.AI_PASSIVE)
     family, socket_type, protocol, _, address = addresses[0]
     sock = socket.socket(family, socket_type, protocol)

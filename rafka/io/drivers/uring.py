@@ -1,7 +1,7 @@
 """The Linux I/O driver: the event loop waits only on one io_uring. `engine.py` does the work between the waits.
 
 Operations that wait go through the ring: a multishot poll per connection and listener, a one-shot poll for a full
-socket, fdatasync, fsync of directories, the journal's direct writes, and uncached reads. Receives, sends and appends
+socket, fdatasync, fsync of directories, the journal's O_DIRECT writes, and uncached reads. Receives, sends and appends
 are ordinary system calls: they never wait, and from Python a submission with its completion costs more than the call
 (see docs/decisions/0003-own-io-uring-ring.md). An idle connection costs one poll request in the kernel, and nothing
 per turn of the loop.
@@ -93,7 +93,7 @@ class UringDriver:
         self._descriptors: dict[int, Callable[[], None]] = {}
         self._last_number = 0
         self._write_memory: object = None
-        """The buffer at whose start every direct write begins, and below its address."""
+        """The buffer at whose start every O_DIRECT write begins, and below its address."""
         self._write_address = 0
         self._soon: deque[Callable[[], None]] = deque()
         """The calls that other threads have asked for with `soon`."""
@@ -371,9 +371,8 @@ class UringDriver:
 
     def _take_signals(self, flags: int) -> None:
         with contextlib.suppress(BlockingIOError):
-            while signal_numbers := self._signal_from.recv(
-                4096
-            ):  # drain it: leftover bytes cause no new edge
+            # Read until the socket is empty, because the poll does not report leftover bytes again.
+            while signal_numbers := self._signal_from.recv(4096):
                 for number in signal_numbers:
                     if number in TERMINATING:
                         self._engine.terminated(number)

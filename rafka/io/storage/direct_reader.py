@@ -21,7 +21,7 @@ from rafka.io.storage.positional_io import BLOCK_BYTES, read_into
 
 
 class DirectReader:
-    """Performs the direct reads of one driver. `soon` schedules a call on the event loop from another thread."""
+    """Performs the O_DIRECT reads of one driver. `soon` schedules a call on the event loop from another thread."""
 
     def __init__(self, disk: Disk, soon: Callable[[Callable[[], None]], None]) -> None:
         self._disk = disk

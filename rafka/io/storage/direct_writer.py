@@ -25,7 +25,7 @@ _ZEROS: Final = memoryview(bytes(BLOCK_BYTES))
 
 @hot
 class DirectWriter:
-    """The aligned buffer for one direct write at a time."""
+    """The aligned buffer for one O_DIRECT write at a time."""
 
     def __init__(self, files: OpenFiles) -> None:
         self.is_supported = hasattr(os, "O_DIRECT")
@@ -62,7 +62,7 @@ class DirectWriter:
         return buffer[:padded_bytes]
 
     def _load_first_block(self, opened: OpenFile, start: int, kept_bytes: int) -> bool:
-        """Open a journal file for direct writes, and load the beginning of a block. Return whether that worked."""
+        """Open a journal file for O_DIRECT writes, and load the beginning of a block. Return whether that worked."""
         self._last_file = None
         if not opened.name.startswith(f"{JOURNAL}/"):  # no other file may get zeros after its end
             return False

@@ -1,7 +1,7 @@
 """Performs the broker's disk operations (*effects*), synchronously or in the background, and reports them as
 events.
 
-Writes, truncations and name changes are direct system calls: a write to the page cache costs less than handing it
+Writes, truncations and name changes are blocking system calls: a write to the page cache costs less than handing it
 off. Syncs and reads may wait for the device, so they go to the driver's `Background`, which calls `finish(result)`
 on them in a later turn of the event loop, in any order. A small read first tries the page cache.
 
@@ -13,8 +13,8 @@ keeps that promise:
     Sync              starts once no other Sync is in flight, so syncs complete in order
     all of them       wait behind earlier effects queued for this file
 
-A frame of the journal is written and synced by one background operation (`direct_writer.py`), for which all others
-wait.
+The journal is the write-ahead log that all partitions share. Each of its frames is written and synced by one O_DIRECT
+write in the background (`direct_writer.py`), for which the file's other operations wait.
 
 Rename and Unlink never wait, because an operation in flight holds a descriptor rather than a name. The storage of a
 removed file is freed in the background (`reclaimer.py`), and an Unlink is answered after that.
@@ -67,7 +67,7 @@ _NOT_ATTEMPTED = (
     errno.EFBIG,
     *DISK_FULL,
 )
-"""The errors of a direct write that do not mean a failing device, so that an ordinary write may succeed."""
+"""The errors of an O_DIRECT write that do not mean a failing device, so that an ordinary write may succeed."""
 
 
 class DiskOperation(Protocol):
@@ -134,7 +134,7 @@ class Disk:
 
     @hot
     def answer(self, event: DiskEvent) -> None:
-        """Report an event if it has a token or is a failure."""
+        """Report a failure, or the result of an effect that has asked for its result by carrying a token."""
         if event.token or isinstance(event, Failed):
             self.answers.append(event)
 
@@ -187,6 +187,7 @@ class Disk:
             if effect.precedes_sync and self._write_directly(opened, effect):
                 return
             opened.is_dirty = True
+            # `room_at` is the position from which the file needs more preallocated space.
             if effect.position >= opened.room_at:
                 opened.room_at = reserve(opened.fd, effect.position)
             self.files.write(opened, effect.position, effect.buffers)
@@ -202,7 +203,7 @@ class Disk:
 
     @hot
     def _write_directly(self, opened: OpenFile, effect: Write) -> bool:
-        """Start a direct write if it can stand for the Sync that follows; return whether it has started."""
+        """Start an O_DIRECT write if it can stand for the Sync that follows; return whether it has started."""
         if opened.is_dirty or opened.syncing:
             return False
         blocks = self._direct.prepare(opened, effect)
@@ -214,7 +215,7 @@ class Disk:
 
     @hot
     def wrote_directly(self, operation: "PendingDirectWrite", result: int) -> None:
-        """Answer a direct write and its Sync. After a refusal or a partial write, repeat both in the ordinary way."""
+        """Answer an O_DIRECT write and its Sync. After a refusal or a partial write, repeat both without O_DIRECT."""
         opened, write = operation.opened, operation.effect
         self._direct.is_writing = False
         del opened.waiting[0]
@@ -319,6 +320,7 @@ class Disk:
         self.files.release(opened)
 
     def _truncate(self, opened: OpenFile, effect: Truncate) -> None:
+        # The copies of the file's last bytes, for readers and for O_DIRECT writes, become invalid.
         opened.tail = b""
         opened.direct_end = -1
         opened.is_dirty = True
@@ -395,6 +397,7 @@ class Disk:
                 return
             if not (isinstance(effect, Rename) and is_deletion(effect)):
                 raise
+            # There is no space even to rename a deleted log's directory, so remove the directory in place.
             for name in removal_order(os.listdir(self.files.path(effect.file))):
                 self.files.unlink(f"{effect.file}/{name}")
             self.files.unlink(effect.file)

@@ -75,7 +75,7 @@ class OpenFile:
         self.direct_fd = -1
         """A second descriptor, for `direct_writer.py`; -1 if there is none."""
         self.direct_end = -1
-        """The end of the last direct write. Whoever changes the file in another way must reset it to -1."""
+        """The end of the last O_DIRECT write. Whoever changes the file in another way must reset it to -1."""
         self.holds = 0
         """The number of operations and slices that keep it open."""
         self.is_cached = True
@@ -167,7 +167,7 @@ class OpenFiles:
         return opened
 
     def open_direct(self, opened: OpenFile) -> bool:
-        """Give a file its `direct_fd`. Return False if the file system has no direct writes."""
+        """Give a file its `direct_fd`. Return False if the file system has no O_DIRECT writes."""
         if opened.direct_fd < 0:
             try:
                 opened.direct_fd = _open_descriptor(self.path(opened.name), _DIRECT)

@@ -96,5 +96,5 @@ class _Synchronous:
         operation.finish(count)
 
     def write(self, operation: PendingDirectWrite) -> None:
-        """Refuse a direct write, so that it is repeated as an ordinary one. Only a running broker gains from it."""
+        """Refuse an O_DIRECT write, so that it is repeated as an ordinary one. Only a running broker gains from it."""
         operation.finish(-errno.EINVAL)

@@ -1,4 +1,10 @@
-"""Builds a listener's TLS contexts from its stores, and finds out by test handshakes whether peers accept them."""
+"""Builds a listener's TLS contexts from its stores, and finds out by test handshakes whether peers accept them.
+
+The *stores* are the contents of the key store and the trust store. A *trial* (`CertificateTrial`) makes handshakes in
+memory with one certificate. Its `by_itself` returns the error, if any, of a client that trusts the certificate
+itself, and `by_trust_store` that of a client with the listener's trust store. `names` says whether the certificate is
+valid for a host.
+"""
 
 import ssl
 from collections.abc import Sequence

@@ -147,7 +147,8 @@ class ListenerStores:
         before = self._seen
         old = self.contexts
         self._seen = stores
-        if stores == old.stores or stores != before:  # its writer may not have finished
+        may_be_half_written = stores != before
+        if stores == old.stores or may_be_half_written:
             return
         new = self._builder.build(stores, old, now)
         if stores.chain is not None and new.path != old.path:
@@ -202,7 +203,8 @@ class ListenerStores:
         before = self._seen_lists
         self._seen_lists = store
         is_current = store == self.lists.store and self.contexts.authorities == self.lists.authorities
-        if is_current or store != before:
+        may_be_half_written = store != before
+        if is_current or may_be_half_written:
             return
         lists = self._lists_of(store)
         self._use_lists(lists)

@@ -169,10 +169,13 @@ class UcxStream:
         if endpoint is None or not self._is_connected or self._failure is not None:
             return True
         try:
-            if endpoint.is_sending:  # shared memory does not signal room, and the engine may not be reading
+            # A sender must be polled, because shared memory does not signal free space. The socket is checked
+            # here, because a connection whose reading is paused would not notice that the peer has gone.
+            if endpoint.is_sending:
                 if self._exchange is None and self._has_ended():
                     raise ConnectionError(errno.ECONNRESET, "closed by the peer")
                 return False
+            # `arm` asks UCX to signal the next input, and returns whether that has worked.
             return not self._is_probing and (endpoint.has_input or endpoint.arm())
         except OSError as error:
             self._failure = error
@@ -225,7 +228,8 @@ class UcxStream:
             return self._failure.strerror
         if missing:
             return "nothing arrives by UCX"
-        if theirs != ours and endpoint.device.endswith("/memory"):  # it signals through an abstract socket
+        # Shared memory signals through an abstract Unix socket, which exists in only one network namespace.
+        if theirs != ours and endpoint.device.endswith("/memory"):
             return "shared memory cannot wake a peer in another network namespace"
         return None
 

@@ -4,6 +4,8 @@ credit.
 Each command has a tag, which its responses repeat. A *standing* command, such as IDLE, runs until the client ends
 it with DONE. *Credit* is flow control for the records that a broker pushes: each pushed line uses some up, and the
 client gives it back with CREDIT once the application has taken the record.
+
+A *procedure* is a generator that yields what it waits for: a command, a time, or None until it is woken.
 """
 
 import binascii
@@ -220,7 +222,8 @@ class NativeLink:
                 # Check that `Conflict.end` will be able to read the offset.
                 number_in(leading(response, 2)[1])
             if code.upper() == "AUTHENTICATIONFAILED" and self._settings.security is not None:
-                raise _login_failed(f"{response.text}; {self._settings.security.advice}")  # before the BYE
+                # Close with this reason now, or the BYE that follows would hide it.
+                raise _login_failed(f"{response.text}; {self._settings.security.advice}")
             call.error = refusal(code.upper(), response.text, tuple(details))
         elif response.name == "BAD":
             call.error = BrokenProtocol(f"the broker did not understand a command: {response.text}")
@@ -278,7 +281,8 @@ class NativeLink:
             self.close(self._ended(f"no answer within {limit_ms} ms"))
         else:
             self._watch = self._scheduler.at(MonoNs(now + pause_ns // 4 + 1), self._check_silence)
-            if now >= self._sent_at + pause_ns and len(self._calls) > self._awaited and self._held is None:
+            has_standing_commands = len(self._calls) > self._awaited
+            if now >= self._sent_at + pause_ns and has_standing_commands and self._held is None:
                 self.send(NativeCall(b"NOOP"))
 
     # ---- the set-up ----------------------------------------------------------------------------------
@@ -340,7 +344,9 @@ class NativeLink:
         security = self._settings.security
         began = self._scheduler.now.mono
         offered = [
-            capability[5:] for capability in self._capabilities or () if capability.startswith("AUTH=")
+            capability.removeprefix("AUTH=")
+            for capability in self._capabilities or ()
+            if capability.startswith("AUTH=")
         ]
         wanted = "" if security is None else security.mechanism
         if wanted not in (offered or [""]):

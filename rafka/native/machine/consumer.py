@@ -4,6 +4,10 @@ To *store* a position is to commit an offset. A record is first *taken* by the a
 once the application asks for more, and is then stored. Only the positions of processed records are stored, and a
 revoked partition is given up only after its taken records are processed. So the group skips no record and repeats
 few.
+
+The *inbox* buffers the records that brokers push, with one *feed* for each partition. The membership lasts as long as
+its JOIN command, `_join.call`. A *procedure* is a generator that yields what it waits for: a command, a time, or None
+until it is woken.
 """
 
 from collections.abc import Sequence
@@ -70,7 +74,8 @@ class GroupConsumer:
         self._process_taken()
         records = self.inbox.take(limit, self._taken)
         if not records:
-            self._process_taken()  # only vanished offsets
+            # Positions may have moved past offsets without records, which need no processing.
+            self._process_taken()
         return records
 
     def store(self) -> Pending[None]:

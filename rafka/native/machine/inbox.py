@@ -2,6 +2,10 @@
 
 A reader is a subscription or a group member. It has one *feed* for each partition: an IDLE command, for which the
 broker pushes records until the client ends it. A *lane* is a set of connections, at most one to each broker.
+
+*Credit* is the flow control: each pushed line uses some, and the client repays it once the line is taken. A
+*procedure* is a generator that yields what it waits for (`scheduler.py`). A position holds the hash of the record
+before it.
 """
 
 from collections import Counter, deque
@@ -158,11 +162,15 @@ class RecordInbox:
         """Drop the buffered records of a feed that have one of these hashes, or all of them, and repay their
         credit.
         """
-        kept = deque(entry for entry in feed.pushed if hashes is not None and entry[1].hash not in hashes)
+        kept = deque(
+            (record, position, cost)
+            for record, position, cost in feed.pushed
+            if hashes is not None and position.hash not in hashes
+        )
         if len(kept) < len(feed.pushed):
-            feed.attempts.connection.repay(
-                sum(entry[2] for entry in feed.pushed) - sum(entry[2] for entry in kept)
-            )
+            buffered_cost = sum(cost for _, _, cost in feed.pushed)
+            kept_cost = sum(cost for _, _, cost in kept)
+            feed.attempts.connection.repay(buffered_cost - kept_cost)
             feed.pushed = kept
             if not kept:
                 del self._filled[feed]
@@ -245,6 +253,7 @@ class RecordInbox:
             raise BrokenProtocol(f"{feed.place}: the broker sent a record before READY")
         else:
             position, record = advance(feed.position, response, feed.place)
+            # A VANISHED line has the first and the last offset without a record, and the reason.
             if record is None and text_in(leading(response, 3)[2]).upper() == "DELETED":
                 self.missed += position.offset - feed.position.offset
             feed.position = position

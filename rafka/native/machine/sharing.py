@@ -2,6 +2,9 @@
 
 The member holds a lock on each record that it has taken, until it *settles* the record (accepts, releases or
 rejects it) or the lock expires.
+
+The *inbox* buffers the records that brokers push. It has one *feed* for each partition, which is a running IDLE
+command. A command that settles records names that IDLE by its tag, and the records by their hashes.
 """
 
 from collections.abc import Iterator, Sequence
@@ -110,6 +113,7 @@ class ShareGroupConsumer:
         self._drop_revoked()
         for partition in partitions:
             if partition not in self.inbox.feeds and self.inbox.signal.error is None:
+                # The feed has no start position, because the share group chooses the records.
                 self.inbox.add(partition, given(None), self._group)
 
     def _drop_revoked(self) -> None:

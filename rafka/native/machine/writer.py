@@ -1,6 +1,8 @@
 """The appends of one native client: it chooses their partitions, limits their memory and checks their receipts.
 
 An *order* is one append call of the application. `appends.py` sends the orders of each partition.
+
+A *receipt* is the broker's signed proof that it has stored a record. To *settle* a result is to complete it.
 """
 
 from collections import deque
@@ -95,12 +97,11 @@ class NativeWriter:
         options = b"" if at is None else b" AT " + position_atom(Position.of(at))
         options += b" RECEIPT" if receipt else b""
         if topic not in self._topics:
-            topic_of(topic)
+            topic_of(topic)  # validates the name
             self._topics[topic] = _Topic(turn=self._router.context.entropy.below(1 << 16))
         deadline = self._scheduler.after(self._settings.operation_timeout_ms)
-        order = AppendOrder(
-            encoded, sum([len(record.text) for record in encoded]), options, bool(options), deadline
-        )
+        size = sum([len(record.text) for record in encoded])
+        order = AppendOrder(encoded, size, options, is_alone=bool(options), deadline=deadline)
         if is_interruptible:
             self._scheduler.soon(lambda: self._admit_and_place(topic, order, partition))
             self._admit(order)
@@ -232,4 +233,4 @@ class NativeWriter:
                 orders.discard(order)
                 if not orders:
                     out.settle(done, None)
-            self._flushes = [flush for flush in self._flushes if flush[0]]
+            self._flushes = [(orders, done) for orders, done in self._flushes if orders]

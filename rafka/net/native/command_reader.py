@@ -120,7 +120,7 @@ class CommandReader:
                 )
             return None
         self.position = end + 1
-        self.work += 1 + (end - start >> 7)
+        self.work += 1 + (end - start) // 128
         return self.buffer[start:end].removesuffix(b"\r")
 
     def command(self, work_max: int) -> ParsedCommand | None:
@@ -137,13 +137,14 @@ class CommandReader:
                 line if announcement is None else line[: announcement.start()],
                 is_last=announcement is None,
             )
+            awaits_prompt = announcement is not None and not announcement[2]
             # A client that waits for a prompt gets BAD instead after a mistake, and then sends no literal.
-            if announcement is None or (self._mistake and not announcement[2]):
+            if announcement is None or (self._mistake and awaits_prompt):
                 command = ParsedCommand(parser.items, self._mistake)
                 self._parser, self._mistake, self._bytes = None, "", 0
                 return command
             self._begin_literal(int(announcement[1]), len(line))
-            self.prompts += not announcement[2]
+            self.prompts += awaits_prompt
         return None
 
     def _parse(self, parser: ItemParser, line: bytes, *, is_last: bool) -> None:

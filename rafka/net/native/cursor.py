@@ -119,6 +119,7 @@ class RecordCursor:
         header = self._header = Header(self._data)
         batch, self._data = self._data[: header.size_bytes], self._data[header.size_bytes :]
         self.skip_to(header.base_offset, b"COMPACTED")
+        # The filter skips transaction markers and aborted batches, which the client cannot have read.
         if self._filter.skips(header):
             if not self.is_verified and header.last_offset >= self.fetch_offset:
                 raise self._diverged()
@@ -126,7 +127,7 @@ class RecordCursor:
         elif header.codec == NONE and header.count <= RUN_ITEMS and len(batch) <= _SMALL_BYTES:
             self._add(rows_of(batch))
             self.skip_to(header.last_offset + 1, b"COMPACTED")
-            return 1 + max(header.count, len(batch) - HEADER_BYTES >> 8)
+            return 1 + max(header.count, (len(batch) - HEADER_BYTES) // 256)
         else:
             self._runs = iter(RecordStream(batch, header, self._codecs, _BOUNDS))
         return 2
@@ -140,9 +141,14 @@ class RecordCursor:
             self.skip_to(header.last_offset + 1, b"COMPACTED")
             return 1
         data, layouts, _ = run
-        # Fields 0, 2 and 4 of a layout are the record's start, its end and its offset delta.
-        if layouts and header.base_offset + layouts[-1][4] >= self.fetch_offset:
-            self._add(rows_in(data[layouts[0][0] : layouts[-1][2]], header, len(layouts)))
+        if not layouts:
+            return STEP_ITEMS
+        # A layout is a tuple that locates one record in `data`.
+        first_start = layouts[0][0]
+        last_end = layouts[-1][2]
+        last_offset_delta = layouts[-1][4]
+        if header.base_offset + last_offset_delta >= self.fetch_offset:
+            self._add(rows_in(data[first_start:last_end], header, len(layouts)))
         return STEP_ITEMS
 
     def _add(self, rows: list[RecordRow]) -> None:
@@ -186,7 +192,8 @@ def fetch_of(
 
 def hash_of(row: RecordRow) -> bytes:
     """Return a record's hash."""
-    return record_hash(row[4], row[3], row[0], row[1], row[2])
+    key, value, headers, time, offset = row
+    return record_hash(offset, time, key, value, headers)
 
 
 def entry_line(tag: bytes, entry: RecordRow | Vanished, suffix: bytes = b"") -> bytes:
@@ -208,5 +215,5 @@ def entry_line(tag: bytes, entry: RecordRow | Vanished, suffix: bytes = b"") -> 
 
 
 def cost_of(line: bytes) -> int:
-    """Return the credit that a response takes."""
+    """Return how much of the client's flow-control credit a response uses: 1, and 1 more for each KiB."""
     return 1 + (len(line) >> 10)

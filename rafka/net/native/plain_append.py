@@ -8,6 +8,10 @@ connections (`shared_batches.py`). Command objects are created only if the node'
 APPENDs with SEQUENCE share a batch only if the log expects the first of them next, so a retry goes alone. The log
 cannot recognise a retry of a part of a batch, and refuses it as out of order; `AppendCommand` then finds its
 offset.
+
+A `PlainProduce` is the node's compact form of a Produce request for one topic, which `connection.has_plain` allows. A
+*correlation* is the number that links a request to its response. A sequence of -1 means that an APPEND has no
+SEQUENCE.
 """
 
 from typing import Final
@@ -127,11 +131,13 @@ class PlainAppender:
             self._cuts += 1
             self.is_waiting = self._scanner.is_cut and self._cuts <= CUTS_MAX
             return None
+        # Leave a tag that a background command already uses to the general parser, so that it is refused.
         standing = self._connection.standing
         if standing and append.tag.decode() in standing:
             return None
         self._cuts = 0
         reader.position += append.size
+        # `work` limits a connection's share of one turn of the event loop. 128 bytes count as one parsed item.
         reader.work += 2 + 2 * len(append.records) + (append.size >> 7)
         return append
 
@@ -179,6 +185,7 @@ class PlainAppender:
             return None
         if target.producer >= 0:
             batches = partition.log.producers.batches_of(target.producer, target.epoch)
+            # Each of the producer's recent batches is a first sequence, a last sequence and a base offset.
             if not batches or (batches[-1][1] + 1) % SEQUENCES != first.sequence:
                 return None
         return config if self._is_faultless(first, config) else None

@@ -7,6 +7,10 @@ The session takes no more input than it can process. When a command must wait fo
 in one turn of the event loop is done, the session keeps its input and gives only the last byte back to the driver.
 The driver delivers that byte again as soon as it reads from the connection, which wakes the session. The driver
 does not read while much output is unsent, so a client that does not read gets no further answers.
+
+The connection counts its running commands: `appends` has the APPENDs, which may overlap, and `others` the rest,
+except standing ones. Its `on_line` is set while a command, such as a login, waits for the client's next line. The
+transport's *layers* are WebSocket framing and compression.
 """
 
 import re
@@ -40,7 +44,7 @@ _is_tag: Final = re.compile(TAG.decode(), re.ASCII).fullmatch
 
 @hot
 class NativeSession:
-    """The `Session` of a native listener, and its own `Admission`."""
+    """The server side of one native connection. It implements `Session` and `Admission` of `net/session.py`."""
 
     def __init__(self, context: CommandContext, reader: CommandReader, shared: SharedBatches) -> None:
         self.now = MonoNs(0)
@@ -78,6 +82,7 @@ class NativeSession:
         connection = self._connection
         if self.frames.rest is not None or (self._has_given_back and not self._may_go_on()):
             return MANY
+        # A command that waits for the client's next line is not waiting for the broker.
         return connection.appends + connection.others - (connection.on_line is not None)
 
     def admits(self, _request: ClientRequest) -> bool:
@@ -113,8 +118,10 @@ class NativeSession:
         if connection.has_ended:
             return ()
         if (waiter := connection.waiting.pop(correlation, None)) is not None:
-            waiter[0].resume(waiter[1], body)
+            owner, continuation = waiter
+            owner.resume(continuation, body)
         elif isinstance(body, ProduceResponse):
+            # No command object waits for the APPENDs of the fast path (`plain_append.py`).
             answer_run(self._context, self._appender, correlation, body)
         return self._requests()
 
@@ -150,6 +157,7 @@ class NativeSession:
 
     @hot
     def _requests(self) -> Sequence[ClientRequest]:
+        # After the client has shut down its side, end the session once all its commands are answered.
         if self._has_input_ended and not (self._connection.has_ended or self.unanswered):
             is_cut = self.frames.has_part
             self._connection.log_out(
@@ -211,11 +219,13 @@ class NativeSession:
             self._next = ParsedCommand([], "")
             return True
         reader.may_have_literals = is_open = gate is None or gate.is_open
+        # Try the fast path for APPENDs first. It `is_waiting` if it has found an incomplete one.
         if is_open and not connection.others and reader.is_between_commands:
             has_read = self._appender.take(reader, appends_max, WORK_MAX)
             if has_read or self._appender.is_waiting:
                 return has_read
         self._next = reader.command(WORK_MAX)
+        # A client that has announced a literal (raw bytes within a command) may wait for this prompt.
         connection.output += [b"+ go on\r\n"] * reader.prompts
         reader.prompts = 0
         return self._next is not None
@@ -223,11 +233,12 @@ class NativeSession:
     def _may_go_on(self) -> bool:
         """Return whether the next command may start: an APPEND beside other APPENDs, any other alone."""
         connection, command = self._connection, self._next
+        # The empty command that `_take_command` queues during a login must give way to the login's next line.
         if command is None or (not command.items and connection.on_line is not None):
             return True
-        return not (
-            connection.others or (connection.appends and _atom_at(command.items, 1).upper() != "APPEND")
-        )
+        if connection.others:
+            return False
+        return not connection.appends or _atom_at(command.items, 1).upper() == "APPEND"
 
     def _start(self, command: ParsedCommand) -> None:
         connection, gate, items = self._connection, self._context.gate, command.items
@@ -240,7 +251,8 @@ class NativeSession:
         if is_shut and connection.commands > EARLY_COMMANDS_MAX:
             raise RemoteProtocolError(f"more than {EARLY_COMMANDS_MAX} commands came before the login")
         tag, name = _atom_at(items, 0), _atom_at(items, 1).upper()
-        if tag.upper() == "HOST:":  # or a web page could send commands in the body of a request
+        # An HTTP header ends the connection, so that a web page cannot send commands in the body of a request.
+        if tag.upper() == "HOST:":
             raise RemoteProtocolError("this is not HTTP")
         if tag.upper() == "DONE" and len(items) == 1:
             for standing in list(connection.standing.values()):

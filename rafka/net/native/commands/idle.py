@@ -3,6 +3,9 @@
 IDLE is a standing command: it runs in the background until DONE ends it (see `command.py`). The client limits the
 pushed records by granting credit with CREDIT. ACK, NACK and EXTEND accept, release or reject, and renew the records
 of a share group.
+
+The connection's *feed* (`feed.py`) keeps the credit and fetches for all its IDLEs together. It asks each subscription
+that has nothing left to push for the offset that it wants, passes it the fetched data, and lets it push.
 """
 
 from rafka.core.api.fetch_response import PartitionData
@@ -61,6 +64,7 @@ class IdleCommand(NativeCommand):
         self.stand()
         self.data(b"READY %d%b" % (start.offset, self.context.feed.hint))
         self._log = _LogSubscription(LogReader(self, self.partition, start))
+        # End the waiting fetches, so that the next one includes this partition.
         self.context.feed.regroup()
         self.context.feed.add(self._log)
 

@@ -1,6 +1,9 @@
 """The native protocol's commands FETCH and SEARCH, which read up to the end of the log and never wait for records.
 
 They work in short steps, and let other clients run between two steps.
+
+A command sends Kafka requests to its own node with `ask`, and continues in a callback (see `command.py`). A *cursor*
+(`cursor.py`) holds fetched batches, and each of its steps decodes some of them into `entries`.
 """
 
 from typing import Final
@@ -59,7 +62,8 @@ class LogReader:
         elif self.command.is_served(self.partition, data.error_code):
             leadership = self._current_leadership()
             if self.fetched_bytes and leadership != self._leadership:
-                # It may be another log now, which the client's hash will show.
+                # The log may have been truncated or replaced, so fail the command. The client's next attempt
+                # names the hash of its last record, which detects that.
                 check(ErrorCode.FENCED_LEADER_EPOCH)
             self._leadership = leadership
             self.end = data.last_stable_offset
@@ -131,7 +135,8 @@ class FetchCommand(NativeCommand):
             self._bytes -= len(line)
             work += cost_of(line)
         is_at_end = has_more is False or (cursor.is_empty and cursor.fetch_offset >= reader.end)
-        if reader.end < INT64_MAX and (is_at_end or self._has_enough()):
+        is_end_known = reader.end < INT64_MAX
+        if is_end_known and (is_at_end or self._has_enough()):
             self.complete(f"OK [NEXT {min(cursor.next_offset, self._last + 1)} END {reader.end}]")
         elif cursor.is_empty:
             reader.fetch(self._step)
@@ -176,7 +181,9 @@ class SearchCommand(NativeCommand):
 
         If `first` is -1, there is no such record, and the search starts at `end`, the log's end before the search.
         """
-        start = min(max(self._from, end if first < 0 else first), max(end, first))
+        earliest = end if first < 0 else first
+        latest = max(end, first)
+        start = min(max(self._from, earliest), latest)
         self._reader = LogReader(self, self._partition, HashedPosition(start))
         self._reader.fetch(self._step)
 
@@ -186,11 +193,11 @@ class SearchCommand(NativeCommand):
         cursor.step()
         while cursor.entries and len(offsets) < self._limit:
             entry = cursor.entries.popleft()
-            # An entry is a tuple of key, value, headers, timestamp and offset.
-            if isinstance(entry, Vanished) or not self._since <= entry[3] < self._before:
+            if isinstance(entry, Vanished):
                 continue
-            if not self._keys or entry[0] in self._keys:
-                offsets.append(entry[4])
+            key, _, _, timestamp, offset = entry
+            if self._since <= timestamp < self._before and (not self._keys or key in self._keys):
+                offsets.append(offset)
         is_spent = cursor.fetch_offset >= reader.end or reader.fetched_bytes >= SEARCH_BYTES_MAX
         if has_more is False or len(offsets) >= self._limit or (cursor.is_empty and is_spent):
             self.data(b"FOUND" + b"".join([b" %d" % offset for offset in offsets]))

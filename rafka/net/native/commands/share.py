@@ -74,11 +74,11 @@ class ShareSubscription:
 
     @property
     def is_drained(self) -> bool:
-        """See `FeedSubscriber`."""
+        """Whether all acquired records have been pushed."""
         return not self._acquired
 
     def wanted(self, credit: int) -> None:
-        """See `FeedSubscriber`."""
+        """Fetch more records in the share session, instead of joining the connection's common Fetch."""
         self._fetch(min(credit, ACQUIRED_MAX))
 
     def fetched(self, _data: PartitionData) -> None:
@@ -86,7 +86,7 @@ class ShareSubscription:
         raise AssertionError("a share group has no part in the shared Fetch")
 
     def push(self, credit: int) -> int:
-        """See `FeedSubscriber`."""
+        """Send acquired records to the client until `credit` is used up, and return the credit used."""
         cursor, command, cost = self._cursor, self._command, 0
         if not cursor.entries:
             command.resume(self._step, None)
@@ -160,6 +160,7 @@ class ShareSubscription:
         self._command.ask(request, bind(self._acquired_by, not records_max))
 
     def _acquired_by(self, is_first: bool, response: ShareFetchResponse) -> None:
+        """Take the records of a ShareFetch. `is_first` means that the request has only opened the session."""
         command = self._command
         check(response.error_code, response.error_message)
         for data in (partition for topic in response.responses for partition in topic.partitions):
@@ -175,12 +176,13 @@ class ShareSubscription:
                 self._cursor = RecordCursor(start, command.connection.node.codecs)
                 self._cursor.load(data.records, None)
         if is_first:
-            command.stand()
+            command.stand()  # from now on the command runs in the background
             command.data(b"READY NIL" + command.context.feed.hint)
         command.context.feed.add(self)
 
     def _step(self, _: None) -> None:
-        self._cursor.step(passes_unreadable=True)  # or the locked records behind it would count as gaps
+        # Decode past an unreadable batch, because the locked records behind it would otherwise count as gaps.
+        self._cursor.step(passes_unreadable=True)
 
     def _pass(self, offset: int) -> int:
         """Move past a record's offset, and return its number of deliveries; 0 if it is not locked for the client.
@@ -239,8 +241,9 @@ class ShareSubscription:
         command, given_up = asked
         check(response.error_code, response.error_message)
         result = only(only(response.responses).partitions)
-        for digest, offset in given_up if result.error_code else ():
-            self._hold(digest, offset)
+        if result.error_code:
+            for digest, offset in given_up:
+                self._hold(digest, offset)
         if command.is_served(self._partition, result.error_code):
             command.complete()
 

@@ -1,4 +1,10 @@
-"""The native protocol's commands about topics and partitions: CREATE, LIST, SELECT and STATUS."""
+"""The native protocol's commands about topics and partitions: CREATE, LIST, SELECT and STATUS.
+
+A command sends Kafka requests to its own node with `ask`, and continues in a callback (see `command.py`). The
+*journal* here (`topic_journal.py`) lists the partitions of each topic that have changed since a version of the
+metadata, and notifies its `followers`. WHOLE in place of a partition means that the topic was created, deleted or
+extended. A topic's stored name begins with the prefix of the client's tenant, which the client does not see.
+"""
 
 from typing import Final
 
@@ -84,7 +90,7 @@ class ListCommand(NativeCommand):
         self._begin(None)
 
     def topics_changed(self) -> None:
-        """See `JournalFollower`."""
+        """Report the journal's new changes in the next turn."""
         self.sleep(0, self._begin)
 
     def ended(self) -> None:
