@@ -35,7 +35,11 @@ RECENT_S = 1.0
 
 
 class DecodedRecord(NamedTuple):
-    """A record's key or value, decoded to JSON. `message` and `is_exact` are as in `operations.ShownData`."""
+    """A record's key or value, decoded to JSON.
+
+    `message` names a Protobuf message other than the schema's first. `is_exact` says whether encoding the value
+    again gives the same bytes.
+    """
 
     schema_id: int | UUID
     kind: str
@@ -197,10 +201,12 @@ class RegistryClient:
         parts = [(data, item) for data in dict.fromkeys(items) if (item := _taken_apart(data))]
         sources = await self._sources([item for _, item in parts])
         calls = {index: (source, parts[index][1].body, has_bare_unions) for index, source in sources.items()}
-        return {
-            parts[index][0]: DecodedRecord(parts[index][1].schema_id, sources[index].kind, *shown)
-            for index, shown in (await batch_in_worker(operations.show, calls)).items()
-        }
+        results = await batch_in_worker(operations.show, calls)
+        decoded: dict[T, DecodedRecord] = {}
+        for index, shown in results.items():
+            original, parsed = parts[index]
+            decoded[original] = DecodedRecord(parsed.schema_id, sources[index].kind, *shown)
+        return decoded
 
     async def encode_batch(self, items: list[SchemaValue]) -> dict[SchemaValue, bytes]:
         """Serialize many values at a fraction of the cost. Use `encode` for those that the result lacks."""

@@ -151,6 +151,7 @@ class JsonComparison:
                 yield from self.problems(writer.child(key), reader.child(key), f"{path}/{key}", types)
 
     def _arrays(self, writer: JsonNode, reader: JsonNode, path: str) -> Iterator[str]:
+        # These are the items' schemas by position. The last applies to all further items.
         written = writer.items()
         read = reader.items()
         count = max(len(written), len(read))
@@ -208,8 +209,9 @@ class JsonComparison:
         """Compare `required`, and the keywords by which the presence of one property requires more."""
         required = set(writer.get("required", ()))
         for name in reader.get("required", ()):
-            if name not in required and reader.property_schemas(name)[0].get("default", ...) is ...:
+            if name not in required and not _has_default(reader, name):
                 yield f"{path}/required: only the reader requires {name}, and it has no default"
+        # A dependency is keyed by its property, and by whether it is a list of names rather than a schema.
         written_dependencies = writer.dependencies()
         for (name, is_list), needed in reader.dependencies().items():
             if not is_list:
@@ -219,6 +221,11 @@ class JsonComparison:
                 )
             elif set(needed) - required - set(written_dependencies.get((name, True), ())):
                 yield _stricter(path, f"dependencies/{name}")
+
+
+def _has_default(node: JsonNode, name: str) -> bool:
+    """Whether a property has a default, which may be null."""
+    return node.property_schemas(name)[0].get("default", ...) is not ...
 
 
 def _best(attempts: Iterable[Iterable[str]]) -> list[str]:
@@ -242,6 +249,7 @@ def _sizes(writer: JsonNode, reader: JsonNode, path: str, noun: str, least: int 
 
 def _numbers(writer: JsonNode, reader: JsonNode, path: str, *, is_whole: bool) -> Iterator[str]:
     for keyword, sign in (("maximum", 1), ("minimum", -1)):
+        # With the sign applied, the smaller bound is the stricter one for both keywords.
         if reader.bound(keyword, sign) < writer.bound(keyword, sign):
             yield _stricter(path, keyword)
     old = writer.get("multipleOf", 1 if is_whole else None)

@@ -101,14 +101,15 @@ def _translated(pattern: str) -> str:
 
     def respell(match: re.Match[str]) -> str:
         nonlocal is_in_class
+        letter, long_name, short_name, backreference, code_point = match.groups()
         if match[0][0] in "[]":
             is_in_class = match[0] != "]"
-        elif match[1] and (spans := _spans(match[2] or match[3] or "", is_negated=match[1] == "P")):
+        elif letter and (spans := _spans(long_name or short_name or "", is_negated=letter == "P")):
             return spans if is_in_class else f"[{spans}]"
-        elif match[4]:
-            return f"(?P={match[4]})"
-        elif match[5]:
-            return f"\\U{match[5]:0>8}"
+        elif backreference:
+            return f"(?P={backreference})"
+        elif code_point:
+            return f"\\U{code_point:0>8}"
         return match[0] if is_in_class else _RESPELLED.get(match[0], match[0])
 
     return _PART.sub(respell, pattern)

@@ -36,11 +36,13 @@ class JsonSchema:
         named = {name: resource_of(_usable(text), draft) for name, text in source.dependencies}
         # A name is the text of a `$ref`, so it is relative to the schema that has the reference.
         # So register each referenced schema under every base URI against which its name may be resolved.
-        ids = ["", *(resource.id() or "" for resource in (root, *named.values()))]
-        bases = dict.fromkeys(
-            urljoin(base, "_") for base in (*ids, *(urljoin(ids[1], name) for name in named))
-        )
-        registry = METASCHEMAS.with_resources(  # it has no function to retrieve with
+        root_id = root.id() or ""
+        ids = ["", root_id, *(resource.id() or "" for resource in named.values())]
+        named_uris = [urljoin(root_id, name) for name in named]
+        # Replacing the last segment by "_" leaves one base for each directory.
+        bases = dict.fromkeys(urljoin(base, "_") for base in (*ids, *named_uris))
+        # METASCHEMAS has no retrieval function, so an unknown URI is never fetched.
+        registry = METASCHEMAS.with_resources(
             (urljoin(base, name).partition("#")[0], resource)
             for base in reversed(bases)
             for name, resource in named.items()
@@ -51,9 +53,14 @@ class JsonSchema:
         _check_references(self.root)
 
     def texts(self, *, normalize: bool) -> list[str]:
+        """Return the text that a registry stores, and then any other that earlier releases would have stored."""
         usual = compact_json(self._text, normalize=normalize)
-        if normalize and _digits(load_json(usual)) != _digits(exact := load_json(self._text, is_exact=True)):
-            return [json_line(_sorted(exact)), usual]  # a float would move a bound
+        if normalize:
+            rounded = load_json(usual)
+            exact = load_json(self._text, is_exact=True)
+            # Normalizing rounds numbers to floats, which must not change a bound such as `maximum`.
+            if _digits(rounded) != _digits(exact):
+                return [json_line(_sorted(exact)), usual]
         return [usual]
 
     def identities(self, *, normalize: bool) -> list[str]:  # noqa: ARG002 – for Protobuf
@@ -81,7 +88,9 @@ class JsonSchema:
 
 
 def _usable(text: str) -> Any:
-    mend(document := load_json(text, is_exact=True))
+    """Parse a schema, and rewrite what only the validators of Java and JavaScript accept."""
+    document = load_json(text, is_exact=True)
+    mend(document)
     return document
 
 

@@ -185,9 +185,9 @@ class AvroReaders:
             return value
         if not (is_choice and self._style == "named"):
             with suppress(AvroMismatch):
-                if self._writers.write_branch(union, value, bytearray()) == index and not (
-                    isinstance(value, dict) and list(value) == [union.branches[index].name]
-                ):
+                chosen = self._writers.write_branch(union, value, bytearray())
+                looks_wrapped = isinstance(value, dict) and list(value) == [union.branches[index].name]
+                if chosen == index and not looks_wrapped:
                     return value
         return {union.branches[index].name: value}
 

@@ -18,6 +18,7 @@ from rafka.schemas.protobuf.protoc import compile_proto
 
 _MARK = re.compile(r"__rafka\d+$")
 """Ends the name of an enum's value that was renamed or, if it is the whole name, added."""
+# Matches a comment or, as group 1, a token.
 _TOKEN = re.compile(r"""//[^\n]*|/\*.*?\*/|("(?:[^"\\\n]|\\.)*"|'(?:[^'\\\n]|\\.)*'|\w+|\S)""", re.DOTALL)
 _BARE_DEFAULT = re.compile(
     r"""(\bbytes \w+ = \d+ \[(?:\n(?:(?! *\];).*\n)*? *)?default = )(?!["'])(.*?)(\];$|,$(?!\n *\];)|$)""",
@@ -155,9 +156,10 @@ class _Mender:
                 if self._is_unknown(statement.tokens[1:-1], path):
                     self._remove(statement.tokens)
             elif "[" in words:
-                self._mend_options(
-                    statement.tokens[words.index("[") : -1], (*path, *words[: words.index("[")][-1:])
-                )
+                bracket = words.index("[")
+                # The word before a field's options is its number, which identifies the field in the path.
+                field_path = (*path, *words[:bracket][-1:])
+                self._mend_options(statement.tokens[bracket:-1], field_path)
             if statement.body is not None:
                 if words[0] == "enum":
                     self._mend_enum(statement)
@@ -177,7 +179,9 @@ class _Mender:
         if not kept:
             self._remove(tokens[-1:])
         elif kept[0] is not options[0]:
-            self._edits.append((*kept[0][0].span(), "["))
+            # Each option begins with the bracket or comma before it, so the bracket was removed too.
+            comma = kept[0][0]
+            self._edits.append((*comma.span(), "["))
 
     def _is_unknown(self, option: list[re.Match[str]], path: tuple[str, ...]) -> bool:
         """Whether the compiler has reported an option as unknown. Such an option is also added to `unknown`."""
@@ -190,6 +194,7 @@ class _Mender:
         """Put a zero value first if the compiler asks for one, and rename the values whose names are defined twice."""
         mark = f"__rafka{enum.tokens[0].start()}"
         start = enum.tokens[-1].end()
+        # The words of a value are its name, "=" and its number.
         values = [value for value in enum.body or () if value.words[1:2] == ["="]]
         moved = None
         if self._needs_zero and values and values[0].words[2] != "0":

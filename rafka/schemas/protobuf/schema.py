@@ -6,6 +6,8 @@ varints. A count of 0 stands for the first message.
 There are two ways to count nested messages. A descriptor includes the implicit message of each map and group,
 whereas Java, given source with `map<>`, counts only the declared messages. They differ when a message is declared
 after a map or group, and much of this module handles that case.
+
+`has_entries` means that a text writes its maps as explicit entry messages, so that Java counts those too.
 """
 
 import re
@@ -73,21 +75,21 @@ class ProtobufSchema:
         """Whether data may use either way of counting, depending on the client that wrote it."""
 
     def texts(self, *, normalize: bool) -> list[str]:
-        """See `ParsedSchema.texts`. The text is chosen so that Java counts in it the indexes that its sender
-        writes.
+        """Return the text that a registry stores, and then the one that earlier releases would have stored.
+
+        The text is chosen so that Java counts in it the same message indexes as the schema's sender writes.
         """
-        if (
-            self._compiled.unknown_options
-            or self._compiled.has_marks
-            or not (normalize or self._is_descriptor)
-        ):
+        # A repaired file cannot be printed: it lacks the unknown options, or has renamed enum values.
+        was_repaired = self._compiled.unknown_options or self._compiled.has_marks
+        needs_printing = normalize or self._is_descriptor
+        if was_repaired or not needs_printing:
             return list(dict.fromkeys((self._compiled.text, self._text)))
         if not self._is_shifted or self._compiled.has_entries:
             return [self._printed(is_sorted=normalize), self._printed()]
         return [self._printed(has_entries=self._is_descriptor), self._printed()]
 
     def identities(self, *, normalize: bool) -> list[str]:
-        """See `ParsedSchema.identities`.
+        """Return canonical texts, of which two spellings of the same schema have at least one in common.
 
         A map may be written as `map<>` or as an explicit entry message. The two count as the same schema, unless
         the choice changes the index of a message.
@@ -193,6 +195,7 @@ class ProtobufSchema:
         return self._files[file.dependency[0]] if is_wrapper else file
 
     def _as_written(self) -> FileDescriptorProto:
+        """Return the descriptor without the changes to enum values that `repairs.py` has made for the compiler."""
         file = FileDescriptorProto()
         file.CopyFrom(self._compiled.file)
         remove_marks(file)

@@ -130,12 +130,15 @@ def _checked_item(item: Any, field: Any) -> Any:
     if field.message_type is not None:
         return _checked(item, field.message_type)
     if field.enum_type is not None and isinstance(item, str) and item not in field.enum_type.values_by_name:
+        # `repairs.py` may have renamed the value for the compiler, so look for its name in the source.
         return next(
             (value.number for value in field.enum_type.values if item and written_name(value) == item), item
         )
     if field.cpp_type in _INTEGERS and isinstance(item, float | str):
         with suppress(ArithmeticError):
-            if (number := Decimal(str(item))).is_finite() and number.adjusted() < 20:
+            number = Decimal(str(item))
+            # An integer of 64 bits has at most 20 digits. The library refuses longer ones.
+            if number.is_finite() and number.adjusted() < 20:
                 if number != int(number):
                     raise ValueError(f"{field.full_name}: {str(item)[:40]} is not an integer")
                 return int(number)

@@ -86,9 +86,8 @@ def delete_subject(
     )
     if permanent:
         return _removal(image, subject, all_versions), [version.version for version in all_versions]
-    return [subject_record("DELETE_SUBJECT", subject, {"version": all_versions[-1].version})], [
-        version.version for version in live
-    ]
+    deletion = subject_record("DELETE_SUBJECT", subject, {"version": all_versions[-1].version})
+    return [deletion], [version.version for version in live]
 
 
 def set_config(image: RegistryImage, subject: str | None, body: JsonObject) -> RegistryChange:

@@ -123,9 +123,8 @@ async def _checked_query(name: str, asked: RegistryCall, access: SubjectAccess) 
         # read.
         visible = set()
         for subject in asked.namesakes():
-            if (needed := {subject, *_referenced(asked, subject)}) == await access.allowed(
-                AclOperation.READ, needed
-            ):
+            needed = {subject, *_referenced(asked, subject)}
+            if await access.allowed(AclOperation.READ, needed) == needed:
                 visible.add(subject)
         if not visible:
             await access.need(AclOperation.READ, {asked.subject, *_referenced(asked, asked.subject)})
@@ -160,7 +159,8 @@ async def _check_change(name: str, asked: RegistryCall, access: SubjectAccess) -
     """
     method, *_, path = name.split()
     operation, subjects = operation_of(method, path), _named(name, asked)
-    # A mode lets its user choose ids, and an alias turns a subject's requests to another.
+    # Some changes need rights on the whole topic: a mode lets its user choose ids, and an alias redirects a
+    # subject's requests to another subject.
     if operation is None or not subjects or optional(asked.body, "alias", str) is not None:
         raise access.refusal(None)
     await access.need(AclOperation.READ, _referenced(asked, subjects[0]))

@@ -3,6 +3,8 @@
 QUERIES only read the registry's state, its "image". DECISIONS also return records for `store.py` to append. A
 "context" is a namespace of subjects and schema ids, and a subject's "namesakes" are the subjects of the same name
 in other contexts. A "contract" is the metadata and the rules that go with a schema.
+
+A "qualified" subject is spelled `:.context:name`, and `split_subject` returns those two parts.
 """
 
 from collections.abc import Awaitable, Callable, Container, Iterable
@@ -77,9 +79,8 @@ class RegistryCall:
     def subject(self) -> str:
         """The subject, or the one that it is an alias of."""
         name = self.scope or ""
-        subject = (
-            qualified(str(alias), name) if (alias := self.image.configs.get(name, {}).get("alias")) else name
-        )
+        alias = self.image.configs.get(name, {}).get("alias")
+        subject = qualified(str(alias), name) if alias else name
         if not (split_subject(name)[1] and split_subject(subject)[1]):
             raise RegistryError(RegistryCode.INVALID_SUBJECT, "The subject is empty.")
         if context_of(subject) == GLOBAL_CONTEXT:
@@ -128,7 +129,8 @@ class RegistryCall:
                 key=lambda version: (version.context != self.context, version.context),
             )
         else:
-            versions = self._uses_of(identity := integer(path["id"], "id", code=code))
+            identity = integer(path["id"], "id", code=code)
+            versions = self._uses_of(identity)
         if shown := [version for version in versions if self.shows(version.subject)]:
             return shown
         raise RegistryError(code, f"Schema {identity} not found.")
@@ -250,6 +252,7 @@ async def _latest_with_metadata(call: RegistryCall) -> object:
 
 async def _look_up(call: RegistryCall) -> object:
     async def search(subject: str) -> SubjectVersion:
+        # This raises if the subject does not exist.
         call.image.existing_versions(subject, deleted=call.flag("deleted"))
         if version := await (await call.candidate(subject)).find(deleted=call.flag("deleted")):
             return version
@@ -259,7 +262,8 @@ async def _look_up(call: RegistryCall) -> object:
 
 
 async def _schemas(call: RegistryCall) -> object:
-    first, deleted = -1 if call.flag("latestOnly") else 0, call.flag("deleted")
+    first = -1 if call.flag("latestOnly") else 0
+    deleted = call.flag("deleted")
     versions = (
         entry for name in call.subjects() for entry in call.image.versions(name, deleted=deleted)[first:]
     )
@@ -327,7 +331,8 @@ async def _register(call: RegistryCall) -> RegistryChange:
     content, versions = SchemaContent.from_json(call.body), call.image.versions(call.subject)
     if content.contract and not content.text.strip() and versions:  # a new contract for the latest schema
         content = attrs.evolve(versions[-1].content, contract=content.contract, stored_md5=None)
-    records, registered = await (await call.candidate(call.subject, content)).register(schema_id, version)
+    candidate = await call.candidate(call.subject, content)
+    records, registered = await candidate.register(schema_id, version)
     return records, await call.shown(registered)
 
 

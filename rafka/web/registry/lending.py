@@ -2,6 +2,9 @@
 
 Describe and DescribeConfigs on the cluster allow reading every subject, and Describe and Alter allow changes. Without
 subject ACLs, the console's schema pages accept only these rights on the cluster.
+
+A "context" is a namespace of subjects, and a "qualified" subject includes its context. `by_subject` says whether ACLs
+on single subjects apply. `keep_s` and RECENT_S are the seconds for which an answer may be reused.
 """
 
 from collections.abc import Collection
@@ -36,7 +39,8 @@ class LentRegistry(RegistryClient):
 
     async def request(self, method: str, path: str, json: object = None, *, keep_s: float = 0) -> Any:
         """Make a request about one subject, or list the subjects, or the uses of an id, that the caller may read."""
-        operation, parts = operation_of(method, path), path.partition("?")[0].split("/")[1:]
+        operation = operation_of(method, path)
+        parts = path.partition("?")[0].split("/")[1:]
         if (method, path) == ("GET", "/subjects"):
             # With no subjects, this only refuses a caller who is in a tenant.
             await self._allowed(AclOperation.READ, ())
@@ -48,12 +52,9 @@ class LentRegistry(RegistryClient):
             return [use for use in uses if use["subject"] in allowed]
         if parts[:2] == ["compatibility", "subjects"]:
             del parts[0]
-        if (
-            operation is None
-            or parts[0] not in ("subjects", "config")
-            or len(parts) < 2
-            or parts[4:] == ["schema"]
-        ):
+        names_subject = len(parts) >= 2 and parts[0] in ("subjects", "config")
+        wants_bare_schema = parts[4:] == ["schema"]
+        if operation is None or not names_subject or wants_bare_schema:
             raise self._access.refusal(None)
         subject = self._qualified(unquote(parts[1]))
         if await self._allowed(operation, [subject]):
@@ -123,9 +124,8 @@ class LentRegistry(RegistryClient):
             )
             raise RegistryError(RegistryCode.FORBIDDEN, why)
         on_cluster = AclOperation.DESCRIBE_CONFIGS if operation is AclOperation.READ else AclOperation.ALTER
-        return (await self._rights.on_cluster(RECENT_S)).allows(on_cluster) or await self._access.covers_all(
-            operation
-        )
+        grant = await self._rights.on_cluster(RECENT_S)
+        return grant.allows(on_cluster) or await self._access.covers_all(operation)
 
 
 def _subjects_in(entries: object) -> set[str]:

@@ -78,8 +78,9 @@ class RegionalSchemas:
                 raise
             own = error
         own_subject = split_subject(str(own.get("subject", "")))[1] if isinstance(own, dict) else ""
+        # If this region has the id under the very subject that was asked for, its own answer stands.
         history = None if own_subject == subject else (await _histories(caller, [topic])).get(topic)
-        if history is not None and (history.is_mirrored or history.earlier_ids):
+        if history is not None and _is_copy(history):
             if prefixes := [prefix for prefix in await self._prefixes(caller) if topic.startswith(prefix)]:
                 prefix = max(prefixes, key=len)
                 return await self._from_copy(prefix, name, request, caller, subject.removeprefix(prefix))
@@ -98,12 +99,11 @@ class RegionalSchemas:
         return [
             name.removesuffix(self._topic)
             for name, history in (await _histories(caller, None)).items()
-            if name.endswith(self._topic)
-            and name != self._topic
-            and (history.is_mirrored or history.earlier_ids)
+            if name.endswith(self._topic) and name != self._topic and _is_copy(history)
         ]
 
     async def _is_own_mirrored(self, caller: Caller) -> bool:
+        """Whether this registry's own schemas topic is being mirrored from another cluster."""
         history = (await _histories(caller, [self._topic])).get(self._topic)
         return history is not None and history.is_mirrored
 
@@ -113,11 +113,19 @@ class RegionalSchemas:
         """Answer a query as the other region's registry would. `subject` is spelled as in that region."""
         path = {key: text for key, text in request.path_params.items() if key != "context"}
         query = dict(request.query_params)
-        (path if "subject" in path else query)["subject"] = subject
+        if "subject" in path:
+            path["subject"] = subject
+        else:
+            query["subject"] = subject
         there = Request({**request.scope, "path_params": path, "query_string": urlencode(query).encode()})
         store = self._stores.setdefault(prefix, RegistryStore(prefix + self._topic))
         result = await store.read(caller, lambda image: QUERIES[name](RegistryCall(there, {}, image)))
         return _in_region(result, MIRRORED_CONTEXT + prefix) if isinstance(result, dict) else result
+
+
+def _is_copy(history: TopicAncestry) -> bool:
+    """Whether a mirror writes a topic, or has written it in the past."""
+    return history.is_mirrored or bool(history.earlier_ids)
 
 
 def _topic_of(subject: str) -> str:

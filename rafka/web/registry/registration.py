@@ -2,6 +2,9 @@
 
 The "image" is the registry's state. A schema's "contract" is its metadata and rules, and a "context" is a namespace
 of subjects and schema ids.
+
+Preparing a schema parses it in a worker process. That gives its `texts`, which are the text to store and those that
+earlier releases stored, and its `fingerprints`, of which two spellings of one schema share at least one.
 """
 
 import attrs
@@ -80,13 +83,12 @@ class SchemaCandidate:
             if version.content.text in prepared.texts:
                 return version
         # A class that was generated from Avro has the referenced types written out.
-        for version in versions if self.content.kind == AVRO and not references else alike:
+        may_inline_references = self.content.kind == AVRO and not references
+        for version in versions if may_inline_references else alike:
             try:
                 source = await source_of(self.image, self.subject, version.content)
-                if (
-                    prepared.fingerprints
-                    & (await cached_in_worker(operations.prepare, source, False)).fingerprints
-                ):
+                stored = await cached_in_worker(operations.prepare, source, False)
+                if prepared.fingerprints & stored.fingerprints:
                     return version
             except RegistryError as error:
                 if error.code != RegistryCode.INVALID_SCHEMA:  # another registry may have accepted it
@@ -130,7 +132,8 @@ class SchemaCandidate:
                 version for version in versions if version.content.metadata_property(group) == own_group
             ]
         for version in reversed(versions if level.endswith("_TRANSITIVE") else versions[-1:]):
-            old, problems = await source_of(self.image, self.subject, version.content), []
+            old = await source_of(self.image, self.subject, version.content)
+            problems = []
             for direction, reader, writer, about in (
                 ("BACKWARD", self.source, old, f"The new schema cannot read version {version.version}"),
                 ("FORWARD", old, self.source, f"Version {version.version} cannot read the new schema"),
@@ -151,7 +154,9 @@ class SchemaCandidate:
         if existing and schema_id in (None, existing.schema_id) and version in (None, existing.version):
             return [], existing
         check_writable(image, subject)
-        if (image.mode(subject) == "IMPORT") == (schema_id is None):
+        is_import = image.mode(subject) == "IMPORT"
+        has_id = schema_id is not None
+        if is_import != has_id:
             why = f"Subject '{subject}' is in {image.mode(subject)} mode. A schema brings its id only in IMPORT mode."
             raise RegistryError(RegistryCode.NOT_PERMITTED, why)
         next_version = max(image.subjects.get(subject, ()), default=0) + 1

@@ -1,4 +1,9 @@
-"""The pages of dead-letter queues. `rafka.client.dead_letters` reads and redrives the letters."""
+"""The pages of dead-letter queues. `rafka.client.dead_letters` reads and redrives the letters.
+
+A "letter" is a record in such a queue, which stands for a record that a program could not process. To "redrive" it is
+to append the failed record to its original topic again. A letter is "waiting" until it has been redriven. "Masks" are
+the fields that the operator has chosen to hide.
+"""
 
 import time
 from collections.abc import AsyncIterator, Callable
@@ -47,6 +52,7 @@ async def listing(page: PageRequest) -> Response:
     names = await page.admin.perform(lambda _: queue_names(graph))
     topics = {topic.name or "": topic for topic in (await page.admin.metadata(names)).topics}
     matches = page.matching(names, str)
+    # Only the column to sort by is fetched for all queues. The others are fetched below, for the rows shown.
     usages = await usages_of(page, [topics[name] for name in matches if page.is_sorted_by("Size")])
     details = {
         name: await page.admin.perform(describe_queue, name, CODECS, graph)
@@ -79,12 +85,14 @@ async def queue(page: PageRequest) -> Response:
     async def select(partition: int, row: RecordRow) -> ShownRecord:
         letter = dead_letter(TopicPartition(query.topic, partition), row)
         decoder = query.decoder(row)
+        is_from_share_group = letter.convention == SHARE_PREFIX
         # An exception's message often quotes the record.
-        hides_error = letter.error and decoder.masks and letter.convention != SHARE_PREFIX
+        hides_error = letter.error and decoder.masks and not is_from_share_group
         facts[letter.id] = letter._replace(
             value=None, program=program_of(letter, graph), error=MASK if hides_error else letter.error
         )
-        if letter.convention == SHARE_PREFIX and letter.content is LetterContent.TRUNCATED:
+        # Show the original if the letter has no full copy of it.
+        if is_from_share_group and letter.content is LetterContent.TRUNCATED:
             with suppress(RafkaError):
                 record = await page.admin.perform(lambda _: sources.failed_record(letter))
                 if isinstance(record, Record):
@@ -94,7 +102,9 @@ async def queue(page: PageRequest) -> Response:
             return (await decoder.record(partition, row))._replace(value=NO_COPY)
         return await decoder.record(partition, row)
 
-    scan = RecordScan(query.fetch, select, True, PAGE_RECORDS, None, query.prepare)
+    scan = RecordScan(
+        query.fetch, select, is_backward=True, limit=PAGE_RECORDS, budget_s=None, prepare=query.prepare
+    )
     result = await scan.page(await query.ranges(logs))
     errors = [*query.errors, *result.errors.values()]
     if errors and not result.records:

@@ -97,8 +97,8 @@ async def graph(page: PageRequest) -> Response:
     shown = whole.around(*chosen_ids) if is_filtered else whole
 
     flows = sorted(shown.flows(), key=lambda flow: not any(part.is_troubled for part in flow.parts()))
-    # The page number is capped at the number of pages, which is a division that rounds up.
-    page_number = min(page.number("page", 1, low=1), max(1, -(-len(flows) // FLOWS_PER_PAGE)))
+    page_count = max(1, (len(flows) + FLOWS_PER_PAGE - 1) // FLOWS_PER_PAGE)
+    page_number = min(page.number("page", 1, low=1), page_count)
     start = (page_number - 1) * FLOWS_PER_PAGE
     rows = shown.parts() if focus else [part for part in troubled if part.id in shown.nodes]
     topics = [node for node in whole.nodes.values() if node.kind == TOPIC and not node.name.startswith("__")]
@@ -150,7 +150,9 @@ def _drawing(flow: LineageGraph, chosen: Collection[str]) -> LineageDrawing:
         (edge,) = edges
         hub = edge.source if edge.target == node_id else edge.target
         if hub not in chosen:
-            ends.append(((hub, hub == edge.source, edge.role, node.kind), node))
+            is_outgoing = hub == edge.source
+            similarity = (hub, is_outgoing, edge.role, node.kind)
+            ends.append((similarity, node))
     for (hub, is_outgoing, role, kind), nodes in grouped(ends).items():
         if role == INTERNAL or len(nodes) > UNFOLDED_MAX:
             for node in nodes:
@@ -168,7 +170,8 @@ def _drawing(flow: LineageGraph, chosen: Collection[str]) -> LineageDrawing:
             boxes[edge.target] = target_box._replace(kind=edge.role)
     sizes = {node_id: box.size for node_id, box in boxes.items()}
     layout = lay_out(sizes, [(edge.source, edge.target) for edge in edges])
-    label = f"The flow through {min(flow.nodes.values(), key=lambda node: node.kind != TOPIC).title}"
+    first_topic = min(flow.nodes.values(), key=lambda node: node.kind != TOPIC)
+    label = f"The flow through {first_topic.title}"
     return LineageDrawing(label, [boxes[node_id] for node_id in layout.boxes], edges, layout)
 
 

@@ -128,6 +128,7 @@ async def _form(
         sample = schema.outline.sample if schema.outline else ""
         proposed[side] = indented(sample) if side == "value" else sample
         proposed[f"{side}_encoding"] = "schema" if schema.schema_id else ""
+    is_upload = "kind" in page.form
     return await topic_page(
         page,
         "topic/produce.html",
@@ -138,8 +139,8 @@ async def _form(
         draft={**proposed, **draft},
         schemas=schemas,
         subjects=subjects,
-        by_schema=page.text("by_schema") if "kind" in page.form else bool(value.schema_id),
-        keys_by_schema=page.text("keys_by_schema") if "kind" in page.form else bool(key.schema_id),
+        by_schema=page.text("by_schema") if is_upload else bool(value.schema_id),
+        keys_by_schema=page.text("keys_by_schema") if is_upload else bool(key.schema_id),
         encodings=SIDE_ENCODINGS,
         kinds=FILE_KINDS,
         charsets=CHARSETS,
@@ -154,13 +155,16 @@ async def _copy(page: PageRequest) -> Response:
     decoder = RecordQuery(page).decoder(row)
     if decoder.masks:
         raise PageError("A record of a topic with masked fields cannot be edited.", 403)
-    record, lines = await decoder.record(origin.partition, row), [header_line(*header) for header in row[2]]
+    key, value, headers, _, _ = row
+    record = await decoder.record(origin.partition, row)
+    lines = [header_line(*header) for header in headers]
     draft = {"partition": str(origin.partition), "headers": "\n".join(filter(None, lines))}
     fields, warnings = [], []
-    for side, data, content in (("key", row[0], record.key), ("value", row[1], record.value)):
-        fields.append(field := drafted(side, data, content, is_hex=bool(page.text("hex"))))
+    for side, data, content in (("key", key, record.key), ("value", value, record.value)):
+        field = drafted(side, data, content, is_hex=bool(page.text("hex")))
+        fields.append(field)
         draft |= {side: field.text, f"{side}_encoding": field.encoding}
-        if not await is_faithful(page, field, data, row[2]):
+        if not await is_faithful(page, field, data, headers):
             warnings.append(
                 f"Even unedited, the {side} would not get the bytes of the original, which hold more than is shown."
             )

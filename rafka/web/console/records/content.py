@@ -163,22 +163,28 @@ class ContentDecoder:
         return record
 
     async def key(self, row: RecordRow) -> RecordContent:
-        named = tuple(header for header in row[2] if header[0] == ID_HEADERS["key"])
-        return (await self.record(0, (row[0], None, named, 0, 0))).key
+        """Decode only a record's key."""
+        key, _, headers, _, _ = row
+        schema_headers = tuple((name, data) for name, data in headers if name == ID_HEADERS["key"])
+        record = await self.record(0, (key, None, schema_headers, 0, 0))
+        return record.key
 
     async def select(self, partition: int, row: RecordRow, wanted: RecordFilter | None) -> ShownRecord | None:
         """Like `record`, if it passes a filter that can be pickled. Raises RafkaError."""
         key_format, value_format, header_format = self._formats
         parts = [await self._part(row, "key", key_format), await self._part(row, "value", value_format)]
-        for name, data in row[2]:
+        key, value, headers, timestamp, offset = row
+        for name, data in headers:
+            # The exception in a dead letter's headers may quote a masked field.
             is_masked = self.masks and (name.casefold() in self.masks or EXCEPTION_TEXT.fullmatch(name))
             parts.append(None if is_masked else NULL if data is None else _Encoded(data, header_format))
         size = sum(len(part.text if isinstance(part, RecordContent) else part.data) for part in parts if part)
-        names, view = [name for name, _ in row[2]], _View(self.masks, wanted, self._columns)
-        empty = ShownRecord(partition, row[4], row[3], NULL, NULL, [], len(row[0] or "") + len(row[1] or ""))
+        names = [name for name, _ in headers]
+        view = _View(self.masks, wanted, self._columns)
+        empty = ShownRecord(partition, offset, timestamp, NULL, NULL, [], len(key or "") + len(value or ""))
         if size <= LARGE_BYTES:
             if size > QUICK_BYTES:
-                await asyncio.sleep(0)  # one compressed batch may hold many
+                await asyncio.sleep(0)  # one compressed batch may hold many such records
             return _shown(empty, names, parts, view)
         try:
             return await in_worker(_shown_as_text, empty, names, parts, view)
@@ -194,17 +200,20 @@ class ContentDecoder:
 
     async def _part(self, row: RecordRow, side: str, form: str) -> _Part:
         """Decode only what needs the registry or the rest of the record."""
-        if (data := row[0] if side == "key" else row[1]) is None:
+        key, value, headers, _, _ = row
+        data = key if side == "key" else value
+        if data is None:
             return NULL
         if side in self._hidden:
             return None
         try:
-            if form == "auto" and self._topic in COORDINATOR_TOPICS and row[0]:
-                return structured(*coordinator_message(self._topic, row[0], None if side == "key" else data))
-            if form == "schema" or (form == "auto" and _names_schema(data, row[2], side)):
-                return await self._by_schema(data, row[2], side)
+            if form == "auto" and self._topic in COORDINATOR_TOPICS and key:
+                return structured(*coordinator_message(self._topic, key, None if side == "key" else data))
+            if form == "schema" or (form == "auto" and _names_schema(data, headers, side)):
+                return await self._by_schema(data, headers, side)
         except (ValueError, RecursionError, RafkaError) as error:
-            if self.masks:  # Avro and Protobuf name no field, and without a prefix they may pass for text
+            # Undecoded Avro or Protobuf could be shown as text, in which no field name reveals a masked value.
+            if self.masks:
                 return None
             is_refuted = isinstance(error, HttpError) and error.status in (400, 404)
             if form == "auto" and is_refuted and (number := likely_number(data)):

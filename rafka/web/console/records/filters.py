@@ -301,15 +301,20 @@ def _containers(values: list[object]) -> list[object]:
 def _children(data: object, selector: str | int | None) -> Iterable[object]:
     """Return the child with a name or index, if there is one; all children if `selector` is None."""
     if isinstance(data, dict):
-        return data.values() if selector is None else [data[selector]] if selector in data else ()
+        if selector is None:
+            return data.values()
+        return [data[selector]] if selector in data else ()
     if isinstance(data, list) and not isinstance(selector, str):
-        return data if selector is None else [data[selector]] if -len(data) <= selector < len(data) else ()
+        if selector is None:
+            return data
+        return [data[selector]] if -len(data) <= selector < len(data) else ()
     return ()
 
 
 def _test(name: str, literal: object) -> Callable[[object], bool | None]:
     """Return an operator's test, or that of == for !=. It gives None for a value that it cannot compare."""
     if name == "matches":
+        # The pattern must be valid by itself, and may then match anywhere in the value.
         pattern = Pattern(f"(?s:.*)(?:{Pattern(str(literal)).text})(?s:.*)")
         return lambda value: pattern.fullmatch(_text_of(value), PATTERN_WORK_MAX)
     if name == "contains":

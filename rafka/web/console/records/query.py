@@ -124,13 +124,19 @@ class RecordQuery:
     def decoder(self, row: RecordRow) -> ContentDecoder:
         """Return a record's decoder. A dead letter and a row of a view also have the masks of their origins."""
         settings = self._page.settings
-        if settings.masks and self.topic.startswith(APPLICATION_PREFIX):
+        if not settings.masks:
+            return self._decoder
+        if self.topic.startswith(APPLICATION_PREFIX):
             # The rows in this internal topic have no field names, so no mask could find its field: hide all.
             return self._decoder_with(frozenset([ANY_FIELD]), hidden=SIDES)
-        if settings.masks and (lineage := ViewLineage.of(row[2])):
+        headers = row[2]
+        # A row of a SQL view has a header with its source topics, and the fields from which each column derives.
+        if lineage := ViewLineage.of(headers):
             masks = frozenset().union(*map(settings.masks_of, [self.topic, *lineage.topics]))
-            return self._decoder_with(masks | lineage.made_of(masks), hidden=("key",) if masks else ())
-        if not (settings.masks and row[2] and (origin := origin_of(row[2]))):
+            derived_columns = lineage.made_of(masks)
+            return self._decoder_with(masks | derived_columns, hidden=("key",) if masks else ())
+        origin = origin_of(headers) if headers else None
+        if not origin:
             return self._decoder
         return self._decoder_with(settings.masks_of(self.topic) | settings.masks_of(origin.topic))
 
@@ -142,14 +148,17 @@ class RecordQuery:
                 side for side in range(1 if self._key else 2) if self._formats[side] in ("auto", "schema")
             ]
             items = (
-                schema_data(row[:2][side], row[2], self.topic, SIDES[side]) for row in rows for side in sides
+                schema_data((key, value)[side], headers, self.topic, SIDES[side])
+                for key, value, headers, _, _ in rows
+                for side in sides
             )
             self._decoded = await self._page.registry.decode_batch(filter(None, items))
 
     async def select(self, partition: int, row: RecordRow) -> ShownRecord | None:
         """Return a record if it has the key and passes the filter."""
         decoder = self.decoder(row)
-        if self._key and not self._key.is_of(await decoder.key(row), None if decoder.masks else row[0]):
+        key_bytes = None if decoder.masks else row[0]
+        if self._key and not self._key.is_of(await decoder.key(row), key_bytes):
             return None
         record = await decoder.select(partition, row, self._filter)
         return None if record is None else record._replace(transaction=self.transaction_of(row))

@@ -83,7 +83,9 @@ def record_runs(
                 yield rows, last
             raise
         rows, last = rows + more, batch.header
-        if len(rows) >= RUN_RECORDS or (size_bytes := size_bytes + sum(map(_size, more))) >= FETCH_BYTES:
+        if len(rows) < RUN_RECORDS:
+            size_bytes += sum(map(_size, more))
+        if len(rows) >= RUN_RECORDS or size_bytes >= FETCH_BYTES:
             yield rows, last
             rows, last, size_bytes = [], None, 0
     if last is not None:
@@ -91,9 +93,9 @@ def record_runs(
 
 
 def _size(row: RecordRow) -> int:
-    return (
-        len(row[0] or "") + len(row[1] or "") + sum(64 + len(name) + len(data or "") for name, data in row[2])
-    )
+    key, value, headers, _, _ = row
+    header_bytes = sum(64 + len(name) + len(data or "") for name, data in headers)
+    return len(key or "") + len(value or "") + header_bytes
 
 
 async def forward(
@@ -178,8 +180,10 @@ class RecordScan:
         async for rows, rest in read(self.fetch, partition, page.rest[partition]):
             for index, row in enumerate(rows):
                 is_late = index > 0 and self._is_late(page, began)
-                if is_late or len(previews) == self.limit or (is_full and self._rank(row[3]) >= last_rank):
-                    self._resume_at(page, partition, row[4])
+                _, _, _, timestamp, offset = row
+                is_beyond_page = is_full and self._rank(timestamp) >= last_rank
+                if is_late or len(previews) == self.limit or is_beyond_page:
+                    self._resume_at(page, partition, offset)
                     return
                 if self.prepare is not None and index % RUN_RECORDS == 0:
                     await self.prepare(rows[index : index + RUN_RECORDS])

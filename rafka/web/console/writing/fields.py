@@ -92,8 +92,10 @@ def drafted(side: str, data: bytes | None, content: RecordContent, *, is_hex: bo
         return FieldInput(side, "", "null" if side == "value" else "text", schema)
     if side == "key" and not data:
         return FieldInput(side, "", "empty", schema)
-    text, encoding = content.text, "schema" if content.schema_id else BY_KIND.get(content.kind)
-    if is_hex or not encoding or any(char in text for char in ("\r\0\n" if side == "key" else "\r\0")):
+    text = content.text
+    encoding = "schema" if content.schema_id else BY_KIND.get(content.kind)
+    changed_by_browser = "\r\0\n" if side == "key" else "\r\0"
+    if is_hex or not encoding or any(char in text for char in changed_by_browser):
         return FieldInput(side, data.hex(" "), "hex", schema)
     is_laid_out = side == "value" and encoding in ("schema", "msgpack")
     return FieldInput(side, indented(text) if is_laid_out else text, encoding, schema)

@@ -1,6 +1,9 @@
 """Parses an uploaded file (JSON, CSV, lines of text, or downloaded records) into the records to produce.
 
 A "side" is the key or the value of a record. Either side may be encoded with a schema from the registry.
+
+A schema's "outline" has a sample value as JSON, and a "cast" for each top-level field, which says how to convert a
+CSV cell. The cast TEXT keeps a cell as a string, and ANY parses it if it is JSON.
 """
 
 import asyncio
@@ -74,11 +77,12 @@ async def file_records(
 
 async def _chosen(page: PageRequest, side: str, box: str) -> tuple[FormSchema | None, SchemaOutline]:
     """Return the schema of the keys or the values, if its box is ticked."""
-    schema, outline = await posted_schema(page, side) if page.text(box) else None, SchemaOutline("", {})
+    schema = await posted_schema(page, side) if page.text(box) else None
+    outline = SchemaOutline("", {})
     if schema is not None:
         if not isinstance(schema.schema_id, int):
             raise PageError(f"Choose a subject for the file's {side}s.")
-        with suppress(RegistryError):  # encoding says what is wrong
+        with suppress(RegistryError):  # an unusable schema is reported when a record is encoded
             outline = await outline_for(page, schema)
     return schema, outline
 
@@ -97,17 +101,21 @@ async def _by_schema(
     from rafka.schemas.client import SchemaValue
 
     assert schema.schema_id is not None
-    values, named = {}, (schema.schema_id, schema.message, schema.subject)
+    values = {}
+    named = (schema.schema_id, schema.message, schema.subject)
     for index, (line, record, _) in enumerate(entries):
         data = record.key if side == "key" else record.value
         if data is not None and schema_data(data, record.headers, side=side) is None:
             try:
-                if not is_large(text := json_of(data, line)):
+                text = json_of(data, line)
+                # Check the syntax here only if that is too quick to block the event loop.
+                if not is_large(text):
                     load_json(text)
                 values[index] = SchemaValue(JsonText(text), *named)
             except ValueError as error:
                 raise InputError(line, f"a schema encodes only JSON: {error}") from error
-    encoded, result = await page.registry.encode_batch(list(values.values())), list(entries)
+    encoded = await page.registry.encode_batch(list(values.values()))
+    result = list(entries)
     for index, pending in values.items():
         try:
             data = encoded.get(pending) or await page.registry.encode(pending.value, *named)
@@ -129,8 +137,9 @@ def _key_json(page: PageRequest, outline: SchemaOutline, key: bytes, line: int) 
         row = InputRecord(line, Record(None, dump_json({name: key.decode()})))
         return _typed(row, outline.columns, _number_cast(page)).record.value or b""
     is_quoted = not name and key.startswith(b'"')  # as in a decoded download
-    is_wanted = is_quoted or not outline.sample.startswith('"')
-    return key if is_wanted and is_json(key) else dump_json(key.decode())
+    expects_string = outline.sample.startswith('"')
+    may_be_json = is_quoted or not expects_string
+    return key if may_be_json and is_json(key) else dump_json(key.decode())
 
 
 def _number_cast(page: PageRequest) -> str:
@@ -157,7 +166,8 @@ def _entries(
         raise PageError("A key field applies only to CSV and to JSON values.")
     if kind == "csv":
         separator = SEPARATORS[page.choice("separator", SEPARATORS)]
-        table = TableFormat(separator, page.number("line", 0, 1, 10_000) or None, key, None)
+        header_line = page.number("line", 0, 1, 10_000) or None
+        table = TableFormat(separator, header_line, key_column=key, null=None)
         number = _number_cast(page)
         yield from (_typed(row, columns, number) if columns else row for row in table.entries(text(), notify))
     elif kind == "json":

@@ -116,6 +116,7 @@ def _avro_sample(avro_type: "AvroType", within: tuple["AvroType", ...]) -> objec
     """Return a sample value of an Avro type. `within` holds the enclosing types, to stop a recursion."""
 
     def is_open(inner: "AvroType") -> bool:
+        """Whether the sample may descend into a type without recursing or nesting too deeply."""
         return inner not in within and len(within) < DEPTH_MAX
 
     if logical := _logical(avro_type):
@@ -131,7 +132,7 @@ def _avro_sample(avro_type: "AvroType", within: tuple["AvroType", ...]) -> objec
                 return None
             branch = branch or min(types, key=lambda other: other.kind == "record")
             sample = _avro_sample(branch, within)
-            return {branch.name: sample} if types[1:] else sample
+            return {branch.name: sample} if len(types) > 1 else sample
         case "array" | "map":
             items = (
                 [_avro_sample(avro_type.item, (*within, avro_type))]
@@ -244,7 +245,10 @@ class _JsonSchemas:
         return SchemaOutline(json_line(self._sample(root)), columns)
 
     def _parts(self, node: _Node) -> list[_Node]:
-        """Return all that a value must meet, taking the first of alternatives; nothing if it contains itself."""
+        """Return the subschemas that a value must satisfy: the node, its `allOf`, its `$ref` and one alternative.
+
+        The result is empty if a `$ref` is recursive or too deep.
+        """
         if not isinstance(node.schema, dict):
             return [node._replace(schema={})]
         choices = node.schema.get("oneOf") or node.schema.get("anyOf") or []
@@ -291,11 +295,13 @@ class _JsonSchemas:
         return ColumnType(_JSON_CASTS.get(types[0], TEXT) if is_plain else ANY, bool(nulls))
 
     def _sample(self, node: _Node) -> object:
-        merged, types = self._keywords(parts := self._parts(node))
+        parts = self._parts(node)
+        merged, types = self._keywords(parts)
         examples = [merged[name] for name in ("const", "default") if merged.get(name) is not None]
         if examples := [*examples, *merged.get("examples", ()), *merged.get("enum", ())]:
             return examples[0]
-        match next((name for name in types if name != "null"), "null" if types else "string"):
+        fallback_type = "null" if types else "string"
+        match next((name for name in types if name != "null"), fallback_type):
             case "object":
                 fields = self._properties(parts).items()
                 return {name: self._sample(child) for name, child in fields if self._parts(child)}
