@@ -15,6 +15,9 @@ The clients are counting producers (`counters.py`), transactional producers, a m
 Each chain has a marker object in the store. A moment is the number of markers and points stored so far; it serves
 as the backup's clock. A restored cluster may borrow tiered segments, which means that it serves them from the
 origin's backup, and protects them by a pin object until it has copied them.
+
+A cut is the part of one partition that a point contains, and an extent is a range of a partition in the object store.
+Codes such as BK6 name the invariant that a `Violation` reports.
 """
 
 from collections.abc import Callable
@@ -133,6 +136,8 @@ class BackupRun(RestoreRun):
 
     def _chaos(self) -> None:
         self._phase = "chaos"
+        # Step 1. `_live` runs the clients under faults and then without. While the backup has to catch up, the groups
+        # pause and the producers rest between their writes.
         self._live(Era.BEFORE_BACKUP)
         self._counters.are_groups_paused = True
         self._oracle.era = Era.LOST
@@ -141,6 +146,7 @@ class BackupRun(RestoreRun):
         rounds = self._acl_changes.rounds
         self._await("a restore point with the ACLs", lambda: self._has_acls(rounds), "BK10")
         self._await_expiry(first_moment)
+        # Step 2. The restore may lose what is written from here on.
         self.shared.rest_ms = self._counters.rest_ms = 0
         self._counters.are_groups_paused = False
         self._live(Era.LOST)
@@ -150,13 +156,16 @@ class BackupRun(RestoreRun):
             self._compare_unclean()
         self._stop_all(is_clean=False)
         self._await("the store to be idle", lambda: not self.world.store.in_flight)
+        # Step 3.
         origin = self._backups.origin = dict(self.world.store.objects)
-        read_tiered = partial(self._counters.read_restored, self._restore(first_moment))
+        tiered_end = self._restore(first_moment)
+        read_tiered = partial(self._counters.read_restored, tiered_end)
         served, starts = self._members.served.copy(), self._application.starts
         self._clients.start("idle-reader", self._counters.find_idle_ends, timeout_ms=700)
         self._clients.start("first-reader", read_tiered, timeout_ms=700)
         self._clients.start("backup-operator", self._enable)
         self._counters.are_groups_paused = False
+        # Step 4.
         self._live(Era.AFTER_RESTORE)
         self.shared.rest_ms = 300
         self._await("the idle topics", lambda: self._counters.has_idle_ends, "BK2")
@@ -168,12 +177,13 @@ class BackupRun(RestoreRun):
         self._counters.are_groups_paused = True
         self._await("a backup of the restored cluster", self._second_points)
         point = self._second_points()[-1]
-        self._backups.judge_results(point.name, self._backups.restore(point, 1, [1])[1])
+        self._backups.judge_results(point.name, self._restored_files(point))
         self._await("the records of a tiered topic", lambda: self._counters.whole_reads, "BK8")
         self._await("the end of borrowing", self._borrows_nothing, "BK8")
         if changed := [name for name, data in origin.items() if self.world.store.objects.get(name) != data]:
             raise Violation("BK7", f"the restored cluster has changed {changed[0]}")
         self.ledger.count("BK7", len(origin))
+        # Step 5.
         self._backups.lose_segments()
         self._clients.start("last-reader", read_tiered, timeout_ms=700)
         self._await("its own copy of a tiered topic", lambda: self._counters.whole_reads > 1, "BK8")
@@ -181,7 +191,7 @@ class BackupRun(RestoreRun):
 
     def _await(self, what: str, is_done: Callable[[], object], promise: str = "BK6") -> None:
         """Advance time until a condition holds. Raise a Violation of `promise` if that takes too long."""
-        until = self.world.time_ns + single_node.SETTLE_MS * MS  # the zoo shortens it
+        until = self.world.time_ns + single_node.SETTLE_MS * MS  # hunts for planted bugs patch this limit
         while not is_done():
             if self.world.time_ns > until:
                 raise Violation(promise, f"a healthy cluster waits in vain for {what}")
@@ -213,11 +223,16 @@ class BackupRun(RestoreRun):
 
         def is_equal() -> bool:
             points = self._backups.points_since(moment)
-            restored = points and committed_records(self._backups.restore(points[-1], 1, [1])[1], directory)
+            restored = points and committed_records(self._restored_files(points[-1]), directory)
             return bool(points) and any(restored == records_on(host.disk.copy()) for host in self.world.hosts)
 
         moment = self._await_point()
         self._await(f"a restore point that equals {directory}", is_equal)
+
+    def _restored_files(self, point: PointId) -> DiskCopy:
+        """Restore a point for a cluster of one broker, and return that broker's files."""
+        _, files = self._backups.restore(point, 1, [1])
+        return files
 
     def _has_acls(self, rounds: int) -> bool:
         """Return whether a restore of the last point would have so many rounds of ACL changes."""
@@ -252,12 +267,13 @@ class BackupRun(RestoreRun):
         """
         hosts, chance = self.world.hosts, self.chance.fork("restore")
         for point in self._backups.catalogue().points:
-            self._backups.restore(point, 1, [1])
+            self._restored_files(point)
         usable: list[PointId] = self._backups.points_since(moment) or self._backups.points_dated_since(moment)
         if not usable:
             raise Violation("BK5", "expiry has left no recent restore point")
         point, brokers = chance.one_of(*usable), [host.number for host in hosts]
-        discarded, disks = [host.disk.copy() for host in hosts], []
+        discarded = [host.disk.copy() for host in hosts]
+        disks = []
         borrower = b"restored" if chance.happens(0.8) else b""  # without a name, no segment is borrowed
         for host in hosts:
             restoration, files = self._backups.restore(point, host.number, brokers, borrower=borrower)
@@ -284,11 +300,8 @@ class BackupRun(RestoreRun):
         uploaded = {IS_TIERED: "true", "segment.ms": "200"} if chance.happens(0.5) else {}
         for name, base_config in counters.TOPICS.items():
             topic_config = base_config | uploaded if name == counters.UNCLEAN else base_config
-            topic_config = (
-                topic_config | {IS_TIERED: "false"}
-                if name == counters.TIERED and self._tiers_late
-                else topic_config
-            )
+            if name == counters.TIERED and self._tiers_late:
+                topic_config = topic_config | {IS_TIERED: "false"}
             configs = [CreatableTopicConfig(name=key, value=text) for key, text in topic_config.items()]
             topic = CreatableTopic(name=name, num_partitions=1, replication_factor=-1, configs=configs)
             while not (yield from route.to_leader(name, 0)):

@@ -53,17 +53,15 @@ class BrokerRoute:
         brokers = {
             broker.node_id: (broker.host, broker.port) for broker in (response.brokers if response else [])
         }
-        return response.topics[0] if (yield from self._dial(brokers.get(leader))) else None
+        has_leader = yield from self._dial(brokers.get(leader))
+        return response.topics[0] if has_leader else None
 
     def to_coordinator(self, key: str, key_type: int = 0) -> WorkloadSubscript:
         """Connect to a key's coordinator; return False after a pause if that fails."""
         response = yield from self.ask(FindCoordinatorRequest(key_type=key_type, coordinator_keys=[key]))
         coordinator = response and response.coordinators[0]
-        return (
-            yield from self._dial(
-                (coordinator.host, coordinator.port) if coordinator and not coordinator.error_code else None
-            )
-        )
+        address = (coordinator.host, coordinator.port) if coordinator and not coordinator.error_code else None
+        return (yield from self._dial(address))
 
     def _dial(self, address: Address | None) -> WorkloadSubscript:
         """Direct the next request to an address and return True. Given None, pause and return False."""

@@ -177,6 +177,8 @@ class ScriptedConsumer:
 
     def _request(self, partitions: list[ReadPartition]) -> FetchRequest:
         knobs = self.shared.knobs
+        max_bytes, partition_max_bytes = self._bytes
+        session_id, session_epoch = self._session
         topics: dict[str, FetchTopic] = {}
         is_incremental = knobs.has_sessions and self._session != NO_SESSION
         for name, index in partitions:
@@ -189,21 +191,20 @@ class ScriptedConsumer:
                 FetchPartition(
                     partition=index,
                     fetch_offset=self.positions[name, index],
-                    partition_max_bytes=self._bytes[1],
+                    partition_max_bytes=partition_max_bytes,
                 )
             )
         wait_ms = min(knobs.fetch_wait_ms, SHORT_MS) if self.shared.is_over else knobs.fetch_wait_ms
         return FetchRequest(
             max_wait_ms=wait_ms,
             min_bytes=1,
-            max_bytes=self._bytes[0],
-            session_id=self._session[0],
-            session_epoch=self._session[1] if knobs.has_sessions else NO_EPOCH,
+            max_bytes=max_bytes,
+            session_id=session_id,
+            session_epoch=session_epoch if knobs.has_sessions else NO_EPOCH,
             topics=list(topics.values()),
             forgotten_topics_data=self._forgotten() if is_incremental else [],
         )
 
-    # A value is its unique name, a zero byte and padding.
     def _forgotten(self) -> list[ForgottenTopic]:
         unassigned = [partition for partition in self._told if partition not in self.positions]
         return [
@@ -244,6 +245,7 @@ class ScriptedConsumer:
         if not records:
             self.positions[partition] = next_offset
             return
+        # A value is its unique name, a zero byte and padding.
         pairs = [(record.offset, (record.value or b"").partition(b"\0")[0].decode()) for record in records]
         if pairs[-1][0] >= data.high_watermark:
             raise Violation(

@@ -3,6 +3,9 @@
 A script is a generator that yields protocol requests and receives the responses (`scripted_client.py`). A member
 keeps reading until it learns of a rebalance, and commits with the generation that it last saw. The ledger, which
 records what all clients were told, checks its assignments and the committed offsets that it fetches.
+
+An instant is a value of the ledger's logical clock. `shared.note` adds to a Jepsen-style history, in which "info" is
+an unknown result. A trigger point is a moment at which the simulator may inject a fault.
 """
 
 from collections.abc import Generator
@@ -65,6 +68,7 @@ class ScriptedMember:
         self.reader = ScriptedConsumer(name, shared, chance)
         self.member_id = ""
         self.generation = -1
+        # A restarted client has another number after the dot, and must keep its instance id.
         entity = name.rpartition(".")[0]
         is_static = shared.chance.fork(f"static {entity}").happens(shared.knobs.static_share)
         self.instance_id = entity if is_static else None
@@ -259,7 +263,8 @@ class ScriptedMember:
         for key, offset in committed_by_key.items():
             # The ledger returns the instant of a commit that has expired. If this client was already a member then,
             # the expiry is a violation, unless the coordinator has removed the client since.
-            if self.shared.ledger.fetched(self.group, key, offset, since) > self.since > 0:
+            expired_commit_at = self.shared.ledger.fetched(self.group, key, offset, since)
+            if 0 < self.since < expired_commit_at:
                 self._expired_keys.append(key)
         return committed
 

@@ -11,6 +11,10 @@ that plays the application; `library_driver.py` runs both. The clients check the
 They also report to the ledger, which compares all reads with all writes (LO1, LO2, LO3, LO7, GR1) and knows which
 losses the injected faults excuse. Operations are noted in a Jepsen-style history, in which a "process" has at most
 one operation in progress.
+
+A record's value is its unique name, a zero byte and padding. `ledger.book(key)` is what the ledger knows of a
+partition, such as the end of its acknowledged records. `ledger.allows(allowance, when=...)` returns its condition,
+and counts the use of that named exception to an invariant. `ledger.lies` means that syncs may have no effect.
 """
 
 from collections.abc import Callable, Generator
@@ -401,6 +405,7 @@ class LibraryReader:
             yield TimedWait(position, 200)
             ledger = self.shared.ledger
             is_known = position.is_done and position.error is None
+            # Retention or a DeleteRecords request may have moved the log's start past the position.
             may_jump = ledger.deletes or ledger.book(str(partition)).may_delete
             if is_known and may_jump and position.result() > self.positions[partition]:
                 self.positions[partition] = position.result()

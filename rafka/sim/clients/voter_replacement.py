@@ -88,6 +88,7 @@ class VoterReplacer:
             self._shared.ledger.count("wrong voters refused", requested != actual)
 
     def _mistake(self) -> float:
+        """Draw whether the operator errs now. Return the mistake's strength in (0, 1], or 0 for no mistake."""
         return 0.0 if self._mistakes is None else self._mistakes.strikes()
 
     def _mistyped(self, endpoint: VoterEndpoint, strength: float) -> VoterEndpoint:

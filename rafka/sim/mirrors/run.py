@@ -11,6 +11,10 @@ checks of a single cluster's replication are off.
 
 PLACES are the mirrored partitions, of which BUSY gets many records and IDLE almost none. The group READERS commits
 where the writes are. `operator.wait` polls a function until it returns "" instead of a reason to wait.
+
+`operator.writer` is the cluster that takes the writes, `operator.sources` has the source of each mirroring cluster,
+and `operator.history` returns what a cluster has committed in a partition. A run with drills takes the steps of
+`RecoverySteps` instead, which test the recovery of an exactly-once application.
 """
 
 import time
@@ -111,7 +115,8 @@ class MirrorRun:
             )
         order = chance.fork("sizes")
         # Choose the clusters with three nodes at random. The north is the least likely one.
-        large = sorted(NAMES, key=lambda name: order.draw() + (name == "north") / 2)[: (nodes - 3) // 2]
+        shuffled = sorted(NAMES, key=lambda name: order.draw() + (0.5 if name == "north" else 0))
+        large = shuffled[: (nodes - 3) // 2]
         boots = {name: self._boots(name, 3 if name in large else 1, wrap) for name in NAMES}
         levels = levels_of(profile, chance.fork("levels"), nodes)
         world = self.world = World(seed, boots, keep_trace=keep_trace, levels=levels, only=only)
@@ -135,7 +140,8 @@ class MirrorRun:
         self._writing: dict[str, ClusterApplications] = {}
         self._has_drills = bool(self._knobs[DRILLS])
         choices = chance.fork("operator")
-        self._operator = MirrorOperator(self._clusters, self._oracle, choices, *self._connect())
+        mirror_settings, is_thin = self._connect()
+        self._operator = MirrorOperator(self._clusters, self._oracle, choices, mirror_settings, is_thin)
         self._recovery = RecoverySteps(self._operator, self._oracle, choices)
         self._operator.begin_writes, self._operator.end_writes = self._begin_writes, self._end_writes
         self._operator.has_writes = lambda: bool(self._writing)
@@ -303,7 +309,8 @@ class MirrorRun:
     def _unsettled(self) -> str:
         """Repair what has diverged, and return what still differs between the clusters, or "" if nothing does."""
         self._operator.repair()
-        # Commands take time, in which a transaction may time out and get its markers.
+        # The logs are compared again at the end: reading the groups takes time, in which a transaction may time out
+        # and get its markers.
         return (
             self._unequal_logs()
             or self._unequal_groups()

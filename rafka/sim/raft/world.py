@@ -8,6 +8,8 @@ A turn is a replica's reaction to one event. It produces effects, such as messag
 come between any two of them. After each event `oracle.py` checks the changed state.
 
 Only this file moves time. Other faults are in `nemesis.py`.
+
+`local` is the time on a node's own clock. A chain is the running hash of a log's batches, by which logs are compared.
 """
 
 from heapq import heappop, heappush
@@ -198,6 +200,8 @@ class RaftWorld:
         if self.events % CHECK_EVERY == 0:
             raft.check()
         disk = member.disk
+        # Start a sync of each file that has pending writes and no running sync. A `_flight` field counts the writes
+        # that the running sync covers.
         if disk.logs and not disk.log_flight:
             disk.log_flight = len(disk.logs)
             self.at(self.disk_delay(), WRITTEN, member.id, member.life)
@@ -220,7 +224,9 @@ class RaftWorld:
         faults = self.faults
         draw = self.draw
         chance = draw()
-        if self.blocked[member.id] >> message.to & 1:
+        is_partitioned = self.blocked[member.id] & (1 << message.to)
+        if is_partitioned:
+            # With `is_late`, a partition delays packets instead of dropping them.
             if self.knobs.is_late:
                 self.at(self.lateness(), MESSAGE, message.to, message)
             return
@@ -241,6 +247,7 @@ class RaftWorld:
                 self.at(delay + int(draw() * 8 * self.knobs.delay_ns), MESSAGE, message.to, message)
         self.number += 1
         heappush(self.queue, (self.now + delay, self.number, MESSAGE, message.to, message))
+        # A "boundary" fault crashes the node between this effect and its next.
         boundary = faults.get("boundary", 0.0)
         if boundary and draw() < boundary:
             self.hit("boundary")
@@ -351,13 +358,14 @@ class RaftWorld:
             if member.role == "leader" and member.raft is not None and member.paused_until < self.now:
                 self.oracle.leads_on(member, member.raft, member.local(self.now))
         # A fifth of the requests go to a random node. 15 % of all requests are reads.
+        is_read = variant < 0.15
         target = members[int(pick * 1000) % len(members) + 1] if pick < 0.2 else self.leader()
-        if variant < 0.15 and pick > 0.4:  # many reads go to the stalest leader
+        if is_read and pick > 0.4:  # many reads go to the stalest leader
             leaders = [member for member in members.values() if member.role == "leader" and member.raft]
             target = min(leaders, key=lambda member: member.epoch) if leaders else None
         if target is None or target.raft is None or target.paused_until > self.now:
             return
-        self.ask(target, is_read=variant < 0.15)
+        self.ask(target, is_read=is_read)
 
     def ask(self, member: RaftHost, *, is_read: bool) -> int:
         """Send a client's request to one node and return its ticket."""
@@ -454,6 +462,7 @@ def _became(world: RaftWorld, member: RaftHost, effect: RoleChanged) -> None:
         member.led_since = member.local(world.now)
     if world.said is not None:
         world.tell(f"{member.id} is {effect.role} in epoch {effect.epoch}, led by {effect.leader_id}")
+    # A "state" fault strikes a node that has just become candidate or leader.
     state = world.faults.get("state", 0.0)
     if state and effect.role in ("leader", "candidate") and world.draw() < state:
         world.strike(("state", member.id))

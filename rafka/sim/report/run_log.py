@@ -200,7 +200,8 @@ class RunLogger:
     def down(self, of: str) -> None:
         """Record that all logs whose names end with `of` are down."""
         for name, levels in self._series.items():
-            if name.endswith(of) and levels[-1][3] >= 0:
+            _, _, _, log_end = levels[-1]
+            if name.endswith(of) and log_end >= 0:
                 levels.append((self.time_ns, -1, -1, -1))
 
     def lane(self, name: str) -> int:
@@ -285,6 +286,7 @@ class RunLogger:
         self._messages.forget(lane)
 
     def _came(self, end: End, to: End, data: bytes, *, asks: bool) -> None:
+        """Draw an arrow for each message that `data` completes. An end is a lane and a connection id."""
         kind = "request" if asks else "answer"
         for left_ns, message in self._messages.came(end, to, data, asks=asks):
             words = "something unreadable" if message is None else words_of(message)[:WORDS_MAX]
@@ -300,6 +302,7 @@ class RunLogger:
             if host_logger.started_ns >= 0:
                 self.span(host_logger.lane, host_logger.started_ns, "life", "alive until the run ends")
         faults = self._lanes["faults"]
+        # Mark each injected fault in the lane of faults, and in that of the host, disk or client that it hit.
         for struck in outcome.decisions:
             words = f"{struck.key}, strength {struck.strength:.3f}"
             self._marks.append((faults, struck.time_ns, "fault", words))
@@ -347,6 +350,7 @@ class _HostLogger:
         self._recorder = recorder
         self._number = number
         self._operations: dict[tuple[str, int], tuple[int, int, str]] = {}
+        """The lane, start time and words of each running disk operation, by its file and token."""
         self._fills: dict[int, memoryview] = {}
         """The buffer of the pending Fill, by connection."""
 

@@ -14,6 +14,10 @@ LV5 or IS6 name the invariant that a `Violation` reports. Knobs are the run's pa
 The nemesis injects the faults, and `world.book.is_on` says whether a kind of fault is enabled. The nemesis's budget
 limits how many hosts are impaired at once; `budget.joining` has those that have not recovered from a disk
 replacement yet. A disk "lies" if its syncs report success without effect.
+
+A probe is the oracles' view into one node. `shared` is the state that all clients share, and a partition's key is
+`topic-index`. `ledger.allows(allowance, when=...)` returns its condition, and counts the allowance as used if it
+holds.
 """
 
 from collections.abc import Iterable, Iterator
@@ -89,7 +93,8 @@ class ReplicatedRun(MultiHostRun):
 
     def _adjust_knobs(self, knobs: Knobs) -> Knobs:
         lies = bool(self.profile.faults.get("disk.lies"))
-        # With such disks the eligible leader replicas (ELR) decide elections, which needs enough replicas.
+        # With `flush_os` a broker acknowledges writes before they are synced. Where a crash can thus lose records,
+        # the eligible leader replicas (ELR) decide elections, which needs enough replicas.
         if knobs.flush_os or lies:
             knobs = attrs.evolve(knobs, factor=3, least_in_sync=0, groups=0)  # type: ignore[misc]
         return attrs.evolve(  # type: ignore[misc]  # a value is an attrs class
@@ -170,6 +175,7 @@ class ReplicatedRun(MultiHostRun):
         world = super()._build_world(boots, keep_trace=keep_trace, only=only)
         weak_host_number = 1 + self.chance.fork("weak disk").below(len(world.hosts))
         self._weak = weak_host_number if any(world.book.is_on(kind) for kind in DAMAGING) else None
+        """The number of the only host whose disk may be corrupted, if any."""
         for host in world.hosts:
             host.disk_faults.may_damage = _is_log_file if host.number == weak_host_number else lambda _: False
             host.disk_faults.may_lie = _is_partition_file
@@ -214,7 +220,9 @@ class ReplicatedRun(MultiHostRun):
             self._terms[number] = epoch
             self.metadata.led(number, epoch)
             host = self.world.all_hosts[number - 1]
-            self._nemesis_of(host).of(host).leads("quorum")
+            # Some faults aim at a node that has just become leader.
+            host_faults = self._nemesis_of(host).of(host)
+            host_faults.leads("quorum")
         if isinstance(role, Leader) and self.nemesis.budget.joining:
             self._update_joining(node)
         if node.image.offset > broker.offset:
@@ -601,7 +609,8 @@ class ReplicatedRun(MultiHostRun):
     def _content(self, disk: SimDisk, key: str, start: int) -> dict[int, str]:
         """Return a replica's records from an offset on. Earlier records may have been deleted."""
         values = {}
-        segments = JournalReader(disk, durable=False)  # the newest batches may be written behind
+        # The newest batches may be only in the journal, the write-ahead log of all partitions.
+        segments = JournalReader(disk, durable=False)
         for name in sorted(disk.names_in(key)):
             if name.endswith(".log"):
                 data = bytes(segments.content(name) or b"")
@@ -610,6 +619,7 @@ class ReplicatedRun(MultiHostRun):
                         data = workload.read_segment(data)
                 for record in records_from(memoryview(data), 0, self.shared.codecs)[0]:
                     if record.offset >= start:
+                        # A value is its unique name, a zero byte and padding.
                         values[record.offset] = (record.value or b"").partition(b"\0")[0].decode()
         return values
 

@@ -4,6 +4,10 @@ The phases and the checkers are those of `cluster.py`. The brokers are the world
 meet no controller among them. The controllers are a further group of hosts with a nemesis of their own, which keeps
 a majority of them running whatever happens to the brokers.
 
+A nemesis injects faults. Its `budget` has the hosts that must stay down (`dead`), and those that have not recovered
+from a disk replacement (`joining`). The core is the set of healed hosts that must make progress on their own after
+the faults. A probe is the checkers' view into one node.
+
 RK1: the replicas of a new partition are in as many racks as possible.
 """
 
@@ -276,9 +280,10 @@ class LargeClusterRun(ReplicatedRun):
 
     def _shut_down_nodes(self) -> None:
         """Let the brokers shut down together. One by one, they would take longer than all the rest of a large run."""
-        for host in self.world.hosts if self.controllers else ():
-            assert host.process is not None
-            host.process.terminate()
+        if self.controllers:
+            for host in self.world.hosts:
+                assert host.process is not None
+                host.process.terminate()
         super()._shut_down_nodes()
 
 

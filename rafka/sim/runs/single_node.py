@@ -12,6 +12,10 @@ The world simulates time, hosts, disks and the network. The nemesis injects faul
 clients sent and what was acknowledged, and raises a `Violation` when a read contradicts that. Knobs are the run's
 parameters, such as broker settings and the number of clients; they are drawn from the seed unless the profile fixes
 them. A workload adds the clients, settings and checks of one feature.
+
+`world.book` is the register of faults: it says which kinds are on, counts those that have `fired`, and injects none
+while it is `quiet`. `ledger.allows(allowance, when=...)` returns its condition, and counts the use of that named
+exception to an invariant. Codes such as LV (liveness) name the invariant that is broken.
 """
 
 import time
@@ -249,6 +253,7 @@ class Run:
         self.shared.is_over = True
         self._restart_clients()
         self._heal()
+        # Wait up to 4 s for the broker to listen.
         for _ in range(40):
             if world.process is not None and world.process.port:
                 break
@@ -397,7 +402,9 @@ class Run:
         shared = self.shared
         while True:
             try:
-                yield ask_for(list(shared.topics)) * 5  # more requests than the broker reads at once, twice
+                # Pipeline more Metadata requests than the broker may read at once. The second round shows that the
+                # broker has resumed reading.
+                yield ask_for(list(shared.topics)) * 5
                 answer, *_ = yield ask_for(list(shared.topics)) * 5
             except ScriptDisconnected:
                 yield Wait(20)

@@ -10,6 +10,8 @@ called the limit, and is set by the operator or automatically by the controller.
     4  the site returns; the run ends as that of any cluster (`runs/cluster.py`)
 
 The checks of a cluster also watch the metadata of the witness. Only the faults of sites strike it.
+
+The phase "core" is step 3. The nemesis injects the faults, and does not restart the hosts in its `budget.dead`.
 """
 
 from collections.abc import Iterable, Mapping
@@ -169,6 +171,7 @@ class StretchRun(ReplicatedRun):
     def _begin(self) -> None:
         chance = self.chance.fork("sites")
         self._lost, self._kept = chance.one_of(("east", "west"), ("west", "east"))
+        # To strand leaders is to cut their site off, together with the active controller, before it is lost.
         strands = self.knobs[STRANDS] or chance.happens(0.3)
         self._is_automatic = not strands and chance.happens(0.7)
         self._is_cut_first = strands or chance.happens(0.3)
@@ -193,6 +196,7 @@ class StretchRun(ReplicatedRun):
         super()._chaos()
 
     def _set_quiet(self, is_quiet: bool) -> None:
+        """Suspend the injection of faults, or resume it unless the chaos is over."""
         self.world.book.quiet = is_quiet or not self.nemesis.is_active
 
     def _core(self) -> list[Host]:
@@ -234,7 +238,9 @@ class StretchRun(ReplicatedRun):
         That site may look healthy before it has learnt of the lost site's last elections, or held its own.
         """
         problems = super()._unmet(core)
-        for key in self._promised if self._phase == "core" and self._must_move else ():
+        if self._phase != "core" or not self._must_move:
+            return problems
+        for key in self._promised:
             state = self.monitor.replication.partition(key).state
             if state is not None and state.leader not in SITES[self._kept]:
                 problems.append(f"LV1: {key} has no leader in the {self._kept}")

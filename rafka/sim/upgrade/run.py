@@ -2,6 +2,10 @@
 
 A single broker gets all the checks of an ordinary run. The checks of a cluster read the internals of today's nodes,
 so a mixed cluster is checked from outside instead: by its responses, its metadata, and the replicas on its disks.
+
+The ledger compares what clients read with what they wrote. Its `deletes` says whether retention is on, and a
+partition's `book` has in `may_delete` the highest offset of any DeleteRecords request. `keyed` is the run's compacted
+topic.
 """
 
 from collections.abc import Iterator
@@ -54,12 +58,14 @@ class _TwoReleases(Run):
                     node = Node(settings, boot_identity, entropy, Compression(), quorum)
                     peers = peers_of(settings, boot_identity.node_id, entropy)
                     return CheckedBroker(node, protocol_of(node.served), limits_of(settings), peers)
+            # These are the settings that the simulator sets outside their valid ranges.
             beyond = {*self.knobs.beyond(), "replica.fetch.max.bytes"}
             return ReleasedBroker(self._previous, settings, beyond, boot_identity, entropy, quorum)
 
         return boot
 
     def _begin_rollout(self) -> None:
+        # Tell the clients not to expect what only this release guarantees.
         self.shared.is_current = False
         self._rollout = Rollout(self.nemesis, self.ledger, self.chance.fork("rollout"), self._previous)
         self._rollout.begin()
