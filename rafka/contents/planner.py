@@ -97,10 +97,11 @@ def plan_contents(wanted: WantedContents, observed: ObservedContents, *, prune: 
         if (why := observed.unreadable.get(kind)) is None:
             all_differences += differences(wanted, observed)
         else:
-            # The empty name stands for the whole kind: nothing is declared, but pruning cannot be done either.
-            affected = sorted(names) or (
-                [""] if prune and kind in wanted.prefixes.keys() - observed.lacking else []
-            )
+            would_prune = prune and kind in wanted.prefixes
+            is_supported = kind not in observed.lacking
+            affected = sorted(names)
+            if not affected and would_prune and is_supported:
+                affected = [""]  # the empty name stands for the whole kind
             all_differences += [ContentsProblem(kind, name, why) for name in affected]
     actions = [difference for difference in all_differences if isinstance(difference, ContentsAction)]
     actions.sort(key=lambda action: (action.is_pruning, _ORDER.index(type(action.edit))))
@@ -309,6 +310,7 @@ def _users(wanted: WantedContents, observed: ObservedContents) -> Differences:
     for name, user in sorted(wanted.users.items()):
         current = observed.users.get(name, ())
         mechanisms = (current or tuple(SCRAM_MECHANISMS)) if user.mechanisms is None else user.mechanisms
+        # A wanted salt identifies the password, so a credential with another salt is outdated.
         to_set = [
             mechanism
             for mechanism in mechanisms
@@ -330,10 +332,8 @@ def _users(wanted: WantedContents, observed: ObservedContents) -> Differences:
             kept = wanted.users[name].mechanisms if name in wanted.users else ()
             for mechanism in current:
                 if kept is not None and mechanism not in kept:
-                    reason, edit = (
-                        f"its credential for {mechanism} is not declared",
-                        CredentialEdit(mechanism, None),
-                    )
+                    reason = f"its credential for {mechanism} is not declared"
+                    edit = CredentialEdit(mechanism, None)
                     yield ContentsAction("remove" if kept else "delete", "user", name, reason, edit)
 
 
@@ -357,6 +357,7 @@ def _acls(wanted: WantedContents, observed: ObservedContents) -> Differences:
 
 def is_own_quota(wanted: WantedContents, entity: QuotaEntity) -> bool:
     """Whether an entity's quotas may be pruned."""
+    # An entity consists of (type, name) pairs. A prefix must match its user, or else its first name.
     names = dict(entity)
     is_users = list(names) == [USER] and names[USER] in wanted.users
     return is_users or wanted.covers("quota", names.get(USER, entity[0][1]) or "")
@@ -413,10 +414,14 @@ def _mirror_settings(name: str, mirror: WantedMirror, current: OwnSettings, *, i
     The topic prefix and the source cluster's id cannot change. The source's address and login change together with
     the secrets. `is_stale` says that the stored secrets are not the wanted ones.
     """
-    wanted, fixed = mirror.settings, {TOPIC_PREFIX: current.get(TOPIC_PREFIX, "")}
-    fixed |= {SOURCE_CLUSTER: current[SOURCE_CLUSTER]} if current.get(SOURCE_CLUSTER) else {}
+    wanted = mirror.settings
+    fixed = {TOPIC_PREFIX: current.get(TOPIC_PREFIX, "")}
+    if current.get(SOURCE_CLUSTER):
+        fixed[SOURCE_CLUSTER] = current[SOURCE_CLUSTER]
     for key, text in fixed.items():
-        if wanted.get(key, text if key == SOURCE_CLUSTER else "") != text:
+        # An omitted cluster id accepts the current one, but an omitted prefix asks for no prefix.
+        if_omitted = text if key == SOURCE_CLUSTER else ""
+        if wanted.get(key, if_omitted) != text:
             yield ContentsProblem("mirror", name, f"{key} is {_shown(text)}, and cannot change")
     others = {key: text for key, text in wanted.items() if key not in (*_SOURCE, *fixed)}
     yield from _edits(
@@ -425,7 +430,8 @@ def _mirror_settings(name: str, mirror: WantedMirror, current: OwnSettings, *, i
     changed = {
         key: text for key, text in sorted(wanted.items()) if key in _SOURCE and current.get(key) != text
     }
-    extra = dict.fromkeys(sorted(_SOURCE & current.keys() - wanted.keys() - mirror.secrets.keys()))
+    undeclared = current.keys() - wanted.keys() - mirror.secrets.keys()
+    extra = dict.fromkeys(sorted(_SOURCE & undeclared))
     renewed = [key for key in mirror.secrets if is_stale or key not in current]
     if changed or renewed:
         # Remove the old login's settings in the same request: a new protocol would refuse them.

@@ -96,9 +96,8 @@ class Scanner:
                 raise InputError(self.line, TOO_DEEP) from error
             else:
                 # A number at the end of the text may continue in the next chunk.
-                if not (
-                    isinstance(content, JsonText) and NUMBER_REST.match(self._text, end) and self._read()
-                ):
+                may_continue = isinstance(content, JsonText) and NUMBER_REST.match(self._text, end)
+                if not may_continue or not self._read():
                     return content, end
 
     def _invalid(self, error: json.JSONDecodeError) -> InputError:

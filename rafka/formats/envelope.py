@@ -83,8 +83,10 @@ def _contents(
             else ""
         )
         shown = write(key, errors)
-        if key is not None and shown[0] != '"' and shown.encode() != key:
-            shown = _text(key, errors)  # without its white space it would be another key
+        is_embedded = key is not None and shown[0] != '"'
+        if is_embedded and shown.encode() != key:
+            # Embedding has dropped white space, so producing this line again would give another key.
+            shown = _text(key, errors)
         return f'"key": {shown}, "value": {write(value, errors)}, "headers": [{pairs}]'
     except UnicodeDecodeError:
         parts = {"key": [key], "value": [value], "headers": [data for _, data in headers]}

@@ -121,9 +121,11 @@ class TableFormat(NamedTuple):
             return False
         if self._has_only_comments(head, layout) or (not layout.rows and self._has_several_cells(head)):
             return True
-        # Nothing but time tells lines of prose from a single column, or a block above an empty line from a table.
+        # Prose may be a title or a single column, and lines above an empty one may be a title or the table. They
+        # count as data once the file has stopped growing for a while.
         is_prose = not layout.rows and b" " in head[0].strip()
-        return self.is_fresh and len(head) <= TITLE_LINES_MAX and (is_prose or not head[-1].strip())
+        ends_with_empty_line = not head[-1].strip()
+        return self.is_fresh and len(head) <= TITLE_LINES_MAX and (is_prose or ends_with_empty_line)
 
     def _has_only_comments(self, head: list[bytes], layout: CsvLayout) -> bool:
         """Return whether all lines are comments. In a table, a first column such as "#", "#1", "#2" is none."""
@@ -235,7 +237,7 @@ def _try(sample: list[str], first: int, separator: str, may_have_title: bool, qu
     rows: list[tuple[int, list[str]]] = []
     reader = csv.reader(sample, delimiter=separator, skipinitialspace=separator != " ", quoting=quoting)
     line = first
-    with suppress(csv.Error):  # reported when the row is read in earnest
+    with suppress(csv.Error):  # `_rows` reports the error later
         for cells in reader:
             rows.append((line, cells))
             line = first + reader.line_num
@@ -246,7 +248,8 @@ def _try(sample: list[str], first: int, separator: str, may_have_title: bool, qu
         fits = [_width(cells) <= len(header) and _width(header) <= len(cells) for _, cells in table]
         fitting = sum(fits)
         is_titled = any(_width(cells) for _, cells in rows[:start])
-        if len(header) > 1 and (not is_titled or 2 * fitting > max(len(table), 2)):
+        most_rows_fit = 2 * fitting > max(len(table), 2)
+        if len(header) > 1 and (not is_titled or most_rows_fit):
             is_spaced = sample[line - first].count(f"{separator} ") >= len(header) - 1
             is_regular = not is_titled and fitting == len(table)
             begins_regular = not is_titled and all(fits[:2]) and 2 * fitting > len(table)
@@ -272,7 +275,8 @@ def _header_index(rows: list[list[str]]) -> int:
     filled = mode(widths[index] for index in reversed(wide))
     length = mode(len(rows[index]) for index in reversed(wide))
     full = next((index for index in wide if widths[index] >= filled and len(rows[index]) >= length), 0)
-    return full if full and widths[full - 1] == 0 else wide[0]
+    follows_empty_row = full > 0 and widths[full - 1] == 0
+    return full if follows_empty_row else wide[0]
 
 
 def _width(cells: list[str]) -> int:

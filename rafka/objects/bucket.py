@@ -165,9 +165,8 @@ def summary(error: Exception) -> str:
     The library's dump of causes is left out, and so is the rest of the store's answer, which may echo the request.
     """
     text = str(error)
-    request, marker, answer = re.split(r"Debug source:|<\?xml|<Error\b|<ErrorResponse", text)[0].partition(
-        "status code:"
-    )
+    message = re.split(r"Debug source:|<\?xml|<Error\b|<ErrorResponse", text)[0]
+    request, marker, answer = message.partition("status code:")
     parts = [request + marker + _harmless(answer)]
     if code := CODE.search(text):
         parts.append(code[1])

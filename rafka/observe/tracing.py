@@ -10,6 +10,9 @@ and a recording is the same with and without it.
 
 Headers are found by their bytes, with their length prefixes, because decoding each record would cost more than the
 produce. Source: W3C Trace Context; OpenTelemetry's semantic conventions for messaging.
+
+A produce arrives either as `Requested`, which a `Reply` answers, or in the compact form `PlainProduce`, whose success
+an `Acknowledge` reports.
 """
 
 import re
@@ -247,7 +250,10 @@ class TracedNode:
                 for produce in effect.produces:
                     for batch in self._open.pop((produce.conn, produce.correlation), ()):
                         index = batch.partition.index
-                        yield batch, next(result[1] for result in produce.results if result[0] == index), 0
+                        offsets = (
+                            offset for partition, offset, _, _ in produce.results if partition == index
+                        )
+                        yield batch, next(offsets), 0
             elif isinstance(effect, Reply) and (effect.conn, effect.correlation) in self._open:
                 batches = self._open.pop((effect.conn, effect.correlation))
                 if not isinstance(effect.body, ProduceResponse):

@@ -8,6 +8,9 @@ to "subjects": each tenant, and the whole cluster.
 
 The probe records only what it has seen. A time in which it was paused, or its own login was refused, leaves a gap.
 Measurements (see `measurements.py`) go to a second topic, and wait in memory while the cluster cannot store them.
+
+A *survey* (`survey.py`) reads the cluster's metadata. It finds the `leaders` of each subject's partitions, and the
+`stuck` subjects, which have a partition that accepts no writes. A *script* is a generator that yields requests.
 """
 
 from collections import deque
@@ -142,12 +145,13 @@ class ProbeMachine(ClientMachine):
         self._now = now
         if self._storing is not None and self._storing.is_done:
             self._say("store", "measurements wait in memory", self._storing.error, "measurements are stored")
-        while (
-            self._awaited <= now.mono
-            if isinstance(self._awaited, int)
-            else all(pending.is_done for pending in self._awaited)
-        ):
+        while self._is_wait_over(now):
             self._awaited = next(self._life)
+
+    def _is_wait_over(self, now: Now) -> bool:
+        if isinstance(self._awaited, int):
+            return self._awaited <= now.mono
+        return all(pending.is_done for pending in self._awaited)
 
     def _due(self) -> MonoNs | None:
         return self._awaited if isinstance(self._awaited, int) else None
@@ -186,7 +190,7 @@ class ProbeMachine(ClientMachine):
                 return preparing.result()
             if isinstance(preparing.error, _REFUSALS):
                 self.out.fail(self.ended, preparing.error)
-                yield [Pending[None]()]
+                yield [Pending[None]()]  # never completes
             self._say("start", "nothing is measured yet", preparing.error, "")
             yield MonoNs(self._now.mono + self._interval_ms * MS)
 
@@ -220,7 +224,8 @@ class ProbeMachine(ClientMachine):
                 doubt = doubt or attempts.reason
             # A round stands for the time up to its own end, so the time in which its checks were failing is down.
             end_ms = began.wall + (self._now.mono - began.mono) // MS
-            if failures and not doubt:  # the next round decides whether the last pause was still down
+            # The cluster may have recovered during the last pause between retries, so that time goes to the next round.
+            if failures and not doubt:
                 end_ms = max(began.wall, end_ms - self._retry_pause_ms)
             self._say("doubt", "nothing is measured", doubt, "measuring again")
             if before is not None and not doubt:

@@ -143,7 +143,9 @@ class LevelLedger:
         if hash(record) in self._records:
             return
         self._records.add(hash(record))
-        groups = [(key[0], self._shared[key]) for key in measurements.subjects.items()]
+        groups = [
+            (leaders, self._shared[leaders, subjects]) for leaders, subjects in measurements.subjects.items()
+        ]
         for probe_round in measurements.rounds:
             start = max(probe_round.start_ms, self.start_ms)
             end = min(probe_round.end_ms, self.until_ms)
@@ -182,14 +184,15 @@ class LevelLedger:
         lifetime = _united([seen, [gap for gap in gaps if not edges.isdisjoint(gap)]])
         lifetime = lifetime or [(self.start_ms, self.until_ms)]
         available = _without(_united(shared.passed for shared in shares), down)
-        states = available, down, _without(lifetime, _united([available, down]))
+        unknown = _without(lifetime, _united([available, down]))
         latencies = defaultdict[int, Counter[float]](Counter)
         for step, counts in (pair for shared in shares for pair in shared.latencies.items()):
             latencies[step].update(counts)
-        lengths = [self._by_step(spans) for spans in states]
+        lengths = [self._by_step(spans) for spans in (available, down, unknown)]
+        available_in, down_in, unknown_in = lengths
         steps = [
             LevelFigures(
-                step * self.step_ms, lengths[0][step], lengths[1][step], lengths[2][step], latencies[step]
+                step * self.step_ms, available_in[step], down_in[step], unknown_in[step], latencies[step]
             )
             for step in range(self.start_ms // self.step_ms, (self.end_ms - 1) // self.step_ms + 1)
         ]
@@ -242,10 +245,13 @@ def _without(spans: TimeSpans, holes: TimeSpans) -> TimeSpans:
     for start, end in spans:
         position = start
         while holes_ahead and holes_ahead[-1][0] < end:
-            remaining += [(position, holes_ahead[-1][0])] if position < holes_ahead[-1][0] else []
-            position = max(position, holes_ahead[-1][1])
+            hole_start, hole_end = holes_ahead[-1]
+            if position < hole_start:
+                remaining.append((position, hole_start))
+            position = max(position, hole_end)
             if position > end:
                 break
             holes_ahead.pop()
-        remaining += [(position, end)] if position < end else []
+        if position < end:
+            remaining.append((position, end))
     return remaining

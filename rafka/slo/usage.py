@@ -75,7 +75,8 @@ class UsageLedger:
         except (ValueError, LookupError, TypeError, OverflowError, RecursionError):
             name = ""
             current = {}
-        if wrong_with_tenant(name):  # a spreadsheet would run a name that is a formula
+        # An invalid name must not reach a bill, where a spreadsheet could run it as a formula.
+        if wrong_with_tenant(name):
             self.unreadable += 1
             return
         time_ms = current["time_ms"]
@@ -88,19 +89,16 @@ class UsageLedger:
         # or the run began after the first record that was read. A broker writes the records of all tenants at once,
         # so a tenant that is missing from its second write is new too. (The first may have been read only in part.)
         times = self._times[run]
-        is_new = (
-            self._is_from_first
-            or (self.first_ms is not None and current["since_ms"] >= self.first_ms)
-            or (len(times) > 1 and time_ms > times[1])
-        )
+        is_new_run = self.first_ms is not None and current["since_ms"] >= self.first_ms
+        is_after_second_write = len(times) > 1 and time_ms > times[1]
+        is_new = self._is_from_first or is_new_run or is_after_second_write
         if len(times) < 2 and time_ms not in times:
             times.append(time_ms)
         previous = self._last.get((current["id"], *run))
         if previous is not None and any(current[key] < previous[key] for key in _GROWING):
             return  # totals never fall, so this is an old record that a retry has delivered late
-        self._last[current["id"], *run] = current | {
-            "time_ms": max(time_ms, (previous or current)["time_ms"])
-        }
+        latest_ms = time_ms if previous is None else max(time_ms, previous["time_ms"])
+        self._last[current["id"], *run] = current | {"time_ms": latest_ms}
         if not self._start_ms <= time_ms < self._end_ms:
             return
         start_ms = max(self._start_ms, time_ms - time_ms % DAY_MS) if self._is_daily else self._start_ms
@@ -109,6 +107,7 @@ class UsageLedger:
             previous = dict.fromkeys(_GROWING, 0) | {"time_ms": current["tenant_since_ms"] or time_ms}
         if previous is not None:
             used.update({key: current[key] - previous[key] for key in TOTALS})
+            # Bytes that a failed write or a truncation has removed again are not billed.
             used["produced_bytes"] -= current["discarded_bytes"] - previous["discarded_bytes"]
             used.update({key: current[key] * max(0, time_ms - previous["time_ms"]) for key in HELD})
         else:

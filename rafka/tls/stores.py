@@ -142,7 +142,8 @@ def key_entry_of(stores: Stores, properties: Mapping[str, str]) -> KeyEntry | No
         raise stores.chain.error("has a damaged certificate") from None
     if leaf is None:
         raise stores.chain.error("has no certificate that matches the private key")
-    if first_element(leaf.public_key).parts[0].parts[0].oid == _RSA_PSS:
+    algorithm = first_element(leaf.public_key).parts[0]
+    if algorithm.parts[0].oid == _RSA_PSS:
         hint = "request a certificate for a new key: openssl genpkey -algorithm RSA"
         raise stores.key.error("keys that are restricted to RSA-PSS are not supported", hint)
     return KeyEntry(key, [leaf, *(certificate for certificate in chain if certificate is not leaf)])
@@ -165,13 +166,18 @@ def trusted_of(store: StoreContent, properties: Mapping[str, str]) -> list[bytes
     """Return the certificates of a trust store, in DER. OpenSSL's limits on its use may follow each."""
     if _pem_blocks(store):
         certificates = _pem_certificates(store)
-    elif store.data[:2] == store.data[4:6] == b"\x30\x82":  # one certificate, as Windows exports it
+    elif _is_der_certificate(store.data):
         certificates = [store.data]
     else:
         certificates = _pkcs12_trusted(store, properties)
     if not certificates:
         raise store.error("has no certificate")
     return certificates
+
+
+def _is_der_certificate(data: bytes) -> bool:
+    """Whether a file is one certificate in DER, as Windows exports it: it begins with two nested ASN.1 sequences."""
+    return data[:2] == data[4:6] == b"\x30\x82"
 
 
 def authorities_of(stores: Stores, properties: Mapping[str, str]) -> list[Certificate]:
@@ -223,6 +229,7 @@ def read_store(name: str, text: str) -> StoreContent:
 
 def _pem_blocks(store: StoreContent) -> list[tuple[bytes, bytes]]:
     """Return the label and body of each block. A block may be on one line, as in a properties file."""
+    # Group 1 of a mark is BEGIN or END, and group 2 is the label.
     marks = list(_BOUNDARY.finditer(store.data))
     pairs = list(zip(marks[::2], marks[1::2], strict=False))
     if len(marks) % 2 or any(

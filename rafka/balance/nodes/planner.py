@@ -10,6 +10,10 @@ continue another's work. The planner has no clock: no wait ever makes a step saf
     5. Raise the feature levels.
 
 A stage that has to wait does not hold up a later one that can act.
+
+In the observed `facts`, the keys of `racks` are all registered brokers. `listed` has those that are in some broker's
+metadata, and `up` those that answer and are in every broker's. A voter is *silent* if it has stopped fetching, and
+*late* if it fetches but has not caught up. A partition is *scarce* if writes with acks=all need all its replicas.
 """
 
 from collections.abc import Iterator, Mapping, Sequence
@@ -228,7 +232,9 @@ def _problems(
         yield f"{len(dict(behind))} partition(s) not in sync yet, such as {example} on node {node}"
     # A refusal by an outdated node is ignored, because restarting that node may be the remedy.
     outdated = {planned.node_id for planned in goal.nodes if planned.is_outdated}
-    for refused in [unserved for unserved in facts.unserved if unserved.leader not in outdated][:1]:
+    refusals = [unserved for unserved in facts.unserved if unserved.leader not in outdated]
+    if refusals:
+        refused = refusals[0]
         yield f"node {refused.leader} refuses {refused.topic}-{refused.partition} with {refused.reason}"
 
 
@@ -284,10 +290,10 @@ def _voter_changes(goal: NodeGoal, facts: ClusterFacts, quorum: QuorumStatus) ->
             yield NodeStep(NodeAction.ADD_VOTER, f"node {node} is to vote", node, observer.directory_id)
         elif voter is not None and observer is not None and observer.directory_id != voter.directory_id:
             yield _removal(goal, quorum, node, f"node {node} has a new disk")
+    if not may_leave:
+        return
     surplus = [planned for planned in reversed(goal.nodes) if planned.is_leaving or planned.is_demoted]
-    for planned in (
-        sorted(surplus, key=lambda planned: planned.node_id == quorum.leader_id) if may_leave else ()
-    ):
+    for planned in sorted(surplus, key=lambda planned: planned.node_id == quorum.leader_id):
         if quorum.voter(planned.node_id) is not None:
             why = "is leaving" if planned.is_leaving else "is not to vote"
             yield _removal(goal, quorum, planned.node_id, f"node {planned.node_id} {why}")
