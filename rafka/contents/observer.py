@@ -1,4 +1,8 @@
-"""The client script that reads a cluster's contents (see `state.py`). It works with Rafka and with Apache Kafka."""
+"""The client script that reads a cluster's contents (see `state.py`). It works with Rafka and with Apache Kafka.
+
+A script is a generator that yields requests and receives the responses. `prefix_of` returns the prefix that marks a
+name as a tenant's, if the name has one.
+"""
 
 from collections import defaultdict
 from collections.abc import Iterable, Mapping, Sequence
@@ -185,7 +189,8 @@ def _topics(
     # A moving partition lists both its old and its new replicas, so count the replicas of its target instead.
     if is_whole or _has_other_factor(wanted, counts):
         with suppress(NotAuthorized):
-            counts |= _counted((yield from targets(metadata))[0].items())
+            target_replicas, _ = yield from targets(metadata)
+            counts |= _counted(target_replicas.items())
     names = list(reported)
     settings: dict[str, OwnSettings] = {}
     min_isr: dict[str, int] = {}

@@ -66,6 +66,7 @@ def put_mirrors(page: Page, node: Node, now: Now) -> None:
     """Add the metrics of mirrors."""
     service = services_of(node.context)["mirrors"]
     rows = {}
+    # A link is one mirror's work on this broker, with a copier for each partition.
     for name, link in service.links.items() if service else ():
         copiers = link.copiers.values()
         records = sum(
@@ -82,20 +83,15 @@ def put_mirrors(page: Page, node: Node, now: Now) -> None:
 
 
 def _samples(lag: _TopicLag) -> tuple[float | None, ...]:
+    """Return the values of the metrics in the order of `put_lag`. A negative measurement has no value to report."""
+    ages_s = [measured.age_ms / 1000 for measured in lag.measured if measured.age_ms >= 0]
+    retention_left_s = [
+        measured.retention_ms / 1000 for measured in lag.measured if measured.retention_ms >= 0
+    ]
     return (
         sum(lag.records) if lag.records else None,
-        max(
-            (measurement.age_ms / 1000 for measurement in lag.measured if measurement.age_ms >= 0),
-            default=None,
-        ),
-        min(
-            (
-                measurement.retention_ms / 1000
-                for measurement in lag.measured
-                if measurement.retention_ms >= 0
-            ),
-            default=None,
-        ),
+        max(ages_s, default=None),
+        min(retention_left_s, default=None),
         sum(measurement.deleted for measurement in lag.measured) if lag.measured else None,
         lag.unknown,
     )

@@ -89,16 +89,17 @@ def survey_cluster(cluster: NetworkClient) -> Steps[ClusterSurvey]:
     stuck: dict[str, str] = {}
     for name, partition in partitions:
         tenant = tenant_name(prefix) if (prefix := prefix_of(name)) else ""
-        tenants = [] if wrong_with_tenant(tenant) else [tenant]  # Apache Kafka reserves no prefix
+        # On Apache Kafka any topic may have what looks like a tenant's prefix, so the name must be validated.
+        tenants = [] if wrong_with_tenant(tenant) else [tenant]
         why = ""
         if partition.leader_id < 0:
             why = f"{name}-{partition.partition_index} has no leader"
         elif len(partition.isr_nodes) < min(min_isr.get(name, 1), len(partition.replica_nodes)):
             why = f"{name}-{partition.partition_index} has fewer replicas in sync than min.insync.replicas"
         for subject in (CLUSTER, *tenants):
-            leaders.setdefault(subject, set()).update(
-                [partition.leader_id] if partition.leader_id >= 0 else []
-            )
+            subject_leaders = leaders.setdefault(subject, set())
+            if partition.leader_id >= 0:
+                subject_leaders.add(partition.leader_id)
             if why and (subject != CLUSTER or len(partition.replica_nodes) > 1):
                 stuck.setdefault(subject, why)
     return ClusterSurvey(metadata, leaders, stuck)
@@ -140,9 +141,8 @@ def reach_broker(survey: ClusterSurvey, broker: int) -> Steps[None]:
     others = sorted(other.node_id for other in survey.metadata.brokers if other.node_id != broker)
     # No partition prefers this broker, so add one. Its followers are the next brokers by id, wrapping around.
     if len(partitions) < PARTITIONS_PER_BROKER_MAX * (len(others) + 1):
-        replicas = [broker, *sorted(others, key=lambda node: node < broker)][
-            : len(partitions[0].replica_nodes)
-        ]
+        factor = len(partitions[0].replica_nodes)
+        replicas = [broker, *sorted(others, key=lambda node: node < broker)][:factor]
         assignments = [CreatePartitionsAssignment(broker_ids=replicas)]
         grown = CreatePartitionsTopic(name=PROBE_TOPIC, count=len(partitions) + 1, assignments=assignments)
         request = CreatePartitionsRequest(topics=[grown], timeout_ms=REQUEST_MS)

@@ -83,7 +83,10 @@ class SaslProtocol:
 
 @mutable(repr=False)
 class SaslAuthenticator:
-    """The SASL state machine of one connection. It sees every frame before the session decodes it."""
+    """The SASL state machine of one connection. It sees every frame before the session decodes it.
+
+    `login` runs the mechanism. Its `subject` is the authenticated identity, or None before the first login.
+    """
 
     conn: ConnId
     session: KafkaSession
@@ -236,7 +239,8 @@ class SaslAuthenticator:
 
     def _time_out(self, now: Now) -> None:
         if self.login.subject is not None and self.session.unanswered:
-            # The client's next step waits behind a long poll.
+            # Responses leave in order, so a re-authentication may be waiting behind a long fetch. Start the time
+            # limit again once those responses have left.
             self._deadline = NEVER
             self._arm(self._await_responses, now.mono + POLL_NS)
             return

@@ -133,12 +133,14 @@ class Feed:
         rounds: list[dict[PartitionName, tuple[FeedSubscriber, int]]] = []
         for subscriber in hungry:
             if (wanted := subscriber.wanted(self._credit)) is not None:
+                partition, offset = wanted
                 free_round = next(
-                    (fetch_round for fetch_round in rounds if wanted[0] not in fetch_round), None
+                    (fetch_round for fetch_round in rounds if partition not in fetch_round), None
                 )
                 if free_round is None:
-                    rounds.append(free_round := {})
-                free_round[wanted[0]] = subscriber, wanted[1]
+                    free_round = {}
+                    rounds.append(free_round)
+                free_round[partition] = subscriber, offset
         for fetch_round in rounds:
             request = fetch_of({partition: offset for partition, (_, offset) in fetch_round.items()}, WAIT_MS)
             asked = tuple((partition, subscriber) for partition, (subscriber, _) in fetch_round.items())
@@ -163,4 +165,5 @@ class Feed:
             subscriber.fetched(data)
         self._is_paused = was_paused
         if not was_paused:
-            self._go_on(may_fetch=not self._fetches)  # others may be answered in this turn, too
+            # Other fetches may be answered in this turn too, and their subscribers should share the next one.
+            self._go_on(may_fetch=not self._fetches)

@@ -8,6 +8,8 @@
     AU6  a broker that has applied the revocation or removal of a user serves none of its sessions and tokens
 
 A fault can break a connection at any time, so a lost connection is never taken for a refusal.
+
+A node whose router `is_holding` does not serve requests yet, so nothing is concluded from its metadata.
 """
 
 from base64 import b64encode
@@ -190,9 +192,9 @@ class LoginClient:
         response = yield from self._log_in(credentials)
         if response is None or response.error_code:
             return None
-        if process is not self.host.process or self.ledger.allows(
-            MOVED_CLOCK, when=not self.has_steady_clock
-        ):
+        # After a restart or with a moved clock, the token's remaining time at the broker is unknown.
+        has_restarted = process is not self.host.process
+        if has_restarted or self.ledger.allows(MOVED_CLOCK, when=not self.has_steady_clock):
             left_ms = SESSION_MS
         return (yield from self._outlast(response.session_lifetime_ms, min(left_ms, SESSION_MS)))
 

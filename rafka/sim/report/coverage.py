@@ -79,6 +79,7 @@ def _was_checked(promise: str, outcome: Outcome) -> bool:
 
 def _applicable(outcome: Outcome) -> list[str]:
     """Return the promises of a run. They follow from its setup, so a check that stops running lowers its share."""
+    # Knobs are a run's parameters. A workload tests one feature, and its first knob switches it on.
     active = [workload for workload in workloads() if outcome.knobs[workload.knobs[0].name]]
     promises = list(_general_promises(outcome))
     if any(workload.run is not None for workload in active):

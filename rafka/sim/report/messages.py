@@ -67,12 +67,13 @@ class Messages:
         receiver = self._senders.setdefault(to, _Sender())
         messages: list[tuple[int, Message | None]] = []
         for frame in sender.frames_of(data):
+            # Drop the sends that ended before this frame's first byte.
             while sender.given[0][0] <= sender.read_bytes and len(sender.given) > 1:
                 sender.given.popleft()
             sender.read_bytes += SIZE.size + len(frame)
-            messages.append(
-                (sender.given[0][1], _read(frame, receiver.asked if asks else sender.asked, asks=asks))
-            )
+            _, sent_ns = sender.given[0]
+            open_requests = receiver.asked if asks else sender.asked
+            messages.append((sent_ns, _read(frame, open_requests, asks=asks)))
         return messages
 
     def forget(self, lane: int) -> None:

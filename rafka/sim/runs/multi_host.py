@@ -77,7 +77,7 @@ class MultiHostRun(Run):
         core = self._core()
         self._end_faults(core)
         until = world.time_ns + CORE_MS * 1_000_000
-        events_before = world.popped
+        events_before = world.popped  # the number of events handled so far
         unmet = ["not checked yet"]
         while unmet and world.time_ns < until and world.popped - events_before < CORE_EVENTS:
             self._supervise()
@@ -101,6 +101,5 @@ class MultiHostRun(Run):
             key=lambda host: chance.draw() + (host in budget.dead) + 2 * (host in budget.joining),
         )
         majority = len(hosts) - minority(len(hosts))
-        return sorted(
-            hosts[: majority + chance.below(len(hosts) - majority + 1)], key=lambda host: host.number
-        )
+        size = majority + chance.below(len(hosts) - majority + 1)
+        return sorted(hosts[:size], key=lambda host: host.number)

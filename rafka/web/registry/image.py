@@ -67,8 +67,12 @@ class RegistryImage:
             self._apply(key, optional(key, "subject", str), value)
         except (ValueError, HttpError) as error:
             return str(error)
-        keys = self._keys.setdefault(entry := _entry_of(key), set())
-        (keys.discard if value is None else keys.add)(record.key or b"")
+        entry = _entry_of(key)
+        keys = self._keys.setdefault(entry, set())
+        if value is None:
+            keys.discard(record.key or b"")
+        else:
+            keys.add(record.key or b"")
         if not keys:
             del self._keys[entry]
         return None
@@ -136,7 +140,9 @@ class RegistryImage:
         """
         epochs = max(self.leader_epoch, self.last_epoch) - self.id_epochs.get(context, 0)
         following = self.max_id(context) + 1
-        return following + epochs if _LEAP_MIN <= epochs <= INT32_MAX // 2 - following else following
+        has_skipped_epochs = epochs >= _LEAP_MIN
+        leaves_enough_ids = following + epochs <= INT32_MAX // 2
+        return following + epochs if has_skipped_epochs and leaves_enough_ids else following
 
     def referrers(self, subject: str, version: int | None, *, deleted: bool) -> Iterator[SubjectVersion]:
         """Yield the versions that reference one version of a subject, or (None) any."""

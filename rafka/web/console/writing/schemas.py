@@ -1,6 +1,9 @@
 """Finds the schema with which the console's form for producing records encodes keys or values.
 
 The parameter `side` is "key" or "value".
+
+`page.guarded_registry` always applies the user's rights, and is used to show schemas. `page.registry` is for
+converting records. A schema's "outline" has a sample value and the types of its fields.
 """
 
 import asyncio
@@ -113,7 +116,8 @@ async def _locate(page: PageRequest, side: str, choice: FormSchema) -> None:
             raise
         # Only the request for a version looks into the other contexts.
         subject = (await registry.get(f"{path}/latest"))["subject"]
-        versions = await registry.get(path := f"{subject_path(subject)}/versions")
+        path = f"{subject_path(subject)}/versions"
+        versions = await registry.get(path)
     if not versions:
         raise PageError(f"The subject {subject} has no version.", 404)
     version = choice.version if choice.version in versions else max(versions)
