@@ -1,6 +1,9 @@
 """`rafka health`: print the health report of a Rafka or Kafka cluster, with a remedy for each problem.
 
 Ongoing reassignments are shown but are no problem. Exit codes: 0 healthy, 1 unhealthy, 2 usage error.
+
+*Programs* are pipelines, views, transforms, applications and mirrors. Their states come from the *lineage*, the graph
+of the topics and of the *parts* that read and write them. `timer.wait` pauses, or returns False once --wait is over.
 """
 
 from itertools import starmap
@@ -99,7 +102,8 @@ def health(
     if report.has_wrong_backup_store and (is_strict or counts_programs):
         program_troubles.append("a broker has the wrong store for the backup")
     if is_strict:
-        program_troubles, warnings = [*program_troubles, *warnings], []
+        program_troubles = [*program_troubles, *warnings]
+        warnings = []
     is_healthy = report.is_healthy and not program_troubles
     troubles += program_troubles
     stopped = [part for part in graph.parts() if part.is_troubled]

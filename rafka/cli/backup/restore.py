@@ -1,4 +1,10 @@
-"""`rafka restore`: build the data directory of a new node from a restore point, or restore single topics."""
+"""`rafka restore`: build the data directory of a new node from a restore point, or restore single topics.
+
+A *restore point* is one state of the cluster that a backup has saved, and the *catalogue* lists these points. A
+restored node may *borrow* the older segments of tiered topics: it reads them from the backup's store, and copies them
+later. `saved` has the erased keys from `--erasures`, whose records must not come back. `refuse_idle` refuses options
+that have no effect without another one.
+"""
 
 import time
 from pathlib import Path
@@ -204,6 +210,7 @@ def restore(  # noqa: PLR0913 – one parameter for each option
 
 
 def _protection_notes(protections: dict[str, bool]) -> list[str]:
+    """Describe each protection from after the restore point, such as a legal hold, and whether it was applied."""
     notes = [
         f"{'kept' if is_applied else 'UNDONE'}: after the restore point, {text}"
         for text, is_applied in protections.items()

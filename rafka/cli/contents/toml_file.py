@@ -1,6 +1,9 @@
 """Reads a TOML file of `rafka plan` and `rafka apply`, in the format that docs/operate/apply.md describes.
 
 The private attrs classes give the keys and types that each kind of table may have.
+
+`Declarations` collects the result. `add` declares an item, `add_part` notes the line for error messages that contain
+a given word, and `mention` notes that the file manages a kind of item, which `--prune` may then delete.
 """
 
 import inspect

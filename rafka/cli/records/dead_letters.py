@@ -1,4 +1,9 @@
-"""`rafka dead-letters`: list the dead-letter topics, show their letters, and redrive them."""
+"""`rafka dead-letters`: list the dead-letter topics, show their letters, and redrive them.
+
+A *letter* is a record in a dead-letter topic, the *queue*. It names the record that a program has given up on, its
+*origin*. To *redrive* a letter is to append that record to its partition again. A letter is *waiting* until a redrive
+has sent or skipped it. `perform` runs a function's requests against the cluster, with retries.
+"""
 
 import sys
 import time

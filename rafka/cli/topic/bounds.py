@@ -53,12 +53,12 @@ def bounds(*, bootstrap: str, as_json: bool) -> None:
         bound_rows = [
             _row(bound) for bound_list in (cluster_bounds, *by_tenant.values()) for bound in bound_list
         ]
+        bounded_settings = [row[0] for row in bound_rows]
+        topic_values = _topic_values(cluster, bounded_settings) if bound_rows else ()
         # Each topic is checked against the cluster's bounds, of which those of its tenant override some.
         violation_rows = [
             [topic, values[bound.name], *_row(bound)]
-            for topic, values in (
-                _topic_values(cluster, [row[0] for row in bound_rows]) if bound_rows else ()
-            )
+            for topic, values in topic_values
             for bound in overridden(cluster_bounds, by_tenant.get(prefix_of(topic), []))
             if bound.name in values and not bound.admits(values[bound.name])
         ]

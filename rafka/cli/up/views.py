@@ -2,6 +2,9 @@
 
 A view needs the types of the fields that it reads. A view with `columns` is checked without a cluster, and created at
 once. Any other view waits until its topics have records, which a program of the same project may have to write first.
+
+A `ViewTable` is a view's table in the project file, and `project.locating(keys)` adds the line of those keys to any
+error. The cluster's *catalog* has the current `definitions`, and the `replacements` that are still being built.
 """
 
 import os
@@ -32,6 +35,7 @@ def _sources_by_view(project: ProjectFile) -> dict[str, list[str]]:
     sources = {}
     for name, table in project.tables.views.items():
         with project.locating("views", name, "query"), sql_session(table.query, THREAD_BYTES) as session:
+            # The table `latest(orders)` reads the topic `orders`.
             sources[name] = [LATEST.sub(r"\1", ".".join(path)) for path in session.statement.tables]
     try:
         return {name: sources[name] for name in TopologicalSorter(sources).static_order() if name in sources}
@@ -50,7 +54,9 @@ def check_views(project: ProjectFile) -> None:
             _declared_types(table)
             if table.format == "avro" and not os.environ.get("RAFKA_REGISTRY"):
                 raise SettingError("format", "Avro needs `registry` in [broker], or RAFKA_REGISTRY")
-        if all(topic in planned if topic in views else table.columns for topic in topics):
+        # A source that is a view has known columns once it is planned. A plain topic needs `columns`.
+        are_columns_known = all(topic in planned if topic in views else table.columns for topic in topics)
+        if are_columns_known:
             with project.locating("views", name, "query"):
                 planned[name] = _planned(name, table, topics, planned)
 
@@ -118,11 +124,9 @@ def _apply_view(
                 f" {incomplete[0]} has deleted; CREATE OR REPLACE in `rafka sql` changes it",
             )
             return None
+    uncreated_views = project.tables.views.keys() - contents.definitions.keys()
     for topic in topics:
-        if (
-            topic in contents.replacements
-            or topic in project.tables.views.keys() - contents.definitions.keys()
-        ):
+        if topic in contents.replacements or topic in uncreated_views:
             return f"the view {topic}"
         if not table.columns and topic not in contents.definitions and not _has_records(catalog, topic):
             return f"records in the topic {topic}, because it has no `columns`"
@@ -138,6 +142,7 @@ def _keep_ms(table: ViewTable) -> int:
 
 
 def _is_as_declared(view: ViewDefinition, table: ViewTable, view_names: Collection[str]) -> bool:
+    """Whether a stored view has the column types, `keep`, key, query and format that the project file declares."""
     choices = TableChoices(columns=_declared_types(table))
     for source in view.sources.values():
         stored_types = {field: source.columns[column] for column, field in source.fields.items()}
