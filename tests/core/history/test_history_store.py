@@ -37,7 +37,7 @@ def test_a_record_has_all_its_events_or_none(steps, limit):
         elif step == "fail":
             del records[log.durable_offset :]
         elif step == "sync":
-            log.durable_offset = len(records)
+            log.head.durable_offset = len(records)
             store.advanced(log, 7, 0, at(ms))
         else:
             store.replicated(log, 7, 2, log.durable_offset, at(ms))

@@ -67,9 +67,9 @@ def test_the_registration_of_a_broker_that_has_given_up_is_not_decided(cluster):
     runtime = cluster.active.node.control
     for node_id in range(BROKERS + 1, BROKERS + 31):
         cluster.launch_broker(node_id)
-    while len(runtime._line) < 5:
+    while len(runtime._queue) < 5:
         cluster.network.run_for(100_000)
-    event, _ = runtime._line[-1]
+    event, _ = runtime._queue[-1]
     cluster.network.kill(event.body.broker_id)
     cluster.idle(1)
     assert len(cluster.image.brokers) == BROKERS + 29
