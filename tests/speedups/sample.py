@@ -456,3 +456,127 @@ def changing_classes() -> object:
     results.append(_use(slotted))
     Slotted.number = property(lambda _: -1)
     return [*results, _use(slotted)]
+
+
+@hot
+def concatenated(first: bytes, second: bytes) -> object:
+    return first + second, first + b"", b"\0" + second, first
+
+
+@hot
+def concatenated_with_anything(data: bytes, number: int | None) -> object:
+    return data + (array("q", [1]) if number else number)
+
+
+@hot
+def extended(data: bytes, more: bytes) -> object:
+    """A bytearray grows in place, past its allocation, while bytes are replaced."""
+    original = data
+    for _ in range(9):
+        data += more
+    return data, original
+
+
+@hot
+def extended_after_a_deletion(more: bytes, is_exported: bool) -> object:
+    data: bytearray = bytearray(b"abcdefgh")
+    del data[:2]
+    view = memoryview(data if is_exported else b"")
+    data += more
+    return data, bytes(view)
+
+
+@hot
+def copied(data: bytes) -> object:
+    return bytes(data)
+
+
+@hot
+def _length(item: Any) -> int:
+    return len(item)
+
+
+@hot
+def _truth(item: Any) -> object:
+    return not item, 1 if item else 0
+
+
+class _Contrary(bytes):
+    """Its methods contradict its content, so a shortcut that takes it for plain bytes gives another result."""
+
+    def __len__(self) -> int:
+        return 0
+
+    def __radd__(self, other: object) -> bytes:
+        return b"added"
+
+
+def _unusual_buffers() -> list[Any]:
+    view, released = memoryview(bytes(range(8))), memoryview(b"gone")
+    released.release()
+    return [
+        view[:0],
+        view[::-2],
+        view.cast("H"),
+        view.cast("B", (2, 4)),
+        released,
+        array("q", [1]),
+        _Contrary(b"a"),
+    ]
+
+
+def _outcome(function: Any, *arguments: object) -> object:
+    try:
+        return function(*arguments)
+    except (TypeError, ValueError, BufferError) as error:
+        return type(error)
+
+
+def copies_of_unusual_buffers() -> object:
+    return [_outcome(copied, data) for data in _unusual_buffers()]
+
+
+def sums_of_unusual_buffers() -> object:
+    return [
+        (_outcome(concatenated, b"x", data), _outcome(extended, bytearray(b"x"), data))
+        for data in _unusual_buffers()
+    ]
+
+
+def lengths_and_truths(is_empty: bool) -> object:
+    numbers = [] if is_empty else [0, 1]
+    containers = [kind(numbers) for kind in (bytes, bytearray, tuple, list, set, dict.fromkeys)]
+    others = [array("q", numbers), memoryview(bytes(numbers)), None, is_empty, -len(numbers), Plain(0)]
+    return [
+        (_outcome(_length, item), _outcome(_truth, item)) for item in containers + others + _unusual_buffers()
+    ]
+
+
+class Titled:
+    """A base without fields, which need not be hot."""
+
+    __slots__ = ()
+
+    def title(self) -> str:
+        return f"{type(self).__name__} {self.doubled()}"
+
+
+@hot
+class Tally(Titled):
+    __slots__ = ("count", "owner")
+
+    @hot
+    def __init__(self, count: int) -> None:
+        self.count = count
+        self.owner: object = self  # a cycle, which the garbage collector must find
+
+    @hot
+    def doubled(self) -> int:
+        return self.count + self.count
+
+
+@hot
+def plain_base(number: int) -> object:
+    tally = Tally(number)
+    tally.count += 1
+    return tally.title(), isinstance(tally, Titled), deepcopy(tally).doubled()
