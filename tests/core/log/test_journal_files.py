@@ -33,9 +33,9 @@ def test_a_purge_removes_the_records_from_the_journal(world, value):
 
 
 def test_a_purge_covers_the_entries_that_wait_for_their_frame():
-    world = JournalledLog(writes_behind=True)
+    world = JournalledLog(file_bytes=FILE_BYTES, writes_behind=True)
     world.wait(AGE_NS)  # leaves only empty files
-    world.append(SECRET)
+    world.append(FILLING)
     world.journal.purge()
     assert world.journal.is_purging
     world.run()

@@ -191,3 +191,12 @@ def test_a_failed_read_of_a_partly_buffered_range_reaches_its_reader():
     world.turn()
     world.complete(*world.pending, EIO)
     assert reading.result.errno == EIO
+
+
+def test_a_buffer_takes_no_batch_of_another_segment():
+    world = JournalledLog(writes_behind=True)
+    world.write()
+    log, behind = world.log, world.journal.queue.behind
+    assert behind.can_take(log.head.buffer, log.active, 1)
+    roll.roll_now(log)
+    assert not behind.can_take(log.head.buffer, log.segments[-1], 1)

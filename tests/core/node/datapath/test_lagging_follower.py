@@ -2,14 +2,17 @@
 
 import pytest
 
-from rafka.core.api.fetch_request import ReplicaState
+from rafka.core.api.fetch_request import FetchPartition, FetchRequest, FetchTopic, ReplicaState
 from rafka.core.errors import ErrorCode
+from rafka.core.node.datapath import fetch
 from rafka.core.shape import evolve
 from tests.core.node.brokers import Cluster
 from tests.core.node.datapath.test_acceptance import sequenced
 from tests.core.node.datapath.test_fetch import rows, values
+from tests.core.node.datapath.test_plain import producing_to
 from tests.core.node.datapath.test_produce import batch, only, producing, send
-from tests.core.node.datapath.test_replicated_reads import fetching, write
+from tests.core.node.datapath.test_replicated_reads import fetch_as, fetching, write
+from tests.core.node.replicas.test_manager import deletion
 
 
 @pytest.fixture
@@ -92,3 +95,39 @@ def test_an_offline_log_still_serves_its_committed_records(cluster):
     cluster[1].partition().log.go_offline()
     assert values(*rows(client.ask(fetching(0), 12))) == [b"committed"]
     assert rows(client.ask(fetching(1), 12))[0].error_code == ErrorCode.KAFKA_STORAGE_ERROR
+
+
+def test_a_produce_is_not_answered_when_only_one_of_its_partitions_has_committed(cluster):
+    cluster.topic("mixed", (1, 2), (1, 2))
+    cluster.reassign("mixed", 0, [1])
+    client = cluster[1].connect()
+    client.send(producing_to("mixed", [(0, batch(b"v")), (1, batch(b"v"))]), 9)
+    cluster[1].run()
+    assert [cluster[1].partition("mixed", index).high_watermark for index in (0, 1)] == [1, 0]
+    assert not client.answers()
+    cluster.wait(100)
+    assert client.answers()
+
+
+def test_a_partition_that_changes_during_a_followers_divided_fetch_is_read_again(cluster, monkeypatch):
+    leader, topic_id = cluster[1], cluster.topic("wide", (1, 2), (1, 2)).topic_id
+    cluster.wait(100)
+    monkeypatch.setattr(fetch, "WORK_A_TURN", 1)
+    wanted = [FetchPartition(partition=index, current_leader_epoch=0) for index in (0, 1)]
+    state = ReplicaState(replica_id=2, replica_epoch=cluster[2].epoch)
+    topics = [FetchTopic(topic_id=topic_id, partitions=wanted)]
+    leader.connect().send(FetchRequest(topics=topics, replica_state=state, session_epoch=0), 15)
+    leader.partition("wide", 0).changed()
+    leader.run()
+    assert [leader.partition("wide", index).readers[-1].is_idle for index in (0, 1)] == [False, True]
+
+
+def test_a_follower_that_ends_at_the_log_start_in_a_forgotten_epoch_must_start_again(cluster):
+    cluster.depose(1)
+    leader = cluster[2]
+    write(leader, b"second epoch")
+    leader.connect().send(deletion(2))
+    leader.run()
+    assert leader.ends() == (2, 2, 2)
+    codes = [fetch_as(cluster[1], leader, 2, last_fetched_epoch=epoch).error_code for epoch in (0, 1)]
+    assert codes == [ErrorCode.OFFSET_OUT_OF_RANGE, ErrorCode.NONE]

@@ -102,6 +102,7 @@ def test_loaded_records_do_not_delay_the_error_of_an_earlier_partition():
 @pytest.mark.parametrize(
     ("is_shared", "result", "loaded", "records", "code"),
     [
+        (False, True, b"", b"", 0),
         (False, False, b"", b"", 0),
         (False, ErrorCode.CORRUPT_MESSAGE, b"intact", b"intact", 0),
         (False, ErrorCode.CORRUPT_MESSAGE, b"", b"", ErrorCode.CORRUPT_MESSAGE),
