@@ -30,6 +30,7 @@ from rafka.core.api.broker_heartbeat_response import BrokerHeartbeatResponse
 from rafka.core.api.broker_registration_request import BrokerRegistrationRequest, Feature
 from rafka.core.api.broker_registration_request import Listener as Endpoint
 from rafka.core.api.broker_registration_response import BrokerRegistrationResponse
+from rafka.core.backoff import Backoff
 from rafka.core.config.settings import Listener, Settings
 from rafka.core.errors import ErrorCode, code_of
 from rafka.core.events import Answered, PeerEvent
@@ -45,6 +46,8 @@ from rafka.core.shape import field, mutable, value
 from rafka.core.time_units import MS
 from rafka.core.types import MonoNs, Now, Token, Uuid
 
+PAUSE_MS_MIN: Final = channels.HEARTBEAT.backoff_ms
+"""The first backoff after a failure. It doubles up to the heartbeat interval."""
 SOON_MS: Final = 50
 """The poll interval while the broker waits for a controller, for metadata, or for permission to shut down."""
 NO_CONTROLLER: Final = (
@@ -444,7 +447,7 @@ class BrokerLifecycle:
         """Schedule a retry with exponential backoff. NOT_CONTROLLER resets the backoff, as elections are brief."""
         if code is ErrorCode.NOT_CONTROLLER:
             self._schedule.failures = 0
-        self._schedule.back_off(self.times.heartbeat_ms, now)
+        self._schedule.back_off(Backoff(PAUSE_MS_MIN, self.times.heartbeat_ms), now)
 
     def _refused(self, name: str, code: ErrorCode, **details: str) -> None:
         """Log a retriable error, unless it repeats the last one or is NOT_CONTROLLER."""

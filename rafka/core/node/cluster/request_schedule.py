@@ -1,15 +1,9 @@
 """Decides when a broker sends its next registration or heartbeat."""
 
-from typing import Final
-
 from rafka.core.backoff import Backoff
-from rafka.core.node import channels
 from rafka.core.shape import mutable
 from rafka.core.time_units import MS
 from rafka.core.types import MonoNs, Now
-
-PAUSE_MS_MIN: Final = channels.HEARTBEAT.backoff_ms
-"""The first backoff after a failure. It doubles up to the heartbeat interval."""
 
 
 @mutable
@@ -34,7 +28,7 @@ class RequestSchedule:
         self.send_after(pause_ms, now)
         self.backoff_end_ns = self.due_ns
 
-    def back_off(self, pause_ms_max: int, now: Now) -> None:
+    def back_off(self, backoff_ms: Backoff, now: Now) -> None:
         """Count a failure, and schedule the retry."""
-        self.hold_for(Backoff(PAUSE_MS_MIN, pause_ms_max).pause(self.failures), now)
+        self.hold_for(backoff_ms.pause(self.failures), now)
         self.failures += 1

@@ -20,6 +20,7 @@ from rafka.core.machine import Outbox
 from rafka.core.node.cluster.broker_lifecycle import (
     FATAL_ERRORS,
     NO_CONTROLLER,
+    PAUSE_MS_MIN,
     BrokerLifecycle,
     LifecycleState,
     LifecycleTimeouts,
@@ -27,7 +28,6 @@ from rafka.core.node.cluster.broker_lifecycle import (
     timeouts_of,
 )
 from rafka.core.node.cluster.clock_skew import ClusterClock
-from rafka.core.node.cluster.request_schedule import PAUSE_MS_MIN
 from rafka.core.types import MonoNs, Now, Uuid
 from tests.core.metadata.cluster import Cluster, directory_of
 
