@@ -510,6 +510,9 @@ class _Contrary(bytes):
     def __radd__(self, other: object) -> bytes:
         return b"added"
 
+    def __bytes__(self) -> bytes:
+        return b"converted"
+
 
 def _unusual_buffers() -> list[Any]:
     view, released = memoryview(bytes(range(8))), memoryview(b"gone")

@@ -49,6 +49,12 @@ OUTLINE PyObject *copied_slice(PyObject *data, Py_ssize_t start, Py_ssize_t stop
     return copy;
 }
 
+/* `bytes(data)` */
+OUTLINE PyObject *copied_buffer(PyObject *data) {
+    Py_buffer *view = plain_view(data);
+    return view ? PyBytes_FromStringAndSize(view->buf, view->len) : PyObject_CallOneArg((PyObject *)&PyBytes_Type, data);
+}
+
 /* `first + second`, which would try the arithmetic slots first, and then acquire both buffers. */
 OUTLINE PyObject *concatenate(PyObject *first, PyObject *second) {
     if (!PyBytes_CheckExact(first) || !PyBytes_CheckExact(second) || !Py_SIZE(first)) return PyNumber_Add(first, second);

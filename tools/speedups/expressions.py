@@ -387,7 +387,7 @@ class Expressions:
             case ast.Attribute(ast.Name(), "__new__"), [cls] if type_of(call).is_hot:
                 return f"{self.text(cls)}.__new__({self.text(cls)})"
             case ast.Name("bytes"), [data] if type_of(data) == BUFFER:
-                return f"copied_slice({self.text(data)}, 0, PY_SSIZE_T_MAX)"
+                return f"copied_buffer({self.text(data)})"
             case ast.Attribute(data, "startswith"), [word, position] if type_of(position) == INT:
                 return f"starts_with({self.text(data)}, {self.text(word)}, {self.text(position)})"
             case ast.Attribute(number, "bit_length"), [] if type_of(number) == INT:

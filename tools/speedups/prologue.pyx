@@ -30,6 +30,7 @@ cdef extern from "support.h":
     object append_number(object, wide)
     object buffer_slice(object, Py_ssize_t, Py_ssize_t)
     object copied_slice(object, Py_ssize_t, Py_ssize_t)
+    object copied_buffer(object)
     object concatenate(object, object)
     object extend_buffer(object, object)
     bint starts_with(object, object, wide) except -1
