@@ -26,8 +26,8 @@ from rafka.schemas.subjects import (
 from rafka.web.registry.records import SubjectVersion
 
 LATEST = -1
-_LEAP_MIN = 500
-"""More leader epochs than elections usually take between two new schemas. Skipping ids without need is harmless."""
+LEAP_MIN = 500
+"""More leader epochs than elections usually take between two new schemas. A leap has at least twice as many."""
 _GLOBAL = in_context(GLOBAL_CONTEXT)
 
 
@@ -49,6 +49,8 @@ class RegistryImage:
     """The leader epoch in which that id was given out, by context."""
     leader_epoch: int = -1
     """The topic's present leader epoch, or -1."""
+    promotions: int = 0
+    """How often the topic has moved to another cluster, if it came here by a promotion; otherwise 0."""
     subjects: dict[str, dict[int, SubjectVersion]] = attrs.Factory(dict)
     configs: dict[str | None, JsonObject] = attrs.Factory(dict)
     modes: dict[str | None, str] = attrs.Factory(dict)
@@ -136,13 +138,15 @@ class RegistryImage:
         """Return the id for a new schema.
 
         A restore or a failover can lose schemas whose ids clients have cached. Both skip leader epochs, and the ids
-        then skip as far.
+        then skip as far. A promotion skips leader epochs too, but loses nothing.
         """
         epochs = max(self.leader_epoch, self.last_epoch) - self.id_epochs.get(context, 0)
         following = self.max_id(context) + 1
-        has_skipped_epochs = epochs >= _LEAP_MIN
+        leap_count = _leaps_in(epochs)
+        is_promotion = leap_count == 1 and 0 < _leaps_in(self.leader_epoch) <= self.promotions
+        may_have_lost = leap_count > 0 and not is_promotion
         leaves_enough_ids = following + epochs <= INT32_MAX // 2
-        return following + epochs if has_skipped_epochs and leaves_enough_ids else following
+        return following + epochs if may_have_lost and leaves_enough_ids else following
 
     def referrers(self, subject: str, version: int | None, *, deleted: bool) -> Iterator[SubjectVersion]:
         """Yield the versions that reference one version of a subject, or (None) any."""
@@ -235,3 +239,8 @@ def _entry_of(key: JsonObject) -> str:
 def _scopes(scope: str | None) -> tuple[str | None, ...]:
     """Return the scopes that a scope inherits from, the widest first, and then the scope itself."""
     return _GLOBAL, in_context(context_of(scope or "")) or None, scope
+
+
+def _leaps_in(epochs: int) -> int:
+    """Return how many restores, failovers and promotions can have skipped this many leader epochs."""
+    return (epochs + LEAP_MIN) // (2 * LEAP_MIN)
