@@ -20,6 +20,7 @@ from rafka.client.group.requests import (
 )
 from rafka.client.network.topology import Topology
 from rafka.client.offsets import Position, TopicPartition
+from rafka.client.reports.lineage.record import LASTING_MS, RETENTION_VERSION_MAX
 from rafka.client.script import Steps, call
 from rafka.core.api.join_group_request import JoinGroupRequest, JoinGroupRequestProtocol
 from rafka.core.api.join_group_response import JoinGroupResponse
@@ -171,9 +172,14 @@ class ProgressWriter(NamedTuple):
     def store(self, topology: Topology, partition: TopicPartition, progress: RedriveProgress) -> Steps[None]:
         """Commit the progress in one partition. A commit also counts as the member's heartbeat."""
         offsets = {partition: Position(progress.position)}
-        request = commit_request(topology, self.group, offsets, self.member_id, self.generation, INSTANCE_ID)
+        request = commit_request(topology, self.group, offsets, self.member_id, self.generation)
+        # If the offsets expired before the letters, the next redrive would send all records again. The version with a
+        # retention has no instance id, but the broker also refuses the member id of a fenced writer.
+        request.retention_time_ms = LASTING_MS
         request.topics[0].partitions[0].committed_metadata = progress.metadata
-        response = yield from call(request, OffsetCommitResponse, node=self.coordinator)
+        response = yield from call(
+            request, OffsetCommitResponse, node=self.coordinator, version_max=RETENTION_VERSION_MAX
+        )
         _check(response.topics[0].partitions[0].error_code, self.group)
 
     def leave(self) -> Steps[None]:

@@ -7,6 +7,7 @@ from rafka.client.dead_letters.letters import (
     LetterContent,
     LetterOrigin,
 )
+from rafka.client.dead_letters.share_groups import setting_of
 from rafka.client.errors import check
 from rafka.client.network.discovery import fetch_metadata
 from rafka.client.network.topology import Topology
@@ -14,11 +15,13 @@ from rafka.client.offsets import TopicPartition
 from rafka.client.reports.records import fetch_batches
 from rafka.client.script import Steps
 from rafka.core.errors import ErrorCode
+from rafka.core.metadata.image import TOPIC
 from rafka.core.record.builder import Record
 from rafka.core.record.compression import Codecs
 from rafka.core.record.reader import RecordRow
 
 NO_ORIGIN = "has no headers that name its origin"
+FUTURE_TIMESTAMP_LIMIT = "message.timestamp.after.max.ms"
 
 
 def redrive_refusal(letter: DeadLetter) -> str | None:
@@ -51,7 +54,11 @@ class SourceRecords:
         # A share group's copy lacks the record's headers.
         if not is_copy or letter.convention == SHARE_PREFIX:
             original = yield from self.record_at(origin)
-            if original is not None and _may_stand_for(letter, original):
+            if (
+                original is not None
+                and _may_stand_for(letter, original)
+                and not (yield from _is_newer_than_letter(original, letter))
+            ):
                 return Record(original.key, original.value, original.headers)
         if not is_copy:
             return "holds no copy of its record, which is deleted"
@@ -75,6 +82,20 @@ class SourceRecords:
                 check(metadata.error_code, topic)
             self._partition_counts[topic] = len(metadata.partitions)
         return self._partition_counts[topic]
+
+
+def _is_newer_than_letter(record: Record, letter: DeadLetter) -> Steps[bool]:
+    """Whether a record was certainly appended after a share group's letter, and so belongs to a recreated topic.
+
+    Such a letter has the broker's time. A record's timestamp can be ahead of that time as far as its topic allows.
+    """
+    lead_ms = (record.timestamp or 0) - letter.timestamp
+    if letter.convention != SHARE_PREFIX or letter.content is LetterContent.COPY or lead_ms <= 0:
+        return False
+    assert letter.origin is not None
+    limits = yield from setting_of(TOPIC, [letter.origin.topic], FUTURE_TIMESTAMP_LIMIT)
+    limit_text = limits.get(letter.origin.topic, "")
+    return limit_text.isdecimal() and lead_ms > int(limit_text)
 
 
 def _may_stand_for(letter: DeadLetter, original: Record) -> bool:

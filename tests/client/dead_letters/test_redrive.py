@@ -7,7 +7,7 @@ from itertools import count
 
 import pytest
 
-from rafka.client import ClientError, Producer, Unanswered
+from rafka.client import Admin, ClientError, Producer, Unanswered
 from rafka.client.dead_letters.letters import SHARE_PREFIX
 from rafka.client.dead_letters.progress import PendingBatch, RedriveProgress
 from rafka.client.dead_letters.queues import describe_queues
@@ -141,6 +141,37 @@ def test_a_new_topic_of_the_same_name_has_other_records_at_the_same_offsets(shop
     shop.fail("new")
     shop.redrive()
     assert shop.values() == [b"new"] * 2
+
+
+def test_redriven_letters_do_not_wait_again_after_the_retention_of_offsets(rafka_broker):
+    rafka_broker.create_topic("bills", 2)
+    with Admin(rafka_broker.bootstrap) as admin:
+        shop = Shop(rafka_broker, admin, "bills")
+        for topic in (shop.topic, shop.queue):
+            admin.alter_configs(topic, {"retention.ms": "-1"})
+        shop.fail("a")
+        job = shop.redrive()
+        admin.perform(lambda _: job.finish(), "test")
+        rafka_broker.advance(days=365)
+        shop.redrive()
+    assert shop.values() == [b"a", b"a"]
+
+
+def test_a_letter_without_a_copy_does_not_stand_for_a_later_record_at_its_position(shop):
+    shop.live.produce(shop.topic, "of the new topic", partition=0)
+    facts = {"topic": shop.topic, "partition": "0", "offset": "0"}
+    headers = {SHARE_PREFIX + name: text for name, text in facts.items()}
+    with Producer(shop.live.bootstrap) as producer:
+        producer.send(shop.queue, None, headers=headers, timestamp=int(time.time() - 7200) * 1000)
+    assert shop.redrive().skipped == {(0, 0): "holds no copy of its record, which is deleted"}
+
+    # In a topic that takes timestamps of the future, the record may be older than its letter after all.
+    shop.admin.alter_configs(shop.topic, {"message.timestamp.after.max.ms": "86400000"})
+    shop.live.produce(shop.topic, "due later", partition=0)
+    headers[f"{SHARE_PREFIX}offset"] = "1"
+    with Producer(shop.live.bootstrap) as producer:
+        producer.send(shop.queue, None, headers=headers, timestamp=int(time.time() - 7200) * 1000)
+    assert shop.redrive().sent == {(0, 1): 2}
 
 
 def test_many_letters_take_several_steps(shop):
