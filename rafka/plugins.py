@@ -1,7 +1,8 @@
 """Finds the plug-ins that installed packages declare as entry points.
 
 A caller looks here only for a name that is not one of Rafka's own, and only that plug-in is imported. So no plug-in
-can replace a part of Rafka, and a broken one harms only those who name it.
+can replace a part of Rafka, and a broken one harms only those who name it. The exceptions are the command line's
+`YIELDING_COMMANDS` and `YIELDING_TEMPLATES`.
 """
 
 from importlib.metadata import distributions

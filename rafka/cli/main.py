@@ -112,6 +112,8 @@ GROUPS = {
 """The commands under the headings that `rafka --help` shows."""
 COMMANDS = {name: location for group in GROUPS.values() for name, location in group.items()}
 """The module and attribute of each command."""
+YIELDING_COMMANDS = ("up", "dead-letters", "migrate")
+"""The commands that are newer than plug-ins. An installed plug-in may have such a name already, and then keeps it."""
 
 
 class ErrorAsJson(click.ClickException):
@@ -138,18 +140,18 @@ class Root(LazyGroup):
         for heading, names in GROUPS.items():
             with formatter.section(heading):
                 for name in names:
-                    command = self.get_command(ctx, name)
+                    command = super().get_command(ctx, name)
                     assert command is not None, "it is in the table"
                     text = command.get_short_help_str(formatter.width - width)
                     formatter.write(f"{'':>{formatter.current_indent}}{name:<{width}}{text}\n")
 
     def get_command(self, ctx: click.Context, cmd_name: str) -> click.Command | None:
-        """Return one of Rafka's commands, or else that of a plug-in. Raises RafkaError if it cannot be loaded."""
+        """Return one of Rafka's commands, or that of a plug-in. Raises RafkaError if it cannot be loaded."""
         command = super().get_command(ctx, cmd_name)
-        if command is None and not ctx.resilient_parsing:
+        if (command is None or cmd_name in YIELDING_COMMANDS) and not ctx.resilient_parsing:
             from rafka.plugins import load_plugin
 
-            command = load_plugin("command", cmd_name, click.Command)
+            command = load_plugin("command", cmd_name, click.Command) or command
         return command
 
     def parse_args(self, ctx: click.Context, args: list[str]) -> list[str]:

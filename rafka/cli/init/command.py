@@ -20,6 +20,8 @@ SHARED = {
 }
 """Rafka's own templates, each with the further folders that it gets."""
 NAMES = tuple(SHARED)
+YIELDING_TEMPLATES = ("shop",)
+"""The templates that are newer than plug-ins. An installed plug-in may have such a name already, and then keeps it."""
 
 
 class _TemplateChoice(click.Choice):  # type: ignore[type-arg]  # generic only in new versions of click
@@ -36,7 +38,9 @@ def template_folder(name: str) -> Path:
     """Return the files of a template that exists. Raises RafkaError."""
     from rafka.plugins import PluginError, load_plugin
 
-    folder: Path = TEMPLATES / name if name in NAMES else load_plugin("template", name, Path)
+    folder = TEMPLATES / name
+    if name not in NAMES or name in YIELDING_TEMPLATES:
+        folder = load_plugin("template", name, Path) or folder
     if not (folder / "README.md").is_file():
         raise PluginError(f"the template {name} has no README.md in {folder}")
     return folder

@@ -47,16 +47,14 @@ def new(folder: Path, kind: str, as_json: bool) -> None:
 @with_json
 def list_(as_json: bool) -> None:
     """List the installed plug-ins. Each is loaded, and one that fails is shown with the reason."""
-    from rafka.cli.plugin.kinds import load, own_names
+    from rafka.cli.plugin.kinds import is_hidden, load
     from rafka.cli.terminal.output import show_json, show_rows
     from rafka.plugins import installed_plugins
 
     installed, problems = installed_plugins(*KINDS)
     rows = []
     for entry in installed:
-        error = (
-            f"Rafka's own {entry.kind} of this name hides it" if entry.name in own_names(entry.kind) else ""
-        )
+        error = f"Rafka's own {entry.kind} of this name hides it" if is_hidden(entry.kind, entry.name) else ""
         try:
             with redirect_stdout(sys.stderr):
                 load(entry.kind, entry.name)

@@ -10,7 +10,7 @@ from typing import Any, NamedTuple
 
 import click
 
-from rafka.cli.init.command import NAMES, template_folder
+from rafka.cli.init.command import NAMES, YIELDING_TEMPLATES, template_folder
 from rafka.cli.plugin import contracts
 from rafka.connect.catalogue import built_in, find_connector
 from rafka.connect.pipeline.transforms import TRANSFORMS, find_transform
@@ -28,7 +28,7 @@ class _Kind(NamedTuple):
     """One kind of plug-in, such as a source or a serde."""
 
     own_names: Callable[[], Collection[str]]
-    """Returns the names of Rafka's built-in implementations, which no plug-in can have."""
+    """Returns the names of Rafka's built-in implementations, which no new plug-in can have."""
     load: Callable[[str], object]
     contract: type[contracts.PluginContract]
 
@@ -66,8 +66,14 @@ _KINDS = {
 
 
 def own_names(kind: str) -> Collection[str]:
-    """Return the names that no plug-in can have."""
+    """Return the names that no new plug-in can have."""
     return _KINDS[kind].own_names()
+
+
+def is_hidden(kind: str, name: str) -> bool:
+    """Return whether a part of Rafka is used in place of an installed plug-in of this name."""
+    yielding = {"command": import_module("rafka.cli.main").YIELDING_COMMANDS, "template": YIELDING_TEMPLATES}
+    return name in own_names(kind) and name not in yielding.get(kind, ())
 
 
 def load(kind: str, name: str) -> object:

@@ -204,6 +204,28 @@ def test_a_broken_plugin_is_named_and_stops_nothing_else(install, fault):
     sys.modules.pop("broken_plugin", None)
 
 
+@pytest.mark.parametrize("name", ["up", "dead-letters", "migrate"])
+def test_a_command_keeps_a_name_that_rafka_has_taken_later(install, name):
+    install("command")
+    declare(".", "older", f"[rafka.commands]\n{name} = rafka_mine:PLUGIN\n")
+    assert run(f"{name} Ada") == "Hello, Ada.\n"
+    assert {row["error"] for row in run("plugin list --json")} == {""}
+    assert "of its own" in run(f"plugin new {name} --kind command", 1)
+
+
+def test_a_broken_command_with_such_a_name_leaves_the_help_intact(install):
+    install("command")
+    declare(".", "older", "[rafka.commands]\nup = missing_library:PLUGIN\n")
+    assert "of older 1 cannot be loaded" in run("up", 1)
+    assert "Get started" in run("--help")
+
+
+def test_a_template_keeps_a_name_that_rafka_has_taken_later(install):
+    install("template")
+    declare(".", "older", "[rafka.templates]\nshop = rafka_mine:PLUGIN\n")
+    assert "words.toml" in run("init --template shop")
+
+
 def test_a_name_is_not_taken_twice(install):
     assert "of its own" in run("plugin new file --kind source", 1)
     assert "cannot name a project" in run("plugin new 7up --kind source", 2)
