@@ -92,6 +92,16 @@ def view_statuses(
     return statuses
 
 
+def statuses_in_catalogs(
+    topology: Topology, codecs: Codecs, catalogs: Collection[CatalogContents], names: Collection[str]
+) -> Steps[list[ViewStatus]]:
+    """Return the status of the named queries, whichever of the catalogs has them. Raises ClientError."""
+    statuses = []
+    for contents in catalogs:
+        statuses += yield from view_statuses(topology, codecs, contents, names)
+    return statuses
+
+
 def _while_replaced(current: ViewStatus, new: ViewStatus, phase: ReplacementPhase) -> ViewStatus:
     """Return the status of a query that has a new version. Once the old one has stopped, the new one decides."""
     if phase is ReplacementPhase.BUILDING:

@@ -17,11 +17,11 @@ from uuid import UUID
 import attrs
 from starlette.requests import Request
 
-from rafka.client.errors import NotAuthorized
+from rafka.client.catalogs import team_topics
 from rafka.client.offsets import EARLIEST, TopicPartition
 from rafka.client.reports.records import fetch_batches, offsets_at
-from rafka.client.reports.views import view_statuses
-from rafka.client.views import VIEWS_TOPIC, CatalogContents, read_catalog, stable_offsets
+from rafka.client.reports.views import statuses_in_catalogs
+from rafka.client.views import VIEWS_TOPIC, CatalogContents, read_catalogs, stable_offsets
 from rafka.core.record.reader import RecordRow
 from rafka.formats.units import size_text
 from rafka.schemas.errors import RegistryError
@@ -49,7 +49,7 @@ class ConsoleQuery:
         self._page = page
         self._text = text
         self._since_ms = since_ms
-        self._catalog = CatalogContents()
+        self._catalogs: dict[str, CatalogContents] = {}
         self._readers: dict[str, AsyncGenerator[tuple[int, list[RecordRow]], None]] = {}
         self._warnings: list[str] = []
         self._sent_bytes = 0
@@ -70,15 +70,21 @@ class ConsoleQuery:
     async def _orders(self) -> dict[str, Any]:
         admin = self._page.admin
         topics = [topic.name for topic in (await admin.metadata(None)).topics if topic.name]
-        if VIEWS_TOPIC in topics:
-            try:
-                self._catalog = await admin.perform(read_catalog, CODECS)
-            except NotAuthorized:
-                self._warnings.append(f"Without Read on {VIEWS_TOPIC}, a view is read as a topic of changes")
+        self._catalogs = await admin.perform(read_catalogs, CODECS)
+        for team, topic in team_topics(VIEWS_TOPIC, topics).items():
+            if team not in self._catalogs:
+                self._warnings.append(f"Without Read on {topic}, a view is read as a topic of changes")
+        # The shared catalog is the first, and counts if two catalogs have a view of one name.
+        views = {
+            name: view
+            for contents in reversed(self._catalogs.values())
+            for name, view in contents.definitions.items()
+            if view.is_view
+        }
         return {
             "query": self._text,
             "topics": topics,
-            "views": {name: view for name, view in self._catalog.definitions.items() if view.is_view},
+            "views": views,
             "has_registry": self._page.settings.registry is not None,
             "timeout_s": TIMEOUT_S,
             "memory_bytes": MEMORY_BYTES,
@@ -171,7 +177,9 @@ class ConsoleQuery:
     async def _warn_of_views(self, names: Collection[str]) -> None:
         if not names:
             return
-        for status in await self._page.admin.perform(view_statuses, CODECS, self._catalog, names):
+        for status in await self._page.admin.perform(
+            statuses_in_catalogs, CODECS, self._catalogs.values(), names
+        ):
             view = status.view
             if status.state != "running" and not status.is_hidden:
                 self._warnings.append(

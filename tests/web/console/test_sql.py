@@ -17,8 +17,8 @@ from rafka.web.clients import ClusterAccess
 from rafka.web.console import sql_process
 from rafka.web.console.pages import sql
 from rafka.web.registry.app import registry_app
+from tests.cli.process import ENVIRONMENT, until
 from tests.cli.process import rafka as run_command
-from tests.cli.process import until
 from tests.web.console.support import MARKUP, Page, console_of
 from tests.web.support import served
 
@@ -60,6 +60,17 @@ def test_committed_records_are_queried_within_a_period(broker, console, topic):
     query = f"SELECT customer, sum(amount), NULL FROM {topic} GROUP BY ALL"
     assert run(console, query).rows == [[MARKUP, "321", "NULL"]]
     assert run(console, query, since="1h").rows == [[MARKUP, "21", "NULL"]]
+
+
+def test_a_teams_view_is_listed_and_has_its_current_rows(broker, console):
+    broker.create_topic("visits")
+    create = "CREATE MATERIALIZED VIEW visitors AS SELECT id, count(*) AS n FROM visits GROUP BY id"
+    team = ENVIRONMENT | {"RAFKA_CATALOG": "web"}
+    assert run_command("sql", create, "--column", "id=INT", "-b", broker.bootstrap, env=team).returncode == 0
+    broker.produce("visitors", '{"id": 7, "n": 1}', '{"id": 7, "n": 2}', key='{"id":7}')
+    page = run(console, "SELECT id, n FROM visitors")
+    assert (page.rows, "visitors" in console.go("/views").text) == ([["7", "2"]], True)
+    assert "The view visitors may be out of date" in page.text
 
 
 def test_a_view_has_its_current_rows_and_avro_is_decoded(broker):

@@ -8,8 +8,15 @@ from functools import partial
 from starlette.responses import Response
 
 from rafka.client.errors import NotAuthorized
-from rafka.client.reports.views import view_statuses
-from rafka.client.views import LatestRecords, ViewDefinition, ViewTooLarge, read_catalog, read_definitions
+from rafka.client.reports.views import statuses_in_catalogs
+from rafka.client.views import (
+    LatestRecords,
+    ViewDefinition,
+    ViewTooLarge,
+    read_catalog,
+    read_catalogs,
+    read_definitions,
+)
 from rafka.formats.strict_json import json_line
 from rafka.web.console.page import PageError, PageRequest
 from rafka.web.console.records.query import RecordQuery
@@ -23,8 +30,13 @@ _Row = dict[str, object]
 
 async def listing(page: PageRequest) -> Response:
     """List the continuous queries with their states."""
-    contents = await page.admin.perform(read_catalog, CODECS)
-    statuses = await page.admin.perform(view_statuses, CODECS, contents, contents.definitions)
+    catalogs = list((await page.admin.perform(read_catalogs, CODECS)).values())
+    if not catalogs:
+        await page.admin.perform(
+            read_catalog, CODECS
+        )  # raises an error if the reason is a missing permission
+    names = {name for contents in catalogs for name in contents.definitions}
+    statuses = await page.admin.perform(statuses_in_catalogs, CODECS, catalogs, names)
     listed = page.listed(statuses, lambda status: status.view.name)
     # The error of a dead letter may quote a masked field.
     return page.render("views.html", statuses=listed, hides_letters=bool(page.settings.masks))
