@@ -12,12 +12,12 @@ from rafka.cli.network.admin import admin_of
 from rafka.cli.up.file import ProjectFile
 from rafka.client.blocking import Admin
 from rafka.client.dead_letters.letters import QUEUE_SETTING
-from rafka.client.dead_letters.share_groups import queue_problems
+from rafka.client.dead_letters.share_groups import QUEUE_PREFIX, queue_problems
 from rafka.contents.actions import ContentsProblem
 from rafka.contents.planner import plan_contents
 from rafka.contents.retention import retention_warning
 from rafka.contents.state import ContentKind, ObservedContents, OwnSettings, WantedContents
-from rafka.core.config.group import GROUP_SETTINGS, wrong_with_group
+from rafka.core.config.group import GROUP_SETTINGS, group_config_of, wrong_with_group
 from rafka.core.config.setting import Setting, nearest
 from rafka.core.config.topic import TOPIC_SETTINGS
 from rafka.core.errors import ConfigError, RafkaError
@@ -59,7 +59,12 @@ def _local_problems(wanted: WantedContents, broker: Mapping[str, str]) -> Iterat
             _canonical(topic.settings, TOPIC_SETTINGS)
         except ConfigError as error:
             yield ContentsProblem("topic", name, str(error))
+    prefix = wanted.cluster.get(
+        QUEUE_PREFIX, group_config_of({}, broker).errors_deadletterqueue_topic_name_prefix
+    )
     for name, settings in wanted.groups.items():
+        if (queue := settings.get(QUEUE_SETTING)) and not queue.startswith(prefix):
+            yield ContentsProblem("group", name, f"{QUEUE_SETTING}: the name must begin with {prefix!r}")
         try:
             if reason := wrong_with_group(_canonical(settings, GROUP_SETTINGS), broker):
                 yield ContentsProblem("group", name, reason)

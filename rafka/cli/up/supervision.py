@@ -24,6 +24,8 @@ from rafka.io.signals import handled_signals
 
 WAITING_VIEWS_FILE = "waiting-views"
 """The file in the state directory by which the step `apply` says that some views wait for their first records."""
+QUIET_WAIT_S = 5.0
+"""How long a program may take to open its port before the log names the program."""
 
 
 class _StopRequested(Exception):
@@ -90,7 +92,8 @@ class ProjectSupervisor(Supervisor):
     def _announce(self, ready_file: Path | None) -> None:
         """Wait until the programs' ports accept connections, and say where the project serves."""
         ports = {command.name: command.port for command in self._plan.programs if command.port}
-        self._tend_until(lambda: all(map(_accepts_connections, ports.values())), TURN_S)
+        for name, port in ports.items():
+            self._await_port(name, port)
         bootstrap = self._plan.environment["RAFKA_BOOTSTRAP"]
         addresses = [
             f"bootstrap.servers={bootstrap}",
@@ -101,6 +104,13 @@ class ProjectSupervisor(Supervisor):
             draft = ready_file.with_name(f".{ready_file.name}.draft")
             draft.write_text(json.dumps({"bootstrap": bootstrap, "ports": ports}) + "\n")
             draft.replace(ready_file)
+
+    def _await_port(self, name: str, port: int) -> None:
+        quiet_until = time.monotonic() + QUIET_WAIT_S
+        self._tend_until(lambda: _accepts_connections(port) or time.monotonic() >= quiet_until, TURN_S)
+        if time.monotonic() >= quiet_until:
+            self._log.write(f"waiting for {name} to listen on {HOST}:{port}, which it gets as ${{PORT}}")
+            self._tend_until(lambda: _accepts_connections(port), TURN_S)
 
     def _tend_until(self, is_done: Callable[[], bool], turn_s: float = QUICK_TURN_S) -> None:
         while not self.stop_requests:

@@ -32,6 +32,7 @@ MISTAKES = {
     "[topics.t]\nreplication_factor = 3": "only one replica",
     '[groups.g.settings]\n"share.auto.offset.reset" = "first"': "share.auto.offset.reset=first",
     "[groups.g.settings]\nshare.record.lock.duration.ms = 1000": "must be in the range",
+    '[groups.g.settings]\nerrors.deadletterqueue.topic.name = "t.dlq"': "must begin with 'dlq.'",
     "[broker.settings]\nnum.partition = 3": "did you mean num.partitions?",
     '[broker]\nlisten = "nowhere"': "broker.listen",
     '[env]\nA = { env = "NOT_SET_ANYWHERE" }': "NOT_SET_ANYWHERE is not set",

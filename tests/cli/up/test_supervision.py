@@ -76,6 +76,15 @@ def test_a_killed_run_leaves_nothing_even_if_its_watchdog_is_killed_too(folder):
     until(lambda: not any(map(process_state, orphans)), "the watchdog stops all processes")
 
 
+def test_the_log_names_a_program_that_does_not_open_its_port(folder, rafka_broker):
+    (folder / "rafka.toml").write_text('programs.web = { command = "sleep 600", port = 0 }')
+    up = Up(folder, "-b", rafka_broker.bootstrap)
+    try:
+        up.until(lambda: "waiting for web to listen on 127.0.0.1:" in up.log)
+    finally:
+        up.stop()
+
+
 def test_a_process_that_has_reused_an_id_is_left_alone(tmp_path):
     with subprocess.Popen(["sleep", "600"], start_new_session=True) as stranger:
         (tmp_path / "list").write_text(json.dumps([[stranger.pid, "an earlier boot/1", 1]]))
