@@ -29,6 +29,11 @@ SEARCHES = {
     "graceful shutdown": ["recipes/shutdown"],
     "--key-column": ["start/records"],
     "how do I delete a topic": ["start/topics"],
+    "write a unit test": ["testing/testing"],
+    "connect from Java": ["clients/java"],
+    "connect from another machine": ["operate/operating"],
+    "view messages in a topic": ["start/records"],
+    "send json messages": ["develop/client"],
     "encryp": ["security/encryption"],
     "glosary": ["reference/glossary"],
 }
