@@ -22,13 +22,11 @@ from rafka.client.errors import BrokerError, ClientError, Unanswered, check
 from rafka.client.network.discovery import fetch_metadata
 from rafka.client.network.topology import Topology
 from rafka.client.offsets import EARLIEST, Position, TopicPartition, ask_leaders
-from rafka.client.positions import histories_in
+from rafka.client.positions import look_up_histories
 from rafka.client.script import Steps, call, persist
 from rafka.core.api.create_topics_request import CreatableTopic, CreatableTopicConfig, CreateTopicsRequest
 from rafka.core.api.create_topics_response import CreateTopicsResponse
 from rafka.core.api.describe_configs_response import DescribeConfigsResponse
-from rafka.core.api.metadata_request import MetadataRequest, MetadataRequestTopic
-from rafka.core.api.metadata_response import MetadataResponse
 from rafka.core.errors import CorruptRecord, ErrorCode
 from rafka.core.record.builder import Record
 from rafka.core.types import Uuid
@@ -84,7 +82,7 @@ class SchemasTopic:
                         self.warn(f"{self.name}: the record at offset {record.offset} is skipped: {reason}")
                 image.end = max(image.end, after.offset)  # another script may be ahead
                 if image.end >= end:
-                    yield from self._note_epoch(image, topology.epoch(self.name, 0))
+                    yield from self._note_epoch(image, topology)
                     self._images[topic_id] = image, wall_ms
                     return topic_id, image
 
@@ -159,12 +157,11 @@ class SchemasTopic:
                 check(result.error_code, f"creating {self.name}", result.error_message)
         check(code, self.name)
 
-    def _note_epoch(self, image: RegistryImage, leader_epoch: int) -> Steps[None]:
+    def _note_epoch(self, image: RegistryImage, topology: Topology) -> Steps[None]:
         """Tell the image the topic's leader epoch and, after a leap, whether promotions can explain that."""
+        leader_epoch = max(topology.epoch(self.name, 0), image.last_epoch)  # the topology may be outdated
         if leader_epoch != image.leader_epoch and leader_epoch >= LEAP_MIN:
-            topics = [MetadataRequestTopic(name=self.name)]
-            request = MetadataRequest(topics=topics, allow_auto_topic_creation=False, with_history=True)
-            ancestry = histories_in((yield from call(request, MetadataResponse))).get(self.name)
+            ancestry = (yield from look_up_histories(topology, [self.name])).get(self.name)
             image.promotions = 0 if ancestry is None or ancestry.failover_epoch else len(ancestry.earlier_ids)
         image.leader_epoch = leader_epoch
 
