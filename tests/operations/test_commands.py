@@ -5,12 +5,13 @@ import json
 import pytest
 
 from rafka import testing
-from rafka.client import Admin
+from rafka.client import Acl, AclOperation, Admin, ResourceType
 from rafka.client.offsets import TopicPartition
 from rafka.client.protections import create_derived_topic
 from tests.cli.command import in_process
 from tests.clients.support import PATIENCE, until
 from tests.objects.test_backup import rafka
+from tests.operations.cases import SETTINGS
 from tests.web.console.support import console_of
 
 
@@ -86,6 +87,28 @@ def test_a_restore_keeps_later_holds_and_names_later_withdrawals(backed_up, stor
     with testing.broker(data_dir=str(tmp_path / "data")) as restored:
         rafka("topic", "delete", "contracts", "-b", restored.bootstrap, code=1)
         assert ("leaver" in rafka("user", "list", "-b", restored.bootstrap)) == (not options)
+
+
+def test_applied_withdrawals_do_not_open_a_topic_to_everyone(store, tmp_path):
+    def reader(user, topic):
+        return Acl(f"User:{user}", AclOperation.READ, ResourceType.TOPIC, topic)
+
+    settings = SETTINGS | {"remote.storage.url": str(store)}
+    topics = {"handed-over": 1, "closed-later": 1, "public": 1}
+    with testing.broker(topics=topics, settings=settings) as broker, Admin(broker.bootstrap) as admin:
+        rafka("backup", "enable", "--every", "100ms", "-b", broker.bootstrap)
+        admin.create_acls([reader("leaver", "handed-over")])
+        point = restore_point(broker)
+        admin.create_acls([reader("joiner", "handed-over"), reader("joiner", "closed-later")])
+        admin.delete_acls([reader("leaver", "handed-over")])
+        restore_point(broker)
+    options = [f"--set={name}={text}" for name, text in settings.items()]
+    rafka("restore", *options, "--at", point, "--data-dir", tmp_path / "data", "--apply-withdrawals")
+    with (
+        testing.broker(data_dir=str(tmp_path / "data"), settings=settings) as restored,
+        Admin(restored.bootstrap) as admin,
+    ):
+        assert list(admin.list_topics()) == ["public"]
 
 
 def test_a_mirror_follows_a_restored_source(backed_up, store, tmp_path):

@@ -19,7 +19,7 @@ from rafka.core.backup.catalogue import Catalogue
 from rafka.core.backup.metadata import image_of
 from rafka.core.backup.names import PointId
 from rafka.core.backup.points import read_state
-from rafka.core.backup.reads import BackupError
+from rafka.core.backup.reads import BackupError, DamagedBackup
 from rafka.core.config.security.erasures import Erasure
 from rafka.core.metadata.image import Image
 from rafka.core.metadata.topics.erasures import covering_all, erasures_of, inherited
@@ -84,16 +84,27 @@ def newest_erasures(
 def _successors(old: Image, later_points: Sequence[PointId]) -> Script[list[SavedErasures]]:
     """Return the erasures of the topics that have taken the place of deleted topics of the image `old`.
 
-    Every later point is read, because a successor may have been deleted again at any time.
+    Every later point is read, because a successor may have been deleted again at any time. Each point repeats a
+    topic's earlier erasures, so a damaged point is skipped, unless it may be the last one that has a successor.
     """
     successors: dict[Uuid, SavedErasures] = {}
     previous_metadata: list[bytes] = []
+    present: set[Uuid] = set()
+    damage: DamagedBackup | None = None
     for later_point in later_points:
-        metadata = (yield from read_state(later_point)).metadata
+        try:
+            metadata = (yield from read_state(later_point)).metadata
+        except DamagedBackup as error:
+            damage = error
+            continue
+        preceding_damage, damage = damage, None
         if metadata == previous_metadata:
             continue
         previous_metadata = metadata
         image = image_of(metadata)
+        if preceding_damage and present.intersection(successors).difference(image.topics_by_id):
+            raise preceding_damage
+        present = set(image.topics_by_id)
         deleted = [topic for topic in old.topics.values() if topic.topic_id not in image.topics_by_id]
         for topic in image.topics.values():
             if topic.topic_id in old.topics_by_id:

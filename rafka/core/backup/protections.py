@@ -1,7 +1,7 @@
 """Finds the protections that were tightened between a restore point and the backup's newest point.
 
 A restore brings back old metadata, and with it every permission that was withdrawn later. Each function compares the
-restore point's image, `old`, with the newest one, `new`. Nothing here ever grants access that `old` did not.
+restore point's image, `old`, with the newest one, `new`. No change grants access that `new` does not.
 """
 
 from collections.abc import Iterator, Sequence
@@ -52,9 +52,11 @@ def newest_image(catalogue: Catalogue) -> Script[Image]:
     return image_of((yield from read_state(newest)).metadata)
 
 
-def later_protections(old: Image, new: Image) -> list[LaterProtection]:
-    """Return the changes in an order on which all nodes agree."""
+def later_protections(old: Image, new: Image, *, allows_everyone: bool) -> list[LaterProtection]:
+    """Return the changes in an order on which all nodes agree. `allows_everyone` is allow.everyone.if.no.acl.found."""
     changes = [*_of_topics(old, new), *_of_users(old, new), *_of_acls(old, new), *_of_tenants(old, new)]
+    if allows_everyone:
+        changes += _closing_acls(old, new)
     return sorted(changes, key=lambda change: change.text)
 
 
@@ -127,6 +129,19 @@ def _of_acls(old: Image, new: Image) -> Iterator[LaterProtection]:
     for acl, record in after.items():
         if acl not in before and record.permission_type == AclPermission.DENY:
             yield LaterProtection(f"this ACL was added: {acl}", [record])
+
+
+def _closing_acls(old: Image, new: Image) -> Iterator[LaterProtection]:
+    """Yield the later permissions without which a resource would have no ACL, and so be open to everyone."""
+
+    def resource_of(record: AccessControlEntryRecord) -> tuple[int, int, str]:
+        return record.resource_type, record.pattern_type, record.resource_name
+
+    before, after = _acl_records(old), _acl_records(new)
+    closed = {resource_of(record) for acl, record in before.items() if acl in after}
+    for acl, record in after.items():
+        if record.permission_type == AclPermission.ALLOW and resource_of(record) not in closed:
+            yield LaterProtection(f"this ACL, which keeps other users out, was added: {acl}", [record])
 
 
 def _acl_records(image: Image) -> dict[Acl, AccessControlEntryRecord]:

@@ -119,7 +119,7 @@ def plan_node(
         *_tiering_notes(restoration, choices.as_tiered, node.settings),
         *gap_notes(reader, point, restoration.state.cuts, image),
     ]
-    protections = _apply_later_protections(restoration, reader.run(newest_image(catalogue)), choices)
+    protections = _apply_later_protections(restoration, reader.run(newest_image(catalogue)), node, choices)
     notes = []
     if choices.keeps_expired:
         suspend_retention(image)
@@ -146,11 +146,12 @@ def plan_node(
 
 
 def _apply_later_protections(
-    restoration: Restoration, newest: Image, choices: RestoreChoices
+    restoration: Restoration, newest: Image, node: NewNode, choices: RestoreChoices
 ) -> dict[str, bool]:
     skip_tenant_ids(restoration.image, newest)
     applied = {}
-    for change in later_protections(image_of(restoration.state.metadata), newest):
+    old = image_of(restoration.state.metadata)
+    for change in later_protections(old, newest, allows_everyone=node.settings.authorization.allows_everyone):
         records = change.records if change.prevents_loss or choices.applies_withdrawals else ()
         for record in records:
             restoration.image.apply(record)
