@@ -236,7 +236,7 @@ def test_a_sink_fails_an_erasure_only_if_it_has_not_deleted_the_row(
     [
         ("upserted", ["", ""], 0),
         ("upgraded", [None, ""], 0),
-        ("not-yet-upgraded", [None], 0),
+        ("not-yet-upgraded", [None], 3),
         ("upgraded-and-inserted", [None, 'sink.mode = "insert"'], 3),
         ("inserted", ['sink.mode = "insert"'], 3),
         ("formerly-inserted", ['sink.mode = "insert"', ""], 3),

@@ -72,6 +72,7 @@ class Case:
     """An operation with its starting state. `is_done` looks at the cluster, and not at the operation's result."""
 
     def __init__(self, site, name):
+        self.warnings = []
         self.site = site
         self.name = name
         fill(site, name)
@@ -107,7 +108,7 @@ class DropView(Case):
         session.admin.alter_group_offsets(self.view.application, {TopicPartition(self.name, 0): 2})
 
     def run(self, session):
-        drop_query(session.catalog(), self.view.name)
+        self.warnings = drop_query(session.catalog(), self.view.name)
 
     def is_done(self):
         contents = self.contents()

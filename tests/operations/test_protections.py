@@ -5,7 +5,11 @@ import pytest
 from rafka.client.errors import NotAuthorized
 from rafka.client.mirrors.procedure import status_of
 from rafka.client.mirrors.status import alter_mirror
-from rafka.client.protections import look_up_protections
+from rafka.client.protections import create_derived_topic, look_up_protections
+from rafka.core.backup import erasures
+from rafka.core.backup.metadata import image_of
+from rafka.core.backup.points import read_state
+from rafka.core.backup.reads import DamagedBackup
 from rafka.core.config.security.authorization import STRICT_HOLDS
 from rafka.core.errors import RafkaError
 from rafka.core.metadata.mirrors.model import MirrorAction
@@ -14,7 +18,7 @@ from rafka.core.security.acl.model import AclOperation, ResourceType
 from rafka.operations.promotion import erasure_findings
 from rafka.sql.views.changes import create_query
 from tests.operations.cases import Erase, erase, fill, new_site, restore, view_of
-from tests.operations.simulated import SimulatedSession, back_up
+from tests.operations.simulated import SimulatedSession, back_up, reader_of
 from tests.operations.test_steps import denied, mirrored, state_of
 
 pytestmark = pytest.mark.simulator
@@ -58,6 +62,56 @@ def test_a_person_who_is_erased_after_an_undelete_stays_erased_in_a_restore_of_t
         site.admin("delete_topic", "people")
         restore(session, back_up(site), {"people": "again"}, catalogue.points[-1])
     assert site.values("again") == [b"Bob"]
+
+
+@pytest.mark.parametrize("is_last_with_erasures", [False, True])
+def test_a_damaged_later_point_stops_a_restore_only_if_erasures_may_be_lost(
+    monkeypatch, is_last_with_erasures
+):
+    def add_points(count):
+        for _ in range(count):
+            site.write("busy", b"more")
+            site.world.pass_time(400)
+
+    def read_unless_damaged(point):
+        if point == damaged:
+            raise DamagedBackup("damaged", point.name)
+        return read_state(point)
+
+    fill(site := new_site(), "people")
+    fill(site, "busy")
+    first = back_up(site)
+    site.admin("delete_topic", "people")
+    add_points(20)
+    with SimulatedSession(site) as session:
+        restore(session, first, {"people": "people"}, keeps_offsets=True)
+        erase(session, "people")
+        add_points(2)
+        site.admin("delete_topic", "people")
+        add_points(2)
+        catalogue = back_up(site)
+        run = reader_of(site).run
+        points = [
+            point for point in catalogue.points if image_of(run(read_state(point)).metadata).topic("people")
+        ]
+        damaged = points[-1 if is_last_with_erasures else -2]
+        monkeypatch.setattr(erasures, "read_state", read_unless_damaged)
+        if is_last_with_erasures:
+            with pytest.raises(DamagedBackup):
+                restore(session, catalogue, {"people": "again"}, first.points[-1])
+        else:
+            restore(session, catalogue, {"people": "again"}, first.points[-1])
+            assert site.values("again") == [b"Bob"]
+
+
+@pytest.mark.parametrize("state", ["_rafka_view-gone-00000000-rows-changelog", "gone-counts-changelog"])
+def test_an_erasure_names_the_state_of_a_program_that_is_gone(state):
+    fill(site := new_site(), "people")
+    with SimulatedSession(site) as session:
+        session.perform(lambda _: create_derived_topic(state, ["people"], 1, {}))
+        outcome = erase(session, "people")
+    assert [copy.name for copy in outcome.remaining] == [f"topic {state}"]
+    assert (outcome.is_done, outcome.has_failed) == (False, False)
 
 
 def test_the_erasures_that_a_paused_mirror_lacks_are_found():

@@ -103,12 +103,6 @@ def permissions_of(kind):
 def test_without_a_permission_an_operation_succeeds_or_changes_nothing(kind, stride):
     wrong = []
     for permission in permissions_of(kind)[::stride]:
-        if (
-            kind is DropView
-            and permission[1].endswith("-changelog")
-            and permission[2] is AclOperation.DESCRIBE
-        ):
-            continue  # A hidden state topic stays. The next test covers the warning, which needs a denied prefix.
         case = kind(site := new_site(), "people")
         without_rights_through_the_cluster(site)
         before = state_of(site)
@@ -120,6 +114,8 @@ def test_without_a_permission_an_operation_succeeds_or_changes_nothing(kind, str
                 is_unfinished = True
                 if state_of(site) != before:
                     wrong.append(f"{permission}: {error}")
+        if any(f"you may not see {permission[1]}," in warning for warning in case.warnings):
+            site.admin("delete_topic", permission[1])  # as an administrator would after that warning
         if is_unfinished:
             with SimulatedSession(site) as session:
                 case.run(session)
@@ -145,6 +141,17 @@ def test_a_drop_warns_of_state_that_is_hidden_from_its_user():
     with SimulatedSession(site) as session:
         (warning,) = drop_query(session.catalog(), "people-view")
     assert "any state of people-view remains" in warning
+
+
+def test_a_drop_names_a_single_hidden_state_topic():
+    case = DropView(site := new_site(), "people")
+    changelog = f"{case.view.application}-changelog"
+    with (
+        denied(site, ResourceType.TOPIC, changelog, AclOperation.DESCRIBE),
+        SimulatedSession(site) as session,
+    ):
+        case.run(session)
+    assert case.warnings == [f"you may not see {changelog}, so any state of people-view remains there"]
 
 
 def test_a_legal_hold_refuses_a_drop_before_it_begins():

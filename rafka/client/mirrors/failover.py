@@ -277,7 +277,8 @@ def need_unfrozen(name: str, topics: Sequence[str] = ()) -> MirrorProcedure[None
     ]:
         raise NeedsForce(
             f"{frozen[0]} is already read-only at the source. If another mirror was promoted, two clusters would "
-            "take writes: run `rafka mirror reverse` at the source first. Otherwise pass --force"
+            "take writes: run `rafka mirror reverse` at the source first. Otherwise, as after an interrupted "
+            "promotion, pass --force"
         )
 
 

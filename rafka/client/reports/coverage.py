@@ -6,18 +6,23 @@ Brokers leave hidden topics and groups out of a listing without an error. A conc
 
 from collections.abc import Iterator
 
+from rafka.client.admin_requests import describe_log_dirs_request
 from rafka.client.network.discovery import fetch_metadata
 from rafka.client.network.topology import Topology
 from rafka.client.reports.lineage.graph import NO_PERMISSION, TOPIC, LineageGraph, reachable, topic_node_id
 from rafka.client.reports.probes.disks import describe_directories
 from rafka.client.reports.probes.prober import BrokerProber
 from rafka.client.script import Steps, call
+from rafka.core.api.describe_cluster_request import DescribeClusterRequest
+from rafka.core.api.describe_cluster_response import DescribeClusterResponse
+from rafka.core.api.describe_log_dirs_response import DescribeLogDirsResponse
 from rafka.core.api.find_coordinator_request import FindCoordinatorRequest
 from rafka.core.api.find_coordinator_response import FindCoordinatorResponse
 from rafka.core.api.list_groups_request import ListGroupsRequest
 from rafka.core.api.list_groups_response import ListGroupsResponse
 from rafka.core.errors import ErrorCode
 from rafka.core.metadata.topics.names import BROKERS_TOPICS
+from rafka.core.security.acl.model import AclOperation, is_allowed
 
 
 def hidden_parts(topology: Topology, graph: LineageGraph) -> Steps[list[str]]:
@@ -41,6 +46,23 @@ def hidden_parts(topology: Topology, graph: LineageGraph) -> Steps[list[str]]:
         if any(found.error_code == ErrorCode.GROUP_AUTHORIZATION_FAILED for found in response.coordinators):
             hidden.append("groups")
     return hidden
+
+
+def hidden_topics(topology: Topology, prefix: str) -> Steps[list[str]]:
+    """Return the topics with a prefix that the user may not describe. Only Describe on the cluster reveals them."""
+    request = DescribeClusterRequest(include_cluster_authorized_operations=True)
+    cluster = yield from call(request, DescribeClusterResponse)
+    if not is_allowed(AclOperation.DESCRIBE, cluster.cluster_authorized_operations):
+        return []
+    prober = BrokerProber(topology)
+    requests = dict.fromkeys(prober.brokers, describe_log_dirs_request())
+    responses = yield from prober.ask(requests, DescribeLogDirsResponse)
+    directories = [directory for response in responses.values() for directory in response.results]
+    names = {
+        topic.name for directory in directories for topic in directory.topics if topic.name.startswith(prefix)
+    }
+    topics = (yield from fetch_metadata(sorted(names))).topics if names else []
+    return [topic.name or "" for topic in topics if topic.error_code == ErrorCode.TOPIC_AUTHORIZATION_FAILED]
 
 
 def all_origins(topic: str, graph: LineageGraph) -> list[str]:

@@ -15,15 +15,18 @@ from rafka.client.reports.lineage.graph import (
 )
 from rafka.client.reports.lineage.report import describe_lineage
 from rafka.client.reports.lineage.survey import LineageDetail
-from rafka.client.views import APPLICATION_PREFIX
+from rafka.client.views import APPLICATION_PREFIX, read_catalogs
 from rafka.core.errors import RafkaError
 from rafka.core.metadata.mirrors.model import saved_name
 from rafka.core.tenant.names import visible_name
 from rafka.net.compression import Compression
+from rafka.operations.erasure.programs import group_of
 from rafka.operations.session import ClusterSession
 
 COPY: Final = "copy"
 """The role of an edge from a topic to a restored copy, or to the output of a program that is gone."""
+LEFTOVER: Final = "leftover"
+"""The role of an edge from a topic to the state of a program that is gone. No key finds a person in such state."""
 
 
 def lineage_of_copies(cluster: ClusterSession) -> LineageGraph:
@@ -32,6 +35,9 @@ def lineage_of_copies(cluster: ClusterSession) -> LineageGraph:
     try:
         graph = cluster.perform(describe_lineage, Compression(), cluster.wall_ms(), LineageDetail.EDGES)
         _connect_copies(graph, cluster.perform(look_up_protections, None))
+        for name in _leftover_state(cluster, graph):
+            for origin in graph.protections[name].origins:
+                graph.connect(LineageEdge(topic_node_id(origin), topic_node_id(name), LEFTOVER))
         for subject in cluster.perform(hidden_parts, graph):
             graph.unchecked[f"hidden {subject}"] = NO_PERMISSION
     except RafkaError as error:
@@ -50,6 +56,24 @@ def _connect_copies(graph: LineageGraph, protections: Mapping[str, TopicProtecti
         for origin in protections[name].origins:
             if topic_node_id(origin) not in _upstream_of(graph, name):
                 graph.connect(LineageEdge(topic_node_id(origin), topic_node_id(name), COPY))
+
+
+def _leftover_state(cluster: ClusterSession, graph: LineageGraph) -> list[str]:
+    """Return the state topics that belong to no program, group or version of a view."""
+    unconnected = [
+        name
+        for name, protections in graph.protections.items()
+        if protections.origins and _is_state(name) and not graph.incoming(topic_node_id(name))
+    ]
+    if not unconnected:
+        return []
+    owners = [group_of(part) for part in graph.parts()]
+    for contents in cluster.perform(read_catalogs, Compression()).values():
+        owners += contents.retired
+        owners += [version.application for version in contents.abandoned]
+        owners += [replacement.version.application for replacement in contents.replacements.values()]
+    prefixes = tuple(f"{owner}-" for owner in owners)
+    return [name for name in unconnected if not f"{name}-".startswith(prefixes)]
 
 
 def _upstream_of(graph: LineageGraph, topic: str) -> list[str]:

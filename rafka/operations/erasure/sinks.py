@@ -8,39 +8,31 @@ from rafka.client.network.discovery import fetch_metadata
 from rafka.client.network.topology import Topology
 from rafka.client.offsets import TopicPartition
 from rafka.client.reports.lineage.graph import SYSTEM, LineageGraph, LineageNode
-from rafka.client.reports.lineage.record import ProgramRecord, read_record
+from rafka.client.reports.lineage.record import read_record
 from rafka.client.reports.records import fetch_batches
 from rafka.client.script import Steps
 from rafka.core.errors import RafkaError
-from rafka.core.metadata.features import RELEASE_0_3
-from rafka.formats.compatibility import selected_release
 from rafka.operations.erasure.programs import group_of, has_passed
 from rafka.operations.erasure.search import TopicSearch
 from rafka.operations.session import ClusterSession, WaitLimit
 
 READ_COMMITTED = 1
-SQL_SINKS = ("sqlite", "postgres", "mysql")
 
 
 def deleting_pipelines(
     cluster: ClusterSession, graph: LineageGraph, topic: LineageNode
 ) -> Iterator[LineageNode]:
-    """Yield the pipelines that apply a topic's tombstones to a database."""
+    """Yield the pipelines that are known to apply a topic's tombstones to a database.
+
+    A pipeline that has not reported its mode may only insert rows, so it does not count.
+    """
     for read in graph.outgoing(topic.id):
         reader, record = graph.nodes[read.target], None
         if any(graph.nodes[edge.target].kind == SYSTEM for edge in graph.outgoing(reader.id)):
             with suppress(RafkaError):  # an unreadable record proves nothing
                 record = cluster.perform(read_record, group_of(reader))
-        if record is not None and _applies_tombstones(record):
+        if record is not None and record.applies_tombstones:
             yield reader
-
-
-def _applies_tombstones(record: ProgramRecord) -> bool:
-    if record.applies_tombstones is not None:
-        return record.applies_tombstones
-    # Until the upgrade to 0.4.0 is finalized, a pipeline does not report its mode, so the default mode is assumed.
-    is_sql_sink = record.sink.partition(" ")[0] in SQL_SINKS
-    return is_sql_sink and not record.dead_letters and selected_release() != RELEASE_0_3
 
 
 def has_applied_tombstones(

@@ -17,7 +17,7 @@ from rafka.client.reports.lineage.graph import (
 from rafka.client.reports.lineage.record import APPLICATION
 from rafka.client.views import APPLICATION_PREFIX
 from rafka.core.tenant.names import prefix_of, visible_name
-from rafka.operations.erasure.lineage import COPY
+from rafka.operations.erasure.lineage import COPY, LEFTOVER
 from rafka.operations.erasure.outcome import AGAIN, NOT_DONE, CopyOutcome
 
 
@@ -43,6 +43,8 @@ def advice_for(graph: LineageGraph, node: LineageNode) -> str:
         return f"written by {writers}: delete the person there"
     if any(edge.role == INTERNAL for edge in edges):
         return f"it has the state of {writers}, and is deleted with that state"
+    if any(edge.role == LEFTOVER for edge in edges):
+        return f"it has state that a program has made from {writers}: if no program uses it, delete the topic"
     verb = "copied from" if all(edge.role == COPY for edge in edges) else "written by"
     return f"{verb} {writers}: erase the person's keys in this topic too"
 

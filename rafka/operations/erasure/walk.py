@@ -32,7 +32,7 @@ from rafka.client.reports.lineage.record import APPLICATION, PIPELINE, TRANSFORM
 from rafka.core.errors import RafkaError
 from rafka.core.tenant.names import visible_name
 from rafka.formats.units import counted
-from rafka.operations.erasure.lineage import COPY, lineage_of_copies
+from rafka.operations.erasure.lineage import COPY, LEFTOVER, lineage_of_copies
 from rafka.operations.erasure.matching import KeyMatcher
 from rafka.operations.erasure.outcome import (
     AGAIN,
@@ -192,13 +192,17 @@ class LineageErasure:
 
     def _certain_targets(self, node_id: str) -> list[str]:
         """Return where a node's records go, unless that is decided by code that Rafka does not know."""
-        targets = (self._graph.nodes[edge.target] for edge in self._graph.outgoing(node_id))
+        targets = (
+            self._graph.nodes[edge.target] for edge in self._graph.outgoing(node_id) if edge.role != LEFTOVER
+        )
         return [target.id for target in targets if target.kind not in (APPLICATION, GROUP, SHARE_GROUP)]
 
     def _derived_targets(self, node_id: str) -> list[str]:
         """Return the forks and views of a topic, or the topics of a view."""
         targets = (
-            self._graph.nodes[edge.target] for edge in self._graph.outgoing(node_id) if edge.role != COPY
+            self._graph.nodes[edge.target]
+            for edge in self._graph.outgoing(node_id)
+            if edge.role not in (COPY, LEFTOVER)
         )
         return [target.id for target in targets if target.kind in (TOPIC, VIEW)]
 

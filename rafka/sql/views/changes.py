@@ -23,6 +23,7 @@ from rafka.client.protections import (
     need_group_permission,
     need_topic_permissions,
 )
+from rafka.client.reports.coverage import hidden_topics
 from rafka.client.views import NEXT_SUFFIX, UNFINISHED_SUFFIX, CatalogContents, ViewDefinition, read_catalogs
 from rafka.core.errors import ErrorCode, RafkaError
 from rafka.core.security.acl.model import AclOperation
@@ -141,12 +142,20 @@ def drop_query(catalog: ViewCatalog, name: str) -> list[str]:
     if len(applications) > 1:
         finished.insert(0, CatalogRecord(name + NEXT_SUFFIX, None))
     catalog.write(*finished)
+    return [
+        f"you may not see {hidden}, so any state of {name} remains there"
+        for application in applications
+        for hidden in _hidden_state(catalog, application)
+    ]
+
+
+def _hidden_state(catalog: ViewCatalog, application: str) -> list[str]:
+    """Return the state topics that a listing omits for this user, or their pattern if all are hidden."""
     try:
-        # A listing omits hidden topics. The state's topics have random names, so their ACLs go by the prefix.
-        session.perform(need_topic_permissions, [f"{view.application}-"])
+        catalog.session.perform(need_topic_permissions, [f"{application}-"])
+        return catalog.session.perform(hidden_topics, f"{application}-")
     except NotAuthorized:
-        return [f"you may not see the topics {view.application}-*, so any state of {name} remains in them"]
-    return []
+        return [f"the topics {application}-*"]
 
 
 def _check_drop(
