@@ -4,6 +4,10 @@ A mirror copies topics from a source cluster into the target cluster, which is c
 following the source at an offset, its *cut*. A promotion first *freezes* the source's topics, which makes them
 read-only, and waits until everything is copied. The functions are procedures (`procedure.py`). See
 docs/recovery/mirrors.md.
+
+A procedure runs a request in one of the clusters with `at`, and yields `Patience` to wait, with the reason. Each
+change of a mirror raises its `revision`. Its `synced_revision` is the last one for which it has copied the source's
+settings and group offsets.
 """
 
 from collections.abc import Sequence
@@ -189,6 +193,7 @@ def promote(
             f"the source has deleted {', '.join(gone)}: delete each here too, "
             f"or keep it with `rafka mirror failover {name} --topic {min(gone)}`, and promote again"
         )
+    # Only Rafka, which is recognised by its support for mirrors, can make topics read-only.
     is_fenced = yield from at(SOURCE, lambda _: has_mirrors())
     frozen: list[str] = []
     if is_fenced:
@@ -332,7 +337,8 @@ def _drain(
 
     Return the new status with the source's end offsets, or with None if the attempt must be repeated.
     """
-    name, ends = status.name, (yield from _source_ends(status, topics))
+    name = status.name
+    ends = yield from _source_ends(status, topics)
     stable = yield from _source_ends(status, topics, is_stable=True)
     if unstable := [partition for partition, end in ends.items() if stable.get(partition) != end]:
         yield Patience(f"{unstable[0]} has an open transaction or unacknowledged records at the source")
@@ -342,6 +348,7 @@ def _drain(
         yield Patience("checking that the source's producers have stopped", still_ms)
         if not (yield from _stands_still(status, topics, ends)):
             return status, None
+    # An empty change raises the revision, so that the mirror copies the settings and group offsets once more.
     revision = yield from at(TARGET, alter_mirror, name, MirrorAction.ALTER)
     while (status := (yield from status_of(name, revision=revision))).synced_revision < revision:
         _need_health(status, topics)
@@ -352,11 +359,8 @@ def _drain(
         )
     _need_health(status, topics)
     copied_ends = {partition: progress.end_offset for partition, progress in status.followed_by_place.items()}
-    is_still = yield from _stands_still(
-        status,
-        topics,
-        {partition: end for partition, end in ends.items() if copied_ends.get(partition) == end},
-    )
+    reached_ends = {partition: end for partition, end in ends.items() if copied_ends.get(partition) == end}
+    is_still = yield from _stands_still(status, topics, reached_ends)
     return status, ends if is_still else None
 
 

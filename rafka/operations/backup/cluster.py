@@ -72,9 +72,13 @@ class RestoreChoices:
     """None to derive the id from what is restored, so that all nodes arrive at the same one."""
     borrows: bool
     as_tiered: tuple[str, ...]
+    """Name patterns of the topics that the restore makes tiered."""
     keeps_expired: bool
+    """Whether retention and the lifetimes of tenants are switched off."""
     applies_withdrawals: bool
+    """Whether access that was withdrawn after the restore point is withdrawn in the new cluster too."""
     saved: Sequence[SavedErasures]
+    """The erasures of `--erasures`."""
 
 
 @value
@@ -148,6 +152,10 @@ def plan_node(
 def _apply_later_protections(
     restoration: Restoration, newest: Image, node: NewNode, choices: RestoreChoices
 ) -> dict[str, bool]:
+    """Apply protections that were tightened between the restore point and the backup's newest metadata.
+
+    Return the description of each, and whether it was applied.
+    """
     skip_tenant_ids(restoration.image, newest)
     applied = {}
     old = image_of(restoration.state.metadata)
@@ -160,6 +168,7 @@ def _apply_later_protections(
 
 
 def _ended_features(restoration: Restoration, settings: Settings, *, keep_expired: bool) -> list[str]:
+    """Return a sentence for each feature of the old cluster that the new one does not continue."""
     old = image_of(restoration.state.metadata)
     notes = switched_off(old)
     if unused_protections(old, settings):

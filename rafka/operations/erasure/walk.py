@@ -4,6 +4,15 @@ The nodes of the lineage are visited in the order in which records flow, so that
 inputs can no longer fill it again. Each node is erased, rebuilt, or reported with what the user has to do about it.
 A key in a program's output may be somebody else's, so such a topic is only searched unless the user gives `--follow`.
 The command keeps no state: a second run finds out from the cluster what is left to do.
+
+Terms:
+- The *lineage* is the graph of the topics and of what reads and writes them. A *program* is a pipeline or a
+  transform, and a *system* is a store outside of Rafka. A *fork* is a topic that began as a copy of another.
+- The *origins* of a topic are the topics, already dealt with, from which it gets records with the same keys.
+- The *spellings* of a key are its byte forms, such as one for each version of its schema.
+- `cleaned_ms` is the time since which a topic has been without the person. Two constants below are special values.
+- To *watch* a topic is to await and report its earlier erasures, without requesting a new one.
+- A reported copy `is_known` if it surely exists, and `is_certain` if it must be taken to have the person.
 """
 
 from collections.abc import Collection, Iterator
@@ -53,6 +62,10 @@ from rafka.operations.erasure.unreached import advice_for, copies_elsewhere, is_
 from rafka.operations.erasure.views import CatalogOpener
 from rafka.operations.session import ClusterSession, WaitLimit
 
+_NEVER_HAD_PERSON: Final = 0
+"""The only `cleaned_ms` that is false in a condition."""
+_NOT_CLEAN_YET: Final = inf
+"""The `cleaned_ms` of a topic that may have had the person when this run began."""
 REPEAT_MS: Final = 86_400_000
 """Within this time, a run that finds no new record of its keys continues the earlier erasure of these keys."""
 REKEYED_SHARE: Final = 0.9
@@ -152,20 +165,21 @@ class LineageErasure:
                 with self._outcome.noting_failure(f"the log of {node.title}"):
                     self._erase_logs(node)
         # The report begins with the brokers' copies, although they are awaited last.
-        remarks, self._outcome.copies = self._outcome.copies, {}
+        noted_copies = self._outcome.copies
+        self._outcome.copies = {}
         for topic in self._eraser.accepted:
             self._await_topic(topic)
         for topic in self._searches:
             if topic not in self._checked:
                 self._note_occurrences(topic)
-        other_copies = [*remarks.values(), *self._copies_beside_the_lineage(nodes)]
+        other_copies = [*noted_copies.values(), *self._copies_beside_the_lineage(nodes)]
         for copy in other_copies:
             self._outcome.add(copy)
         if self._choices.only_warns_of_other_copies:
-            binding = {
+            deciding_copies = {
                 self._graph.nodes[node_id].title for node_id in reachable(starts, self._derived_targets)
             }
-            self._outcome.only_warn_of(copy.name for copy in other_copies if copy.name not in binding)
+            self._outcome.only_warn_of(copy.name for copy in other_copies if copy.name not in deciding_copies)
         return self._outcome
 
     def _visit(self, node: LineageNode) -> None:
@@ -175,7 +189,7 @@ class LineageErasure:
             self._await_program(node)
         elif node.kind == TOPIC and self._may_erase(node):
             self._erase_topic(node)
-        elif node.kind == TOPIC and self._keeps_keys_of(node):
+        elif node.kind == TOPIC and self._origins_of(node):
             self._check_topic(node)
         elif node.id not in self._owned:
             self._list_as_not_done(node)
@@ -184,6 +198,7 @@ class LineageErasure:
         self._owned.update(edge.target for edge in self._graph.outgoing(query.id))
         if not (self._choices.follows and self._rebuilds.start(query)):
             self._list_as_not_done(query)
+        # An INSERT that only appends is not rebuilt. Its topic is treated like a program's output.
         if query.id in self._rebuilds.appending:
             self._owned.discard(topic_node_id(query.name))
             self._await_program(query)
@@ -210,10 +225,10 @@ class LineageErasure:
         """Whether each topic that feeds an outside system never had the person, or has deleted the person there."""
         cleaned_ms = self._eraser.cleaned_ms
         # A program between a named topic and the sink's input may have given the person another key.
-        never_had_person = all(cleaned_ms.get(topic) == 0 for topic in self._topics)
+        never_had_person = all(cleaned_ms.get(topic) == _NEVER_HAD_PERSON for topic in self._topics)
         verdicts = [
             (never_had_person or topic in self._topics)
-            and (cleaned_ms.get(topic) == 0 or (topic, edge.source) in self._deleted_by_sink)
+            and (cleaned_ms.get(topic) == _NEVER_HAD_PERSON or (topic, edge.source) in self._deleted_by_sink)
             for edge in self._graph.incoming(system.id)
             for topic in self._graph.input_topics(edge.source)
             if topic_node_id(topic) in self._certain
@@ -223,24 +238,24 @@ class LineageErasure:
     def _may_have_read_person(self, part: LineageNode) -> bool:
         return any(map(self._eraser.cleaned_ms.get, self._graph.input_topics(part.id)))
 
-    def _keeps_keys_of(self, node: LineageNode) -> list[str]:
+    def _origins_of(self, node: LineageNode) -> list[str]:
         """Return the erased topics whose records reach a topic in a way that normally keeps their keys."""
         origins = []
         for edge in self._graph.incoming(node.id) if self._choices.follows else ():
             writer = self._graph.nodes[edge.source]
             is_copier = writer.kind in (PIPELINE, TRANSFORM, SHARE_GROUP)
+            is_copiers_output = is_copier and edge.role != INTERNAL
+            is_inserts_output = writer.id in self._rebuilds.appending and edge.role == WRITES
             if edge.role in (FORK, COPY):
                 origins.append(writer.name)
-            elif (is_copier and edge.role != INTERNAL) or (
-                writer.id in self._rebuilds.appending and edge.role == WRITES
-            ):
+            elif is_copiers_output or is_inserts_output:
                 origins += self._graph.input_topics(writer.id)
         return [origin for origin in origins if origin in self._searches]
 
     def _may_erase(self, node: LineageNode) -> bool:
         """Whether the user has asked for a topic's erasure. The keys of a fork mean the same as those of its source."""
         is_fork = any(edge.role == FORK for edge in self._graph.incoming(node.id))
-        is_followed = bool(self._keeps_keys_of(node)) and (is_fork or self._choices.erases_outputs)
+        is_followed = bool(self._origins_of(node)) and (is_fork or self._choices.erases_outputs)
         return node.name in self._topics or is_followed
 
     def _list_as_not_done(self, node: LineageNode) -> None:
@@ -272,11 +287,12 @@ class LineageErasure:
             self._note_deletions(node, search, given)
             if other_spellings := search.spellings.difference(given):
                 self._outcome.other_spellings[topic] = len(other_spellings)
-        if 0 < cleaned_ms < inf and not self._has_newly_erased_origin(node):
+        was_erased_earlier = _NEVER_HAD_PERSON < cleaned_ms < _NOT_CLEAN_YET
+        if was_erased_earlier and not self._has_newly_erased_origin(node):
             self._eraser.watch(topic)
         else:
             # Files and backups may still have a spelling that consumers no longer get from this topic.
-            searches = [search, *(self._searches[origin] for origin in self._keeps_keys_of(node))]
+            searches = [search, *(self._searches[origin] for origin in self._origins_of(node))]
             spellings = {spelling for seen in searches if seen for spelling in seen.spellings}
             self._eraser.erase(topic, [*given, *sorted(spellings)])
         self._searches[topic], self._eraser.cleaned_ms[topic] = search, cleaned_ms
@@ -288,6 +304,7 @@ class LineageErasure:
             self._note_missed_records(node, search)
 
     def _note_deletions(self, node: LineageNode, search: TopicSearch, keys: list[bytes]) -> None:
+        """Remember the pipelines that have deleted the person in their database by applying the topic's tombstones."""
         pipelines = list(deleting_pipelines(self._cluster, self._graph, node))
         # An earlier erasure has removed the records that would tell.
         if not pipelines or self._eraser.last_erasures(node.name, keys):
@@ -305,7 +322,7 @@ class LineageErasure:
         """Report whether a program's output has the keys, and leave its records as they are."""
         topic, cleaned_ms = node.name, 0.0
         search = None
-        if any(self._eraser.cleaned_ms[origin] for origin in self._keeps_keys_of(node)):
+        if any(self._eraser.cleaned_ms[origin] for origin in self._origins_of(node)):
             search = search_topic(self._cluster, topic, self._matcher)
             cleaned_ms = self._clean_since_ms(topic, search)
             self._note_missed_records(node, search)
@@ -315,7 +332,7 @@ class LineageErasure:
                 " if the keys mean the same person there, name this topic too, or add --follow"
             )
             self._outcome.add(CopyOutcome(node.title, NOT_DONE, advice))
-        elif cleaned_ms == inf or (cleaned_ms and self._has_newly_erased_origin(node)):
+        elif cleaned_ms == _NOT_CLEAN_YET or (cleaned_ms and self._has_newly_erased_origin(node)):
             advice = (
                 "its files may still have records that consumers no longer get: name it too, or add --follow"
             )
@@ -327,20 +344,25 @@ class LineageErasure:
                 self._eraser.watch(topic)
 
     def _has_newly_erased_origin(self, node: LineageNode) -> bool:
-        return any(self._eraser.cleaned_ms[origin] == inf for origin in self._keeps_keys_of(node))
+        return any(self._eraser.cleaned_ms[origin] == _NOT_CLEAN_YET for origin in self._origins_of(node))
 
     def _clean_since_ms(self, topic: str, search: TopicSearch | None) -> float:
-        """Return the time of the earlier erasure that this run continues, 0 if the topic never had the keys, or inf."""
+        """Return a topic's `cleaned_ms`: the time of the earlier erasure that this run continues, or a special value.
+
+        The search's `record_count` counts the person's records. Its `complete_since_ms` is the time since which the
+        topic has all its records, or 0 if none was deleted.
+        """
         if search is None or search.record_count:
-            return inf
+            return _NOT_CLEAN_YET
         given = {key.data for key in self._matcher.keys}
         times_ms = [erasure.time_ms for erasure in self._eraser.last_erasures(topic, given).values()]
         if not times_ms:
             is_complete = not search.complete_since_ms and not is_compacted(self._cluster, topic)
-            return 0 if is_complete and not search.unreadable else inf
+            return _NEVER_HAD_PERSON if is_complete and not search.unreadable else _NOT_CLEAN_YET
         # The person may have returned after the erasure, in records that have been deleted since.
         earliest_ms = max(self._cluster.wall_ms() - REPEAT_MS, search.complete_since_ms)
-        return max(times_ms) if len(times_ms) == len(given) and min(times_ms) > earliest_ms else inf
+        are_all_recently_erased = len(times_ms) == len(given) and min(times_ms) > earliest_ms
+        return max(times_ms) if are_all_recently_erased else _NOT_CLEAN_YET
 
     def _search(self, node: LineageNode) -> TopicSearch | None:
         """Read a topic if that is needed. An erasure of exact keys alone needs no Read permission."""
@@ -378,7 +400,7 @@ class LineageErasure:
                 " if they are the person's, erase that key too"
             )
             self._outcome.add(CopyOutcome(f"similar keys in {node.name}", NOT_DONE, advice, is_certain=False))
-        origins = self._keeps_keys_of(node)
+        origins = self._origins_of(node)
         samples = [seen.sample for origin in origins if (seen := self._searches[origin])]
         is_output = any(edge.role == WRITES for edge in self._graph.incoming(node.id))
         if not (is_output and samples and any(self._eraser.cleaned_ms[origin] for origin in origins)):
@@ -400,6 +422,7 @@ class LineageErasure:
         self._outcome.add_stored(copies)
 
     def _note_occurrences(self, topic: str) -> None:
+        """Report for each key whether the topic had it, and in how many records if the topic was read."""
         search, accepted = self._searches[topic], self._eraser.accepted.get(topic)
         # The brokers also see records that have been trimmed, but are still in their files.
         verdicts = self._cluster.perform(keys_found, accepted) if accepted else {}
