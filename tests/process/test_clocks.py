@@ -14,8 +14,8 @@ HOURS_S = 5 * 3600
 SHIFTED = """
 import pathlib
 from rafka import clocks
-real, ahead = clocks.wall_ns, pathlib.Path({ahead!r})
-clocks.wall_ns = lambda: real() + int(ahead.read_text()) * 1_000_000_000
+real, ahead = clocks._time_ns, pathlib.Path({ahead!r})
+clocks._time_ns = lambda: real() + int(ahead.read_text()) * 1_000_000_000
 """
 
 
