@@ -29,6 +29,8 @@ SEARCHES = {
     "graceful shutdown": ["recipes/shutdown"],
     "--key-column": ["start/records"],
     "how do I delete a topic": ["start/topics"],
+    "fail over to mirror cluster": ["recovery/failover"],
+    "produce json messages python": ["develop/client"],
     "write a unit test": ["testing/testing"],
     "connect from Java": ["clients/java"],
     "connect from another machine": ["operate/operating"],

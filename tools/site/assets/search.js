@@ -8,6 +8,7 @@
   const SYNONYMS = new Map([
     ["message", "record"], ["messages", "records"], ["postgres", "postgresql"], ["k8s", "kubernetes"], ["max", "maximum"],
   ]);
+  const SPLIT_NOUN = /\b(fail|back|roll|time)(?:s|ed|ing)? (over|back|up|out)\b/gi;  // "fail over" is a failover
   const HEADING_WEIGHT = 4, PAGE_TITLE_WEIGHT = 2;
   const SATURATION = 1.5, LENGTH_PENALTY = 0.5;  // BM25's k1 and b
   // The heading of a setting, a metric or a Python name is made of common words, and would crowd out the guides.
@@ -54,22 +55,24 @@
     /** `sections` are the items of Zensical's search.json. A section's id is its position there. */
     constructor(sections) {
       const averageLength = sections.reduce((sum, { text }) => sum + text.length, 0) / sections.length;
-      let pageTitle = [];
+      let pageTitle = [], parentHeading = [];
       sections.forEach(({ level, path, text, title }, id) => {
         const isEntry = path[0] === "Python API" || /^<code>[^ ]*<\/code>$/.test(title);
         const terms = isEntry ? termsOfName(namesIn(title)[0][0]) : termsIn(title);
         if (level === 1) pageTitle = terms;
+        if (level <= 2) parentHeading = level === 2 && !isEntry ? terms : [];
         const isPage = level === 1 && path[0] !== "Commands";
         this.#headings.push({ terms, isEntry, isPage, depth: path.length, section: path[0] });
         this.#add(id, terms, HEADING_WEIGHT);
         this.#add(id, pageTitle, PAGE_TITLE_WEIGHT);
+        if (level > 2) this.#add(id, parentHeading, PAGE_TITLE_WEIGHT);
         this.#add(id, termsIn(text), 1 / (1 - LENGTH_PENALTY + LENGTH_PENALTY * text.length / averageLength));
       });
     }
 
     /** The query's terms. An unknown term is completed, or else corrected, to the most common term that fits. */
     termsOfQuery(query) {
-      const terms = termsIn(query).map((typed) => this.#postings.has(typed) ? typed
+      const terms = termsIn(query.replace(SPLIT_NOUN, "$1$2")).map((typed) => this.#postings.has(typed) ? typed
         : this.#mostCommon((term) => term.startsWith(typed))
           ?? this.#mostCommon((term) => typed.length > 3 && isMistyped(typed, term)));
       return new Set(terms.filter(Boolean));
