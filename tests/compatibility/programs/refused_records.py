@@ -1,4 +1,4 @@
-"""A producer and a SQL sink whose records cannot be stored as they are."""
+"""A producer and sinks whose records cannot be stored as they are."""
 
 import sqlite3
 from contextlib import closing
@@ -18,6 +18,15 @@ def copy_to_sqlite(user, step, topic, columns):
             user.note(step, exit=process.wait(), rows=database.execute(f"SELECT * FROM {topic}").fetchall())
 
 
+def copy_to_csv(user, step, topic):
+    Path(f"{topic}.toml").write_text(
+        f'source = {{ type = "topic", topic = "{topic}" }}\nsink = {{ type = "file", path = "{topic}.csv" }}',
+        "utf-8",
+    )
+    with user.running(f"connect run {topic}.toml --once") as process:
+        user.note(step, exit=process.wait(), lines=Path(f"{topic}.csv").read_text("utf-8-sig").splitlines())
+
+
 def main(user):
     with user.broker() as broker:
         user.prepare("topic create small --config max.message.bytes=100")
@@ -33,3 +42,7 @@ def main(user):
         for row in (b'{"shop":1,"id":7}', b'{"shop":2,"id":7}'):
             broker.produce("orders", row, key=row)
         copy_to_sqlite(user, "two keys with one primary key", "orders", "id INTEGER PRIMARY KEY")
+
+        for note in (b'{"note":" - item"}', b'{"note":"=1+1"}', b'{"note":"a;=3+3"}'):
+            broker.produce("notes", note)
+        copy_to_csv(user, "formulas in CSV cells", "notes")

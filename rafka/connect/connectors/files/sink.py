@@ -26,9 +26,11 @@ from rafka.connect.pipeline.fields import NUMBER, text_of_field
 from rafka.connect.positions import SinkOffset
 from rafka.connect.records import ConnectRecord, SinkBatch, fields_of, from_json, to_bytes, to_json
 from rafka.formats.encoding import MARK, UTF8, detect
-from rafka.formats.shown_text import FORMULA, INNER_FORMULA
+from rafka.formats.shown_text import INNER_FORMULA
 from rafka.syncs import sync_file
 
+ESCAPED_STARTS = ("=", "+", "-", "@", "\t", "\r")
+"""A cell that begins so gets an apostrophe. The console's wider rule would change text that programs read back."""
 HEADER_BYTES_MAX = 1 << 20
 NAME_MAX = 1000
 """The most characters in a field name that may become a column of the CSV header."""
@@ -199,7 +201,7 @@ class FileSink(SinkConnector):
 
     def _cell(self, content: Any) -> str:
         text = "" if content is None else text_of_field(content)
-        is_formula = FORMULA.match(text) and not NUMBER.fullmatch(text.lstrip(" "))
+        is_formula = text.startswith(ESCAPED_STARTS) and not NUMBER.fullmatch(text)
         return f"'{text}" if is_formula and self.settings.escape_formulas else text
 
     def _header(self, head: bytes, wanted: list[str]) -> list[str]:
