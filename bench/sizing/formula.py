@@ -1,4 +1,4 @@
-"""The formula of docs/operate/sizing.md: from a load to the work of the brokers, and from that work to machines.
+"""The formula of docs/internals/benchmarks.md: from a load to the work of the brokers, and from that work to machines.
 
 Sizes are in bytes, rates are per second, and a MB is 1,000,000 bytes.
 """
