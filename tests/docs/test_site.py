@@ -36,6 +36,11 @@ SEARCHES = {
     "connect from another machine": ["operate/operating"],
     "view messages in a topic": ["start/records"],
     "send json messages": ["develop/client"],
+    "upgrade without downtime": ["operate/upgrading"],
+    "manual commit after processing": ["develop/client"],
+    "reset offsets": ["develop/groups"],
+    "golang client": ["clients/franz-go", "clients/sarama", "clients/ecosystem"],
+    "turn off auto commit": ["develop/client"],
     "encryp": ["security/encryption"],
     "glosary": ["reference/glossary"],
 }

@@ -2,34 +2,55 @@
 // Zensical's own search requires every word of a question, and does not weigh a rare word above a common one.
 {
   const TAG_OR_NAME = /<[^>]*>|&#?\w+;|(\w+(?:[.-]\w+)*)/g;
-  const STOP_WORDS = new Set(
-    "a an and are as at be by can do does for from how i in into is it my of on or the to what when with".split(" "),
-  );
-  const SYNONYMS = new Map([
-    ["message", "record"], ["messages", "records"], ["postgres", "postgresql"], ["k8s", "kubernetes"], ["max", "maximum"],
-  ]);
-  const SPLIT_NOUN = /\b(fail|back|roll|time)(?:s|ed|ing)? (over|back|up|out)\b/gi;  // "fail over" is a failover
-  const HEADING_WEIGHT = 4, PAGE_TITLE_WEIGHT = 2;
+  const STOP_WORDS = new Set(`a an and are as at be by can could do does for from has have how i if in into is it its
+    me my of on or our s should than that the their there this to use using via want we what when where which why will with
+    you your`.split(/\s+/));
+  // The words of each group count as one term, in the manual and in a query.
+  const SYNONYMS = `record message msg, broker node, produce publish send sent, delete remove, find search,
+    change edit modify alter, setting config configuration configure, increase raise, large larger big bigger huge,
+    maximum max, minimum min, multiple several, application app, database db, directory folder dir, memory ram,
+    fail failure, recover recovery, health healthy unhealthy, corrupt damaged, hang stuck stall, lost lose loss,
+    secure security harden, tls ssl, certificate cert, authentication auth, tenant tenancy multitenancy, mask redact,
+    erase erasure, acknowledge acknowledgement ack, deduplicate dedupe dedup, delay backoff, rollback downgrade,
+    deploy deployment, reassign reassignment, transaction transactional txn, state stateful, fork clone,
+    compatible compatibility, comparison compare vs versus, console ui gui, environment env, mirror mirrormaker,
+    postgresql postgres pg, kubernetes k8s, go golang, javascript js nodejs typescript, asyncio async`;
+  // Rewrites a query in the manual's spelling.
+  const SPELLINGS = [
+    [/\b(fail|back|roll|time|shut)(?:s|ed|ing)? (over|back|up|out|down)\b/gi, "$1$2"],
+    [/\bset ?up (?=\w)/gi, ""], [/\b(can|won)['’]?t\b/gi, "cannot"], [/n['’]t\b/gi, " not"],
+    [/\b(turn|switch) on\b/gi, "enable"], [/\b(turn|switch) off\b/gi, "disable"],
+    [/\bdlq\b/gi, "dead letters"], [/\b(cli|terminal)\b/gi, "command line"], [/\bsso\b/gi, "single sign-on"],
+  ];
+  const HEADING_WEIGHT = 4, PAGE_TITLE_WEIGHT = 2, FIRST_PARAGRAPH_WEIGHT = 0.5;
   const SATURATION = 1.5, LENGTH_PENALTY = 0.5;  // BM25's k1 and b
   // The heading of a setting, a metric or a Python name is made of common words, and would crowd out the guides.
   const UNNAMED_ENTRY_BOOST = 0.5;
   // Specifications use everyday words, such as "header" and "compression", in a sense that few readers look for.
-  const SECTION_BOOSTS = new Map([["Start", 1.1], ["Reference", 0.8]]);
+  // A guide explains a task better than the help of a command does.
+  const SECTION_BOOSTS = new Map([["Start", 1.1], ["Reference", 0.8], ["Commands", 0.7]]);
 
   /** Gives "retry", "retries" and "retrying" one form. */
-  const stem = (word) => (SYNONYMS.get(word) ?? word)
+  const stem = (word) => word
     .replace(/(?<=..)ie[sd]$/, "y")
     .replace(/(?<=..[^s])s$/, "")
+    .replace(/(?<=...al|.{3}ful|.{3}[cenrt])ly$/, "")
+    .replace(/(?<=ic)al$/, "")
     .replace(/(?<=...)(ing|ion|ed|e)$/, "")
     .replace(/(?<=..)([a-z])\1$/, "$1");
 
+  const termsByStem = new Map(SYNONYMS.split(",").flatMap((group) => {
+    const stems = group.match(/\w+/g).map(stem);
+    return stems.map((synonym) => [synonym, stems[0]]);
+  }));
+  const termOfStem = (wordStem) => termsByStem.get(wordStem) ?? wordStem;
   const termsByName = new Map();
 
   /** A name such as `retention.ms` is a term, and so is each of its parts. */
   function termsOfName(name) {
     if (termsByName.has(name)) return termsByName.get(name);
     const parts = name.toLowerCase().split(/[._-]/);
-    const terms = parts.filter((part) => part && !STOP_WORDS.has(part)).map(stem);
+    const terms = parts.filter((part) => part && !STOP_WORDS.has(part)).map(stem).map(termOfStem);
     if (parts.length > 1) terms.push(parts.join("."));
     termsByName.set(name, terms);
     return terms;
@@ -66,13 +87,15 @@
         this.#add(id, terms, HEADING_WEIGHT);
         this.#add(id, pageTitle, PAGE_TITLE_WEIGHT);
         if (level > 2) this.#add(id, parentHeading, PAGE_TITLE_WEIGHT);
+        if (!isEntry) this.#add(id, termsIn(text.split("</p>", 1)[0]), FIRST_PARAGRAPH_WEIGHT * (isPage ? 2 : 1));
         this.#add(id, termsIn(text), 1 / (1 - LENGTH_PENALTY + LENGTH_PENALTY * text.length / averageLength));
       });
     }
 
     /** The query's terms. An unknown term is completed, or else corrected, to the most common term that fits. */
     termsOfQuery(query) {
-      const terms = termsIn(query.replace(SPLIT_NOUN, "$1$2")).map((typed) => this.#postings.has(typed) ? typed
+      const respelled = SPELLINGS.reduce((text, [pattern, spelling]) => text.replace(pattern, spelling), query);
+      const terms = termsIn(respelled).map((typed) => this.#postings.has(typed) ? typed
         : this.#mostCommon((term) => term.startsWith(typed))
           ?? this.#mostCommon((term) => typed.length > 3 && isMistyped(typed, term)));
       return new Set(terms.filter(Boolean));
@@ -113,7 +136,8 @@
     }
 
     #mostCommon(fits) {
-      return [...this.#postings.keys()].filter(fits).sort((a, b) => this.#rarity(a) - this.#rarity(b))[0];
+      const terms = [...this.#postings.keys(), ...termsByStem.keys()].filter(fits).map(termOfStem);
+      return terms.filter((term) => this.#postings.has(term)).sort((a, b) => this.#rarity(a) - this.#rarity(b))[0];
     }
 
     /** Favours a page that has the query in its title and is high in the navigation, and then a similar heading. */
@@ -124,7 +148,7 @@
       const isNamed = similarity === 1 || (terms.length > 1 && queryTerms.has(terms.at(-1)));
       if (isEntry && !isNamed) return UNNAMED_ENTRY_BOOST;
       if (isPage && shared === queryTerms.size) return 1.25 + 1 / depth;
-      return (1 + similarity / 4) * (isEntry ? 1 : SECTION_BOOSTS.get(section) ?? 1);
+      return (1 + similarity / 4) * (isEntry || similarity === 1 ? 1 : SECTION_BOOSTS.get(section) ?? 1);
     }
   };
 }
