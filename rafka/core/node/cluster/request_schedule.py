@@ -28,7 +28,7 @@ class RequestSchedule:
         self.send_after(pause_ms, now)
         self.backoff_end_ns = self.due_ns
 
-    def back_off(self, backoff_ms: Backoff, now: Now) -> None:
+    def back_off(self, backoff_ms: Backoff[int], now: Now) -> None:
         """Count a failure, and schedule the retry."""
         self.hold_for(backoff_ms.pause(self.failures), now)
         self.failures += 1
