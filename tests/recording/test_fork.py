@@ -247,4 +247,4 @@ def test_bytes_from_before_are_taken_from_the_data_directory_or_asked_for(tmp_pa
     (tmp_path / LOG).write_bytes(b"0123456789 and more")
     shadow.complete(str(tmp_path))
     assert bytes(shadow.disk.inode(LOG).data) == b"0123456789x"
-    assert bytes(shadow.disk.inode(LOG).synced) == b"012345678\0"
+    assert bytes(shadow.disk.inode(LOG).synced) == b"0123456789"

@@ -228,6 +228,11 @@ class WriteBehind:
             read = Read(read.file, read.position, stored_bytes, token)
         self._ready.append(read)
 
+    def withheld_tokens(self) -> set[Token]:
+        """Return the tokens of the operations that wait here, or that went to the driver under another token."""
+        waiting = {effect.token for buffer in self._buffers.values() for _, effect in buffer.waiting}
+        return waiting | {owner.token for owner in self.out.owners.values() if isinstance(owner, _SplitRead)}
+
     def check(self) -> None:
         """Assert the invariants."""
         buffers = self._buffers.values()

@@ -76,7 +76,7 @@ class RecordedHostState:
 
     @classmethod
     def of(cls, broker: CheckedBroker, data_dir: str) -> "RecordedHostState":
-        """Reconstruct the disk and connections from a frozen machine. Pending writes count as synced."""
+        """Reconstruct the disk and connections from a frozen machine. Pending and buffered writes count as synced."""
         shadow = cls()
         # A file's `content` is its bytes, or only its size if they are not known.
         for name, content in files_of(broker.core, data_dir):
@@ -87,6 +87,9 @@ class RecordedHostState:
             shadow.disk.plant(name, inode)
             if isinstance(content, int) and size:
                 shadow.unknown[inode] = [(0, size)]
+        for partition in broker.core.partitions:
+            if (buffer := partition.log.head.buffer) is not None:
+                shadow._reveal(buffer.segment.file, buffer.start, b"".join(buffer.batches))
         shadow.conns = dict.fromkeys(broker._connections)  # noqa: SLF001 – frozen state
         shadow.last_conn = max(shadow.conns, default=0)
         shadow.port = next(iter(broker.core.startup.ports), 0)
@@ -154,9 +157,10 @@ class RecordedHostState:
                 self._do(other, None)
             self._perform(effect, answer)
         elif type(effect) in DISK_KINDS:
-            self._perform(effect, answer)
             if isinstance(effect, Write):
-                self._known(effect.file, effect.position, sum(map(len, effect.buffers)))
+                # The file sizes of a frozen machine include the writes that it has yet to complete.
+                self._reveal(effect.file, effect.position, b"".join(effect.buffers))
+            self._perform(effect, answer)
 
     def _perform(self, effect: DiskEffect, answer: Event | None) -> None:
         completion = self.disk.perform(effect)
@@ -194,24 +198,21 @@ class RecordedHostState:
             if len(content) < end and not inode.unsynced:
                 content.extend(bytes(end - len(content)))
         if inode in self.unknown:
-            for start, stop in _within(self.unknown[inode], effect.position, end):
-                part = data[start - effect.position : stop - effect.position]
-                inode.data[start:stop] = part
-                inode.synced[start:stop] = part
+            self._reveal(effect.file, effect.position, data)
         elif not inode.unsynced and len(data) and bytes(inode.data[effect.position : end]) != data:
             inode.data[effect.position : end] = data
             inode.synced[effect.position : end] = data
-        self._known(effect.file, effect.position, len(data))
 
-    def _known(self, file: str, position: int, length: int) -> None:
-        """Remove a range of a file from the unknown ones."""
+    def _reveal(self, file: str, position: int, data: bytes) -> None:
+        """Fill the unknown ranges of a file from the bytes at a position."""
         inode = self.disk.files.get(file)
         spans = self.unknown.get(inode) if inode is not None else None
         if inode is None or spans is None:
             return
-        remaining = [
-            part for start, stop in spans for part in _without(start, stop, position, position + length)
-        ]
+        end = position + len(data)
+        for start, stop in _within(spans, position, min(end, len(inode.data))):
+            inode.data[start:stop] = inode.synced[start:stop] = data[start - position : stop - position]
+        remaining = [part for start, stop in spans for part in _without(start, stop, position, end)]
         if remaining:
             self.unknown[inode] = remaining
         else:
@@ -317,6 +318,8 @@ def fork_at(turns: Iterable[tuple[RecordedTurn, list[Effect]]], replay: Replay, 
         - {effect.token for effect in (*shadow.pending, *shadow.listens)}
         - shadow.early.keys()
     )
+    if (journal := replay.broker.core.partitions.journal) is not None:
+        unexplained -= journal.queue.behind.withheld_tokens()
     if unexplained:
         raise RecordingError(
             f"turn {replay.turn} waits for {len(unexplained)} operations that were begun before the recording: fork a "

@@ -16,7 +16,7 @@ from rafka.core.api.incremental_alter_configs_request import (
     AlterConfigsResource,
     IncrementalAlterConfigsRequest,
 )
-from rafka.core.effects import Sync, Unlink, Write
+from rafka.core.effects import Read, Sync, Unlink, Write
 from rafka.core.node.free_space import WRITE_BEHIND_BYTES
 from tests.core.node.datapath.test_plain import producing_to
 from tests.core.node.datapath.test_produce import batch, only, producing
@@ -115,6 +115,16 @@ def test_a_large_batch_follows_the_buffered_ones_into_the_file():
     assert only(world.client.ask(producing("t", batch(bytes(100_000))), 9)).base_offset == 3
     assert len(world.disk.durable(world.log.active.file)) == world.log.active.size_bytes
     assert [world.writes_behind(), world.writes_behind()] == [False, True]
+
+
+def test_the_tokens_that_the_driver_has_not_seen_are_known():
+    world = Watched()
+    assert world.writes_behind()
+    behind, segment = world.node.partitions.journal.queue.behind, world.log.active
+    asked = [Read(segment.file, 0, segment.size_bytes, 9001), Sync(segment.file, 9002)]
+    issued = behind.in_order(asked, world.now)
+    assert [(type(effect), effect.token > 9000) for effect in issued] == [(Read, False), (Write, False)]
+    assert behind.withheld_tokens() == {9001, 9002}
 
 
 def test_the_chain_is_the_same_whether_batches_are_written_behind_or_not():
