@@ -5,7 +5,7 @@ the journal is removed; then the logs are closed, a few at a time. Finally their
 (`restart/end_recorder.py`), and a cluster broker writes its clean-shutdown file (`restart/clean_shutdown.py`). Work
 that exceeds GRACE_NS is left to the next start's recovery: no acknowledged record depends on a clean shutdown.
 
-The journal is a write-ahead log that all partitions share. It is needed only until their own files are synced.
+The journal is a write-ahead log for all partitions. It is needed only until their own files are synced.
 """
 
 from collections.abc import Callable
