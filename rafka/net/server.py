@@ -112,6 +112,10 @@ class Server(Generic[W]):
 
     Its `under_way` has the connections with an incomplete request, `whole` those with complete but unanswered
     ones, and `waiting` those that are paused until memory is free.
+
+    A large request is charged for its buffer while it arrives (`_gather`). Once the request is complete, the charge
+    is kept under its sequence number (`_gathered`) until the response leaves (`drain`). Each session numbers its
+    requests from 1, and `session.count` is the number of the latest.
     """
     _connections: dict[ConnId, _Connection] = field(factory=dict)
     _effects: list[Effect] = field(factory=list)
@@ -200,6 +204,7 @@ class Server(Generic[W]):
             if connection.is_paused:
                 self._resume(conn, connection)
             if large_requests and conn in large_requests:
+                # All but the newest `unanswered` requests count as answered, so their memory is released.
                 self.room.answered(conn, session.count - session.unanswered)
         self._sendable.clear()
         if self.room.waiting:
@@ -324,6 +329,7 @@ class Server(Generic[W]):
         session = connection.session
         self._take(event.conn, connection, event.data, self.limits.unanswered_max - session.unanswered, now)
         # `rest` is what the session has left unread at its limit. Running produces may leave room for more.
+        # Once the connection is at `unanswered_max`, `_pass_on` returns `rest` to the driver, which ends this loop.
         while (rest := session.frames.rest) is not None and not connection.is_closing:
             session.frames.rest = None
             self._take(event.conn, connection, rest, self.limits.unanswered_max - self._counted(session), now)
@@ -341,11 +347,13 @@ class Server(Generic[W]):
             return
         if requests or not was_mid_frame:
             connection.active = now.mono
+        # An incomplete frame has ended if a request came out, even if the same bytes begin the next frame.
         if was_mid_frame and (requests or not session.frames.is_mid_frame):
             self._gathered(conn, connection, requests)
         self._pass_on(conn, connection, requests, now)
 
     def _filled(self, event: Filled, now: Now) -> None:
+        """Like `_take`, for bytes that the driver has received straight into the buffer that `_gather` lent it."""
         connection = self._connections.get(event.conn)
         if connection is None or connection.is_closing:
             self._of_peer(event, now)
@@ -370,6 +378,7 @@ class Server(Generic[W]):
             self._start_released(now)  # held requests start before new ones
         session = connection.session
         for request in requests:
+            # The session keeps a request that must wait for an earlier one, and returns it later for `_released`.
             if session.admission.admits(request):
                 self.node.handle(request, now)
         if session.frames.is_mid_frame:
@@ -386,14 +395,18 @@ class Server(Generic[W]):
             self._sendable[conn] = connection
 
     def _gather(self, conn: ConnId, connection: _Connection, now: Now) -> None:
-        """Let the driver receive more of a frame in place, if that is of use and there is room for it."""
+        """Ask the driver to receive more of an incomplete frame straight into its buffer, which saves a copy.
+
+        A large frame is first charged to the memory pool, and its connection is paused if the pool refuses it more.
+        """
         frames, room = connection.session.frames, self.room
         is_large = frames.is_large
         if is_large:
             if conn in room.waiting:
                 return
-            room.took(conn, frames.held_bytes)
+            room.took(conn, frames.held_bytes)  # replaces the frame's earlier charge
             if not room.admits(conn, frames.missing):
+                # The refusal has put the connection into `room.waiting`, from where `_resume_waiting` continues.
                 self._effects.append(Pause(conn))
                 self._effects += self._complaints.of(
                     connection.peer, "no room for its request", now.mono, setting="queued.max.request.bytes"
@@ -401,15 +414,17 @@ class Server(Generic[W]):
                 assert self._sweep_at is not None, "a client is connected"
                 self._sweep_at = min(self._sweep_at, self._next_sweep(now))
                 return
-        buffer = frames.wanted()
+        buffer = frames.wanted()  # None if lending would not pay, or the driver has the buffer already
         if buffer is not None:
             self._effects.append(Fill(conn, buffer))
             if is_large:
-                room.took(conn, frames.held_bytes)
+                room.took(conn, frames.held_bytes)  # `wanted` may have enlarged the buffer
 
     def _gathered(self, conn: ConnId, connection: _Connection, requests: Sequence[object]) -> None:
         """Account for a frame that arrived in parts and is now complete: the first of `requests`, if any."""
+        # `count` is the sequence number of the last of `requests`, so count back to the first.
         sequence_number = connection.session.count - max(0, len(requests) - 1)
+        # `ended` returns whether the connection was waiting for memory, which a complete frame no longer needs.
         if self.room.ended(conn, sequence_number) and not (connection.is_paused or connection.is_muted):
             self._effects.append(Resume(conn))
 

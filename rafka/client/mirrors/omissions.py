@@ -42,10 +42,9 @@ def before_starts(name: str, topics: Sequence[str], now_ms: int) -> MirrorProced
     if not (followed := chosen(status, topics, MIRRORING)):
         return {}
     yield from need_source(status)
-    gone = yield from orphans(status, followed)
-    return (
-        yield from missing_at_start(status, [topic for topic in followed if topic.name not in gone], now_ms)
-    )
+    deleted_or_replaced_at_source = yield from orphans(status, followed)
+    still_at_source = [topic for topic in followed if topic.name not in deleted_or_replaced_at_source]
+    return (yield from missing_at_start(status, still_at_source, now_ms))
 
 
 def missing_at_start(
@@ -144,8 +143,13 @@ def unreversed(name: str) -> MirrorProcedure[list[str]]:
 
 
 def need_no_earlier_records(name: str, topics: Sequence[str], now_ms: int) -> MirrorProcedure[None]:
-    """Raise NeedsForce if a reversal would delete records here, because the other cluster's logs start later."""
+    """Raise NeedsForce if a reversal would delete records here, because the other cluster's logs start later.
+
+    The sides are named for the reversed mirror: SOURCE is the former target, which took over and so knows the cuts,
+    and TARGET is this cluster, the former source.
+    """
     status = yield from status_of(name, SOURCE)
+    # A drill is a rehearsed failover. A reversal would copy the drill's test records into the real topics.
     need_no_drill(status, topics, "in the other cluster")
     stopped = chosen(status, topics, STOPPED)
     existing = (yield from at(TARGET, existing_topics, [topic.name for topic in stopped])) if stopped else {}

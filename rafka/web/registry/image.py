@@ -1,6 +1,10 @@
 """A schema registry's state, its "image". It changes only by applying the records of the schemas topic.
 
 A "context" is a namespace of subjects and schema ids. A "guid" identifies a schema's content in all contexts.
+
+A "leap" is a jump of the topic's leader epoch. An election adds 1 to the epoch. A move to a mirror cluster adds about
+1,000, whether by a failover or by a promotion, which first waits until everything is copied. A restore from a backup
+adds 1,000 or more. The epoch carries over from cluster to cluster, so its thousands tell of all leaps so far.
 """
 
 from collections.abc import Iterator
@@ -27,7 +31,10 @@ from rafka.web.registry.records import SubjectVersion
 
 LATEST = -1
 LEAP_MIN = 500
-"""More leader epochs than elections usually take between two new schemas. A leap has at least twice as many."""
+"""The smallest rise of the leader epoch that is taken for a leap.
+
+It is half of a real leap, and more than elections usually add between two new schemas.
+"""
 _GLOBAL = in_context(GLOBAL_CONTEXT)
 
 
@@ -140,13 +147,17 @@ class RegistryImage:
         A restore or a failover can lose schemas whose ids clients have cached. Both skip leader epochs, and the ids
         then skip as far. A promotion skips leader epochs too, but loses nothing.
         """
-        epochs = max(self.leader_epoch, self.last_epoch) - self.id_epochs.get(context, 0)
-        following = self.max_id(context) + 1
-        leap_count = _leaps_in(epochs)
-        is_promotion = leap_count == 1 and 0 < _leaps_in(self.leader_epoch) <= self.promotions
-        may_have_lost = leap_count > 0 and not is_promotion
-        leaves_enough_ids = following + epochs <= INT32_MAX // 2
-        return following + epochs if may_have_lost and leaves_enough_ids else following
+        epochs_since_last_id = max(self.leader_epoch, self.last_epoch) - self.id_epochs.get(context, 0)
+        leaps_since_last_id = _leaps_in(epochs_since_last_id)
+        leaps_since_creation = _leaps_in(self.leader_epoch)  # a new topic begins at epoch 0
+        # A single leap was a promotion if the topic came here by one, and its moves explain all its leaps. After a
+        # failover `promotions` is 0, and a restore adds leaps without a move.
+        is_promotion = leaps_since_last_id == 1 and 0 < leaps_since_creation <= self.promotions
+        may_have_lost_schemas = leaps_since_last_id > 0 and not is_promotion
+        consecutive_id = self.max_id(context) + 1
+        id_after_skip = consecutive_id + epochs_since_last_id
+        leaves_enough_ids = id_after_skip <= INT32_MAX // 2
+        return id_after_skip if may_have_lost_schemas and leaves_enough_ids else consecutive_id
 
     def referrers(self, subject: str, version: int | None, *, deleted: bool) -> Iterator[SubjectVersion]:
         """Yield the versions that reference one version of a subject, or (None) any."""
@@ -242,5 +253,5 @@ def _scopes(scope: str | None) -> tuple[str | None, ...]:
 
 
 def _leaps_in(epochs: int) -> int:
-    """Return how many restores, failovers and promotions can have skipped this many leader epochs."""
+    """Return how many leaps a rise of the leader epoch can contain: the rise in thousands, rounded to the nearest."""
     return (epochs + LEAP_MIN) // (2 * LEAP_MIN)

@@ -3,8 +3,20 @@
 It also handles what the log does not tell row by row: statements such as TRUNCATE and ALTER TABLE, and "gaps", which
 are changes that the source cannot read at all.
 
-A statement's `effects` list the tables that have lost rows (`emptied`), have none afterwards (`cleared`), have gained
-rows (`filled`), or have a new definition (`altered`). A table's "label" is the name that gives its topic.
+A statement's `effects` list the tables that have lost some or all rows (`emptied`), are left without any earlier row
+(`cleared`), have gained rows (`filled`), or have a new definition (`altered`). These are the usual cases:
+
+    statement                    effects            reaction, as far as the settings allow
+    TRUNCATE                     emptied, cleared   delete all rows from the topic
+    DROP TABLE                   emptied            report a gap, and forget the definition
+    RENAME TABLE, the old name   emptied            the same as for DROP TABLE
+    RENAME TABLE, the new name   filled             take a snapshot
+    CREATE TABLE                 altered, cleared   delete the rows of any earlier table of this name from the topic
+    CREATE TABLE IF NOT EXISTS   altered            store the definition, unless the table is known
+    ALTER TABLE, DROP PARTITION  altered, emptied   take a snapshot that deletes the missing rows from the topic
+    ALTER TABLE, of columns      altered            take a snapshot if the key or the values may have changed
+
+A table's "label" is the name that gives its topic.
 """
 
 from collections.abc import Mapping, Sequence
@@ -184,8 +196,10 @@ class MysqlCapture:
         """Request a snapshot that also deletes the rows that are gone, if the settings allow that."""
         gone_rows = None
         if self.settings.deletes_gone_rows and table.key:
-            is_other_key = name not in self._definitions or self._has_other_key(name, table)
-            gone_rows = GoneRows.DELETE_FIRST if is_other_key else GoneRows.DELETE_LAST
+            # A consumer may take an old and a new form of a key for the same key, so the old keys' tombstones must
+            # precede the snapshot. With an unchanged key, only the rows that the snapshot did not find are deleted.
+            may_have_new_key = name not in self._definitions or self._has_other_key(name, table)
+            gone_rows = GoneRows.DELETE_FIRST if may_have_new_key else GoneRows.DELETE_LAST
         self.snapshots.request(name, gone_rows)
 
     def gap(self, what: str, gap: str, among: Sequence[TableName] | None = None) -> None:
@@ -204,9 +218,9 @@ class MysqlCapture:
 
     def follow(self, effects: StatementEffects, statement: str, batch: SourceBatch) -> None:
         """React to a statement in the log that changed tables without logging their rows. Raises FatalError."""
-        changed = list(filter(self.selects, [*effects.filled, *effects.altered]))
-        self._schemas |= {schema for schema, _ in changed}
-        tables = self.find(self.selection, changed) if changed else {}
+        filled_or_altered = list(filter(self.selects, [*effects.filled, *effects.altered]))
+        self._schemas |= {schema for schema, _ in filled_or_altered}
+        tables = self.find(self.selection, filled_or_altered) if filled_or_altered else {}
         # This may stop the source, so it comes before anything that would be committed with the earlier position.
         self._report_losses(effects, statement, tables)
         for name in filter(self.selects, effects.cleared):
@@ -214,8 +228,10 @@ class MysqlCapture:
                 delete_all_rows(batch, self.label(name))
         for name in filter(self.selects, effects.emptied):
             if name in self.snapshots.due:
+                # Restart the unfinished snapshot, which may hold rows that it read before the statement removed them.
                 self.snapshots.request(name)
-            if name not in changed and name not in effects.cleared:
+            is_dropped_or_renamed = name not in filled_or_altered and name not in effects.cleared
+            if is_dropped_or_renamed:
                 self._forget(name)
         for name in [name for name in self._definitions if name[0] == effects.dropped_database]:
             self._forget(name)
@@ -225,7 +241,7 @@ class MysqlCapture:
                     f"a snapshot of {self.label(name)} begins, since {statement} has given it rows"
                 )
                 self.read_again(name, table)
-            elif not effects.is_creation:
+            elif not effects.is_creation:  # ALTER TABLE, CREATE INDEX or DROP INDEX
                 self._follow_alteration(name, table, effects, statement)
             elif name in self._definitions and name not in effects.cleared:
                 continue  # CREATE TABLE IF NOT EXISTS has done nothing
@@ -235,25 +251,28 @@ class MysqlCapture:
         self, effects: StatementEffects, statement: str, tables: Mapping[TableName, MysqlTable]
     ) -> None:
         """Log which rows a statement has removed without naming them. Raises FatalError if `truncate` is "stop"."""
-        losses: dict[str, bool] = {}  # with whether the topic can follow
+        # For the description of each loss: whether the lost rows can be deleted from the topic too.
+        losses: dict[str, bool] = {}
         for name in filter(self.selects, effects.emptied):
             if name in effects.cleared:
-                can_follow = name in self._definitions and bool(self._definitions[name].key)
+                # TRUNCATE or CREATE OR REPLACE: all rows are gone, and their tombstones only need a key.
+                can_delete = name in self._definitions and bool(self._definitions[name].key)
             else:
-                can_follow = name in tables and self._can_read_again(tables[name])
-            losses[f"{self.label(name)} has lost rows"] = can_follow
+                # Only a snapshot can tell which rows are left, and a dropped or renamed table is not in `tables`.
+                can_delete = name in tables and self._can_read_again(tables[name])
+            losses[f"{self.label(name)} has lost rows"] = can_delete
         for name, table in tables.items():
             if name in effects.altered and not effects.is_creation and self._has_other_key(name, table):
                 losses[f"{self.label(name)} has lost its former keys"] = self._can_read_again(table)
         if effects.dropped_database and self._databases.rank(effects.dropped_database, "") is not None:
             losses[f"the database {effects.dropped_database} is gone"] = False
-        for what, can_follow in losses.items():
+        for loss, can_delete in losses.items():
             if self.settings.truncate == "stop":
-                raise FatalError(f"{what} by {statement}, and the log does not name them: {GONE_ROWS_ADVICE}")
-            if can_follow and self.settings.deletes_gone_rows:
-                self.context.log(f"{what} by {statement}; the rows that are gone are deleted from the topic")
+                raise FatalError(f"{loss} by {statement}, and the log does not name them: {GONE_ROWS_ADVICE}")
+            if can_delete and self.settings.deletes_gone_rows:
+                self.context.log(f"{loss} by {statement}; the rows that are gone are deleted from the topic")
             else:
-                self.context.report_gap(f"{what} by {statement}; the topic keeps them")
+                self.context.report_gap(f"{loss} by {statement}; the topic keeps them")
 
     def _follow_alteration(
         self, name: TableName, table: MysqlTable, effects: StatementEffects, statement: str
@@ -263,9 +282,9 @@ class MysqlCapture:
         if self._has_other_key(name, table):
             reason = "its key has changed"
         elif name in effects.emptied:
-            reason = (
-                "some are gone" if self.settings.deletes_gone_rows and self._can_read_again(table) else ""
-            )
+            # For example DROP PARTITION. If the rows cannot be deleted, `_report_losses` has reported the gap.
+            can_delete = self.settings.deletes_gone_rows and self._can_read_again(table)
+            reason = "some are gone" if can_delete else ""
         else:
             reason = alteration(earlier, definition_of(table, earlier), effects.removed_columns)
         if not reason or self.settings.format == "outbox":

@@ -1,7 +1,9 @@
 """The part of the extent coordinator that tracks the newest records of diskless partitions.
 
 The older records of such a partition are in *extents*, objects with the records of that partition alone. The
-coordinator keeps a list of them, which each new leader *opens* with its leader epoch (`shard.py`).
+coordinator keeps a list of them, which each new leader *opens* with its leader epoch (`shard.py`). The list's *head*
+is the record of its state, which includes that epoch, the offset at which the extents end, and whether the list is
+closed because its topic is deleted or no longer tiered.
 
 A broker uploads new records of several diskless partitions in one object, a *bundle*. One partition's part of a
 bundle is a *piece*. A partition's *tail* is the sequence of committed pieces that follow its extents. A piece is
@@ -125,6 +127,7 @@ class Tails:
             self._pending.pop(piece.key, None)
             head = head_of(piece.key)
             if head is None or (not head.is_closed and piece.end_offset > head.end_offset):
+                # A blank head ends at offset 0, so the piece is compared only with the tail, not with the extents.
                 assert piece.start_offset >= self.end_offset(piece.key, ListHead()), "pieces do not overlap"
                 self._rows.setdefault(piece.key, bytearray()).extend(piece.row)
                 self.bundles[bundle] += 1
@@ -191,7 +194,8 @@ class Tails:
     def _next_raise_at(self) -> int:
         if self.generation >= self._wanted_generation:
             return self._raise_at
-        return self._raise_at - max(self.interval_ns, GENERATION_NS_MIN) + GENERATION_NS_MIN
+        last_raised_at = self._raise_at - max(self.interval_ns, GENERATION_NS_MIN)
+        return last_raised_at + GENERATION_NS_MIN
 
     def deadline(self) -> MonoNs | None:
         """Return when `due_records` next has records to write."""

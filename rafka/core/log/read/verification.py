@@ -6,6 +6,11 @@ background. `scrub` checks what the disk holds, for the service that goes throug
 No CRC covers a batch's offset or leader epoch. For these, a follower can ask for `verified_lookup`, which first
 compares the batches with the chain: a running checksum of all batch headers. The chain's value is stored at
 intervals, in entries called links (`formats/chain.py`).
+
+The links divide a segment into ranges: range i runs from link i - 1 to link i. Range 0 begins at the segment's start,
+and the newest range ends with the written batches. A comparison covers whole ranges, because it needs the chain's
+value at both ends. `link_positions` has each link's byte position in the file, and `link_offsets` the offset of the
+next record, relative to the segment's base offset.
 """
 
 from bisect import bisect_right
@@ -51,7 +56,7 @@ def verified_lookup(
 ) -> Script[BatchLocation | ErrorCode]:
     """Like `lookup`, but also compare the batches up to the result's limit with the chain.
 
-    `last` is the reader's previous result. The range that it covers is not read again.
+    `last` is the reader's previous result. The batches that it covers are not read again.
     """
     return (yield from search.with_retries(log, lambda: _verified_location(log, offset, last)))
 
@@ -62,15 +67,16 @@ def _verified_location(
     location = yield from offsets.lookup_once(log, offset)
     if isinstance(location, ErrorCode):
         return location
-    is_same = last is not None and (last.file, last.generation) == (location.file, location.generation)
-    if last is not None and is_same and last.position <= location.position < last.limit:
+    is_same_file = last is not None and (last.file, last.generation) == (location.file, location.generation)
+    if last is not None and is_same_file and last.position <= location.position < last.limit:
         return evolve(location, limit=last.limit)
     segment = log.segment_of(offset)
     yield from index_loader.load(log, segment)
-    index = bisect_right(segment.link_positions, location.position)
-    end, chain = search.range_end(log, segment, index)
-    yield from search.check_range(log, segment, index, end, chain)
-    return evolve(location, limit=end)
+    # Check the one range that holds the batch, and let the follower read no further than the end of that range.
+    range_index = bisect_right(segment.link_positions, location.position)
+    end_position, expected_chain = search.range_end(log, segment, range_index)
+    yield from search.check_range(log, segment, range_index, end_position, expected_chain)
+    return evolve(location, limit=end_position)
 
 
 @value
@@ -96,13 +102,20 @@ def _scrub_range(log: LogState, offset: int) -> Script[ScrubbedRange | ErrorCode
     segment = log.segment_of(offset)
     yield from index_loader.load(log, segment)
     if not log.segments or log.segment_of(offset) is not segment:
+        # The segment was removed or replaced while its index was loading. `search.with_retries` starts again.
         raise segment_reader.Moved
-    index = bisect_right(segment.link_offsets, offset - segment.base_offset)
+    # Check the range that holds `offset`, and the following ranges whose links lie within a megabyte of its start.
+    first_range = bisect_right(segment.link_offsets, offset - segment.base_offset)
+    last_range = search.last_range_of_check(log, segment, first_range)
+    start_position = segment.link_positions[first_range - 1] if first_range else 0
+    # The check ends at the last range's link or at the end of the written batches, whichever comes first.
+    # `end_position` is that point in bytes, and `end_offset` is the same point as the offset for the next scrub.
+    end_position, expected_chain = search.range_end(log, segment, last_range)
     end_offset = min(log.end_of(segment), log.written_offset)
-    last_index = search.last_range_of_check(log, segment, index)
-    if last_index < len(segment.link_offsets):
-        end_offset = min(end_offset, segment.base_offset + segment.link_offsets[last_index])
-    start = segment.link_positions[index - 1] if index else 0
-    end, chain = search.range_end(log, segment, last_index)
-    batch_count = yield from search.check_range(log, segment, index, end, chain, is_direct=True)
-    return ScrubbedRange(end_offset, end - start, batch_count)
+    has_closing_link = last_range < len(segment.link_offsets)
+    if has_closing_link:
+        end_offset = min(end_offset, segment.base_offset + segment.link_offsets[last_range])
+    batch_count = yield from search.check_range(
+        log, segment, first_range, end_position, expected_chain, is_direct=True
+    )
+    return ScrubbedRange(end_offset, end_position - start_position, batch_count)
