@@ -44,6 +44,7 @@ def test_a_task_is_finished_only_when_the_results_of_a_quiet_input_are_committed
         task=SimpleNamespace(pending_calls=0, awaits_quiet=False),
         merger=SimpleNamespace(awaited="", is_level=True),
         inputs=[],
+        plan=SimpleNamespace(order=SimpleNamespace(marked=())),
         committed_calls=0,
         has_output=has_output,
         stores={"windows": SimpleNamespace(is_committed=is_store_committed)},
