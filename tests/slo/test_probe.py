@@ -117,7 +117,8 @@ def test_a_cluster_that_has_gone_is_down_for_a_tenant_whose_leader_was_not_tried
         host.crash(power=False)
     watched.during(INTERVAL_MS)  # the round that was under way may have reached the cluster
     outage = watched.during(10_000)
-    watched.during(INTERVAL_MS + TIMEOUT_MS)
+    # The round that sees the recovery cannot judge the tenant. It spans checks, a survey and a pause.
+    watched.during(2 * TIMEOUT_MS + INTERVAL_MS)
     site.serve()
     assert [times(one) for one in watched.levels(*outage).values()] == [(0, 10_000, 0)] * 2
 

@@ -218,6 +218,8 @@ def test_kafka_dump_log_finds_nothing_wrong_with_a_compacted_log(lives: Restarta
         "all is clean",
     )
     until(lambda: not list(directory.glob("*.swap")), "the clean segments are in their places")
+    # A busy broker keeps its newest batches in the journal for up to two seconds.
+    until(lambda: "lastOffset: 3999 " in dump(last), "the last batch is in its segment")
     batches, records = dumped(dump(*sorted(directory.glob("*.log")), "--deep-iteration"))
     assert sum(int(batch["count"]) for batch in batches) == len(records) < 1500
     found = [int(record["offset"]) for record in records]
