@@ -1,5 +1,6 @@
 """The rows in which producers offer more one-record requests than the brokers can take."""
 
+import os
 import time
 from contextlib import AbstractContextManager
 from statistics import fmean
@@ -16,22 +17,21 @@ UNLIMITED_RATE = 10**9
 QUIET_RATE = 100
 TLS_CLIENTS = 100
 WINDOW_S = 10
+SWAP_S = 0.25
 
 
 def flood(testbed: Testbed) -> list[Figure]:
     seconds = testbed.args.seconds or 300
     testbed.start()
     _prepare(testbed)
-    peak_s = min(WINDOW_S, seconds / 3)
-    peak = max(_throughput(testbed, connections, peak_s) for connections in (4, 16))
+    peak = max(_peaks(testbed, seconds).values())
     with (
         testbed.running("quiet", rate=QUIET_RATE) as quiet,
         _flooding(testbed, rate=int(3 * peak)) as flooded,
     ):
         time.sleep(seconds)
-    per_second = flooded["per_second"] or [flooded["requests"] / flooded["secs"]]
-    window_starts = range(max(1, len(per_second) - WINDOW_S + 1))
-    slowest = min(fmean(per_second[start : start + WINDOW_S]) for start in window_starts)
+    per_second = _per_second(flooded)
+    slowest = min(_window_means(per_second))
     return [
         Figure("peak, requests a second", peak),
         *_flood_figures(flooded),
@@ -40,6 +40,56 @@ def flood(testbed: Testbed) -> list[Figure]:
         *quiet_figures(quiet, 50),
         Figure("peak memory, MiB", testbed.peak_mib()),
     ]
+
+
+def flood_beside_control(testbed: Testbed) -> list[Figure]:
+    """Compare a flooded broker with a second one that runs at its peak during the same seconds.
+
+    The speed of a shared processor changes from minute to minute, which `flood` cannot tell from a loss by overload.
+    """
+    seconds = testbed.args.seconds or 300
+    with testbed.twin() as control:
+        for each in (testbed, control):
+            each.start()
+            _prepare(each)
+        peaks = _peaks(control, seconds)
+        with (
+            _flooding(control, max(peaks, key=peaks.get)) as at_peak,
+            _flooding(testbed, rate=int(3 * max(peaks.values()))) as flooded,
+        ):
+            _wait_on_alternating_cores([*testbed.pids, *control.pids], seconds)
+    flood_rates, peak_rates = (_window_means(_per_second(report)) for report in (flooded, at_peak))
+    percentages = [100 * rate / peak for rate, peak in zip(flood_rates, peak_rates, strict=False)]
+    return [
+        Figure(f"control's slowest {WINDOW_S} s, requests a second", min(peak_rates)),
+        Figure(f"control's fastest {WINDOW_S} s, requests a second", max(peak_rates)),
+        *_flood_figures(flooded),
+        Figure("throughput, % of the control's", fmean(percentages), at_least=90),
+        Figure(f"the same in the worst {WINDOW_S} s", min(percentages), at_least=90),
+    ]
+
+
+def _wait_on_alternating_cores(pids: list[int], seconds: float) -> None:
+    """Let the main threads of the processes swap cores several times a second, since the cores differ in speed too."""
+    cores = sorted(os.sched_getaffinity(0))
+    for swap in range(round(seconds / SWAP_S)):
+        for index, pid in enumerate(pids):
+            os.sched_setaffinity(pid, {cores[(index + swap) % len(cores)]})
+        time.sleep(SWAP_S)
+
+
+def _peaks(testbed: Testbed, flood_s: float) -> dict[int, float]:
+    """Return the throughput by the number of connections, for numbers that just saturate a broker."""
+    return {count: _throughput(testbed, count, min(WINDOW_S, flood_s / 3)) for count in (4, 16)}
+
+
+def _per_second(report: dict) -> list[float]:
+    return report["per_second"] or [report["requests"] / report["secs"]]
+
+
+def _window_means(per_second: list[float]) -> list[float]:
+    starts = range(max(1, len(per_second) - WINDOW_S + 1))
+    return [fmean(per_second[start : start + WINDOW_S]) for start in starts]
 
 
 def logins(testbed: Testbed) -> list[Figure]:

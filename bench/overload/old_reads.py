@@ -12,12 +12,13 @@ from bench.side_by_side.loads import LOAD_S_MAX, LoadError
 PARTITIONS = 200
 QUIET_P99_MS_GOAL = 25
 REPLAY_TIME_GOAL = 1.5
-KAFKA_WARM_UP_RUNS = 3
+WARM_UP_RUNS = 3
+"""Kafka must compile its code, and Rafka imports the group coordinator for its first consumer."""
 
 
 def replay(testbed: Testbed) -> list[Figure]:
     filled = _fill(testbed)
-    for _ in range(KAFKA_WARM_UP_RUNS if testbed.is_kafka else 0):
+    for _ in range(WARM_UP_RUNS):
         _consume(testbed, filled["topic"], filled["records"])
     testbed.age_records()
     with testbed.running("quiet", rate=QUIET_RATE) as quiet:
@@ -36,7 +37,7 @@ def replay(testbed: Testbed) -> list[Figure]:
 def search(testbed: Testbed) -> list[Figure]:
     filled = _fill(testbed)
     middle_ms = int(1000 * (time.time() - filled["secs"] / 2))
-    for _ in range(KAFKA_WARM_UP_RUNS if testbed.is_kafka else 0):
+    for _ in range(WARM_UP_RUNS):
         testbed.run("search", topic=filled["topic"], timestamp=middle_ms)
     testbed.age_records()
     with testbed.running("quiet", rate=QUIET_RATE) as quiet:

@@ -55,6 +55,16 @@ class Testbed:
             self.brokers.bootstrap = plaintext
         return secure
 
+    @contextmanager
+    def twin(self) -> Iterator["Testbed"]:
+        """Provide a second testbed of the same kind during the block."""
+        twin = Testbed(self.args, self.generator, self.directory / "twin", is_kafka=self.is_kafka)
+        twin.directory.mkdir()
+        try:
+            yield twin
+        finally:
+            twin.stop()
+
     def age_records(self) -> None:
         """Wait until Rafka no longer trusts the stored batches, and so verifies them before it serves them."""
         with self.running("quiet", rate=10):  # a broker's first idempotent producer is slow
