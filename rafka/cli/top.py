@@ -113,7 +113,7 @@ def _show(activity: ClusterActivity, kinds: Sequence[str], limit: int) -> None:
         ranked.sort(key=lambda entry: entry[0])
         if ranked:
             click.echo()
-            show_rows([row for _, row in ranked[:limit]])
+            show_rows([row for _, row in ranked[:limit]], ids=("client", "user"))
 
 
 def _broker_row(broker: BrokerActivity) -> dict[str, object]:

@@ -67,10 +67,13 @@ def show_listing(
         show_table(columns, rows, keys=keys)
 
 
-def show_rows(rows: Sequence[Mapping[str, object]], rare: Collection[str] = ()) -> None:
+def show_rows(
+    rows: Sequence[Mapping[str, object]], rare: Collection[str] = (), *, ids: Collection[str] = ()
+) -> None:
     """Print rows that all have the same columns. A column in `rare` is left out if it is empty in every row."""
     shown = [name for name in rows[0] if name not in rare or any(row[name] for row in rows)]
-    show_table(shown, [[_cell(row[name]) if name in rare else row[name] for name in shown] for row in rows])
+    cells = [[_cell(row[name]) if name in rare else row[name] for name in shown] for row in rows]
+    show_table(shown, cells, ids=ids)
 
 
 def _cell(content: object) -> object:
