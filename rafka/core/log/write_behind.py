@@ -48,7 +48,7 @@ AGE_NS: Final = 2 * SECOND
 SLACK_NS: Final = 20 * MS
 """Buffers that reach their age within this time are written in the same turn."""
 FILES_A_TURN: Final = 16
-"""The most buffers that are written in one turn because of their age."""
+"""The most buffers that one turn writes because of their age or size. Evenly loaded logs are all due together."""
 _FILE_OPERATIONS: Final = frozenset(get_args(FileOperation))
 
 
@@ -87,7 +87,8 @@ class WriteBehind:
     @hot
     def add(self, buffer: WriteBuffer, position: int, batch: bytes, now: Now) -> None:
         """Add a batch at the end of a buffer."""
-        if position - buffer.start >= (PIECE_BYTES if len(self._buffers) > 1 else LONE_PIECE_BYTES):
+        is_full = position - buffer.start >= (PIECE_BYTES if len(self._buffers) > 1 else LONE_PIECE_BYTES)
+        if is_full and len(self._ready) < FILES_A_TURN:
             self._write(buffer, now)  # without the new batch, for which consumers are about to ask
         assert position == buffer.end
         buffer.batches.append(batch)

@@ -289,3 +289,15 @@ def test_readers_and_syncs_cover_all_that_was_appended_before_them(steps, rng):
     assert {token: directory.answers[token].data for token in reads} == reads
     assert syncs.keys() <= directory.answers.keys()
     assert directory.on_disk() == directory.contents[0]
+
+
+def test_buffers_that_become_full_together_are_written_over_several_turns():
+    directory = Directory()
+    writes_by_turn = []
+    for data in (bytes(PIECE_BYTES), b"a", b"b", b"c"):
+        for index in range(2 * FILES_A_TURN + 1):
+            directory.append(data, index)
+        directory.end_turn()
+        writes_by_turn.append(len(directory.pending))
+        directory.run()
+    assert writes_by_turn == [0, FILES_A_TURN, FILES_A_TURN, 1]
