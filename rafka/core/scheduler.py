@@ -21,6 +21,7 @@ from typing import Final
 from rafka.core.fair_queue import FairQueue
 from rafka.core.shape import field, mutable
 from rafka.core.types import ConnId, Now
+from rafka.core.work_costs import REQUEST_NS
 from rafka.speedups import hot
 
 TURN_BUDGET_NS = 1_400_000
@@ -64,8 +65,8 @@ class Account:
     """The memory of its responses that are being loaded, or that its client has not read."""
     old_reads: "Account | None" = None
     """A connection's second account, once it has read old records."""
-    steps: dict[WorkStep, None] = field(factory=dict)
-    """The steps that wait, oldest first."""
+    steps: dict[WorkStep, int] = field(factory=dict)
+    """The steps that wait, oldest first, with the work that each is expected to do."""
     is_queued: bool = False
     _api_key: int = NO_API
     """The API of the latest request, to which all work since `_api_began_ns` is attributed."""
@@ -90,9 +91,9 @@ class Account:
         else:
             self.enqueue(step)
 
-    def enqueue(self, step: WorkStep) -> None:
+    def enqueue(self, step: WorkStep, expected_ns: int = REQUEST_NS) -> None:
         """Run a step when it is this account's turn."""
-        self.steps[step] = None
+        self.steps[step] = expected_ns
         self.scheduler.add_waiting(self)
 
     @hot
@@ -136,6 +137,7 @@ class Scheduler:
         """Whether steps wait, or are being taken from the queues."""
         self.crowded_turns = 0
         """The number of turns that have left steps waiting."""
+        self._has_skipped_turn = False
         self.response_bytes = 0
         """The memory in the responses of all accounts."""
         self.response_bytes_max = UNLIMITED
@@ -201,7 +203,7 @@ class Scheduler:
         self.is_crowded = True
         if not account.is_queued:
             account.is_queued = True
-            account.work_class.waiting.push(account)
+            account.work_class.waiting.push(account, next(iter(account.steps.values())))
             self._add_class(account.work_class)
 
     def _add_class(self, work_class: WorkClass) -> None:
@@ -209,11 +211,16 @@ class Scheduler:
             work_class.is_queued = True
             self._waiting.push(work_class)
 
-    def due_steps(self) -> Iterator[WorkStep]:
+    def due_steps(self, *, has_results: bool = False) -> Iterator[WorkStep]:
         """Yield this turn's waiting steps. The caller runs each before it takes the next.
 
-        They get at least half a budget, or work that cannot wait could starve them.
+        A turn's responses and writes leave only at its end. So a turn that already has such results takes no steps,
+        unless the last one took none. Steps get at least half a budget, or work that cannot wait could starve them.
         """
+        self._has_skipped_turn = has_results and not self._has_skipped_turn
+        if self._has_skipped_turn:
+            self.crowded_turns += 1
+            return
         limit_ns = max(self.budget_ns, self.turn_ns + (self.budget_ns + 1) // 2)
         while self._waiting and self.turn_ns < limit_ns:
             work_class = self._waiting.pop()

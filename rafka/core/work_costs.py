@@ -38,5 +38,5 @@ VISITED_BATCH_NS: Final = 2_000
 LOADED_RECORD_NS: Final = 8_000
 """A record that a coordinator applies while it loads."""
 
-LARGE_STEP_NS: Final = 1_500_000
-"""A step that has run up to its size limit."""
+LARGE_STEP_NS = 1_500_000
+"""The work after which a long job gives way to the scheduler."""

@@ -57,6 +57,11 @@ class RequestQueue:
         """Whether `serve` has work to do."""
         return self._count > 0 or self._unpaid_ns > 0
 
+    @property
+    def expected_ns(self) -> int:
+        """The least work that `serve` has to do."""
+        return self._unpaid_ns + min(self._count * DATA_REQUEST_NS, STEP_NS)
+
     @hot
     def serve(self, now: Now) -> None:
         """Take one step: pay for the session's work, and start some requests."""

@@ -41,7 +41,7 @@ from rafka.core.time_units import MS
 from rafka.core.types import ConnId, MonoNs, Now, WallMs
 from rafka.net.client_warnings import ClientWarnings
 from rafka.net.memory_pool import FREE_BYTES, REQUEST_OVERHEAD_BYTES, STALLED_MS, MemoryPool
-from rafka.net.request_queue import RequestQueue
+from rafka.net.request_queue import STEP_NS, RequestQueue
 from rafka.net.session import ClientRequest, Session, WireProtocol, wants_no_response
 from rafka.speedups import hot
 
@@ -438,7 +438,7 @@ class Server(Generic[W]):
             queue.charge_session(session.work_ns)
             session.work_ns = 0
         if queue.needs_step and not queue.is_waiting:
-            self._schedule(conn, queue)
+            self._schedule(conn, connection)
         unanswered, limit = session.unanswered, self.limits.unanswered_max
         if requests and unanswered * (size_bytes + REQUEST_OVERHEAD_BYTES) > FREE_BYTES:
             self._charge_memory(conn, connection, len(requests), size_bytes)
@@ -474,9 +474,11 @@ class Server(Generic[W]):
             self._effects.append(Unread(conn, connection.undecoded))
             connection.undecoded = None
 
-    def _schedule(self, conn: ConnId, queue: RequestQueue) -> None:
+    def _schedule(self, conn: ConnId, connection: _Connection) -> None:
+        queue = connection.queue
         queue.is_waiting = True
-        queue.account.enqueue(bind(self._serve_queue, conn))
+        has_backlog = connection.undecoded is not None or connection.session.frames.rest is not None
+        queue.account.enqueue(bind(self._serve_queue, conn), STEP_NS if has_backlog else queue.expected_ns)
 
     def _serve_queue(self, conn: ConnId, _node_time: Now) -> None:
         """Take a connection's step at the scheduler."""
@@ -485,7 +487,7 @@ class Server(Generic[W]):
             return
         self._serve_input(conn, connection, self._now)
         if connection.has_input:
-            self._schedule(conn, connection.queue)
+            self._schedule(conn, connection)
         else:
             connection.queue.is_waiting = False
             self._sendable[conn] = connection  # `drain` resumes it
@@ -559,7 +561,7 @@ class Server(Generic[W]):
             if connection is not None and not connection.is_closing:
                 connection.queue.add(request, now)
                 if connection.queue.needs_step:
-                    self._schedule(request.conn, connection.queue)
+                    self._schedule(request.conn, connection)
 
     @hot
     def _answer(self, reply: Reply) -> None:

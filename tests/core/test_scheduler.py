@@ -22,8 +22,8 @@ def greedy(scheduler, work_class, cost_ns):
     return account
 
 
-def turn(scheduler):
-    for step in scheduler.due_steps():
+def turn(scheduler, *, has_results=False):
+    for step in scheduler.due_steps(has_results=has_results):
         step(None)
     work_ns, scheduler.turn_ns = scheduler.turn_ns, 0
     return work_ns
@@ -71,3 +71,11 @@ def test_work_is_attributed_to_the_latest_request():
         account.begin_request(api_key)
         account.spend(work_ns)
     assert account.spent_by_api() == {0: 110, 3: 1001}
+
+
+def test_results_put_off_the_waiting_steps_by_one_turn_at_most():
+    scheduler = Scheduler(BUDGET_NS)
+    account = greedy(scheduler, scheduler.background, BUDGET_NS)
+    work_by_turn = [turn(scheduler, has_results=True) for _ in range(4)]
+    assert work_by_turn == [0, BUDGET_NS, 0, BUDGET_NS]
+    assert account.spent_ns == 2 * BUDGET_NS

@@ -1,6 +1,6 @@
 """Applies changes of the committed metadata to the partitions, replicas, coordinators and settings of a node.
 
-If a change opens or deletes more than LOGS_A_TURN logs, the work is spread over several turns of the event loop,
+If a change opens or deletes more than LOGS_A_STEP logs, the work is spread over several turns of the event loop,
 and the controller's response waits for the last of them. Until its log is open, a read of a new partition is
 treated as if another broker led it. A write to such a partition opens all waiting logs at once: if the write were
 refused, the producer's second batch could be stored before its first.
@@ -31,9 +31,9 @@ from rafka.core.work_costs import LARGE_STEP_NS
 if TYPE_CHECKING:
     from rafka.core.node.cluster.membership import ClusterMembership
 
-LOGS_A_TURN = 100
-DELETIONS_A_TURN = 25
-"""Fewer than LOGS_A_TURN: a deletion renames a directory, while a new log needs no system call until it is written."""
+LOGS_A_STEP = 100
+DELETIONS_A_STEP = 25
+"""Fewer than LOGS_A_STEP: a deletion renames a directory, while a new log needs no system call until it is written."""
 
 
 @mutable(repr=False)
@@ -121,7 +121,7 @@ class MetadataPublisher:
         changes = self.image.changes
         deleted = sum(len(topic.partitions) for topic in changes.deleted)
         opened = len(self.partitions.unopened) + len(self._created_here())
-        return not self._has_ended and opened + deleted > LOGS_A_TURN
+        return not self._has_ended and opened + deleted > LOGS_A_STEP
 
     def _created_here(self) -> list[TopicIdPartition]:
         """Return the image's new partitions that have a replica on this node."""
@@ -138,7 +138,7 @@ class MetadataPublisher:
 
     def _continue(self, now: Now) -> None:
         self._account.spend(LARGE_STEP_NS)
-        self._step(LOGS_A_TURN, DELETIONS_A_TURN, now)
+        self._step(LOGS_A_STEP, DELETIONS_A_STEP, now)
 
     def open_for(self, produce: DelayedProduce, now: Now) -> None:
         """Open all waiting logs, if a Produce is about to need one."""

@@ -447,7 +447,7 @@ class Node:
             self._call_each(out.alarms.pop_due(now.mono, ALARMS_A_TURN), now)
         if out.scheduler.is_crowded:
             self._settle(now)
-            self._call_each(out.scheduler.due_steps(), now)
+            self._call_each(out.scheduler.due_steps(has_results=bool(out.effects)), now)
         if self.member is not None:
             self._tick_membership(self.member, now)
         if self._is_starting:

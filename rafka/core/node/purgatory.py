@@ -10,7 +10,8 @@ from collections.abc import Callable
 from itertools import takewhile
 from typing import Any, Protocol, TypeVar
 
-from rafka.core.machine import NEVER, Timeouts
+from rafka.core.machine import NEVER, Timeouts, bind
+from rafka.core.scheduler import Account
 from rafka.core.shape import field, mutable
 from rafka.core.time_units import MS
 from rafka.core.types import MonoNs, Now, Ticket
@@ -38,6 +39,7 @@ class ParkedEntry:
     on_timeout: Callable[[Any, Now], None]
     parked_at: MonoNs
     timeout_ms: int
+    account: Account | None = None
 
 
 @hot
@@ -58,11 +60,21 @@ class Purgatory:
         return len(self._parked)
 
     @hot
-    def park(self, request: R, on_timeout: Callable[[R, Now], None], now: Now, timeout_ms: int) -> Ticket:
-        """Keep a request until `finish`, or until `tick` hands it to `on_timeout`."""
+    def park(
+        self,
+        request: R,
+        on_timeout: Callable[[R, Now], None],
+        now: Now,
+        timeout_ms: int,
+        account: Account | None = None,
+    ) -> Ticket:
+        """Keep a request until `finish`, or until `tick` hands it to `on_timeout`.
+
+        With an account, the timeout is a step for the scheduler, and the request stays parked until that step runs.
+        """
         self._last += 1
         ticket = request.ticket = Ticket(self._last)
-        self._parked[ticket] = ParkedEntry(request, on_timeout, now.mono, timeout_ms)
+        self._parked[ticket] = ParkedEntry(request, on_timeout, now.mono, timeout_ms, account)
         self._untimed_due_at = min(self._untimed_due_at, MonoNs(now.mono + timeout_ms * MS))
         return ticket
 
@@ -88,7 +100,16 @@ class Purgatory:
         if now.mono < self.deadline():
             return
         self._start_timers()
-        for entry in [self._parked.pop(ticket) for ticket in self._timeouts.pop_due(now.mono)]:
+        for ticket in self._timeouts.pop_due(now.mono):
+            entry = self._parked.get(ticket)
+            if entry is None or entry.account is None:
+                self._time_out(ticket, now)
+            else:
+                entry.account.submit(bind(self._time_out, ticket), now)
+
+    def _time_out(self, ticket: Ticket, now: Now) -> None:
+        entry = self._parked.pop(ticket, None)
+        if entry is not None:
             entry.on_timeout(entry.request, now)
 
     def _start_timers(self) -> None:

@@ -19,6 +19,7 @@ from rafka.core.record.varint import read_varint
 from rafka.core.script import Script
 from rafka.core.shape import value
 from rafka.core.types import Buffer
+from rafka.core.work_costs import LARGE_STEP_NS
 
 T = TypeVar("T")
 CpuSteps: TypeAlias = Generator[int, None, T]
@@ -29,8 +30,6 @@ ITEM_NS = 1_500
 """The estimated cost of a record, and of a record header."""
 DECOMPRESSED_BYTE_NS = 2
 COMPRESSED_BYTE_NS = 15
-TURN_NS = 1_500_000
-"""After this much work a caller gives way to the event loop. With one more step, the turn stays below 5 ms."""
 
 RUN_ITEMS = 512
 HEADERS_MAX = 1 << 16
@@ -311,13 +310,13 @@ class CpuBudget:
         self._spent_ns = 0
 
     def run(self, steps: CpuSteps[T], pause: Callable[[], Script[object]]) -> Script[T]:
-        """Run `steps`. After every TURN_NS run `pause`: a small read, which is answered in a later turn."""
+        """Run `steps`. After every LARGE_STEP_NS run `pause`: a small read, which is answered in a later turn."""
         while True:
             try:
                 self._spent_ns += next(steps)
             except StopIteration as stop:
                 result: T = stop.value
                 return result
-            if self._spent_ns > TURN_NS:
+            if self._spent_ns > LARGE_STEP_NS:
                 self._spent_ns = 0
                 yield from pause()

@@ -21,8 +21,8 @@ DELETION = DeleteTopicsRequest(topic_names=["t"], timeout_ms=1000)
 
 @pytest.fixture(autouse=True)
 def small_steps(monkeypatch):
-    monkeypatch.setattr(metadata_publisher, "LOGS_A_TURN", 1)
-    monkeypatch.setattr(metadata_publisher, "DELETIONS_A_TURN", 1)
+    monkeypatch.setattr(metadata_publisher, "LOGS_A_STEP", 1)
+    monkeypatch.setattr(metadata_publisher, "DELETIONS_A_STEP", 1)
     monkeypatch.setattr(proposer, "RECORDS_AT_ONCE", 10)
 
 

@@ -12,6 +12,7 @@ from rafka.core.api.incremental_alter_configs_request import (
 from rafka.core.api.metadata_request import MetadataRequest
 from rafka.core.events import Blocked, Connected, Received, Requested
 from rafka.core.node.datapath.loaded_replies import SCARCE_BYTES_MAX
+from rafka.core.time_units import MS
 from rafka.net.kafka.session import request_bytes
 from rafka.net.memory_pool import STALLED_MS
 from tests.core.node.datapath.test_fetch import Topic, rows, values
@@ -47,12 +48,49 @@ def test_a_quiet_client_overtakes_a_flood(topic):
     while end_offset(topic) < 1000:
         topic.world.turn()
     quiet.send(producing(topic.id, batch(b"quiet"), index=1))
-    topic.world.turn()
+    for _ in range(2):  # the first turn may only send acknowledgements
+        topic.world.turn()
     assert end_offset(topic, 1) == 1
     assert end_offset(topic) < 1300
     topic.world.run()
     assert end_offset(topic) == 2400
     assert not any(flooder.is_paused for flooder in flooders)
+
+
+def test_a_quiet_client_overtakes_a_flood_that_has_only_just_begun(topic):
+    quiet, *flooders = [topic.world.connect() for _ in range(21)]
+    for flooder in flooders:
+        flooder.raw(frames(topic, 120))
+    quiet.send(producing(topic.id, batch(b"quiet"), index=1))
+    while not end_offset(topic, 1):
+        topic.world.turn()
+    assert end_offset(topic) < 300
+
+
+def test_acknowledgements_leave_before_further_requests_start(topic):
+    topic.write(b"creates the files")
+    flooders = [topic.world.connect() for _ in range(10)]
+    for flooder in flooders:
+        flooder.raw(frames(topic, 120))
+    while not flooders[0].sent:
+        appended_before = end_offset(topic)
+        topic.world.turn()
+    assert end_offset(topic) == appended_before < 1200
+
+
+def test_fetches_that_time_out_together_keep_to_the_budget(topic):
+    world = topic.world
+    readers = [world.connect() for _ in range(40)]
+    for reader in readers:
+        reader.send(topic.want((0, 0), max_wait_ms=500))
+    world.run()
+    world.server.scheduler.budget_ns = 100_000
+    world.mono_ns += 500 * MS
+    world.turn()
+    assert 0 < sum(bool(reader.sent) for reader in readers) < 20
+    readers.pop().close()
+    world.run()
+    assert [len(reader.answers()) for reader in readers] == [1] * 39
 
 
 @pytest.mark.parametrize("closes", [False, True])

@@ -115,7 +115,7 @@ def test_many_logs_delete_their_files_at_the_same_time(monkeypatch):
 
 @counts_bytecodes
 def test_the_snapshot_of_many_producers(monkeypatch):
-    lower_limit(monkeypatch, stream, "TURN_NS", 2)
+    lower_limit(monkeypatch, stream, "LARGE_STEP_NS", 2)
 
     def producers(count):
         world = with_segments(1)
@@ -416,6 +416,20 @@ def test_a_save_ends_with_its_log():
     delete(world, "t")
     with pytest.raises(StopIteration):
         save.send(Done(first.file, first.token))
+
+
+def test_expiry_waits_for_the_scheduler_of_a_busy_node(monkeypatch):
+    world = with_offsets(6, 1, offsets_retention_minutes="1", offsets_topic_num_partitions="1")
+    scheduler = world.node.out.scheduler
+    with monkeypatch.context() as busy:
+        busy.setattr(type(scheduler), "due_steps", lambda *_, **__: ())
+        scheduler.is_crowded = True
+        for _ in range(700):
+            world.mono_ns += 1_000_000_000
+            world.turn()
+    assert offsets_in(world) == 6
+    world.run()
+    assert offsets_in(world) == 0
 
 
 def test_expiry_goes_on_with_the_group_at_which_it_stopped(monkeypatch):

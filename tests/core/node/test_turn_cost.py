@@ -109,8 +109,8 @@ def compaction(count):
 @counts_bytecodes
 @pytest.mark.parametrize("scenario", [lookup_by_time, recompression, compaction])
 def test_work_on_the_records_of_a_large_batch_is_divided(monkeypatch, scenario):
-    lower_limit(monkeypatch, stream, "TURN_NS", 2)
-    lower_limit(monkeypatch, backlog, "TURN_NS", 2)
+    lower_limit(monkeypatch, stream, "LARGE_STEP_NS", 2)
+    lower_limit(monkeypatch, backlog, "LARGE_STEP_NS", 2)
     assert_divided(scenario, 1100, scale=2)
 
 
@@ -167,12 +167,12 @@ WIDE_REQUESTS = {
 @pytest.mark.parametrize("name", WIDE_REQUESTS)
 def test_a_request_for_a_thousand_partitions_or_batches_is_divided(monkeypatch, name):
     """With a tenth of each limit, a hundred stand for a thousand."""
-    lower_limit(monkeypatch, metadata_publisher, "LOGS_A_TURN")
-    lower_limit(monkeypatch, metadata_publisher, "DELETIONS_A_TURN")
+    lower_limit(monkeypatch, metadata_publisher, "LOGS_A_STEP")
+    lower_limit(monkeypatch, metadata_publisher, "DELETIONS_A_STEP")
     lower_limit(monkeypatch, backlog, "PORTION_WEIGHT")
     lower_limit(monkeypatch, plain_produce, "PLAIN_PARTITIONS_MAX")
-    lower_limit(monkeypatch, fetch, "WORK_A_TURN")
-    lower_limit(monkeypatch, fetcher, "BATCHES_A_TURN")
+    lower_limit(monkeypatch, fetch, "WORK_A_STEP")
+    lower_limit(monkeypatch, fetcher, "BATCHES_A_STEP")
     scenario, divided_modules = WIDE_REQUESTS[name]
     assert_divided(scenario, 50, scale=10, within=divided_modules)
 

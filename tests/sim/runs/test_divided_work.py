@@ -14,7 +14,7 @@ from rafka.core.node.coordinators import loader
 from rafka.core.node.datapath import backlog, fetch
 from rafka.core.node.replicas import fetcher
 from rafka.core.node.routing import bulk
-from rafka.core.record.stream import TURN_NS
+from rafka.core.work_costs import LARGE_STEP_NS
 from rafka.sim.profile import profile_of, with_nodes
 from rafka.sim.run import run
 from tests.core.node.requests.test_request_cost import set_part_size
@@ -32,18 +32,18 @@ STEPS = {
 @pytest.fixture
 def steps(monkeypatch):
     """Lower the limits, and count the steps that they cause."""
-    monkeypatch.setattr(metadata_publisher, "LOGS_A_TURN", 1)
-    monkeypatch.setattr(metadata_publisher, "DELETIONS_A_TURN", 1)
+    monkeypatch.setattr(metadata_publisher, "LOGS_A_STEP", 1)
+    monkeypatch.setattr(metadata_publisher, "DELETIONS_A_STEP", 1)
     monkeypatch.setattr(proposer, "RECORDS_AT_ONCE", 1)
-    monkeypatch.setattr(fetch, "WORK_A_TURN", 1)
-    monkeypatch.setattr(fetcher, "BATCHES_A_TURN", 2)
+    monkeypatch.setattr(fetch, "WORK_A_STEP", 1)
+    monkeypatch.setattr(fetcher, "BATCHES_A_STEP", 2)
     monkeypatch.setattr(backlog, "PORTION_WEIGHT", 1)
     monkeypatch.setattr(sweep, "SWEEP_NS", 1)
     monkeypatch.setattr(node, "ALARMS_A_TURN", 1)
     monkeypatch.setattr(loader, "STEP_BYTES", 100)
     monkeypatch.setattr(shard, "EXPIRED_MAX", 1)
     monkeypatch.setattr(elections, "AT_ONCE", 1)
-    monkeypatch.setattr(producer_snapshot, "ENTRY_NS", TURN_NS + 1)
+    monkeypatch.setattr(producer_snapshot, "ENTRY_NS", LARGE_STEP_NS + 1)
     set_part_size(monkeypatch, 1)
     counts = Counter()
 

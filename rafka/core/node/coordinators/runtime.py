@@ -43,9 +43,11 @@ from rafka.core.record.batch import TRANSACTIONAL, Header, batch_of_pairs
 from rafka.core.record.compression import Codecs
 from rafka.core.record.marker import TransactionMarker, build_marker
 from rafka.core.replication.partition import Partition
+from rafka.core.scheduler import Account
 from rafka.core.script import Script, until
 from rafka.core.shape import field, mutable
 from rafka.core.types import MonoNs, Now, Offset, Token
+from rafka.core.work_costs import LOADED_RECORD_NS
 
 LOAD_RETRY_NS = 5_000_000_000
 DECISION_BYTES_MAX = 64 << 20
@@ -183,7 +185,8 @@ class CoordinatorRuntime(Generic[S]):
         shard = self.shards.pop(index, None)
         if shard is not None:
             self._replies.send(shard.ended())
-            self.out.alarms.clear(bind(self.tick, index))
+            self.out.alarms.clear(self._alarm_of(index))
+        self._timers.steps.pop(bind(self.tick, index), None)
 
     def resign_all(self) -> None:
         """Drop all shards, because the coordinator's topic was deleted."""
@@ -221,7 +224,7 @@ class CoordinatorRuntime(Generic[S]):
         if self._loading.get(index) is not load:
             return
         if shard is None and _can_retry_load(load.partition):
-            self.out.alarms.set(bind(self.tick, index), MonoNs(now.mono + LOAD_RETRY_NS))
+            self.out.alarms.set(self._alarm_of(index), MonoNs(now.mono + LOAD_RETRY_NS))
             return
         del self._loading[index]
         if shard is not None:
@@ -255,7 +258,9 @@ class CoordinatorRuntime(Generic[S]):
         """Run a shard's timers, or retry its load."""
         shard = self.shards.get(index)
         if shard is not None:
-            self._execute(index, shard, shard.tick(now), now)
+            decision = shard.tick(now)
+            self._timers.spend((1 + len(decision.records) + len(decision.replies)) * LOADED_RECORD_NS)
+            self._execute(index, shard, decision, now)
         elif index in self._loading:
             self.lead(self._loading[index].partition, now)
 
@@ -319,10 +324,20 @@ class CoordinatorRuntime(Generic[S]):
         body = self.coordinator.unavailable_response(event, code)
         self._replies.send([Reply(event.conn, event.correlation, body)])
 
+    @property
+    def _timers(self) -> Account:
+        """The account for the shards' timers. It has priority, because all groups and transactions share it."""
+        return self.out.scheduler.task("coordinators' timers", self.out.scheduler.replication)
+
+    def _alarm_of(self, index: int) -> Alarm:
+        if index not in self._ticks:
+            self._ticks[index] = bind(self._timers.submit, bind(self.tick, index))
+        return self._ticks[index]
+
     def _arm(self, index: int, shard: Shard) -> None:
         if not self._is_open or self.shards.get(index) is not shard:
             return
-        alarm = self._ticks.get(index) or self._ticks.setdefault(index, bind(self.tick, index))
+        alarm = self._alarm_of(index)
         deadline = shard.deadline()
         if deadline is None:
             self.out.alarms.clear(alarm)

@@ -1,6 +1,6 @@
 """Queues the Produce requests that take more than one turn of the event loop.
 
-Each connection may spend TURN_NS per turn on validation. A request that needs more continues in later turns, and so
+A connection's validation pauses after LARGE_STEP_NS. A request that needs more continues in later turns, and so
 does one that must wait until `wake` is called, for example because schema ids are being read. The connection's
 further Produce requests queue behind it, which keeps their order. Other connections are served meanwhile.
 
@@ -21,11 +21,11 @@ from rafka.core.machine import Alarm, Alarms
 from rafka.core.node.datapath.delayed_produce import DelayedProduce, PartitionAppend, Portion
 from rafka.core.node.datapath.validator import HEAVY, Validator
 from rafka.core.record.batch import CODEC_MASK
-from rafka.core.record.stream import TURN_NS, WAIT
+from rafka.core.record.stream import WAIT
 from rafka.core.scheduler import Account, Scheduler
 from rafka.core.shape import field, mutable
 from rafka.core.types import ConnId, MonoNs, Now
-from rafka.core.work_costs import APPENDED_BATCH_NS, APPENDED_BYTES_A_NS
+from rafka.core.work_costs import APPENDED_BATCH_NS, APPENDED_BYTES_A_NS, LARGE_STEP_NS
 from rafka.speedups import hot
 
 PORTION_WEIGHT = 300
@@ -73,7 +73,7 @@ class Backlog:
         # A request with acks=0 is never retried, and is lost if its connection closes while more than CLOSED_MAX queues
         # exist. So it is not postponed without need, and in that case it is not divided either.
         is_answered = produce.head.acks != 0
-        if conn in self.queues or (is_answered and self.spent.get(conn, 0) > TURN_NS):
+        if conn in self.queues or (is_answered and self.spent.get(conn, 0) > LARGE_STEP_NS):
             self._enqueue(produce, None)
             return None
         may_divide = is_answered or len(self.queues) < CLOSED_MAX
@@ -123,7 +123,7 @@ class Backlog:
     def _serve(self, conn: ConnId, queue: _Queue, now: Now) -> Iterator[Portion]:
         """Do one turn's work for one connection."""
         weight = 0
-        while queue.requests and self.spent.get(conn, 0) <= TURN_NS and weight < PORTION_WEIGHT:
+        while queue.requests and self.spent.get(conn, 0) <= LARGE_STEP_NS and weight < PORTION_WEIGHT:
             produce = queue.requests[0]
             portion = queue.portion = queue.portion or Portion(produce, PORTION_WEIGHT)
             if not self._advance(portion, now):
@@ -162,12 +162,12 @@ class Backlog:
                 self.spent[produce.conn] = spent_ns
                 return False
             spent_ns += cost_ns
-            if cost_ns and spent_ns > TURN_NS:
+            if cost_ns and spent_ns > LARGE_STEP_NS:
                 self.spent[produce.conn] = spent_ns
                 return False
         produce.served = position
         # The request's next portion needs a turn of its own.
-        self.spent[produce.conn] = spent_ns if position == len(produce.parts) else TURN_NS + 1
+        self.spent[produce.conn] = spent_ns if position == len(produce.parts) else LARGE_STEP_NS + 1
         return True
 
     def wake(self) -> None:

@@ -73,7 +73,7 @@ if TYPE_CHECKING:
 
 AWAITED_NS = 1_000_000_000
 SOON_NS = 20_000_000
-WORK_A_TURN = 3000
+WORK_A_STEP = 3000
 """The most work that one fetch does in one step: the newest batches of 300 partitions, or older ones of 100."""
 WIDE_PARTITIONS = 100
 """A consumer's fetch without a session is paced if it has more partitions than this."""
@@ -354,12 +354,12 @@ class FetchHandler:
 
     @hot
     def _take(self, fetch: DelayedFetch, attempt: FetchAttempt) -> None:
-        """Read as many further partitions as a turn allows."""
+        """Read as many further partitions as a step allows."""
         missing: dict[SessionKey, None] = fetch.missing or {}
         fetch.missing = missing
         entries, denied = attempt.entries, attempt.denied
         attempt.work = 0
-        while attempt.position < len(entries) and attempt.work < WORK_A_TURN:
+        while attempt.position < len(entries) and attempt.work < WORK_A_STEP:
             entry = entries[attempt.position]
             attempt.position += 1
             attempt.work += 1
@@ -446,7 +446,7 @@ class FetchHandler:
     @hot
     def _park(self, fetch: DelayedFetch, wait_ns: int, now: Now) -> None:
         wait_ms = -(-wait_ns // 1_000_000)  # rounded up
-        fetch.context.ticket = self.purgatory.park(fetch, self._timed_out, now, wait_ms)
+        fetch.context.ticket = self.purgatory.park(fetch, self._timed_out, now, wait_ms, fetch.account)
         self._of_conn.setdefault(fetch.conn, {})[fetch] = None
 
     @hot

@@ -50,8 +50,8 @@ from rafka.core.time_units import SECOND
 from rafka.core.types import MonoNs, Now, TopicIdPartition
 from rafka.core.work_costs import APPENDED_BATCH_NS
 
-BATCHES_A_TURN: Final = 400
-"""The most batches that a link appends in one turn of the node, so that other work is not delayed."""
+BATCHES_A_STEP: Final = 400
+"""The most batches that a link appends in one step, so that other work is not delayed."""
 FETCHES_A_SECOND: Final = 8
 """With a bandwidth limit, one fetch may take at most one second's bytes divided by this number."""
 
@@ -326,12 +326,12 @@ class MirrorLink:
         self._account.submit(self._copy, now)
 
     def _copy(self, now: Now) -> None:
-        """Append a turn's share of what has been fetched, and fetch more. Whatever must wait is tried again later."""
+        """Append one step's share of what has been fetched, and fetch more. Whatever must wait is tried again later."""
         node = self.node
         for partition, handover in list(self._handovers.items()):
             if handover.is_due:
                 node.supervisor.call("mirrors", partition, handover.step, now)
-        batches_left = BATCHES_A_TURN
+        batches_left = BATCHES_A_STEP
         for copier in list(self._busy):
             if batches_left <= 0:
                 break
@@ -351,7 +351,7 @@ class MirrorLink:
             retry_at = min(retry_at, self._spent_until)
         else:
             self._fetch(now)
-        self._account.spend((BATCHES_A_TURN - batches_left) * APPENDED_BATCH_NS)
+        self._account.spend((BATCHES_A_STEP - batches_left) * APPENDED_BATCH_NS)
         if self.copiers or self._handovers:
             node.out.alarms.set(self._pump, MonoNs(0 if batches_left <= 0 else retry_at))
 

@@ -68,8 +68,8 @@ from rafka.speedups import hot
 
 SYNC_WAIT_NS = 500 * MS
 SOON_MS = 10
-BATCHES_A_TURN = 200
-"""The work that one turn of the event loop may spend on a response, which is called its share.
+BATCHES_A_STEP = 200
+"""The work that one step may spend on a response, which is called its share.
 
 Each batch costs one unit, and one more for every BATCH_BYTES of its size. Each partition costs PARTITION_BATCHES.
 """
@@ -262,8 +262,8 @@ class ReplicaFetcher:
     _unread: deque[tuple[_FetchEntry, PartitionData]] = field(factory=deque)
     """The partitions of the last response that have not had their turn."""
     _remainder: _Remainder | None = None
-    _share: int = BATCHES_A_TURN
-    """The units of work that are left in this turn; see BATCHES_A_TURN."""
+    _share: int = BATCHES_A_STEP
+    """The units of work that are left in this step; see BATCHES_A_STEP."""
 
     # ---- partitions ----------------------------------------------------------------------------------
 
@@ -475,8 +475,8 @@ class ReplicaFetcher:
 
     @hot
     def _read_on(self, now: Now) -> None:
-        """Handle a turn's share of the response."""
-        self._share = BATCHES_A_TURN
+        """Handle one step's share of the response."""
+        self._share = BATCHES_A_STEP
         remainder, self._remainder = self._remainder, None
         if (
             remainder is not None
@@ -491,7 +491,7 @@ class ReplicaFetcher:
             self._share -= PARTITION_BATCHES
             if entry.is_current and entry.partition in self.followed:
                 self._take(entry, data, now)
-        self._account.spend((BATCHES_A_TURN - self._share) * APPENDED_BATCH_NS)
+        self._account.spend((BATCHES_A_STEP - self._share) * APPENDED_BATCH_NS)
         self._patient_until = MonoNs(now.mono + SYNC_WAIT_NS)
 
     @hot

@@ -22,8 +22,8 @@ from rafka.core.types import ConnId, MonoNs, Now
 
 UNDIVIDED_PARTITIONS_MAX = 5_000
 """A listing of up to so many partitions is answered in one turn."""
-PARTITIONS_A_TURN = 1_000
-"""A turn describes whole topics until it has reached so many partitions."""
+PARTITIONS_A_STEP = 1_000
+"""A step describes whole topics until it has reached so many partitions."""
 
 
 class TopicListings:
@@ -79,7 +79,7 @@ class TopicListings:
         for name, size in self._sizes(client):
             if room <= 0:
                 parts.append([])
-                room = PARTITIONS_A_TURN
+                room = PARTITIONS_A_STEP
             parts[-1].append(name)
             room -= size
         self._sweep.begin(parts, now)

@@ -373,8 +373,9 @@ class ShareFetchHandler:
     def _park(
         self, delayed: DelayedShareRequest, leaders: list[SharePartitionLeader], until: int, now: Now
     ) -> None:
+        account = self.context.out.scheduler.account_of(delayed.event.conn)
         # The double negation rounds the time left up to whole milliseconds.
-        ticket = self._purgatory.park(delayed, self._proceed, now, -((now.mono - until) // 1_000_000))
+        ticket = self._purgatory.park(delayed, self._resume, now, -((now.mono - until) // 1_000_000), account)
         delayed.waits_in = leaders
         for leader in leaders:
             leader.waiters[ticket] = None
@@ -396,8 +397,11 @@ class ShareFetchHandler:
     def _retry(self, ticket: Ticket, now: Now) -> None:
         delayed = self._purgatory.find(ticket)
         if isinstance(delayed, DelayedShareRequest):
-            self.context.out.scheduler.account_of(delayed.event.conn).spend(REQUEST_NS)
-            self._proceed(delayed, now)
+            self._resume(delayed, now)
+
+    def _resume(self, delayed: DelayedShareRequest, now: Now) -> None:
+        self.context.out.scheduler.account_of(delayed.event.conn).spend(REQUEST_NS)
+        self._proceed(delayed, now)
 
     def _respond(self, delayed: DelayedShareRequest) -> None:
         event, session, outcomes = delayed.event, delayed.session, delayed.outcomes

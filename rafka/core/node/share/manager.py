@@ -14,14 +14,16 @@ from rafka.core.node.requests.leader_hints import LeaderHints
 from rafka.core.node.share.context import ShareContext
 from rafka.core.node.share.leader import SharePartitionLeader
 from rafka.core.replication.partition import Partition
+from rafka.core.scheduler import Account
 from rafka.core.shape import field, mutable
 from rafka.core.share.partition import ShareError
 from rafka.core.share.session import ShareSession, ShareSessions
-from rafka.core.types import MonoNs, Now, Ticket, TopicIdPartition
+from rafka.core.types import Now, Ticket, TopicIdPartition
+from rafka.core.work_costs import LARGE_STEP_NS
 
 NOT_LEADER: Final = ShareError(ErrorCode.NOT_LEADER_OR_FOLLOWER)
-LOADS_A_TURN: Final = 20
-"""The loads that start in one turn. Each makes up to three requests, which this broker may serve in that turn."""
+LOAD_NS: Final = 75_000
+"""The work of starting a load. It makes up to three requests, which this broker may serve in the same turn."""
 
 
 @mutable(repr=False)
@@ -66,7 +68,7 @@ class SharePartitionManager:
         self._by_partition.setdefault(partition, {})[group_id] = leader
         self._by_group.setdefault(group_id, {})[leader] = None
         self._unstarted.append(leader)
-        self.context.out.alarms.set(self._start_loads, MonoNs(0))
+        self.context.out.soon(self._account, self._start_loads)
         return leader
 
     def end_session(self, session: ShareSession, now: Now) -> None:
@@ -85,11 +87,17 @@ class SharePartitionManager:
         for leader in self.leaders():
             self._drop(leader, NOT_LEADER)
 
+    @property
+    def _account(self) -> Account:
+        scheduler = self.context.out.scheduler
+        return scheduler.task("loading share partitions", scheduler.clients)
+
     def _start_loads(self, now: Now) -> None:
-        for _ in range(min(LOADS_A_TURN, len(self._unstarted))):
+        for _ in range(min(LARGE_STEP_NS // LOAD_NS, len(self._unstarted))):
             self._unstarted.popleft().advance(now)  # a dropped one does nothing
+            self._account.spend(LOAD_NS)
         if self._unstarted:
-            self.context.out.alarms.set(self._start_loads, MonoNs(0))
+            self.context.out.soon(self._account, self._start_loads)
 
     def _partition(self, key: TopicIdPartition) -> Partition | None:
         return (self.partitions.by_id(key[0]) or {}).get(key[1])

@@ -139,7 +139,7 @@ def forbid_searches(monkeypatch):
 
 
 def limit_partitions_a_turn(monkeypatch, count):
-    monkeypatch.setattr(fetch, "WORK_A_TURN", count * (1 + NEWEST_WORK))
+    monkeypatch.setattr(fetch, "WORK_A_STEP", count * (1 + NEWEST_WORK))
 
 
 @with_and_without_session
@@ -176,7 +176,7 @@ def test_a_consumer_of_more_partitions_than_a_turn_allows_gets_them_in_rotation(
 
 def test_a_wide_fetch_does_not_wait_while_only_its_last_partition_has_records(monkeypatch):
     consumer = caught_up_consumer(10)
-    monkeypatch.setattr(fetch, "WORK_A_TURN", 4)
+    monkeypatch.setattr(fetch, "WORK_A_STEP", 4)
     consumer.produce(9, 1)
     consumer.wait(0)
     consumer.poll()

@@ -22,7 +22,7 @@ ALL = [(index, 0) for index in range(COUNT)]
 
 @pytest.fixture
 def topic(monkeypatch):
-    monkeypatch.setattr(fetch, "WORK_A_TURN", 1)
+    monkeypatch.setattr(fetch, "WORK_A_STEP", 1)
     return Topic(COUNT)
 
 
@@ -48,7 +48,7 @@ def test_the_response_is_that_of_a_single_turn(topic, monkeypatch, max_bytes, is
     request.max_bytes = max_bytes
     responses = []
     for limit in (1, 7, 4 * COUNT, 100 * COUNT):
-        monkeypatch.setattr(fetch, "WORK_A_TURN", limit)
+        monkeypatch.setattr(fetch, "WORK_A_STEP", limit)
         if is_restarted:
             topic.world.restart()
         responses.append(topic.world.connect().ask(request))

@@ -112,7 +112,7 @@ def test_a_produce_is_not_answered_when_only_one_of_its_partitions_has_committed
 def test_a_partition_that_changes_during_a_followers_divided_fetch_is_read_again(cluster, monkeypatch):
     leader, topic_id = cluster[1], cluster.topic("wide", (1, 2), (1, 2)).topic_id
     cluster.wait(100)
-    monkeypatch.setattr(fetch, "WORK_A_TURN", 1)
+    monkeypatch.setattr(fetch, "WORK_A_STEP", 1)
     wanted = [FetchPartition(partition=index, current_leader_epoch=0) for index in (0, 1)]
     state = ReplicaState(replica_id=2, replica_epoch=cluster[2].epoch)
     topics = [FetchTopic(topic_id=topic_id, partitions=wanted)]

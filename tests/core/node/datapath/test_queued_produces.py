@@ -7,7 +7,8 @@ import pytest
 from rafka.core.errors import ErrorCode
 from rafka.core.node.datapath import backlog
 from rafka.core.node.datapath.validator import Validator
-from rafka.core.record.stream import ITEM_NS, TURN_NS
+from rafka.core.record.stream import ITEM_NS
+from rafka.core.work_costs import LARGE_STEP_NS
 from tests.core.node.datapath.batches import made
 from tests.core.node.datapath.test_multi_topic_produce import producing_to_topics, results
 from tests.core.node.datapath.test_plain import producing_to, twins
@@ -101,7 +102,7 @@ def test_a_full_portion_of_single_records_is_read_in_one_turn(monkeypatch):
 def test_requests_beyond_the_share_of_a_turn_wait_for_the_next(monkeypatch):
     world, client = compacted_world(2)
     monkeypatch.setattr(Validator, "_read", None)
-    count = TURN_NS // ITEM_NS // 3  # so that a request costs two thirds of the share
+    count = LARGE_STEP_NS // ITEM_NS // 3  # so that a request costs two thirds of the share
     for _ in range(5):
         client.send(producing_to("t", [(index, made([b"v"] * count, key=b"k")) for index in (0, 1)]), 9)
     appended = []

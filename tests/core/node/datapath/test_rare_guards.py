@@ -6,9 +6,9 @@ from rafka.core.errors import ErrorCode
 from rafka.core.log.read.trust import TRUST_NS
 from rafka.core.node.datapath import partition_reader, repeated_fetches
 from rafka.core.plain_produce import PlainHead, PlainProduce
-from rafka.core.record.stream import TURN_NS
 from rafka.core.time_units import MS
 from rafka.core.types import SLICE_FAILED, ZERO_UUID
+from rafka.core.work_costs import LARGE_STEP_NS
 from tests.core.node.datapath.batches import made
 from tests.core.node.datapath.test_acceptance import code_of, sequenced
 from tests.core.node.datapath.test_backlog import LARGE
@@ -111,7 +111,7 @@ def test_the_queues_of_closed_connections_are_bounded_in_number(monkeypatch):
 
 def test_a_connection_that_has_used_its_turn_is_postponed_only_if_it_expects_a_response():
     topic = Topic(record_validation="header")
-    topic.world.node.produces.backlog.spent[topic.writer.conn] = TURN_NS + 1
+    topic.world.node.produces.backlog.spent[topic.writer.conn] = LARGE_STEP_NS + 1
     for acks in (0, 1):
         topic.writer.send(producing(topic.id, batch(b"v"), acks=acks))
         assert log_of(topic).log_end_offset == 1

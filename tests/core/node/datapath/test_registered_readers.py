@@ -66,7 +66,7 @@ def test_a_session_lets_go_of_a_deleted_partition_and_reads_its_successor():
 
 
 def test_a_session_that_is_closed_during_a_divided_fetch_leaves_no_reader(monkeypatch):
-    monkeypatch.setattr(fetch, "WORK_A_TURN", 1)
+    monkeypatch.setattr(fetch, "WORK_A_STEP", 1)
     topic = Topic(3)
     session_id = topic.fetch((0, 0), (1, 0), (2, 0), session_epoch=0).session_id
     topic.reader.send(topic.want((0, 0), (1, 0), (2, 0), session_id=session_id, session_epoch=1))
@@ -76,7 +76,7 @@ def test_a_session_that_is_closed_during_a_divided_fetch_leaves_no_reader(monkey
 
 
 def test_a_record_during_a_divided_attempt_does_not_keep_a_later_record_from_ending_the_wait(monkeypatch):
-    monkeypatch.setattr(fetch, "WORK_A_TURN", 1)
+    monkeypatch.setattr(fetch, "WORK_A_STEP", 1)
     topic = Topic(12)
     places = [(index, 0) for index in range(12)]
     topic.write(b"a")

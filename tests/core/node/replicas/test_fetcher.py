@@ -18,7 +18,7 @@ SIZE = len(build_batch([Record(None, b"v")], timestamp=5))
 @pytest.fixture
 def cluster(monkeypatch):
     """Two brokers, of which the follower takes three batches a turn and has COUNT to fetch."""
-    monkeypatch.setattr(fetcher, "BATCHES_A_TURN", fetcher.PARTITION_BATCHES + 3)
+    monkeypatch.setattr(fetcher, "BATCHES_A_STEP", fetcher.PARTITION_BATCHES + 3)
     made = Cluster(2)
     topic = made.topic("t", (1, 2))
     client = made[1].connect()

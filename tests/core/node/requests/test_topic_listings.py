@@ -21,7 +21,7 @@ def world():
 
 def divide(monkeypatch):
     monkeypatch.setattr(topic_listings, "UNDIVIDED_PARTITIONS_MAX", 3)
-    monkeypatch.setattr(topic_listings, "PARTITIONS_A_TURN", 2)
+    monkeypatch.setattr(topic_listings, "PARTITIONS_A_STEP", 2)
 
 
 def turns(world, count):
