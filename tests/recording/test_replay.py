@@ -77,7 +77,7 @@ def test_a_gap_is_named_and_the_machine_behind_it_goes_on(segmented):
 
 
 def test_what_is_over_the_bound_is_dropped_oldest_first(tmp_path):
-    bound = 1_400_000  # holds the end of the first life, but not its start
+    bound = 1_500_000  # holds the end of the first life, but not its start
     _, notes = record(tmp_path, segment_bytes=60_000, bytes_max=bound, time_ms=6000)
     assert notes == []
     found = lives_in(str(tmp_path))
