@@ -229,7 +229,6 @@ def test_a_committed_read_crosses_a_compacted_gap_that_ends_at_an_open_transacti
     assert script.send(response_with(b"")).request.isolation_level == 1
     script.send(response_with(b""))
     assert script.send([ListOffsetsResponse(topics=[on_disk])]).request.isolation_level == 0
-    assert script.send(response_with(bytes(transactional))).request.isolation_level == 0
     with pytest.raises(StopIteration) as finished:
         script.send(response_with(bytes(transactional)))
     assert [batch.header.base_offset for batch in finished.value.value] == [5]

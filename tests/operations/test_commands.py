@@ -288,7 +288,7 @@ def test_forking_with_a_hold_warns_that_erasures_are_blocked(store):
 
 
 def test_an_erasure_whose_search_fails_is_not_done_and_does_not_call_the_key_absent(monkeypatch):
-    def fail(*_):
+    def fail(*_, **__):
         raise RafkaError("the object store does not answer")
 
     def erase():

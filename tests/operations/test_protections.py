@@ -4,12 +4,15 @@ from math import inf
 
 import pytest
 
+from rafka.client.batches import fetch
 from rafka.client.errors import NotAuthorized
 from rafka.client.mirrors.failover import fail_over
 from rafka.client.mirrors.procedure import status_of
 from rafka.client.mirrors.status import alter_mirror
 from rafka.client.protections import create_derived_topic, look_up_protections
+from rafka.client.reports import topic_scan
 from rafka.client.security.readers import exposed_topics
+from rafka.core.api.fetch_response import PartitionData
 from rafka.core.backup import erasures
 from rafka.core.backup.metadata import image_of
 from rafka.core.backup.points import read_state
@@ -288,16 +291,20 @@ def test_a_restore_names_the_settings_that_were_tightened_after_its_point():
     assert not expired_tenants(old, inf)
 
 
-def test_one_fetch_without_records_does_not_end_the_search_for_a_key(monkeypatch):
-    def fetch_nothing_once(*_):
+@pytest.mark.parametrize("high_watermark", [0, 99, None])
+def test_one_fetch_without_records_does_not_end_the_search_for_a_key(monkeypatch, high_watermark):
+    def fetch_nothing_once(topology, position, limits):
+        if (position.place.topic, limits.partition_bytes) != ("people", topic_scan.FETCH_BYTES):
+            return (yield from fetch_once(topology, position, limits))
         monkeypatch.undo()
-        yield from ()
-        return []
+        return None if high_watermark is None else PartitionData(high_watermark=high_watermark)
 
     fill(site := new_site(), "people")
-    monkeypatch.setattr("rafka.client.reports.topic_scan.fetch_batches", fetch_nothing_once)
+    fetch_once = fetch._fetch_once
+    monkeypatch.setattr(fetch, "_fetch_once", fetch_nothing_once)
     with SimulatedSession(site) as session:
         assert [occurrence.records for occurrence in erase(session, "people").occurrences] == [1]
+    assert fetch._fetch_once is fetch_once
 
 
 def test_a_search_fails_while_a_broker_withholds_old_records():

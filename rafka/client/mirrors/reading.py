@@ -23,14 +23,12 @@ def read_from(
         yield from partitions_of(topology, [place.topic])
     position = FetchPosition(place, topology.topic_id(place.topic), offset)
     try:
-        data = yield from fetch_partition(topology, position, bytes_max, isolation)
+        data = yield from fetch_partition(topology, position, bytes_max, isolation, crosses_gap=True)
         batches = (
             []
             if data is None
             else batches_in(data.records, offset, data.aborted_transactions, data.high_watermark)
         )
-        if data is not None and not batches and isolation and offset < data.last_stable_offset:
-            return (yield from read_from(topology, place, offset, 0, bytes_max))
         if data is not None and not batches:
             raise Unanswered(f"{place}: the leader does not show the offset {offset} yet")
     except ClientError:

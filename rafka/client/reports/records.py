@@ -13,11 +13,19 @@ __all__ = ["FetchedBatch", "fetch_batches", "next_record", "offsets_at"]
 
 
 def fetch_batches(
-    topology: Topology, place: TopicPartition, offset: int, bytes_max: int, isolation: int = 0
+    topology: Topology,
+    place: TopicPartition,
+    offset: int,
+    bytes_max: int,
+    isolation: int = 0,
+    *,
+    expects_records: bool = False,
 ) -> Steps[list[FetchedBatch]]:
     """Return the batches from an offset on: at least one, unless the offset is outside the log or at its end."""
     position = FetchPosition(place, topology.topic_id(place.topic), offset)
-    data = yield from fetch_partition(topology, position, bytes_max, isolation)
+    data = yield from fetch_partition(
+        topology, position, bytes_max, isolation, expects_records=expects_records
+    )
     return (
         []
         if data is None

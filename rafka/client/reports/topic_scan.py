@@ -9,14 +9,11 @@ from rafka.client.network.discovery import fetch_metadata
 from rafka.client.network.topology import Topology
 from rafka.client.offsets import EARLIEST, LATEST, TopicPartition
 from rafka.client.reports.records import fetch_batches, offsets_at
-from rafka.client.script import Sleep, Steps
+from rafka.client.script import Steps
 from rafka.core.record.compression import Codecs
 from rafka.core.record.reader import RecordRow
 
 FETCH_BYTES: Final = 4 << 20
-EMPTY_FETCHES: Final = 3
-"""How often a fetch without records is repeated. The segment may have moved to the object store during the fetch."""
-EMPTY_PAUSE_MS: Final = 100
 ScriptPerformer = Callable[[Callable[[Topology], Steps[Any]]], Any]
 """Runs a script, with retries, and returns its result."""
 
@@ -48,14 +45,7 @@ def _next_rows(
 ) -> Steps[tuple[list[RecordRow], int]]:
     """Return the first records in a range of offsets, and the offset at which to go on."""
     yield from fetch_metadata([partition.topic], topology)
-    batches = yield from fetch_batches(topology, partition, offsets.start, FETCH_BYTES)
-    for _ in range(EMPTY_FETCHES):
-        if batches:
-            break
-        yield Sleep(EMPTY_PAUSE_MS)
-        # A new leader's high watermark may be behind. Until it has caught up, this raises a retriable error (KIP-207).
-        yield from offsets_at(topology, [partition], LATEST)
-        batches = yield from fetch_batches(topology, partition, offsets.start, FETCH_BYTES)
+    batches = yield from fetch_batches(topology, partition, offsets.start, FETCH_BYTES, expects_records=True)
     if not batches:
         # Retention may have deleted the offset meanwhile. Otherwise the rest of the partition is a gap.
         start = (yield from offsets_at(topology, [partition], EARLIEST))[partition]
