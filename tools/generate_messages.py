@@ -76,6 +76,11 @@ GROUP_REBALANCE: list[Json] = [
 ]
 WITH_REBALANCES = {"name": "WithRebalances", "type": "bool", "tag": 10_000}
 REBALANCES = {"name": "Rebalances", "type": "[]GroupRebalance", "tag": 10_000, "fields": GROUP_REBALANCE}
+LOG_EPOCH = {"name": "LogEpoch", "type": "int32", "tag": 10_000, "default": "-1"}
+EPOCH_START: list[Json] = [
+    {"name": "LeaderEpoch", "type": "int32", "versions": "0+"},
+    {"name": "StartOffset", "type": "int64", "versions": "0+"},
+]
 OURS: dict[str, list[Json]] = {
     "DescribeGroupsRequest": [{**WITH_REBALANCES, "versions": "5+", "ignorable": True}],
     "DescribeGroupsResponse.DescribedGroup": [{**REBALANCES, "versions": "5+", "ignorable": True}],
@@ -161,6 +166,13 @@ OURS: dict[str, list[Json]] = {
             "ignorable": True,
         }
     ],
+    "ReadShareGroupStateRequest.PartitionData": [
+        {"name": "LogEndOffset", "type": "int64", "tag": 10_000, "default": "-1"},
+        {"name": "EpochStarts", "type": "[]EpochStart", "tag": 10_001, "fields": EPOCH_START},
+    ],
+    "WriteShareGroupStateRequest.PartitionData": [LOG_EPOCH],
+    "ShareSnapshotValue": [LOG_EPOCH],
+    "ShareUpdateValue": [LOG_EPOCH],
     "SaslAuthenticateResponse": [
         {"name": "RevokedAtMs", "type": "int64", "tag": 10_000, "versions": "2+", "ignorable": True}
     ],

@@ -524,8 +524,8 @@ def cut_log(path: Path, report: "LogReport", keep_in: Path) -> list[range]:
     if newest and not path.name.startswith("__"):
         topic, _, partition = path.name.rpartition("-")
         click.echo(
-            "warning: a share group that has received the lost records would skip the new records at their offsets."
-            " Before it runs again, use `rafka group reset-offsets GROUP"
+            "note: share groups go back to the cut by themselves. For one that has acknowledged nothing since its last"
+            " reset or the finalized upgrade to 0.4.0, use `rafka group reset-offsets GROUP"
             f" --topic {topic}:{partition} --to-offset {newest.start} --execute`",
             err=True,
         )

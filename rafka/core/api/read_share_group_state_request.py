@@ -8,13 +8,34 @@ from rafka.core.message.base import Message, Schema
 from rafka.core.types import ZERO_UUID, Uuid
 
 
+class EpochStart(Message):
+    __slots__ = ("leader_epoch", "start_offset")
+    VERSIONS = range(0, 1)
+    FLEXIBLE_FROM = 0
+    SCHEMA: ClassVar[Schema] = (
+        ("leader_epoch", "int32", None, "0+", "", "", 0, False),
+        ("start_offset", "int64", None, "0+", "", "", 0, False),
+    )
+
+    def __init__(
+        self,
+        *,
+        leader_epoch: int = 0,
+        start_offset: int = 0,
+    ) -> None:
+        self.leader_epoch: int = leader_epoch
+        self.start_offset: int = start_offset
+
+
 class PartitionData(Message):
-    __slots__ = ("partition", "leader_epoch")
+    __slots__ = ("partition", "leader_epoch", "log_end_offset", "epoch_starts")
     VERSIONS = range(0, 1)
     FLEXIBLE_FROM = 0
     SCHEMA: ClassVar[Schema] = (
         ("partition", "int32", None, "0+", "", "", 0, False),
         ("leader_epoch", "int32", None, "0+", "", "", 0, False),
+        ("log_end_offset", "int64", None, "0+", "", "10000:0+", -1, False),
+        ("epoch_starts", "[]struct", EpochStart, "0+", "", "10001:0+", (), False),
     )
 
     def __init__(
@@ -22,9 +43,13 @@ class PartitionData(Message):
         *,
         partition: int = 0,
         leader_epoch: int = 0,
+        log_end_offset: int = -1,
+        epoch_starts: list[EpochStart] | None = None,
     ) -> None:
         self.partition: int = partition
         self.leader_epoch: int = leader_epoch
+        self.log_end_offset: int = log_end_offset
+        self.epoch_starts: list[EpochStart] = [] if epoch_starts is None else epoch_starts
 
 
 class ReadStateData(Message):

@@ -41,6 +41,7 @@ class PartitionData(Message):
         "start_offset",
         "delivery_complete_count",
         "state_batches",
+        "log_epoch",
     )
     VERSIONS = range(0, 2)
     FLEXIBLE_FROM = 0
@@ -51,6 +52,7 @@ class PartitionData(Message):
         ("start_offset", "int64", None, "0+", "", "", 0, False),
         ("delivery_complete_count", "int32", None, "1+", "", "", -1, True),
         ("state_batches", "[]struct", StateBatch, "0+", "", "", (), False),
+        ("log_epoch", "int32", None, "0+", "", "10000:0+", -1, False),
     )
 
     def __init__(
@@ -62,6 +64,7 @@ class PartitionData(Message):
         start_offset: int = 0,
         delivery_complete_count: int = -1,
         state_batches: list[StateBatch] | None = None,
+        log_epoch: int = -1,
     ) -> None:
         self.partition: int = partition
         self.state_epoch: int = state_epoch
@@ -69,6 +72,7 @@ class PartitionData(Message):
         self.start_offset: int = start_offset
         self.delivery_complete_count: int = delivery_complete_count
         self.state_batches: list[StateBatch] = [] if state_batches is None else state_batches
+        self.log_epoch: int = log_epoch
 
 
 class WriteStateData(Message):

@@ -372,6 +372,7 @@ UNDONE_FAILOVERS: Final = Capability("records of undone failovers", 400, is_requ
 TOPIC_ORIGINS: Final = Capability("stored origins of derived topics", 400, is_required=_has_origins)
 RESUMABLE_PROMOTIONS: Final = Capability("records of interrupted promotions", 400, is_required=_has_freezes)
 KEY_COUNTS: Final = Capability("counts of records by encryption key", 400)
+SHARE_LOG_EPOCHS: Final = Capability("log epochs in the state of share groups", 400)
 
 CAPABILITIES: Final[tuple[Capability, ...]] = (
     *(ACLS, QUOTAS, SCRAM, TOKENS),
@@ -389,7 +390,7 @@ CAPABILITIES: Final[tuple[Capability, ...]] = (
     *(PRESERVATION, DISKLESS_ERASURES),
     LOAD_REPORTS,
     DELAYED_RETRIES,
-    *(UNDONE_FAILOVERS, TOPIC_ORIGINS, RESUMABLE_PROMOTIONS, KEY_COUNTS),
+    *(UNDONE_FAILOVERS, TOPIC_ORIGINS, RESUMABLE_PROMOTIONS, KEY_COUNTS, SHARE_LOG_EPOCHS),
 )
 BY_API: Final = {name: capability for capability in CAPABILITIES for name in capability.apis}
 

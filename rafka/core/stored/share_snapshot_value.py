@@ -42,6 +42,7 @@ class ShareSnapshotValue(Message):
         "create_timestamp",
         "write_timestamp",
         "state_batches",
+        "log_epoch",
     )
     API_KEY: ClassVar[int] = 0
     VERSIONS = range(0, 1)
@@ -55,6 +56,7 @@ class ShareSnapshotValue(Message):
         ("create_timestamp", "int64", None, "0+", "", "", 0, False),
         ("write_timestamp", "int64", None, "0+", "", "", 0, False),
         ("state_batches", "[]struct", StateBatch, "0+", "", "", (), False),
+        ("log_epoch", "int32", None, "0+", "", "10000:0+", -1, False),
     )
 
     def __init__(
@@ -68,6 +70,7 @@ class ShareSnapshotValue(Message):
         create_timestamp: int = 0,
         write_timestamp: int = 0,
         state_batches: list[StateBatch] | None = None,
+        log_epoch: int = -1,
     ) -> None:
         self.snapshot_epoch: int = snapshot_epoch
         self.state_epoch: int = state_epoch
@@ -77,3 +80,4 @@ class ShareSnapshotValue(Message):
         self.create_timestamp: int = create_timestamp
         self.write_timestamp: int = write_timestamp
         self.state_batches: list[StateBatch] = [] if state_batches is None else state_batches
+        self.log_epoch: int = log_epoch

@@ -39,6 +39,7 @@ class ShareUpdateValue(Message):
         "start_offset",
         "delivery_complete_count",
         "state_batches",
+        "log_epoch",
     )
     API_KEY: ClassVar[int] = 1
     VERSIONS = range(0, 1)
@@ -49,6 +50,7 @@ class ShareUpdateValue(Message):
         ("start_offset", "int64", None, "0+", "", "", 0, False),
         ("delivery_complete_count", "int32", None, "0+", "", "0:0+", -1, False),
         ("state_batches", "[]struct", StateBatch, "0+", "", "", (), False),
+        ("log_epoch", "int32", None, "0+", "", "10000:0+", -1, False),
     )
 
     def __init__(
@@ -59,9 +61,11 @@ class ShareUpdateValue(Message):
         start_offset: int = 0,
         delivery_complete_count: int = -1,
         state_batches: list[StateBatch] | None = None,
+        log_epoch: int = -1,
     ) -> None:
         self.snapshot_epoch: int = snapshot_epoch
         self.leader_epoch: int = leader_epoch
         self.start_offset: int = start_offset
         self.delivery_complete_count: int = delivery_complete_count
         self.state_batches: list[StateBatch] = [] if state_batches is None else state_batches
+        self.log_epoch: int = log_epoch

@@ -39,6 +39,11 @@ class StoredShareState(NamedTuple):
     """The number of update records since the last snapshot."""
     snapshot_start_offset: int = NO_START_OFFSET
     """The start offset in the last snapshot."""
+    log_epoch: int = -1
+    """The leader epoch of the log's last batch at the last write, or -1 if unknown. Kafka lacks this tagged field.
+
+    No record of a later epoch has been delivered, whatever its offset.
+    """
 
 
 def snapshot_record(key: SharePartitionKey, state: StoredShareState | None, wall_ms: int) -> ShardRecord:
@@ -51,6 +56,7 @@ def snapshot_record(key: SharePartitionKey, state: StoredShareState | None, wall
         leader_epoch=state.leader_epoch,
         start_offset=state.start_offset,
         delivery_complete_count=state.delivery_complete_count,
+        log_epoch=state.log_epoch,
         create_timestamp=wall_ms,
         write_timestamp=wall_ms,
         state_batches=[
@@ -67,6 +73,7 @@ def update_record(key: SharePartitionKey, state: StoredShareState, changed: list
         leader_epoch=state.leader_epoch,
         start_offset=state.start_offset,
         delivery_complete_count=state.delivery_complete_count,
+        log_epoch=state.log_epoch,
         state_batches=[share_update_value.StateBatch(**state_range._asdict()) for state_range in changed],
     )
     return _UPDATE + _encoded_key(key), _VERSION + encode(update, 0)
@@ -104,6 +111,7 @@ def state_after(record: ShardRecord, state: StoredShareState | None) -> StoredSh
         delivery_complete_count=update.delivery_complete_count,
         ranges=combine(state.ranges + state_ranges(update.state_batches), start),
         updates=state.updates + 1,
+        log_epoch=update.log_epoch,
     )
 
 
@@ -116,6 +124,7 @@ def _restored(snapshot: ShareSnapshotValue) -> StoredShareState:
         snapshot.delivery_complete_count,
         state_ranges(snapshot.state_batches),
         snapshot_start_offset=snapshot.start_offset,
+        log_epoch=snapshot.log_epoch,
     )
 
 

@@ -52,7 +52,15 @@ from rafka.core.metadata.topics.names import SHARE_GROUP_STATE
 from rafka.core.record.marker import ProducerIdAndEpoch, TransactionMarker
 from rafka.core.shape import field, mutable, value
 from rafka.core.share.partition import ShareError
-from rafka.core.share.state import NO_START_OFFSET, SharePartitionKey, StateRange, combine, state_ranges
+from rafka.core.share.state import (
+    ACKNOWLEDGED,
+    ARCHIVED,
+    NO_START_OFFSET,
+    SharePartitionKey,
+    StateRange,
+    combine,
+    state_ranges,
+)
 from rafka.core.types import MonoNs, Now, Offset
 
 DELIVERY_COUNT_MAX: Final = 1 << 14
@@ -200,7 +208,13 @@ class ShareShard:
     def _read(self, key: SharePartitionKey, state: StoredShareState, data: ReadData, now: Now) -> Message:
         """Return a share partition's state. A higher leader epoch is stored, which fences the earlier leaders."""
         if data.leader_epoch > state.leader_epoch:
-            self._update(key, state._replace(leader_epoch=data.leader_epoch), [], now)
+            state = state._replace(leader_epoch=data.leader_epoch)
+            rewound = _without_lost_records(state, data)
+            if rewound is None:
+                self._update(key, state, [], now)
+            else:
+                state = rewound
+                self._snapshot(key, state, now)  # an update cannot remove ranges
         return READ_STATE.result(
             partition=key.partition,
             state_epoch=state.state_epoch,
@@ -218,7 +232,9 @@ class ShareShard:
         ranges = combine(state.ranges + changed, start)
         after = state._replace(start_offset=start, delivery_complete_count=complete, ranges=ranges)
         if after != state:
-            self._update(key, after, changed, now)
+            # Writes can be reordered. One without an epoch may concern records of any epoch.
+            log_epoch = max(state.log_epoch, data.log_epoch) if data.log_epoch >= 0 else -1
+            self._update(key, after._replace(log_epoch=log_epoch), changed, now)
 
     # ---- records -----------------------------------------------------------------------------------
 
@@ -332,6 +348,32 @@ class ShareShard:
         partition = DeleteRecordsPartition(partition_index=self.index, offset=offset)
         topic = DeleteRecordsTopic(name=SHARE_GROUP_STATE, partitions=[partition])
         return ShardCall(self.image.node_id, DeleteRecordsRequest(topics=[topic], timeout_ms=10_000), self)
+
+
+def _without_lost_records(state: StoredShareState, log: ReadData) -> StoredShareState | None:
+    """Return the state without the offsets whose records a new leader's log has lost, or None if there are none.
+
+    After a repair, a power failure or an unclean election, new records get these offsets, and must be delivered.
+    """
+    if state.log_epoch < 0 or log.log_end_offset < 0:
+        return None
+    later_starts = (start.start_offset for start in log.epoch_starts if start.leader_epoch > state.log_epoch)
+    surviving_end = min(later_starts, default=log.log_end_offset)
+    ranges = [
+        state_range._replace(last_offset=min(state_range.last_offset, surviving_end - 1))
+        for state_range in state.ranges
+        if state_range.first_offset < surviving_end
+    ]
+    if state.start_offset <= surviving_end and ranges == state.ranges:
+        return None
+    complete = sum(
+        last + 1 - first
+        for first, last, delivery_state, _ in ranges
+        if delivery_state in (ACKNOWLEDGED, ARCHIVED)
+    )
+    return state._replace(
+        start_offset=min(state.start_offset, surviving_end), delivery_complete_count=complete, ranges=ranges
+    )
 
 
 def _invalid(key: SharePartitionKey, data: Message) -> ShareError | None:

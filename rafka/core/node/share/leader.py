@@ -197,4 +197,4 @@ class SharePartitionLeader:
             if share.next_expiry is not None:
                 self._context.out.alarms.set(self._expire_locks, MonoNs(share.next_expiry))
             self._set_retry_alarm(share)
-        self.persister.advance(now)
+        self.persister.advance(self.partition.log, now)

@@ -21,8 +21,10 @@ from rafka.core.coordinator.share.messages import (
 )
 from rafka.core.errors import ErrorCode
 from rafka.core.events import Answered, PeerEvent
+from rafka.core.log.log import Log
 from rafka.core.machine import Alarm
 from rafka.core.message import Message
+from rafka.core.metadata.capabilities import SHARE_LOG_EPOCHS, is_available
 from rafka.core.metadata.configs.group_configs import group_config
 from rafka.core.metadata.features import SHARE_FEATURE
 from rafka.core.metadata.image import Image
@@ -35,6 +37,8 @@ from rafka.core.types import Now
 
 _DEAD_LETTERS_FROM: Final = 2
 """The level of share.version from which dead-letter topics are supported."""
+_EPOCH_STARTS_MAX: Final = 1000
+"""The newest epochs that a read describes. A loss goes unnoticed if the group is idle during more epochs."""
 _TIMESTAMPS: Final = {"latest": -1, "earliest": -2}
 _UNINITIALIZED: Final = ShareError(
     ErrorCode.UNKNOWN_TOPIC_OR_PARTITION, "The group has not been assigned this partition."
@@ -84,7 +88,7 @@ class StatePersister:
     """Whether a request is in flight, or its backoff has not ended."""
     _failures: int = 0
 
-    def advance(self, now: Now) -> None:
+    def advance(self, log: Log, now: Now) -> None:
         """Send the next request, if one is needed and none is in flight."""
         if self._is_waiting or self.error is not None:
             return
@@ -92,16 +96,13 @@ class StatePersister:
             self.error = _UNINITIALIZED
         elif self.share is not None and not self._must_verify:
             if (write := self.share.pending_write()) is not None:
-                self._write(write)
+                self._write(write, self._log_epoch(log, self.share.end_offset))
         elif self.state_epoch < 0 or self._must_verify:
-            data = read_share_group_state_request.PartitionData(
-                partition=self.key.partition, leader_epoch=self.leader_epoch
-            )
-            self._send(READ_STATE.request(self.key.group_id, [(self.key.topic_id, data)]))
+            self._read(log)
         elif self._start_offset < 0:
             self._look_up_start(now)
         else:
-            self._write(StateWrite(0, self._start_offset, 0, []))
+            self._write(StateWrite(0, self._start_offset, 0, []), self._log_epoch(log, self._start_offset))
 
     def verify(self) -> int:
         """Check that the loaded state was not reset or deleted; return a version that is stored only after that."""
@@ -184,12 +185,34 @@ class StatePersister:
         self._is_waiting = True
         self.context.brokers.send(self, self.context.image.node_id, request)
 
-    def _write(self, write: StateWrite) -> None:
+    def _read(self, log: Log) -> None:
+        """Ask for the state, and describe the log so that the coordinator can forget the records that it has lost."""
+        epoch_starts = [
+            read_share_group_state_request.EpochStart(leader_epoch=epoch, start_offset=offset)
+            for epoch, offset in log.epochs.entries[-_EPOCH_STARTS_MAX:]
+        ]
+        data = read_share_group_state_request.PartitionData(
+            partition=self.key.partition,
+            leader_epoch=self.leader_epoch,
+            log_end_offset=-1 if log.is_offline else log.log_end_offset,
+            epoch_starts=epoch_starts,
+        )
+        self._send(READ_STATE.request(self.key.group_id, [(self.key.topic_id, data)]))
+
+    def _log_epoch(self, log: Log, end_offset: int) -> int:
+        """Return the epoch to store with a state that ends at an offset, or -1 for none."""
+        # An operator may have set the start offset beyond the log's end on purpose.
+        if end_offset > log.log_end_offset or not is_available(SHARE_LOG_EPOCHS, self.context.image):
+            return -1
+        return log.epochs.latest
+
+    def _write(self, write: StateWrite, log_epoch: int) -> None:
         self._sent = write
         data = write_share_group_state_request.PartitionData(
             partition=self.key.partition,
             state_epoch=self.state_epoch,
             leader_epoch=self.leader_epoch,
+            log_epoch=log_epoch,
             start_offset=write.start_offset,
             delivery_complete_count=min(write.delivery_complete_count, (1 << 31) - 1),
             state_batches=[
