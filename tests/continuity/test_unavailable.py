@@ -3,16 +3,14 @@
 import pytest
 
 import rafka.testing
-from rafka.client import Admin, Producer
+from rafka.client import Producer
 from rafka.client.reports.lineage.divergence import mark_diverged
-from rafka.sql.views.catalog import ViewCatalog
-from rafka.sql.views.skipped import has_skipped_records
 from rafka.streams import Application, table
 from tests.connect.services import wait_until
 from tests.connect.support import running
 from tests.continuity.programs import STREAM_OPTIONS
 from tests.continuity.shop import BROKER_SETTINGS
-from tests.continuity.test_marks import COUNT, GAP
+from tests.continuity.test_marks import GAP
 from tests.results.shop import Shop
 
 
@@ -64,16 +62,6 @@ def test_an_idle_source_outlasts_an_outage(shop, source, monkeypatch):
         shop.broker.stop()
         await_turns(run, 30)
         shop.broker.start()
-
-
-def test_a_query_does_not_wait_for_the_topic_of_failed_records(shop):
-    shop.write("orders", {1: {}})
-    shop.command("sql", f"CREATE {COUNT}")
-    fault = shop.broker.fail("ListOffsets", "LEADER_NOT_AVAILABLE", topic="counts-failed")
-    with Admin(shop.broker.bootstrap, operation_timeout_ms=5000) as admin:
-        catalog = ViewCatalog(admin, shop.broker.bootstrap)
-        assert not has_skipped_records(catalog.session, catalog.definitions()["counts"])
-        assert fault.fired == 1
 
 
 def test_an_unavailable_table_partition_does_not_hold_up_the_other_tasks(shop):

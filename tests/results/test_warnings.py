@@ -68,7 +68,10 @@ def test_readers_are_warned_while_a_view_lacks_the_records_that_did_not_fit_a_gu
     chain.enter_context(chain.run_views())
     wait_until(lambda: committed(chain.broker, "totals-failed"))
     assert "it has skipped records" in chain.command("sql", "FROM totals").stderr
-    chain.sql(f"CREATE OR REPLACE {TOTALS}", "--column", "amount=DECIMAL(9,2)")
+    assert sorted(chain.diverged()) == ["report", "totals"]
+    assert "(--column) with CREATE OR REPLACE" in chain.command("health", "--strict", code=1).stdout
+    chain.sql(f"CREATE OR REPLACE {TOTALS}")
     wait_until(lambda: not chain.catalog.contents().replacements)
-    wait_until(lambda: chain.sql("FROM totals") == [["ann", 39.99]])
+    wait_until(lambda: chain.sql("FROM totals") == [["ann", pytest.approx(39.99)]])
+    assert chain.diverged() == []
     assert "skipped" not in chain.command("sql", "FROM totals").stderr

@@ -35,7 +35,6 @@ from rafka.sql.session import THREAD_BYTES, TableChoices, sql_session
 from rafka.sql.statement import LATEST
 from rafka.sql.views.catalog import ViewCatalog, ViewStatement, view_statement
 from rafka.sql.views.changes import create_query, drop_query, replace_view
-from rafka.sql.views.skipped import has_skipped_records
 
 __all__ = ["execute", "run_all", "view_statement", "views_in", "warn_of_stale_views"]
 
@@ -76,12 +75,6 @@ def warn_of_stale_views(topics: Collection[str], views: dict[str, ViewDefinition
         for contents in catalog.session.perform(read_catalogs, Compression()).values():
             if own_names := names.intersection(contents.definitions):
                 statuses += catalog.statuses(contents, own_names, is_brief=True)
-        for name in sorted(names):
-            if has_skipped_records(catalog.session, views[name]):
-                _warn(
-                    f"the view {name} may be incomplete, because it has skipped records: {views[name].failed_topic}"
-                    " has the reasons. If a type is too narrow, use CREATE OR REPLACE with --column"
-                )
     for status in statuses:
         if status.view.name in topics:
             _warn_if_diverged(status)

@@ -157,6 +157,10 @@ def _lineage_warnings(graph: LineageGraph, program: LineageNode) -> list[str]:
     if program.diverged_upstream:
         upstream = ", ".join(program.diverged_upstream)
         warnings.append(f"the input of {program.title} may be wrong until you rebuild {upstream}")
+    if any(divergence.kind == DivergenceKind.SKIPPED for divergence in program.divergences):
+        warnings.append(
+            f"{program.title} will skip the same records again: a rebuild changes neither its query nor its types"
+        )
     return warnings
 
 

@@ -20,7 +20,6 @@ from rafka.sql.views import writing
 from rafka.sql.views.builder import PlanBuilder
 from rafka.sql.views.encoding import row_encoder
 from rafka.sql.views.relations import KEY, ROWS, ViewRelation
-from rafka.sql.views.skipped import VERSION_HEADER
 from rafka.sql.views.syntax import refuse
 from rafka.sql.views.writing import OutputKeys
 from rafka.streams.dsl.streams import Stream
@@ -63,7 +62,7 @@ def plan_outputs(
     sinks = [records.written(view.output_topic, "bytes", "bytes")]
 
     failure_lineage = ViewLineage(view.lineage.topics, {"error": [ANY_FIELD], "input": [ANY_FIELD]})
-    failure_headers = dict([failure_lineage.header(), (VERSION_HEADER, view.application.encode())])
+    failure_headers = dict([failure_lineage.header()])
     for port in plan.failures:
         failures = Stream[Any, Any](port).set_headers(failure_headers)
         sinks.append(failures.flow.written(view.failed_topic, "text", "bytes"))

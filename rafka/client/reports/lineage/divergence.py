@@ -49,6 +49,8 @@ class DivergenceKind(StrEnum):
     """A topic that serves as a table has gained partitions, so a key can have a row in two of them."""
     DIFFERENT = "different"
     """A comparison has found rows that differ."""
+    SKIPPED = "skipped"
+    """A continuous query has left out records that it cannot process. The same query would skip them again."""
 
 
 @attrs.frozen

@@ -6,6 +6,7 @@ A "part" is a node that reads or writes topics, such as a group or a pipeline.
 from collections.abc import Iterable, Iterator
 from typing import Final
 
+from rafka.client.reports.lineage.divergence import DivergenceKind
 from rafka.client.reports.lineage.graph import (
     DEAD_LETTERS,
     FORK,
@@ -124,9 +125,12 @@ def divergence_text(part: LineageNode) -> str:
     if not part.divergences:
         return causes_text(part)
     if part.kind == APPLICATION:
-        repair = "Empty its output topics and run `rafka streams reset`"
+        repair = f"Stop it and run `rafka rebuild {part.name} --application FILE.py`"
     elif part.kind == TRANSFORM:
         repair = "Delete it with its output topics and deploy it again"
+    elif all(divergence.kind == DivergenceKind.SKIPPED for divergence in part.divergences):
+        statement = "CREATE OR REPLACE" if part.kind == VIEW else "DROP INSERT INTO and a new INSERT"
+        repair = f"Correct its query or its types (--column) with {statement}"
     else:
         repair = f"Run `rafka rebuild {part.name}`"
     return f"{causes_text(part)}. {repair}, or keep the result with `rafka lineage --accept {part.name}`"

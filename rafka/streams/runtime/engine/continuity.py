@@ -15,6 +15,7 @@ from rafka.client.group.coordinator import CoordinatorClient
 from rafka.client.network.script_runner import ScriptRunner
 from rafka.client.offsets import LATEST, TopicPartition, ask_leaders
 from rafka.client.outputs import Pending
+from rafka.client.reports.lineage.divergence import DivergenceKind
 from rafka.client.script import Steps
 from rafka.core.time_units import MS
 from rafka.core.types import MonoNs, Now
@@ -31,6 +32,7 @@ class TopicRoles(NamedTuple):
     tables: Collection[str] = ()
     """The sources whose tombstones the results depend on."""
     dead_letters: Collection[str] = ()
+    """The topics for failed records. Such a record is missing from the result, and so marks the application."""
 
 
 class TaskChecks:
@@ -79,6 +81,8 @@ class TaskChecks:
             if replica.has_committed_output:
                 replica.has_committed_output = False
                 self.guard.note_written(replica.outputs.topics)
+            if self._roles.dead_letters:
+                self._check_failures(replica, now)
         if self._round is not None:
             if not self._round.is_done:
                 return
@@ -94,6 +98,16 @@ class TaskChecks:
             self._round = self._scripts.run(script, now, "checking for lost records", ROUND_MS_MAX)
             if self._round.is_done:  # it has needed no request
                 self._round = None
+
+    def _check_failures(self, replica: TaskReplica, now: Now) -> None:
+        failures = replica.task.dropped["failed"] if replica.task else 0
+        # Storing a finding holds up the commits, so an existing mark is renewed only with the periodic checks.
+        if failures > replica.reported_failures and (
+            not self.guard.is_diverged or self._next_round <= now.mono
+        ):
+            replica.reported_failures = failures
+            cause = f"it has skipped records, whose errors are in {', '.join(self._roles.dead_letters)}"
+            self.guard.add(DivergenceKind.SKIPPED, cause)
 
     def _check(self, *, is_periodic: bool) -> Steps[None]:
         guard = self.guard

@@ -103,6 +103,8 @@ class TaskReplica:
         self.unchecked: TaskOpening | None = None
         """What the task has found when it was opened, until that is checked."""
         self.result_topics = plan.result_topics
+        self.reported_failures = 0
+        """How many of the task's failed records have led to a mark."""
         self.outputs = OutputEnds()
         self.removal_offsets: dict[TopicPartition, int] = {}
         self.commits_notes = False
