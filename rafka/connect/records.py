@@ -21,8 +21,6 @@ RecordOrigin: TypeAlias = ConsumerRecord
 """A record as it is in its topic: topic, partition, offset, timestamp, and key, value and headers as bytes."""
 UPDATE_HEADER = ("__op", b"u")
 """Marks a row without a key that replaces an earlier one."""
-MOVED_HEADER = ("rafka.moved", b"")
-"""Marks a tombstone that only removes the old copy of a row which is now in another partition."""
 NEW_COLUMNS_HEADER = "rafka.new-columns"
 """On the tombstones of a table whose key has changed: the names of the table's columns from now on, as JSON."""
 GENERATION_HEADER = "rafka.generation"

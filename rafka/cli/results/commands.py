@@ -38,14 +38,22 @@ with_pipelines = click.option(
 
 @contextmanager
 def _opened(
-    name: str, paths: Sequence[Path], bootstrap: str, schemas: "SchemaReaders | None" = None
+    name: str,
+    paths: Sequence[Path],
+    bootstrap: str,
+    schemas: "SchemaReaders | None" = None,
+    *,
+    applications: Sequence[str] = (),
+    pairs: Sequence[str] = (),
 ) -> "Iterator[tuple[ClusterSession, str, ResultOpener]]":
     """Yield a session, the name of the program that the user means, and the function that opens results."""
     from rafka.cli.connect.commands import cluster_at
     from rafka.cli.network.session import session_of
-    from rafka.cli.results.opening import result_opener
+    from rafka.cli.results.opening import ApplicationCode, application_targets, result_opener
+    from rafka.cli.streams.commands import engine_settings
     from rafka.connect.pipeline.file import ConnectPipeline, load_pipeline
     from rafka.io.limits import WORKER_GC, tuned_gc
+    from rafka.operations.results.programs import current_lineage
     from rafka.serdes.errors import RegistryUnavailable
 
     pipelines: list[ConnectPipeline | Path] = [*(paths or [Path()])]
@@ -55,7 +63,11 @@ def _opened(
         name = f"program:connect-{pipeline.name}"
     try:
         with exit_on_sigterm(), tuned_gc(WORKER_GC), session_of(bootstrap) as session:
-            yield session, name, result_opener(session, cluster_at(bootstrap), pipelines, schemas)
+            code = None
+            if applications:
+                targets = application_targets(current_lineage(session), name, applications)
+                code = ApplicationCode(targets, engine_settings(pairs))
+            yield session, name, result_opener(session, cluster_at(bootstrap), pipelines, schemas, code)
     except RegistryUnavailable as error:
         raise RafkaError(str(error)) from error
 
@@ -159,11 +171,25 @@ def _show_totals(outcome: "ComparisonOutcome", *, as_json: bool) -> None:
 
 @click.command(
     cls=Command,
-    short_help="Rebuild a view, a sink or a captured topic from its input.",
-    examples=["rafka rebuild revenue --dry-run", "rafka rebuild capture --pipelines pipelines/"],
+    short_help="Rebuild the result of a view, pipeline or application.",
+    examples=[
+        "rafka rebuild revenue --dry-run",
+        "rafka rebuild capture --pipelines pipelines/",
+        "rafka rebuild words --application words.py:topology",
+    ],
 )
 @click.argument("name")
 @with_pipelines
+@click.option(
+    "--application",
+    "applications",
+    multiple=True,
+    metavar="[NAME=]FILE.py",
+    help="The topology of a stopped stream application, as for `rafka streams run`. Repeatable.",
+)
+@click.option(
+    "--set", "pairs", multiple=True, metavar="KEY=VALUE", help="A setting of those applications. Repeatable."
+)
 @click.option("--dry-run", is_flag=True, help="Check and print the steps, and change nothing.")
 @click.option("--allow-loss", is_flag=True, help="Rebuild even if the input no longer has all records.")
 @click.option(
@@ -173,13 +199,15 @@ def _show_totals(outcome: "ComparisonOutcome", *, as_json: bool) -> None:
     show_default=True,
     metavar="DURATION",
     callback=read_duration,
-    help="How long to wait for sources and views, which the running programs rebuild.",
+    help="How long to wait for sources, views and applications to process their input again.",
 )
 @with_broker
-def rebuild(
+def rebuild(  # noqa: PLR0913
     *,
     name: str,
     pipelines: Sequence[Path],
+    applications: Sequence[str],
+    pairs: Sequence[str],
     dry_run: bool,
     allow_loss: bool,
     wait_ms: int,
@@ -188,14 +216,20 @@ def rebuild(
 ) -> None:
     """Make a result equal to its input again, and then the results that depend on it.
 
-    NAME is a view, a pipeline, a pipeline's file, or a captured topic. Rows that the input does not give are deleted.
-    The programs keep running, and readers keep the old result meanwhile. The exit code is 3 if a result has not been
-    rebuilt.
+    NAME is a view, a pipeline, a pipeline's file, a captured topic, or a stream application. Rows that the input does
+    not give are deleted, and readers keep the old result meanwhile. Views and pipelines keep running. An application
+    must be stopped, and this command runs its functions again. The exit code is 3 if a result has not been rebuilt.
     """
     from rafka.operations.results.rebuild import RebuildChoices, rebuild_result
 
+    if pairs and not applications:
+        raise click.UsageError("--set needs --application")
     choices = RebuildChoices(dry_run, allow_loss, wait_ms)
-    with _opened(name, pipelines, bootstrap) as (session, program, open_result):
+    with _opened(name, pipelines, bootstrap, applications=applications, pairs=pairs) as (
+        session,
+        program,
+        open_result,
+    ):
         outcome = rebuild_result(session, program, open_result, choices, ProgressLine, _warn)
     for title, state, detail in outcome.steps:
         if as_json:

@@ -1,9 +1,9 @@
-"""Connects the programs of the lineage with their definitions: a view's catalog, or a pipeline's file."""
+"""Connects the programs of the lineage with their definitions: a view's catalog, a pipeline's file, or a topology."""
 
-from collections.abc import Iterable, Sequence
+from collections.abc import Iterable, Mapping, Sequence
 from contextlib import suppress
 from pathlib import Path
-from typing import TYPE_CHECKING
+from typing import TYPE_CHECKING, NamedTuple
 
 from rafka.client.reports.lineage.graph import INSERT, VIEW, LineageGraph, LineageNode
 from rafka.client.reports.lineage.record import APPLICATION, PIPELINE
@@ -19,11 +19,19 @@ from rafka.hosting.extras import missing_extra
 from rafka.net.compression import Compression
 from rafka.operations.erasure.programs import group_of
 from rafka.operations.results.model import DerivedResult, ResultOpener, UnsupportedResult
-from rafka.operations.results.programs import writers_of
+from rafka.operations.results.programs import named_program, with_dependents, writers_of
 from rafka.operations.session import ClusterSession
 
 if TYPE_CHECKING:
     from rafka.sql.records import SchemaReaders
+
+
+class ApplicationCode(NamedTuple):
+    """What the user has said about the stream applications to rebuild."""
+
+    targets: Mapping[str, str]
+    """The topology of each application, such as `app.py:topology`, by the application's name."""
+    settings: Mapping[str, int | str]
 
 
 def result_opener(
@@ -31,6 +39,7 @@ def result_opener(
     cluster: ConnectCluster,
     pipelines: Sequence[ConnectPipeline | Path],
     schemas: "SchemaReaders | None" = None,
+    applications: ApplicationCode | None = None,
 ) -> ResultOpener:
     """Return the function that opens a program's result. `pipelines` may have files, and folders of them."""
 
@@ -40,12 +49,55 @@ def result_opener(
         if program.kind == PIPELINE:
             return pipeline_result(session, cluster, _find_pipeline(pipelines, program.name), graph, program)
         if program.kind == APPLICATION:
-            raise UnsupportedResult(
-                "only its own code can compute its result: to start again, stop it and run `rafka streams reset`"
-            )
+            return _application_result(session, cluster, graph, program, applications)
         raise UnsupportedResult("it copies records, and keeps no table")
 
     return open_result
+
+
+def _application_result(
+    session: ClusterSession,
+    cluster: ConnectCluster,
+    graph: LineageGraph,
+    program: LineageNode,
+    applications: ApplicationCode | None,
+) -> DerivedResult:
+    # A topology's functions may have side effects, so no file is run that the user has not named.
+    if applications is None or program.name not in applications.targets:
+        raise UnsupportedResult(
+            "only its own code can compute its result: to rebuild it, stop it and run"
+            f" `rafka rebuild {program.name} --application FILE.py`"
+        )
+    try:
+        from rafka.streams.runtime.loading import load_topology
+        from rafka.streams.runtime.rebuilding import ApplicationResult
+    except ModuleNotFoundError as error:
+        raise RafkaError(str(error)) from error
+    topology = load_topology(applications.targets[program.name])
+    options = {"security": cluster.security, **applications.settings}
+    return ApplicationResult(session, topology, cluster.bootstrap, options, graph, program)
+
+
+def application_targets(graph: LineageGraph, name: str, arguments: Iterable[str]) -> dict[str, str]:
+    """Read arguments of the form [APPLICATION=]TARGET for the rebuild of the program `name`. Raises RafkaError."""
+    programs = with_dependents(graph, named_program(graph, name))
+    candidates = [program.name for program in programs if program.kind == APPLICATION]
+    if not candidates:
+        raise RafkaError(
+            f"the rebuild of {programs[0].title} includes no application: leave out --application"
+        )
+    is_evident = len(candidates) == 1 or programs[0].kind == APPLICATION
+    targets = {}
+    for argument in arguments:
+        application, _, target = argument.rpartition("=")
+        if not application and is_evident:
+            application = candidates[0]
+        if application not in candidates or application in targets:
+            raise RafkaError(
+                f"write --application NAME={target}, where NAME is one of {', '.join(candidates)}"
+            )
+        targets[application] = target
+    return targets
 
 
 def _view_result(

@@ -1,6 +1,6 @@
 """`rafka streams`: runs a topology, draws it, and looks after its state."""
 
-from collections.abc import Callable
+from collections.abc import Callable, Sequence
 from typing import TYPE_CHECKING, Any, TypeVar
 
 import click
@@ -15,6 +15,17 @@ if TYPE_CHECKING:
     from rafka.streams.dsl.topology import StreamTopology
 
 F = TypeVar("F", bound=Callable[..., object])
+_OWN_OPTIONS = (
+    "workers",
+    "state_dir",
+    "http",
+    "http_host",
+    "http_token",
+    "name",
+    "target",
+    "topology",
+    "bootstrap_servers",
+)
 
 
 def _with_target(command: F) -> F:
@@ -83,20 +94,27 @@ def streams() -> None:
 def run(*, target: str, name: str | None, pairs: tuple[str, ...], bootstrap: str, **options: Any) -> None:
     """Run a topology with exactly-once processing. Instances with the same name share its tasks, on any machines."""
     _, name = _load(target, name)
+    from rafka.streams.runtime.workers import log_to_stderr, run_workers
+
+    settings = engine_settings(pairs)
+    log_to_stderr()
+    options.update(settings, name=name, security=credentials.current())
+    run_workers(target, bootstrap, **options)
+
+
+def engine_settings(pairs: Sequence[str]) -> dict[str, int | str]:
+    """Return the settings that the option --set has given."""
     from rafka.client.settings import NUMBERS
     from rafka.streams.runtime.engine.settings import STREAMS_OPTIONS
-    from rafka.streams.runtime.workers import log_to_stderr, run_workers
 
     settings: dict[str, int | str] = {}
     for key, text in read_pairs(pairs, "--set"):
         setting = key.strip().replace(".", "_").replace("-", "_")
-        if setting in (*options, "name", "target", "topology", "bootstrap_servers"):
+        if setting in _OWN_OPTIONS:
             raise click.BadParameter(f"{key} has an option of its own: see --help", param_hint="--set")
         is_number = (setting in STREAMS_OPTIONS or setting in NUMBERS) and text.strip().isdecimal()
         settings[setting] = int(text) if is_number else text
-    log_to_stderr()
-    options.update(settings, name=name, security=credentials.current())
-    run_workers(target, bootstrap, **options)
+    return settings
 
 
 @streams.command(

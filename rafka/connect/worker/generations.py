@@ -25,7 +25,6 @@ from rafka.client.errors import NotAuthorized, NotThere
 from rafka.connect.connector import ConnectorContext
 from rafka.connect.records import (
     GENERATION_HEADER,
-    MOVED_HEADER,
     NEW_COLUMNS_HEADER,
     EncodedRecord,
     RecordOrigin,
@@ -35,6 +34,7 @@ from rafka.connect.records import (
 )
 from rafka.connect.worker.ports import SourceOutput
 from rafka.connect.worker.task import ConnectTask
+from rafka.formats.table_header import MOVED_HEADER
 
 STREAM_PREFIX = "rafka.generation/"
 """The start of the names under which the generations are stored among the source's positions."""

@@ -9,8 +9,11 @@ from rafka.operations.results.spill import KeyedSpill
 from rafka.operations.session import ClusterSession
 
 
-def has_moved_keys(session: ClusterSession, topic: str) -> bool:
-    """Whether a key that occurs in several partitions has a row outside the partition that it now belongs to."""
+def has_moved_keys(session: ClusterSession, topic: str, *, counts_tombstones: bool = False) -> bool:
+    """Whether a key that occurs in several partitions has a row outside the partition that it now belongs to.
+
+    With `counts_tombstones`, a tombstone there is enough if the key still has a row.
+    """
     ranges = stored_ranges(session, [topic])
     if len(ranges) == 1:
         return False
@@ -28,7 +31,8 @@ def has_moved_keys(session: ClusterSession, topic: str) -> bool:
                 has_row[key][index] = row is not None
             for key, by_partition in has_row.items():
                 if len(by_partition) > 1:
-                    by_partition.pop(partition_of(key, len(ranges)), None)
+                    if not counts_tombstones:
+                        by_partition.pop(partition_of(key, len(ranges)), None)
                     if any(by_partition.values()):
                         return True
     return False

@@ -42,7 +42,9 @@ def named_program(graph: LineageGraph, name: str) -> LineageNode:
     if not matches:
         similar = get_close_matches(name, [program.name for program in programs], 1)
         hint = f"did you mean {similar[0]}?" if similar else "`rafka lineage` lists those that have run"
-        raise RafkaError(f"no view or pipeline has the name {name}, or writes such a topic: {hint}")
+        raise RafkaError(
+            f"no view, pipeline or application has the name {name}, or writes such a topic: {hint}"
+        )
     return matches[0]
 
 

@@ -1,8 +1,9 @@
 """Reads the committed records of partitions up to given offsets, one fetch at a time."""
 
-from collections.abc import Iterable, Iterator
+from collections.abc import Iterable, Iterator, Mapping
 from typing import Final
 
+from rafka.client.blocking import Admin
 from rafka.client.network.discovery import fetch_metadata
 from rafka.client.network.topology import Topology
 from rafka.client.offsets import ISOLATION_LEVELS, TopicPartition
@@ -26,6 +27,15 @@ def stored_ranges(session: ClusterSession, topics: Iterable[str]) -> dict[TopicP
     for topic in topics:
         ranges |= session.perform(offset_ranges, topic)
     return ranges
+
+
+def has_processed(admin: Admin, group_id: str, ranges: Mapping[TopicPartition, range]) -> bool:
+    """Whether a group has committed its work on some ranges of offsets."""
+    committed = admin.group_offsets(group_id)
+    return all(
+        max(committed.get(partition, 0), offsets.start) >= offsets.stop
+        for partition, offsets in ranges.items()
+    )
 
 
 class CommittedReader:

@@ -19,7 +19,7 @@ from rafka.formats.units import counted
 from rafka.operations.progress import OperationProgress, ProgressFactory
 from rafka.operations.results.model import ComparisonOutcome, UnsupportedResult
 from rafka.operations.results.moved_keys import has_moved_keys
-from rafka.operations.results.reading import committed_batches, stored_ranges
+from rafka.operations.results.reading import committed_batches, has_processed, stored_ranges
 from rafka.operations.results.rows import DecodedRow, RowComparison, compare_rows, key_text
 from rafka.operations.session import WaitLimit
 from rafka.sql.columns import SpelledValue
@@ -28,7 +28,7 @@ from rafka.sql.views.catalog import ViewCatalog
 from rafka.sql.views.encoding import row_encoder
 from rafka.sql.views.planner import ViewPlanner
 from rafka.sql.views.recomputation import recomputation
-from rafka.sql.views.switching import has_processed, input_stages
+from rafka.sql.views.switching import input_stages
 
 FLOAT_DIGITS: Final = 9
 """The digits in which floating-point results must agree. The later ones depend on the order of the additions."""

@@ -11,7 +11,7 @@ replacement, and check the catalog after they have fenced the others. So only on
 import logging
 import random
 import time
-from collections.abc import Callable, Iterator, Mapping
+from collections.abc import Callable, Iterator
 from contextlib import closing, contextmanager
 from functools import partial
 from graphlib import TopologicalSorter
@@ -21,13 +21,13 @@ from typing import Final
 
 import attrs
 
-from rafka.client.blocking import Admin, Producer
+from rafka.client.blocking import Producer
+from rafka.client.capabilities import CONTINUITY_RECORDS
 from rafka.client.errors import Fenced, NotThere, TransactionAborted
-from rafka.client.offsets import TopicPartition
-from rafka.client.views import NEXT_SUFFIX, ReplacementPhase, ViewReplacement
-from rafka.operations.results.reading import stored_ranges
+from rafka.client.views import LINEAGE_HEADER, NEXT_SUFFIX, ReplacementPhase, ViewReplacement
+from rafka.operations.results.difference import TRANSACTION_MS_MIN, TopicDifference, switch_timeout_ms
+from rafka.operations.results.reading import has_processed, stored_ranges
 from rafka.sql.views.catalog import LOOK_S, CatalogRecord, ViewCatalog
-from rafka.sql.views.difference import TopicDifference
 from rafka.sql.views.history import HistoryEraser
 from rafka.sql.views.planner import ViewPlanner
 from rafka.streams.plan import TopologyPlan
@@ -37,8 +37,6 @@ POLL_S: Final = 0.2
 CAUGHT_UP_S: Final = 5.0
 """A version has caught up if it takes no longer than this to process all records that are waiting."""
 PAUSE_S_MAX: Final = 300.0
-TRANSACTION_MS_MIN, TRANSACTION_MS_MAX = 60_000, 900_000
-"""A switch gets a millisecond for each row, within these bounds. The upper one is the brokers' default limit."""
 
 
 class _Superseded(Exception):
@@ -154,22 +152,13 @@ class ViewSwitch:
         offsets = list(map(self._admin.group_offsets, applications))
         history = HistoryEraser(self._admin, version)
         history.prepare()
-        with closing(TopicDifference(self._catalog.session)) as difference:
-            difference.read(version)
+        with closing(TopicDifference(self._catalog.session, version.name)) as difference:
+            # The topic of an INSERT may also have the records of other writers, which must stay.
+            difference.read(version.staged_topic, None if version.is_view else LINEAGE_HEADER)
             difference.mark_erased(history.outdated)
-            timeout_ms = min(max(difference.count(), TRANSACTION_MS_MIN), TRANSACTION_MS_MAX)
-            with self._transaction(timeout_ms) as producer:
+            with self._transaction(switch_timeout_ms(difference.count())) as producer:
                 history.erase()
-                for partition, key, value, headers, timestamp in difference.records():
-                    producer.enqueue(
-                        version.name,
-                        value,
-                        key=key,
-                        headers=headers,
-                        partition=partition,
-                        timestamp=timestamp,
-                    )
-                producer.flush()
+                difference.write(producer, marks_moves=self._catalog.may_store(CONTINUITY_RECORDS))
                 # A runner that was slow to notice the phase may have run one of the versions meanwhile.
                 self._wait_until_stopped(*applications)
                 if offsets != list(map(self._admin.group_offsets, applications)):
@@ -183,15 +172,6 @@ class ViewSwitch:
                 ):
                     record.enqueue(producer, self._catalog.topic)
         LOG.info("%s: switched to the new version", version.name)
-
-
-def has_processed(admin: Admin, application: str, ranges: Mapping[TopicPartition, range]) -> bool:
-    """Whether a version of a query has committed its work on some ranges of offsets."""
-    committed = admin.group_offsets(application)
-    return all(
-        max(committed.get(partition, 0), offsets.start) >= offsets.stop
-        for partition, offsets in ranges.items()
-    )
 
 
 def input_stages(plan: TopologyPlan) -> list[list[str]]:

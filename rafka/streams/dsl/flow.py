@@ -246,6 +246,7 @@ class Flow:
             adapt_headers = partial(table_headers.corrected, keeps_key=keeps_key, keeps_value=keeps_value)
         sink = _Sink(
             topic,
+            topic,
             keys,
             values,
             is_checked=self.has_state and _can_be_ambiguous(keys),
@@ -253,7 +254,15 @@ class Flow:
             value_sources=value_sources if as_read.can_lose(self.value) and not behaves_like_0_1() else None,
             adapt_headers=adapt_headers,
         )
-        return Operation("to", (self.outlet,), sink.build, topic=topic)
+        return Operation("to", (self.outlet,), sink, topic=topic)
+
+
+def redirected(operation: Operation, destination: str) -> Operation:
+    """Return an operation that sends the bytes which a `to` operation would write to another topic."""
+    assert isinstance(operation.build, _Sink)
+    return attrs.evolve(
+        operation, build=attrs.evolve(operation.build, destination=destination), topic=destination
+    )
 
 
 def _can_be_ambiguous(key: Serde[Any] | None) -> bool:
@@ -266,6 +275,9 @@ class _Sink:
     """Builds the operator that writes records to one of the user's topics."""
 
     topic: str
+    """The topic whose subjects have the records' schemas."""
+    destination: str
+    """The topic that gets the records. It differs from `topic` only during a rebuild."""
     key: Serde[Any] | None
     value: Serde[Any]
     is_checked: bool
@@ -280,7 +292,7 @@ class _Sink:
     quotes_members: bool = attrs.Factory(behaves_like_0_2)
     """Whether a key without a format is written as JSON if it is a member of a StrEnum."""
 
-    def build(self, wiring: Wiring) -> list[Push]:
+    def __call__(self, wiring: Wiring) -> list[Push]:
         context = wiring.context
         sources = self.value_sources
         write_key = self.key.encoder(self.topic, "key") if self.key else natural_bytes
@@ -294,7 +306,7 @@ class _Sink:
             write_key = checked_spelling(write_key)
         push = writer(
             context,
-            self.topic,
+            self.destination,
             write_key,
             self.value.encoder(self.topic) if sources is None else bytes,
             placing,

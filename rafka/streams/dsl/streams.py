@@ -420,7 +420,11 @@ class Table(Generic[K, V]):
         self, topic: str, *, key: SerdeChoice | None = None, value: SerdeChoice | None = None
     ) -> StreamTopology:
         """Write each change to a topic."""
-        return self.to_stream().to(topic, key=key, value=value)
+        return _as_table_output(self.to_stream().to(topic, key=key, value=value))
+
+
+def _as_table_output(output: StreamTopology) -> StreamTopology:
+    return StreamTopology(tuple(attrs.evolve(end, writes_table=True) for end in output.ends))
 
 
 def _table(rows: Rows) -> Table[Any, Any]:
@@ -599,4 +603,4 @@ class WindowedTable(Generic[K, V]):
         self, topic: str, *, key: SerdeChoice | None = None, value: SerdeChoice | None = None
     ) -> StreamTopology:
         """Write each change of a result to a topic."""
-        return self.to_stream().to(topic, key=key, value=value)
+        return _as_table_output(self.to_stream().to(topic, key=key, value=value))

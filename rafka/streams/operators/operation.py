@@ -222,6 +222,8 @@ class Operation:
     """
     topic: str | None = None
     """The user's topic that the operation reads or writes."""
+    writes_table: bool = False
+    """Whether the operation writes a table's changes, so that each record replaces the last one of its key."""
     partitions: int = 0
     timing: Literal["any", "ordered", "timed"] | None = None
     """How the operation depends on the order of its records.

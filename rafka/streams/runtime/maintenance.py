@@ -84,17 +84,29 @@ def reset(
     """
     plan = topology.plan(name)
     with Admin(bootstrap_servers, **options) as admin:
-        deployed = _deployed(admin, plan)
-        internal = {*deployed.changelogs, *deployed.repartitions, *_needed_partitions(plan, {})}
-        topics = sorted(_deletable(plan, internal & deployed.partitions.keys()))
+        topics = reset_in_cluster(admin, plan, execute=execute)
         if execute:
-            if deployed.members:
-                raise RafkaError(_still_running(name, deployed.members))
-            _delete(admin, topics, [_holding_group(name), name])
             with suppress(NotAuthorized):
                 _delete(admin, [], [continuity_group(name)])
             remove_state(state_dir, name)
     return topics
+
+
+def reset_in_cluster(admin: Admin, plan: TopologyPlan, *, execute: bool = True) -> list[str]:
+    """Delete a stopped application's internal topics and offsets, and return those topics. Raises RafkaError."""
+    deployed = _deployed(admin, plan)
+    internal = {*deployed.changelogs, *deployed.repartitions, *_needed_partitions(plan, {})}
+    topics = sorted(_deletable(plan, internal & deployed.partitions.keys()))
+    if execute:
+        check_stopped(admin, plan)
+        _delete(admin, topics, [_holding_group(plan.application), plan.application])
+    return topics
+
+
+def check_stopped(admin: Admin, plan: TopologyPlan) -> None:
+    """Raise RafkaError if an instance of an application is running."""
+    if members := _deployed(admin, plan).members:
+        raise RafkaError(_still_running(plan.application, members))
 
 
 def upgrade(

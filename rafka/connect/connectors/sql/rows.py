@@ -20,10 +20,11 @@ from rafka.connect.connectors.sql.record_keys import TableKeys
 from rafka.connect.connectors.sql.target_table import TargetTable
 from rafka.connect.errors import RejectedRecord
 from rafka.connect.pipeline.fields import NUMBER, text_of_field
-from rafka.connect.records import MOVED_HEADER, UPDATE_HEADER, ConnectRecord, fields_of
+from rafka.connect.records import UPDATE_HEADER, ConnectRecord, fields_of
 from rafka.connect.typed.view_keys import PrimaryKey
 from rafka.formats.compatibility import behaves_like_0_1
 from rafka.formats.datatypes import INTEGER_BITS
+from rafka.formats.table_header import MOVED_HEADER
 
 COMPARABLE = {*INTEGER_BITS, "string", "uuid"}
 """The kinds of key columns for which `_identity` reliably recognises two spellings of the same value."""
