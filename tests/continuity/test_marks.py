@@ -17,7 +17,9 @@ from rafka.client.reports.lineage.divergence import (
     read_divergences,
 )
 from rafka.client.reports.lineage.record import RECORD_CHARS_MAX, fetch_copies, texts_in
+from rafka.connect import ConnectRecord, SourceBatch, SourceConnector
 from rafka.connect.pipeline.file import parse_pipeline
+from rafka.connect.records import GENERATION_HEADER, NEW_COLUMNS_HEADER
 from rafka.sql.views.catalog import ViewCatalog
 from rafka.sql.views.metrics import metrics_text
 from tests.cli.command import in_process
@@ -151,3 +153,32 @@ def test_nothing_new_is_stored_before_the_upgrade_is_finalized(broker, catalog, 
     for group in ("connect-copy", continuity_group("connect-copy")):
         _, offsets = catalog.session.perform(fetch_copies, group)
         assert texts_in(offsets) == []
+
+
+class RenamingSource(SourceConnector):
+    """Writes a row, and deletes it because its key column has been renamed."""
+
+    def marks_rows(self):
+        return True
+
+    def open(self, _positions):
+        tables = ["rows"]
+        self._batches = [
+            SourceBatch([ConnectRecord({"id": 1}, {"id": 1}, "rows")], {"log": 1}),
+            SourceBatch(
+                renewed_tables=tables, swept_tables=tables, new_columns={"rows": ["key"]}, is_last=True
+            ),
+        ]
+
+    def poll(self, _timeout_s):
+        return self._batches.pop(0)
+
+
+@pytest.mark.parametrize("is_finalized", [False, True])
+def test_a_source_writes_new_headers_only_after_the_upgrade(broker, tmp_path, monkeypatch, is_finalized):
+    monkeypatch.setattr("rafka.client.capabilities.is_unfinalized", lambda *_: not is_finalized)
+    text = 'source.type = "tests.continuity.test_marks:RenamingSource"\nsink = { type = "topic", topic = "rows" }'
+    drain(broker, parse_pipeline(tmp_path / "load.toml", text).tasks[0])
+    records = broker.wait_for("rows", 2, details=True) + broker.records("connect-load-offsets", details=True)
+    new_headers = {name for record in records for name, _ in record.headers} - {GENERATION_HEADER}
+    assert new_headers == ({NEW_COLUMNS_HEADER, "rafka.output"} if is_finalized else set())

@@ -181,6 +181,8 @@ def _run_source_instance(run: TaskRun, output: SourceOutput) -> bool:
             except RejectedRecord as error:
                 dead_letters.append(dead_letter(record, str(error)))
                 source.note_rejection(batch, record, task.scrub(str(error)))
+        if not run.guard.is_enabled:  # tombstones announce new columns only once the upgrade is finalized
+            batch.new_columns = {}
         generations.follow(batch)
         moved = {**batch.positions, **generations.changed_positions()}
         if records or dead_letters or moved:
