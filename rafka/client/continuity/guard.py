@@ -14,7 +14,9 @@ from typing import Final
 import attrs
 
 from rafka.client.capabilities import CONTINUITY_RECORDS, is_usable
-from rafka.client.continuity.outputs import OutputEnds, tombstone_retention_ms
+from rafka.client.continuity.failovers import find_split
+from rafka.client.continuity.notes import OffsetNotes
+from rafka.client.continuity.outputs import OutputEnds, highest_offsets, tombstone_retention_ms
 from rafka.client.errors import BrokerError, ClientError, is_retriable
 from rafka.client.network.topology import Topology
 from rafka.client.offsets import EARLIEST, TopicPartition, ask_leaders
@@ -63,6 +65,9 @@ class ContinuityGuard:
         """By evidence. A finding stays until a later read shows it, since another instance may overwrite the record."""
         self._written: list[str] = []
         self._whole_inputs: list[str] = []
+        self._checked_failovers: set[TopicAncestry] = set()
+        self._failover_evidence: list[str] = []
+        """Stored for the other instances, which cannot repeat `check_failover` once this one has committed."""
         self._reports_removals = False
         self._is_refused = False
         """Whether the cluster has refused the record. Only a new finding asks again, since denials are audited."""
@@ -78,8 +83,7 @@ class ContinuityGuard:
     def add(self, kind: DivergenceKind, cause: str, facts: object = None) -> bool:
         """Note a finding, and return whether it is new. `facts` identify the event across restarts, or are None."""
         now_ms = self._wall_ms()
-        digest = sha256(ascii((cause, now_ms if facts is None else facts)).encode()).digest()
-        evidence = urlsafe_b64encode(digest[:6]).decode()
+        evidence = _evidence_of((cause, now_ms if facts is None else facts))
         if evidence in self._findings or evidence in self._record.known_evidence:
             return False
         if len(self._findings) >= FINDINGS_MAX:
@@ -134,6 +138,8 @@ class ContinuityGuard:
             record = attrs.evolve(record, whole_inputs=tags_of(self._whole_inputs))
         if new := [tag for tag in tags_of(self._written) if tag not in record.written]:
             record = attrs.evolve(record, written=(*new, *record.written))
+        if checked := [entry for entry in self._failover_evidence if entry not in record.known_evidence]:
+            record = attrs.evolve(record, known_evidence=(*record.known_evidence, *checked))
         return record.with_divergences(self._findings.values(), tags)
 
     def _take_record(self, script: Steps[ContinuityRecord]) -> Steps[None]:
@@ -220,15 +226,68 @@ class ContinuityGuard:
         )
         self.report(DivergenceKind.GAP, cause, topology.topic_id(partition.topic))
 
+    def check_failover(
+        self,
+        topology: Topology,
+        inputs: Collection[str],
+        outputs: Collection[str],
+        notes: Collection[OffsetNotes],
+    ) -> Steps[bool]:
+        """Check once for each plain failover that it has split no transaction, given the notes of all positions.
+
+        Call this before the program writes. Return False if the notes do not suffice: `check_outputs` then reports
+        the failover itself.
+        """
+        if any(entry.outputs and not entry.end_offsets for entry in notes):
+            return False
+        written = highest_offsets(entry.end_offsets for entry in notes)
+        if not written:
+            return False
+        outputs = {*outputs, *(partition.topic for partition in written)}
+        histories = yield from look_up_histories(topology, sorted({*inputs, *outputs}))
+        failed_over = {
+            topic: history
+            for topic, history in histories.items()
+            if history.failover_epoch and not history.is_mirrored
+        }
+        is_after_failover = any(
+            end.topic in failed_over and failed_over[end.topic].has_failed_over_since(end.leader_epoch)
+            for entry in notes
+            for end in entry.outputs
+        )
+        if not is_after_failover:
+            return False
+        facts = sorted((history.topic_id, history.failover_epoch) for history in failed_over.values())
+        evidence = _evidence_of(facts)
+        yield from self.refresh(topology)
+        if evidence not in (*self._record.known_evidence, *self._failover_evidence):
+            self._topics += [topic for topic in failed_over if topic not in self._topics]
+            for topic, history in failed_over.items():
+                if cause := (
+                    yield from find_split(topology, topic, history, written if topic in outputs else None)
+                ):
+                    self.report(DivergenceKind.LOST_OUTPUT, cause, facts)
+            self._failover_evidence.append(evidence)
+            self.has_news = True
+        self._checked_failovers.update(failed_over.values())
+        return True
+
     def check_outputs(self, topology: Topology, writers: Collection[OutputEnds]) -> Steps[None]:
         """Check that the output topics still have what was written to them."""
         topics = list(dict.fromkeys(topic for ends in writers for topic in ends.topics))
         # Their names in a finding must be replaced by tags.
         self._topics += [topic for topic in topics if topic not in self._topics]
         histories = (yield from look_up_histories(topology, topics)) if topics else {}
+        for topic, history in histories.items():
+            if history in self._checked_failovers:
+                histories[topic] = history._replace(failover_epoch=0)
         for ends in writers:
             for problem in (yield from ends.check(topology, histories)):
                 self.report(*problem)
+
+
+def _evidence_of(facts: object) -> str:
+    return urlsafe_b64encode(sha256(ascii(facts).encode()).digest()[:6]).decode()
 
 
 def deletion_message(partition: TopicPartition, offsets: range) -> str:

@@ -4,7 +4,7 @@ Rafka's brokers do not let an offset with such notes expire, since the program w
 """
 
 import json
-from collections.abc import Sequence
+from collections.abc import Mapping, Sequence
 from contextlib import suppress
 from typing import Any, NamedTuple
 
@@ -13,12 +13,14 @@ from rafka.core.types import PROGRAM_METADATA_KEY
 
 
 class OffsetNotes(NamedTuple):
-    """The notes of one offset. Stream tasks use only the first two fields, because their own metadata has the rest."""
+    """The notes of one offset. Stream tasks use only the first three fields, since their own metadata has the rest."""
 
     outputs: Sequence[OutputEnd] = ()
     """Where the latest records that the program has written end."""
     removal_offset: int = 0
     """The partition's removal offset (see `guard.py`) when it was last checked."""
+    end_offsets: Mapping[str, Sequence[int]] = {}
+    """For each output topic, the end of the program's records in every partition. See `failovers.py`."""
     partitions: int = 0
     """The number of partitions that the topic had."""
     topic_tag: int = 0
@@ -42,6 +44,7 @@ class OffsetNotes(NamedTuple):
             return cls(
                 [OutputEnd.from_json(end) for end in fields.get("outputs", ())],
                 int(fields.get("removal_offset", 0)),
+                {topic: list(map(int, ends)) for topic, ends in fields.get("end_offsets", {}).items()},
                 int(fields.get("partitions", 0)),
                 int(fields.get("topic_tag", 0)),
                 (int(fields["at"][0]), int(fields["at"][1])) if "at" in fields else (),

@@ -7,6 +7,7 @@ takes both back together, and so raises no alarm. An undelete or a log repair ta
 from collections.abc import Iterable, Mapping, Sequence
 from typing import Any, Final, NamedTuple
 
+from rafka.client.continuity.failovers import lost_output_text
 from rafka.client.network.topology import Topology
 from rafka.client.offsets import LATEST, TopicPartition
 from rafka.client.positions import (
@@ -25,6 +26,8 @@ from rafka.core.metadata.image import TOPIC
 
 STORED_ENDS_MAX: Final = 8
 """The most ends that are stored in one place. An undelete loses the newest records, so the newest ends are stored."""
+END_OFFSETS_CHARS_MAX: Final = 1500
+"""The room for the bare end offsets of all partitions. A program that needs more is marked by every plain failover."""
 
 
 class OutputEnd(NamedTuple):
@@ -70,6 +73,7 @@ class OutputEnds:
         """The ends that were loaded, or that a write to a changed log has replaced."""
         self._history_tags: dict[str, str] = {}
         """The tag of the history id, by the tag of each topic id that has been seen."""
+        self._offsets: dict[str, list[int]] = {}
 
     @property
     def topics(self) -> list[str]:
@@ -89,6 +93,21 @@ class OutputEnds:
                 self._ends[end.place] = end
             self._unverified[end] = None
 
+    def end_offsets(self, topic: str | None = None) -> dict[str, list[int]]:
+        """Return the bare offsets to store, of one topic or of all. There are none if they are too many."""
+        offsets = {name: list(ends) for name, ends in self._offsets.items() if topic in (None, name)}
+        return offsets if len(str(offsets)) <= END_OFFSETS_CHARS_MAX else {}
+
+    def load_offsets(self, stored: Iterable[Mapping[str, Sequence[int]]]) -> None:
+        self.note_offsets(highest_offsets([self._offsets, *stored]))
+
+    def note_offsets(self, offsets: Mapping[TopicPartition, int]) -> None:
+        """Like `advance`, for records that are checked only after a failover, as those of repartition topics are."""
+        for (topic, index), offset in offsets.items():
+            ends = self._offsets.setdefault(topic, [])
+            ends += [0] * (index + 1 - len(ends))
+            ends[index] = offset
+
     def identify(self, histories: Iterable[TopicAncestry]) -> None:
         """Note the history ids of output topics, by which another cluster's copies are recognised."""
         self._history_tags |= {
@@ -97,6 +116,7 @@ class OutputEnds:
 
     def advance(self, topology: Topology, offsets: Mapping[TopicPartition, int]) -> None:
         """Note the ends of records that were just written. `topology` is that of their producer."""
+        self.note_offsets(offsets)
         for partition, offset in offsets.items():
             end = self._end_at(topology, partition, offset)
             earlier = self._ends.pop(partition, None)
@@ -150,13 +170,24 @@ class OutputEnds:
         return problems
 
 
+def highest_offsets(stored: Iterable[Mapping[str, Sequence[int]]]) -> dict[TopicPartition, int]:
+    """Merge the `end_offsets` of several writers."""
+    highest: dict[TopicPartition, int] = {}
+    for offsets in stored:
+        for topic, ends in offsets.items():
+            for index, end in enumerate(ends):
+                partition = TopicPartition(topic, index)
+                highest[partition] = max(end, highest.get(partition, 0))
+    return highest
+
+
 def _loss(topology: Topology, end: OutputEnd, history: TopicAncestry) -> Steps[OutputProblem | None]:
     if history.identities(topic_tag).isdisjoint((end.topic_tag, end.history_tag)):
         cause = f"{end.topic} was deleted and created again, so it lacks the records that were written before"
         return OutputProblem(DivergenceKind.LOST_OUTPUT, cause, history.history_id)
     surviving = yield from _surviving_offset(topology, end, history)
     if surviving < end.offset:
-        cause = f"{end.place} has lost records that were written before offset {end.offset}"
+        cause = lost_output_text(end.place, end.offset)
         return OutputProblem(DivergenceKind.LOST_OUTPUT, cause, end)
     if history.has_failed_over_since(end.leader_epoch):
         cause = f"{end.topic} has failed over without --consistent, so its last records may be missing or repeated"

@@ -18,6 +18,7 @@ from rafka.client.producer.batches import BatchDelivery
 from rafka.client.reports.lineage.divergence import DivergenceKind
 from rafka.client.reports.lineage.record import fetch_copies
 from rafka.client.script import Steps
+from rafka.connect.connector import ConnectorContext
 from rafka.connect.positions import topic_tag
 from rafka.connect.worker.task import ConnectTask
 
@@ -33,6 +34,7 @@ class TaskContinuity:
         self._admin = admin
         self._task = task
         self._identified: set[str] = set()
+        self._has_checked_failover = False
         self._check_due = time.monotonic() + CHECK_MS / 1000
 
     def perform(self, script: Callable[[Topology], Steps[T]]) -> T:
@@ -42,6 +44,23 @@ class TaskContinuity:
         reads = self._task.reads
         inputs = reads.topic if reads and reads.start != "latest" else ()
         self.perform(lambda topology: self.guard.start(topology, inputs))
+
+    def load(self, own: Collection[OffsetNotes], of_pipeline: Collection[OffsetNotes]) -> None:
+        """Continue from the notes of this task's positions. `of_pipeline` also has those of the other workers."""
+        inputs = self._task.reads.topic if self._task.reads else ()
+        self._has_checked_failover |= self.perform(
+            lambda topology: self.guard.check_failover(topology, inputs, (), of_pipeline)
+        )
+        self.outputs.load(end for notes in own for end in notes.outputs)
+        self.outputs.load_offsets(notes.end_offsets for notes in own)
+
+    def report_failover(self, context: ConnectorContext, risk: str) -> None:
+        """Log and count a plain failover as a gap. It marks the pipeline only if `load` could not check the output."""
+        if self._has_checked_failover:
+            context.log(risk)
+            context.on_gap()
+        else:
+            context.report_gap(risk)
 
     def settle(self) -> None:
         """Check the outputs whose logs have changed, and store the findings. This must precede each commit."""
@@ -115,13 +134,13 @@ class InputContinuity:
         stored = self._checks.perform(self._read_notes)
         if not stored and self._task.writes and self._is_first_assignment:
             self._checks.perform(self._guard.check_without_positions)
-        for partition in assigned:
-            notes = stored.get(partition) or OffsetNotes()
-            self._checks.outputs.load(notes.outputs)
+        own = {partition: stored.get(partition) or OffsetNotes() for partition in assigned}
+        self._checks.load(own.values(), [notes for notes in stored.values() if notes])
+        self._notes |= own
+        for partition, notes in own.items():
             if notes.at and partition in committed and notes.at[0] != committed[partition].offset:
                 self._check_moved_offset(partition, notes, committed[partition].offset)
-                notes = OffsetNotes()
-            self._notes[partition] = notes
+                self._notes[partition] = OffsetNotes()
 
     def _read_notes(self, topology: Topology) -> Steps[dict[TopicPartition, OffsetNotes | None]]:
         yield from fetch_metadata(self._histories, topology)
@@ -201,6 +220,7 @@ class InputContinuity:
             return ""
         notes = self._notes_of(partition)._replace(
             outputs=self._checks.outputs.newest(),
+            end_offsets=self._checks.outputs.end_offsets(),
             partitions=self._partition_counts.get(partition.topic, 0),
             topic_tag=topic_tag(self._histories[partition.topic].topic_id),
             at=position,

@@ -239,7 +239,8 @@ class KafkaOutput:
         self._writer.fence()
         positions, leader_epoch = _read_positions(self._cluster, admin, self._context, self._position_records)
         self._checks.start()
-        self._checks.outputs.load(self._position_records.output_ends)
+        notes = self._position_records.output_notes
+        self._checks.load(notes, notes)
         self._earlier_outputs = set(self._checks.outputs.topics)
         if not positions and not self._earlier_outputs:
             self._checks.perform(self._checks.guard.check_without_positions)
@@ -248,9 +249,10 @@ class KafkaOutput:
             lambda cluster: look_up_histories(cluster.topology, [topic]), "describing the positions topic"
         )
         if positions and topic in histories and histories[topic].has_failed_over_since(leader_epoch):
-            self._context.report_gap(
+            self._checks.report_failover(
+                self._context,
                 "the source's positions are from before a failover, which copies positions and records separately:"
-                " records from just before the failover may be missing or be written twice"
+                " records from just before the failover may be missing or be written twice",
             )
             self.commit([], positions)  # in the new epoch, so that the next start does not report it again
         return positions
@@ -262,9 +264,7 @@ class KafkaOutput:
         records = self._guard.kept(records)
         with writer.producer.transaction():
             written = checks.await_writes(writer.producer, writer.enqueue(records))
-            ends = [
-                self._position_records.encode_ends(topic, checks.outputs.newest(topic)) for topic in written
-            ]
+            ends = [self._position_records.encode_ends(topic, checks.outputs) for topic in written]
             writer.enqueue([*ends, *self._position_records.encode(positions)])
         checks.note_commit(written if positions else ())
 
@@ -571,9 +571,10 @@ class KafkaInput:
             return
         topics = ", ".join(sorted({partition.topic for partition in offsets}))
         risk = "be missing from the output or appear there twice" if self._task.writes else "be sent twice"
-        self._context.report_gap(
+        self._checks.report_failover(
+            self._context,
             f"the group's offsets of {topics} are from before a failover,"
-            f" which copies offsets and records separately: records from just before the failover may {risk}"
+            f" which copies offsets and records separately: records from just before the failover may {risk}",
         )
         self._checks.settle()
         # Committed with the failover's epoch, the offsets of idle partitions are not reported at every start.

@@ -5,7 +5,7 @@ from collections.abc import Callable, Iterable
 from typing import Any
 
 from rafka.client.continuity.notes import OffsetNotes
-from rafka.client.continuity.outputs import OutputEnd
+from rafka.client.continuity.outputs import OutputEnds
 from rafka.client.offsets import TopicPartition
 from rafka.connect.errors import FatalError
 from rafka.connect.older_releases import PositionForm
@@ -25,19 +25,19 @@ class PositionRecords:
         self._pipeline = pipeline
         self._form = PositionForm(to_basic)
         self.partition = TopicPartition(f"connect-{pipeline}-offsets", 0)
-        self.output_ends: list[OutputEnd] = []
-        """The ends that `decode` has found."""
+        self.output_notes: list[OffsetNotes] = []
+        """The ends that `decode` has found, with one entry for each topic."""
 
     def decode(self, records: Iterable[RecordOrigin]) -> SourcePositions:
         """Return the positions, given the last record of each key, and adopt their form. Raises FatalError."""
         positions = {}
-        self.output_ends = []
+        self.output_notes = []
         try:
             for record in records:
                 if record.key and record.value:
                     positions[json.loads(record.key)[1]["stream"]] = self._form.read(record)
                 elif notes := OffsetNotes.decode(dict(record.headers).get(OUTPUT_HEADER) or b""):
-                    self.output_ends += notes.outputs
+                    self.output_notes.append(notes)
         except (ValueError, LookupError, TypeError, AttributeError) as error:
             raise FatalError(
                 f"{self.partition.topic} has a record that is no position: write a tombstone for it"
@@ -48,10 +48,11 @@ class PositionRecords:
         """Return the records that store these positions. A position of None becomes a tombstone."""
         return [self._record(stream, position) for stream, position in positions.items()]
 
-    def encode_ends(self, topic: str, ends: list[OutputEnd]) -> EncodedRecord:
+    def encode_ends(self, topic: str, ends: OutputEnds) -> EncodedRecord:
         """Return the record that stores how far the pipeline has written to a topic."""
         key = to_bytes([self._pipeline, {"output": topic}])
-        headers = ((OUTPUT_HEADER, OffsetNotes(ends).encode().encode()),)
+        notes = OffsetNotes(ends.newest(topic), end_offsets=ends.end_offsets(topic))
+        headers = ((OUTPUT_HEADER, notes.encode().encode()),)
         return EncodedRecord(self.partition.topic, key, b"", headers, partition=0)
 
     def _record(self, stream: str, position: Any) -> EncodedRecord:

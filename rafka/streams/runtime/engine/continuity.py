@@ -9,7 +9,6 @@ from contextlib import suppress
 from typing import Final, NamedTuple
 
 from rafka.client.continuity.guard import CHECK_MS, ContinuityGuard
-from rafka.client.continuity.outputs import STORED_ENDS_MAX
 from rafka.client.errors import ClientError
 from rafka.client.group.coordinator import CoordinatorClient
 from rafka.client.network.script_runner import ScriptRunner
@@ -133,11 +132,20 @@ class TaskChecks:
             raise
         with suppress(ClientError):  # one running task's unavailable input must not hold up the other tasks
             yield from self._check_tombstones([replica for replica in replicas if not replica.unchecked])
+        yield from self._check_failover(replicas)
         yield from guard.check_outputs(topology, [replica.outputs for replica in replicas])
         for replica in replicas:
             yield from self._check_opening(replica)
             replica.commits_notes = guard.is_enabled
         yield from guard.store(topology)
+
+    def _check_failover(self, replicas: list[TaskReplica]) -> Steps[None]:
+        openings = [replica.unchecked for replica in replicas if replica.unchecked]
+        if any(history.failover_epoch for opening in openings for history in opening.histories.values()):
+            committed = yield from committed_offsets(self._group, None, require_stable=False)
+            notes = [stamped.notes for stamped in committed.values() if stamped.notes]
+            outputs = {topic for replica in replicas for topic in replica.output_topics}
+            yield from self.guard.check_failover(self._topology, self._sources, outputs, notes)
 
     def _is_table(self, replica: TaskReplica, partition: TopicPartition) -> bool:
         return partition.topic in replica.plan.table_topics or partition.topic in self._roles.tables
@@ -176,9 +184,7 @@ class TaskChecks:
                 for topic in sorted(replica.result_topics)
                 for index in range(opening.partitions[topic])
             ]
-            ends, _ = yield from ask_leaders(
-                self._topology, dict.fromkeys(partitions[:STORED_ENDS_MAX], LATEST)
-            )
+            ends, _ = yield from ask_leaders(self._topology, dict.fromkeys(partitions, LATEST))
             replica.outputs.advance(
                 self._topology, {place: end.offset for place, end in ends.items() if end.offset}
             )

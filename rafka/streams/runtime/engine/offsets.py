@@ -155,8 +155,9 @@ def metadata_of(
     ]
     filled = [{name: part for name, part in form.items() if part} for form in forms]
     if notes is not None:
-        without_outputs = notes._replace(outputs=()).fields()
+        without_outputs = notes._replace(outputs=(), end_offsets={}).fields()
         with_outputs = [notes.fields() | form for form in filled[:2]]
+        with_outputs.append(notes._replace(end_offsets={}).fields() | filled[1])
         filled = with_outputs + [without_outputs | form for form in filled[1:]]
     texts = map(partial(json.dumps, separators=(",", ":")), filled)
     # If not even the last fits, the broker refuses it, unless its limit was raised.

@@ -116,6 +116,10 @@ class TaskReplica:
         self._sealed_written: list[TopicPartition] = []
 
     @property
+    def output_topics(self) -> set[str]:
+        return {*self.result_topics, *self.plan.repartition_sinks}
+
+    @property
     def feeds(self) -> list[PartitionFeed]:
         """The partitions that the task reads now: its inputs if it runs, and otherwise its changelogs."""
         if self.task is not None:
@@ -200,6 +204,10 @@ class TaskReplica:
         for partition, stamped in opening.committed.items():
             if stamped.notes is not None:
                 self.outputs.load(end for end in stamped.notes.outputs if end.topic in self.result_topics)
+                offsets = stamped.notes.end_offsets
+                self.outputs.load_offsets(
+                    [{topic: offsets[topic] for topic in offsets.keys() & self.output_topics}]
+                )
                 self.removal_offsets[partition] = stamped.notes.removal_offset
 
     def _open_input(self, partition: TopicPartition, opening: TaskOpening) -> None:
@@ -363,6 +371,13 @@ class TaskReplica:
         if self.commits_notes:
             written = {partition: ends[partition] for partition in self._sealed_written if partition in ends}
             self.outputs.advance(self._environment.group.cluster.topology, written)
+            self.outputs.note_offsets(
+                {
+                    partition: end
+                    for partition, end in ends.items()
+                    if partition.topic in self.plan.repartition_sinks
+                }
+            )
         return {
             partition: metadata_of(stamps, inputs, progress, self._notes(partition))
             for partition, progress in self._progress.items()
@@ -371,4 +386,6 @@ class TaskReplica:
     def _notes(self, partition: TopicPartition) -> OffsetNotes | None:
         if not self.commits_notes:
             return None
-        return OffsetNotes(self.outputs.newest(), self.removal_offsets.get(partition, 0))
+        return OffsetNotes(
+            self.outputs.newest(), self.removal_offsets.get(partition, 0), self.outputs.end_offsets()
+        )

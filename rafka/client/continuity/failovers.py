@@ -1,0 +1,95 @@
+"""Checks whether a failover without `--consistent` has split one of a program's transactions.
+
+A mirror copies each partition, and the program's positions, separately. The offset at which a partition's copied
+records end is its *cut*. Nothing is split if each output partition has exactly the records that the copied positions
+account for, and the failover has aborted no transaction in an input or an output.
+"""
+
+from collections.abc import Mapping
+from typing import Final
+
+from rafka.client.network.topology import Topology
+from rafka.client.offsets import EARLIEST, LATEST, TopicPartition
+from rafka.client.positions import StoredPosition, TopicAncestry, look_up_resumptions
+from rafka.client.reports.records import fetch_batches, offsets_at
+from rafka.client.script import Steps
+
+READ_COMMITTED: Final = 1
+FETCH_BYTES: Final = 256 << 10
+FETCHES_MAX: Final = 16
+"""The most fetches that search the end of one partition. Usually it has only a marker after the program's records."""
+TRAILING_MARKERS: Final = 2
+"""The markers that follow a program's last record: that of its transaction, and that of the failover."""
+
+
+def find_split(
+    topology: Topology, topic: str, history: TopicAncestry, written: Mapping[TopicPartition, int] | None
+) -> Steps[str | None]:
+    """Return a sentence about what the failover of a topic has done to a program, or None if it has done nothing.
+
+    `written` has the end offsets of the program's records, as its positions have stored them. It is None for an input.
+    """
+    partitions = [TopicPartition(topic, index) for index in range(topology.counts([topic]).get(topic, 0))]
+    starts = yield from offsets_at(topology, partitions, EARLIEST)
+    ends = yield from offsets_at(topology, partitions, LATEST)
+    copied = {
+        place: StoredPosition(end, leader_epoch=history.failover_epoch - 1) for place, end in ends.items()
+    }
+    resumptions = yield from look_up_resumptions(topology, {topic: history}, copied, bytes)
+    for partition, resumption in resumptions.items():
+        cut = resumption.lost.start if resumption.lost else ends[partition]
+        if (yield from _has_abort_at(topology, partition, cut)):
+            return (
+                f"a failover has aborted a transaction in {partition}, so records may be missing or repeated"
+            )
+        if written is None:
+            continue
+        end = written.get(partition, 0)
+        if end > cut:
+            return lost_output_text(partition, end)
+        is_deleted = starts[partition] > end + TRAILING_MARKERS
+        if is_deleted or (
+            yield from _may_have_commits(topology, partition, range(max(end, starts[partition]), cut))
+        ):
+            return (
+                f"a failover has copied records of {partition} from offset {end} on, but no positions for them,"
+                " so they may be written again"
+            )
+    return None
+
+
+def lost_output_text(partition: TopicPartition, end: int) -> str:
+    """Return the cause by which a writer reports that its output was cut."""
+    return f"{partition} has lost records that were written before offset {end}"
+
+
+def _has_abort_at(topology: Topology, partition: TopicPartition, cut: int) -> Steps[bool]:
+    """A failover first appends an abort marker for each open transaction, and then a marker of no producer."""
+    batches = yield from fetch_batches(topology, partition, cut, 1)
+    return any(
+        batch.header.base_offset == cut and batch.header.is_control and batch.header.producer_id >= 0
+        for batch in batches
+    )
+
+
+def _may_have_commits(topology: Topology, partition: TopicPartition, offsets: range) -> Steps[bool]:
+    """Whether offsets that follow a program's last known record may have a part of another committed transaction."""
+    producers_with_markers = set()
+    aborted_producers = set()
+    offset = offsets.start
+    for _ in range(FETCHES_MAX):
+        if offset >= offsets.stop:
+            # A second producer's marker commits records that lie before the last known one.
+            return len(producers_with_markers - aborted_producers) > 1
+        for batch in (yield from fetch_batches(topology, partition, offset, FETCH_BYTES, READ_COMMITTED)):
+            header = batch.header
+            offset = header.last_offset + 1
+            if header.base_offset >= offsets.stop or not header.is_transactional or header.producer_id < 0:
+                continue
+            if header.is_control:
+                producers_with_markers.add(header.producer_id)
+            elif batch.is_hidden:
+                aborted_producers.add(header.producer_id)
+            else:
+                return True
+    return True
