@@ -5,16 +5,14 @@ import time
 from contextlib import contextmanager
 from pathlib import Path
 
-from rafka.client import Admin
 from rafka.client.mirrors.status import describe_mirrors
 from tests.cli.command import in_process
-from tests.connect.services import wait_until
 from tests.continuity.programs import PROGRAMS
 from tests.continuity.shop import NEEDS
 
-CATCH_UP_S = 0.8
+CATCH_UP_S = 1
 """How long the programs get after a step if results may be wrong. No verdict depends on it."""
-MIRROR_SETTINGS = ("--set", "refresh.interval.ms=100", "--set", "consistent.interval.ms=100")
+MIRROR_SETTINGS = ("--set", "refresh.interval.ms=1000", "--set", "consistent.interval.ms=1000")
 
 
 class Operator:
@@ -32,19 +30,19 @@ class Operator:
     def _catch_up(self):
         shop = self.shop
         live = [
-            name
-            for name, needed in NEEDS.items()
-            if needed <= shop.running.keys() and name not in self.given_up
+            name for name, needed in NEEDS.items() if needed <= shop.started and name not in self.given_up
         ]
-        deadline = time.monotonic() + CATCH_UP_S
-        wait_until(
-            lambda: not shop.wrong(live) or (self.may_have_lost and time.monotonic() > deadline),
-            "the results, although nothing was lost",
-        )
+        if self.may_have_lost:
+            shop.launch()
+            time.sleep(CATCH_UP_S)
+        else:
+            assert any(not shop.wrong(live) for _ in shop.pauses()), (
+                f"wrong without a loss: {shop.wrong(live)}"
+            )
 
     @contextmanager
     def _programs_stopped(self):
-        names = list(self.shop.running)
+        names = list(self.shop.started)
         self.shop.stop(*names)
         self.shop.advance(hours=0.02)  # a pipeline stays in its group until its session has expired
         yield
@@ -136,6 +134,7 @@ class Operator:
         self.shop.first_customer = self.shop.expected("spending")[1][0]
 
     def replace_view(self):
+        self.shop.launch()
         self._choose_filter()
         self.shop.create_totals("CREATE OR REPLACE")
         self._catch_up()
@@ -143,6 +142,7 @@ class Operator:
     def drop_and_create_view(self):
         self._retire_other_clusters()
         self.may_have_lost = True
+        self._catch_up()
         self.shop.rafka("sql", "DROP VIEW totals")
         self._choose_filter()
         self.shop.create_totals()
@@ -190,7 +190,7 @@ class Operator:
         """Yield the options with which `rafka restore` finds a new restore point, while all programs are stopped."""
         shop = self.shop
         self._retire_other_clusters()
-        shop.rafka("backup", "enable", "--every", "200ms", "--topics", topics)
+        shop.rafka("backup", "enable", "--every", "1s", "--topics", topics)
         point = None
         if loses_changes:
             point = self._restore_point()
@@ -238,15 +238,12 @@ class Operator:
             shop.standby = shop.new_broker()
             self._mirror("create", "--from", shop.broker.bootstrap, *MIRROR_SETTINGS)
         since_ms = shop.broker.now_ms()
-        with Admin(shop.standby.bootstrap) as admin:
-
-            def has_new_point():
-                shop.broker.produce("heartbeats", "")  # an idle source gives no new point
-                (mirror,) = admin.perform(lambda cluster: describe_mirrors(cluster.topology), "the mirror")
-                # The margin covers two rounds in which the groups' offsets are copied.
-                return mirror.point_ms > since_ms + 300
-
-            wait_until(has_new_point, "a consistent point")
+        for _ in shop.pauses():
+            (mirror,) = shop.perform(describe_mirrors, at=shop.standby)
+            if mirror.point_ms > since_ms + 1100:  # the margin covers a round that copies the groups' offsets
+                return
+            shop.broker.produce("heartbeats", "")  # an idle source gives no new point
+        raise AssertionError(f"no consistent point: {mirror.point_problem}")
 
     def _mirror(self, verb, *words):
         return self.shop.rafka("mirror", verb, "main", *words, at=self.shop.standby)
@@ -261,8 +258,9 @@ class Operator:
             shop.broker = shop.standby
             shop.start("views", "spending")
             shop.broker.produce("orders", ('{"id":0}', '{"id":0,"customer":999,"total":1000000}'))
-            deadline = time.monotonic() + 2 * CATCH_UP_S
-            wait_until(lambda: (999, 1_000_000) in shop.actual("totals") or time.monotonic() > deadline)
+            for _ in shop.pauses(2 * CATCH_UP_S):
+                if (999, 1_000_000) in shop.actual(["totals"])["totals"]:
+                    break
             shop.stop("views", "spending")
             shop.broker = production
             self._mirror("rejoin")
@@ -273,8 +271,7 @@ class Operator:
             self._await_standby()
             self._mirror("pause")
             self.trade()
-        # Nothing tells a program whether a plain failover has split one of its transactions.
-        self.may_have_lost |= loses_changes or not is_consistent
+        self.may_have_lost |= loses_changes
         with self._programs_stopped():
             if not loses_changes:
                 self._await_standby()
@@ -282,6 +279,20 @@ class Operator:
             self._former_broker = shop.broker
             shop.broker = shop.standby
             shop.standby = None
+
+    def fail_over_unevenly(self, topic):
+        """Fail over while one topic's copy lags behind the other topics and the groups' offsets."""
+        self._await_standby()
+        self._mirror("failover", "--topic", topic)
+        self.trade()
+        self.may_have_lost = True
+        with self._programs_stopped():
+            time.sleep(3)
+            self._mirror("failover")
+            self.shop.broker.kill()
+            self.shop.broker = self.shop.standby
+            self.shop.standby = None
+        self.start()
 
     def fail_back(self):
         """Move to the other cluster without a loss. If there was no failover, that is a new one."""

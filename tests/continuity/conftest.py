@@ -1,28 +1,23 @@
-import shutil
-
 import pytest
 
 from rafka.core.backoff import Backoff
 from rafka.sql.views.planner import ViewPlanner
 from tests.continuity.shop import Shop
 
-SHORT_WAITS = {
-    "client.blocking.registrar.LOOK_S": 0.1,
-    "client.blocking.registrar.REPEAT_MS": 3000,
-    "client.blocking.registrar.RETRY_MS": 200,
-    "connect.worker.kafka.FETCH_WAIT_MS": 500,
-    "connect.worker.loops.LAG_EVERY_S": 0.5,
-    "connect.worker.loops.POLL_S": 0.1,
-    "connect.worker.policy.BACKOFF_S": Backoff(0.1, 0.5),
-    "connect.worker.continuity.CHECK_MS": 2000,
-    "streams.runtime.engine.continuity.CHECK_MS": 2000,
-    "connect.worker.rebuilds.CHECK_EVERY_S": 0.7,
-    "sql.views.changes.LOOK_S": 0.25,
-    "sql.views.runner.LOOK_S": 0.25,
-    "sql.views.runner.RETRY_S": 1,
-    "sql.views.switching.LOOK_S": 0.15,
-    "sql.views.switching.POLL_S": 0.05,
+WAITS = {
+    "client.mirrors.procedure.POLL_MS": 200,
+    "connect.worker.continuity.CHECK_MS": 5000,
+    "connect.worker.kafka.FETCH_WAIT_MS": 4000,
+    "connect.worker.kafka.HEARTBEAT_MS": 3000,
+    "connect.worker.loops.POLL_S": 0.4,
+    "connect.worker.policy.BACKOFF_S": Backoff(0.2, 2),
+    "sql.views.runner.RETRY_S": 3,
+    "streams.runtime.engine.continuity.CHECK_MS": 5000,
+    "streams.runtime.engine.membership.FIRST_INTERVAL_MS": 150,
+    "streams.runtime.engine.membership.LONGEST_INTERVAL_MS": 3000,
+    "streams.runtime.threads.WATCH_S": 5,
 }
+"""Shorter pauses where a verdict waits for them, and longer ones where they only cause idle requests."""
 
 
 class CachingPlanner:
@@ -42,17 +37,16 @@ class CachingPlanner:
 
 
 @pytest.fixture(autouse=True)
-def _short_waits(monkeypatch):
-    """Shorten the idle waits of the programs, which all run in this process."""
-    for name, wait in SHORT_WAITS.items():
+def _cheap_programs(monkeypatch):
+    for name, wait in WAITS.items():
         monkeypatch.setattr(f"rafka.{name}", wait)
-    monkeypatch.setattr("rafka.sql.views.runner.ViewPlanner", CachingPlanner)
+    for module in ("runner", "switching"):
+        monkeypatch.setattr(f"rafka.sql.views.{module}.ViewPlanner", CachingPlanner)
 
 
 @pytest.fixture(scope="package")
 def template(tmp_path_factory):
-    """The folder of a shop whose results are right. Copying it is cheaper than setting a shop up."""
+    """A shop whose results are right. Copying it is cheaper than setting a shop up."""
     with Shop() as shop:
         shop.open()
-        shop.close_down()
-        return shutil.copytree(shop.folder, tmp_path_factory.mktemp("shop") / "template")
+        return shop.close_down(tmp_path_factory.mktemp("shop") / "template")

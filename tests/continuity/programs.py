@@ -18,7 +18,7 @@ from rafka.sql.views.catalog import ViewCatalog
 from rafka.sql.views.runner import ViewRunner
 from rafka.streams import Application, table
 
-STREAM_OPTIONS = {"commit_interval_ms": 100, "idle_ms": 0, "watermarks": "off", "fetch_wait_ms": 400}
+STREAM_OPTIONS = {"commit_interval_ms": 100, "idle_ms": 0, "watermarks": "off", "fetch_wait_ms": 2000}
 SPENDING = (
     table("orders")
     .group_by(lambda order: str(order["customer"]))
@@ -62,7 +62,7 @@ def run_views(_name, folder, bootstrap, stopping):
 def run_application(name, folder, bootstrap, stopping):
     application = Application(SPENDING, bootstrap, name=name, state_dir=folder / "state", **STREAM_OPTIONS)
     with suppress(RafkaError), application:  # health reports the failure
-        while not stopping.wait(0.2):
+        while not stopping.wait(1):
             application.wait(0)
 
 

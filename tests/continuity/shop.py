@@ -18,25 +18,27 @@ from itertools import count
 from pathlib import Path
 from tempfile import TemporaryDirectory
 from threading import Event, Thread
+from typing import NamedTuple
 from unittest import mock
 
 import rafka.testing
-from rafka.client.errors import NotThere
+from rafka.client import Admin
+from rafka.io.drivers.selection import DriverChoice
 from rafka.testing.scratch import parent_for_data
 from tests.cli.command import in_process
-from tests.connect.services import wait_until
 from tests.continuity.capture import CHANGE_LOG
 from tests.continuity.programs import PROGRAMS
+from tests.continuity.selector_driver import SelectorDriver
+from tests.continuity.topic_reader import read_topics
+from tests.continuity.virtual_time import VirtualTime
 
 BROKER_SETTINGS = {
     "auto.create.topics.enable": False,
     "group.streams.assignment.interval.ms": 0,
-    "group.streams.heartbeat.interval.ms": 500,
-    "group.streams.min.heartbeat.interval.ms": 300,
     "log.cleaner.min.cleanable.ratio": 0,
     "log.retention.ms": -1,
     "log.roll.ms": 3_600_000,
-    "remote.log.manager.task.interval.ms": 200,
+    "remote.log.manager.task.interval.ms": 1000,
 }
 FIRST_ORDERS = 12
 TOTALS = "SELECT customer, sum(total) AS total FROM {orders} WHERE customer >= {first} GROUP BY customer"
@@ -52,6 +54,22 @@ NEEDS = {
     "archive": {"till", "archive"},
 }
 """Each result, named after its writer, and the programs that must run to keep it up to date."""
+RESULT_TOPICS = {
+    "capture": "orders",
+    "totals": "totals",
+    "spending": "spent",
+    "till": "payments",
+    "takings": "takings",
+    "archive": "archived",
+}
+PATIENCE_S = 60
+
+
+class ShopTemplate(NamedTuple):
+    """The folder of a shop that has been closed down, and its wall clock at that time."""
+
+    folder: Path
+    wall_ns: int
 
 
 class SqliteFile:
@@ -77,18 +95,25 @@ class Shop(ExitStack):
         self.numbers = count(1)
         self.first_customer = 0
         """The filter of the view `totals`."""
-        self.running = {}
+        self.started = set()
+        """The programs that the operator has started. They begin to run in the next `pauses`."""
+        self._threads = {}
         self.standby = None
         self.elapsed_ms = 0
-        self._brokers = self.enter_context(ExitStack())
+        self._admins = {}
 
     def open(self, template=None):
         """Set everything up, or continue from a copy of the folder of a shop that has been closed down."""
+        if self.orders is self.payments:  # a database server lives in real time
+            self.enter_context(VirtualTime(template.wall_ns if template else time.time_ns()))
+            driver = DriverChoice("selectors", "virtual time", SelectorDriver)
+            self.enter_context(mock.patch("rafka.testing.runner.choose", lambda _: driver))
+        self._brokers = self.enter_context(ExitStack())
         real_time_ns = time.time_ns
         self.enter_context(mock.patch("time.time_ns", lambda: real_time_ns() + self.elapsed_ms * 1_000_000))
-        self.callback(lambda: self.stop(*self.running))
+        self.callback(self.stop, *PROGRAMS)
         if template:
-            shutil.copytree(template, self.folder, dirs_exist_ok=True)
+            shutil.copytree(template.folder, self.folder, dirs_exist_ok=True)
             self.numbers = count(FIRST_ORDERS + 1)
             self.broker = self.new_broker(self.folder / "data")
             self.start(*PROGRAMS)
@@ -101,15 +126,16 @@ class Shop(ExitStack):
         self._write_pipelines()
         self.broker.create_topic("spent", cleanup_policy="compact")
         self.start("capture", "till")
-        wait_until(lambda: not self.wrong(["capture", "till"]), "the first rows")
+        assert any(not self.wrong(["capture", "till"]) for _ in self.pauses())
         self.create_totals()
         self.rafka("sql", f"CREATE MATERIALIZED VIEW takings AS {TAKINGS}")
         self.start(*PROGRAMS)
-        wait_until(lambda: not self.wrong(), "the first results")
+        assert any(not self.wrong() for _ in self.pauses())
 
-    def close_down(self):
+    def close_down(self, folder):
         self.stop(*PROGRAMS)
         self.broker.stop()
+        return ShopTemplate(shutil.copytree(self.folder, folder), time.time_ns())
 
     def _create_tables(self):
         self.payments.run("CREATE TABLE payments (id integer PRIMARY KEY, amount int)")
@@ -124,7 +150,7 @@ class Shop(ExitStack):
         def topic(name, **settings):
             return {"type": "topic", "topic": name, **settings}
 
-        till = {"type": "sqlite", "path": "shop.db", "table": "payments", "every": "100ms"}
+        till = {"type": "sqlite", "path": "shop.db", "table": "payments", "every": "250ms"}
         pipelines = {
             "capture": (self._source, topic("{topic}", compact=True, partitions=2)),
             "till": (till, topic("payments")),
@@ -165,18 +191,41 @@ class Shop(ExitStack):
         assert done.returncode == 0, f"{words}: {done.stdout}{done.stderr}"
         return done.stdout
 
+    def perform(self, script, *arguments, at=None):
+        """Run a script of `rafka.client`, and return its result."""
+        broker = at or self.broker
+        if broker not in self._admins:
+            self._admins[broker] = self._brokers.enter_context(Admin(broker.bootstrap))
+        return self._admins[broker].perform(lambda cluster: script(cluster.topology, *arguments), "a look")
+
     def start(self, *names):
-        for name in names:
-            if name not in self.running or not self.running[name][0].is_alive():
-                stopping = Event()
-                thread = Thread(
-                    target=PROGRAMS[name], args=(name, self.folder, self.broker.bootstrap, stopping)
-                )
-                self.running[name] = thread, stopping
-                thread.start()
+        """Start programs, also those that have failed."""
+        self.stop(
+            *[name for name, (thread, _) in self._threads.items() if name in names and not thread.is_alive()]
+        )
+        self.started.update(names)
+
+    def launch(self):
+        for name in sorted(self.started - self._threads.keys()):
+            stopping = Event()
+            arguments = name, self.folder, self.broker.bootstrap, stopping
+            thread = Thread(target=PROGRAMS[name], args=arguments, name=name, daemon=True)
+            self._threads[name] = thread, stopping
+            thread.start()
+
+    def pauses(self, limit_s=PATIENCE_S):
+        """Let the programs run, and yield after growing pauses until the time is up."""
+        self.launch()
+        pause_s = 0.6
+        while limit_s > 0:
+            time.sleep(pause_s)
+            yield
+            limit_s -= pause_s
+            pause_s *= 1.3
 
     def stop(self, *names):
-        stopped = [self.running.pop(name) for name in names if name in self.running]
+        self.started.difference_update(names)
+        stopped = [self._threads.pop(name) for name in names if name in self._threads]
         for _, stopping in stopped:
             stopping.set()
         for thread, _ in stopped:
@@ -204,32 +253,38 @@ class Shop(ExitStack):
             rows = self.orders.run(TOTALS.format(orders="orders", first=first))
         return sorted(tuple(map(int, row)) for row in rows)
 
-    def actual(self, name):
-        with suppress(NotThere, sqlite3.OperationalError):
-            return sorted(tuple(int(cell or 0) for cell in row) for row in self._rows(name))
-        return None
+    def actual(self, names):
+        """Return the rows of some results. A missing topic or table gives None."""
+        topics = [RESULT_TOPICS[name] for name in names if name in RESULT_TOPICS]
+        records = self.perform(read_topics, topics) if topics else {}
+        results = dict.fromkeys(names)
+        for name in names:
+            with suppress(KeyError, sqlite3.OperationalError):
+                results[name] = sorted(
+                    tuple(int(cell or 0) for cell in row) for row in self._rows(name, records)
+                )
+        return results
 
-    def _rows(self, name):
+    def _rows(self, name, records):
         match name:
             case "report":
                 return SqliteFile(self.folder / "report.db").run("SELECT customer, total FROM totals")
             case "replica":
                 return SqliteFile(self.folder / "replica.db").run("SELECT id, total FROM orders")
             case "capture":
-                return [(row["id"], row["total"]) for _, row in self._table("orders")]
+                return [(row["id"], row["total"]) for _, row in _compacted(records["orders"])]
             case "spending":
-                return [(key, total) for key, total in self._table("spent") if total]
+                return [(key, total) for key, total in _compacted(records["spent"]) if total]
             case "totals" | "takings":
-                return [row.values() for _, row in self._table(name)]
-        records = self.broker.records("payments" if name == "till" else "archived")
-        return [json.loads(value).values() for _, value in records if value]
-
-    def _table(self, topic):
-        """Return the keys and values that compaction would leave."""
-        records = self.broker.records(topic, details=True)
-        latest = {(record.partition, record.key): record.value for record in records}
-        return [(key, json.loads(value)) for (_, key), value in latest.items() if value]
+                return [row.values() for _, row in _compacted(records[name])]
+        return [json.loads(value).values() for _, _, value in records[RESULT_TOPICS[name]] if value]
 
     def wrong(self, names=NEEDS):
         """Return the results that differ from the database's answer."""
-        return {name for name in names if self.actual(name) != self.expected(name)}
+        return {name for name, rows in self.actual(names).items() if rows != self.expected(name)}
+
+
+def _compacted(records):
+    """Return the keys and values that compaction would leave."""
+    latest = {(partition, key): value for partition, key, value in records}
+    return [(key, json.loads(value)) for (_, key), value in latest.items() if value]

@@ -37,9 +37,15 @@ SEQUENCES = {
         [("stop", ["replica"]), ("let_days_pass", 2), ("undelete", "orders", False)],
         {"replica": TOMBSTONES},
     ),
+    "plain-failover": ([("trade",), ("fail_over", False, False)], {}),
+    "failover-behind-positions": ([("fail_over_unevenly", "archived")], {"archive": "has lost records"}),
+    "failover-beyond-positions": (
+        [("fail_over_unevenly", "connect-till-offsets")],
+        {"till": "no positions for them"},
+    ),
     "moves-without-loss": ([("drill",), ("fail_over", True, False), ("fail_back",)], {}),
 }
-IN_EVERY_RUN = ("undelete-under-capture", "expired-tombstones", "expired-offsets")
+IN_EVERY_RUN = ("undelete-under-capture", "expired-tombstones", "expired-offsets", "plain-failover")
 
 
 @pytest.mark.parametrize(

@@ -1,117 +1,65 @@
 """Random sequences of what operators and time do, judged by the rule in `verdict.py`.
 
-SEQUENCES and FIRST_SEED choose them, and `-s` prints each outcome. Real threads make a failure hard to shrink, so
-a run goes on after one, and lists all. A failed sequence can be pasted into `test_known_sequences.py`.
+SEQUENCES is their number, FIRST_SEED chooses them, and `-s` prints each outcome. OUTCOMES names a file to which the
+outcomes are appended. Its sequences count towards SEQUENCES and are not repeated, so a run can be interrupted and
+continued. A run goes on after a failure, and lists all. A failed sequence can be pasted into `test_known_sequences.py`.
 """
 
+import gc
 import os
 from collections import Counter
-from itertools import count
+from itertools import chain, count
+from pathlib import Path
 
 import pytest
-from hypothesis import HealthCheck, Phase, seed, settings
-from hypothesis import strategies as st
-from hypothesis.stateful import RuleBasedStateMachine, rule, run_state_machine_as_test
 
 from tests.connect.mysql.server import mysql_process
 from tests.connect.postgres.server import postgres_server
 from tests.continuity.actions import Operator
-from tests.continuity.programs import PROGRAMS, READERS
+from tests.continuity.drawing import drawn_sequences
 from tests.continuity.shop import Shop
 from tests.continuity.verdict import check
+from tests.continuity.virtual_time import Hung
 from tests.suites import ROUND
 
 pytestmark = [pytest.mark.long, pytest.mark.endurance, pytest.mark.timeout(0)]
 
-STEPS_MAX = 5
-TOPICS = st.sampled_from(["orders", "payments", "totals", "archived"])
-ACTIONS = {
-    "trade": (),
-    "start": (),
-    "add_column": (),
-    "compact": (),
-    "let_days_pass": (st.sampled_from([8, 2]),),
-    "restart_broker": (),
-    "add_partitions": (st.sampled_from(["orders", "payments", "totals"]),),
-    "trim": (),
-    "delete_topic": (st.sampled_from(["orders", "archived", "connect-till-offsets"]),),
-    "prune": (),
-    "replace_view": (),
-    "drop_and_create_view": (),
-    "erase": (),
-    "rotate_key": (),
-    "repair_log": (TOPICS,),
-    "undelete": (TOPICS, st.booleans()),
-    "restore": (st.booleans(), st.booleans()),
-    "drill": (),
-    "fail_over": (st.booleans(), st.booleans()),
-    "fail_back": (),
-}
-"""The methods of `Operator`, with the strategies for their arguments."""
-STOPPED = st.just([]) | st.just(READERS) | st.lists(st.sampled_from(list(PROGRAMS)), unique=True, max_size=3)
-
-
-def rule_for(action):
-    """Return the rule that takes an action. Most faults need a program that lags, so it may stop some first."""
-
-    def act(machine, stopped, arguments):
-        if stopped:
-            machine.steps.append(("stop", stopped))
-        machine.steps.append((action, *arguments))
-
-    act.__name__ = action
-    return rule(stopped=STOPPED, arguments=st.tuples(*ACTIONS[action]))(act)
-
 
 def outcome_of(steps, new_shop, template):
-    with new_shop() as shop:
-        shop.open(template)
-        operator = Operator(shop)
-        action = "the start"
-        try:
+    action = "the start"
+    try:
+        with new_shop() as shop:
+            shop.open(template)
+            operator = Operator(shop)
             for action, *arguments in steps:
                 getattr(operator, action)(*arguments)
-            if not check(operator):
-                return "equal"
-        except Exception as error:
-            return f"failed at or after {action}: {error!r}"
-        return "flagged"
+            action = "the verdict"
+            return "flagged" if check(operator) else "equal"
+    except (Exception, Hung) as error:
+        return f"failed at {action}: {error!r}"
 
 
-def run_sequences(new_shop, default_count, template=None):
-    outcomes = {}
-
-    class Sequence(RuleBasedStateMachine):
-        """Collects the steps, and runs them at the end, so that a repeated or abandoned draw costs nothing."""
-
-        def __init__(self):
-            super().__init__()
-            self.steps = []
-
-        def teardown(self):
-            if self.steps and (text := repr(self.steps)) not in outcomes:
-                outcomes[text] = outcome_of(self.steps, new_shop, template)
-                print(f"{text} -> {outcomes[text]}", flush=True)
-
-    machine = type("ShopMachine", (Sequence,), {action: rule_for(action) for action in ACTIONS})
-    # A longer run of Hypothesis mostly varies its earlier examples, and sequences are too costly for that.
-    one_draw = settings(
-        max_examples=2,
-        stateful_step_count=STEPS_MAX,
-        phases=[Phase.generate],
-        suppress_health_check=list(HealthCheck),
-        database=None,
-        deadline=None,
-    )
+def run_sequences(new_shop, default_count, folder, template=None):
+    file = Path(os.environ.get("OUTCOMES", folder / "outcomes.txt"))
+    file.touch()
     seeds = count(int(os.environ.get("FIRST_SEED", ROUND * 10_000)))
-    while len(outcomes) < int(os.environ.get("SEQUENCES", default_count)):
-        run_state_machine_as_test(seed(next(seeds))(machine), settings=one_draw)
+    for steps in chain.from_iterable(map(drawn_sequences, seeds)):
+        outcomes = dict(line.split(" -> ", 1) for line in file.read_text("utf-8").splitlines())
+        if len(outcomes) >= int(os.environ.get("SEQUENCES", default_count)):
+            break
+        if repr(steps) not in outcomes:
+            line = f"{steps!r} -> {outcome_of(steps, new_shop, template)}\n"
+            gc.collect()
+            gc.freeze()  # what survives a sequence is a module or a cache
+            print(line, end="", flush=True)
+            with file.open("a", encoding="utf-8") as stream:
+                stream.write(line)
     print(Counter(outcome.partition(" ")[0] for outcome in outcomes.values()))
     assert not {steps: outcome for steps, outcome in outcomes.items() if outcome.startswith("failed")}
 
 
-def test_sequences_with_sqlite(template):
-    run_sequences(Shop, 100, template)
+def test_sequences_with_sqlite(template, tmp_path):
+    run_sequences(Shop, 100, tmp_path, template)
 
 
 @pytest.mark.services
@@ -137,4 +85,4 @@ def test_sequences_with_a_database_server(kind, tmp_path):
                     server.run(f'DROP PUBLICATION "{name}"')
             return Shop(server, source)
 
-        run_sequences(new_shop, 20)
+        run_sequences(new_shop, 20, tmp_path)

@@ -7,14 +7,11 @@ the remedies that health prints, the results are equal again. A sequence that ha
 import json
 import re
 import time
-from itertools import count
 
 from rafka.streams.runtime.maintenance import reset
 from tests.continuity.programs import PROGRAMS, SPENDING
-from tests.continuity.shop import NEEDS
+from tests.continuity.shop import NEEDS, PATIENCE_S
 
-PATIENCE_S = 60
-POLL_S = 0.25
 REMEDIES_MAX = 12
 APPENDED = {"till", "takings", "archive"}
 """The results that are made from appended records. Lost or repeated ones cannot be taken back, only accepted."""
@@ -26,10 +23,13 @@ def _alarms_at_rest(operator, causes):
     shop.start(*PROGRAMS)
     # A result can only be equal once its programs have passed this sale, and so any earlier gap.
     shop.sell()
-    polls = count()
-    while True:
-        time.sleep(POLL_S)
+    shop.launch()
+    time.sleep(0.6)  # with the first pause, long enough for the programs to register
+    quiet_until = time.monotonic() + PATIENCE_S / 2
+    for _ in shop.pauses():
         wrong = shop.wrong() - operator.given_up
+        if wrong and not operator.may_have_lost and time.monotonic() < quiet_until:
+            continue  # health is costly, and no alarm could explain these results
         done = shop.attempt("health", "--programs", "--strict", "--json")
         report = json.loads(done.stdout)
         alarms = {}
@@ -45,10 +45,8 @@ def _alarms_at_rest(operator, causes):
         if wrong <= alarms.keys() and has_causes and not is_starting:
             assert done.returncode == 1 or not alarms
             return alarms
-        silent = {name: (shop.actual(name), shop.expected(name)) for name in sorted(wrong - alarms.keys())}
-        assert next(polls) * POLL_S < PATIENCE_S, (
-            f"silently wrong: {list(silent)}; {report['problems']}; {silent}"
-        )
+    silent = {name: (rows, shop.expected(name)) for name, rows in shop.actual(wrong - alarms.keys()).items()}
+    raise AssertionError(f"silently wrong: {sorted(silent)}; {report['problems']}; {silent}")
 
 
 def _apply_remedy(operator, name, line):
