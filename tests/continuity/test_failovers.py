@@ -12,7 +12,7 @@ from tests.continuity.test_marks import command
 def test_only_a_log_that_ends_with_the_stored_offset_is_whole():
     ends = {"whole": 4, "interleaved": 4, "open": 1}
     with (
-        rafka.testing.broker(dict.fromkeys(ends, 1)) as source,
+        rafka.testing.broker(topics=dict.fromkeys(ends, 1)) as source,
         rafka.testing.broker() as standby,
         Producer(source.bootstrap, transactional_id="first") as first,
         Producer(source.bootstrap, transactional_id="second") as second,

@@ -48,6 +48,7 @@ def run_sequences(new_shop, default_count, folder, template=None):
         if len(outcomes) >= int(os.environ.get("SEQUENCES", default_count)):
             break
         if repr(steps) not in outcomes:
+            print("running", steps, flush=True)
             line = f"{steps!r} -> {outcome_of(steps, new_shop, template)}\n"
             gc.collect()
             gc.freeze()  # what survives a sequence is a module or a cache
