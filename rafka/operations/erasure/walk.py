@@ -59,6 +59,7 @@ from rafka.operations.erasure.search import TopicSearch, is_compacted, may_read,
 from rafka.operations.erasure.sinks import deleting_pipelines, has_applied_tombstones
 from rafka.operations.erasure.topics import TopicEraser, await_copies
 from rafka.operations.erasure.unreached import advice_for, copies_elsewhere, is_tenants_view
+from rafka.operations.erasure.unread import mark_readers, readers_behind
 from rafka.operations.erasure.unrecorded import find_unrecorded_copies
 from rafka.operations.erasure.views import CatalogOpener
 from rafka.operations.session import ClusterSession, WaitLimit
@@ -299,7 +300,10 @@ class LineageErasure:
             # Files and backups may still have a spelling that consumers no longer get from this topic.
             searches = [search, *(self._searches[origin] for origin in self._origins_of(node))]
             spellings = {spelling for seen in searches if seen for spelling in seen.spellings}
+            behind = readers_behind(self._cluster, self._graph, node, search) if search else []
             self._eraser.erase(topic, [*given, *sorted(spellings)])
+            if not self._choices.is_dry_run:
+                mark_readers(self._cluster, topic, behind)
         self._searches[topic], self._eraser.cleaned_ms[topic] = search, cleaned_ms
         if self._choices.is_dry_run and search is not None:
             self._outcome.add(
