@@ -14,7 +14,7 @@ from typing import Final
 import attrs
 
 from rafka.client.capabilities import CONTINUITY_RECORDS, is_usable
-from rafka.client.continuity.failovers import find_split
+from rafka.client.continuity.failovers import FETCH_BYTES, find_split
 from rafka.client.continuity.notes import OffsetNotes
 from rafka.client.continuity.outputs import OutputEnds, highest_offsets, tombstone_retention_ms
 from rafka.client.errors import BrokerError, ClientError, is_retriable
@@ -30,7 +30,7 @@ from rafka.client.reports.lineage.divergence import (
     read_continuity,
 )
 from rafka.client.reports.lineage.record import look_up_tags, topic_tag
-from rafka.client.reports.records import offsets_at
+from rafka.client.reports.records import fetch_batches, offsets_at
 from rafka.client.script import Steps, call
 from rafka.core.api.api_versions_response import ApiVersionsResponse
 from rafka.core.errors import ErrorCode
@@ -201,7 +201,7 @@ class ContinuityGuard:
         for partition, removal in removals.items():
             position = positions[partition]
             if position > 0 and removal.offset > max(position, known.get(partition, 0)):
-                self._report_tombstones(topology, partition, range(position, removal.offset))
+                yield from self._check_removals(topology, partition, range(position, removal.offset))
         return {
             partition: max(removal.offset, known.get(partition, 0)) for partition, removal in removals.items()
         }
@@ -217,9 +217,19 @@ class ContinuityGuard:
             horizon_ms = max(self._wall_ms() - retention_ms, 0)
             first_young = (yield from offsets_at(topology, [partition], horizon_ms))[partition]
             if old := range(unread.start, unread.stop if first_young < 0 else first_young):
-                self._report_tombstones(topology, partition, old)
+                yield from self._check_removals(topology, partition, old)
 
-    def _report_tombstones(self, topology: Topology, partition: TopicPartition, offsets: range) -> None:
+    def _check_removals(self, topology: Topology, partition: TopicPartition, offsets: range) -> Steps[None]:
+        """Report unread offsets in which compaction was free to remove tombstones, unless it has removed nothing."""
+        next_offset = offsets.start
+        for batch in (yield from fetch_batches(topology, partition, offsets.start, FETCH_BYTES)):
+            header = batch.header
+            if header.base_offset <= next_offset and (
+                header.is_control or header.count > header.last_offset_delta
+            ):
+                next_offset = header.last_offset + 1
+        if next_offset >= offsets.stop:
+            return
         cause = (
             f"offsets {offsets.start} to {offsets.stop - 1} of {partition} were not read within delete.retention.ms,"
             " so the result may keep rows that were deleted"
