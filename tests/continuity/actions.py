@@ -154,6 +154,7 @@ class Operator:
         shop.orders.run(f"DELETE FROM orders WHERE id = {number}")
         shop.sell()
         self._catch_up()
+        self.may_have_lost |= bool(shop.wrong(["totals", "replica", "spending"]))
         done = shop.attempt("erase", "orders", "--key", json.dumps({"id": number}), "--wait", "0s")
         assert done.returncode in (0, 3), done.stderr  # 3: some copies are not erased yet
 

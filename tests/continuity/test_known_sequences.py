@@ -43,6 +43,11 @@ SEQUENCES = {
         [("fail_over_unevenly", "connect-till-offsets")],
         {"till": "no positions for them"},
     ),
+    "erased-tombstone": (
+        [("stop", ["replica", "spending"]), ("erase",)],
+        {"replica": "were erased before", "spending": "were erased before"},
+    ),
+    "unread-failover-marker": ([("fail_back",), ("let_days_pass", 2), ("stop", READERS), ("compact",)], {}),
     "moves-without-loss": ([("drill",), ("fail_over", True, False), ("fail_back",)], {}),
 }
 IN_EVERY_RUN = ("undelete-under-capture", "expired-tombstones", "expired-offsets", "plain-failover")

@@ -8,8 +8,7 @@ import json
 import re
 import time
 
-from rafka.streams.runtime.maintenance import reset
-from tests.continuity.programs import PROGRAMS, SPENDING
+from tests.continuity.programs import PROGRAMS, STREAM_OPTIONS
 from tests.continuity.shop import NEEDS, PATIENCE_S
 
 REMEDIES_MAX = 12
@@ -51,17 +50,15 @@ def _alarms_at_rest(operator, causes):
 
 def _apply_remedy(operator, name, line):
     shop = operator.shop
-    if "`rafka streams reset`" in line and name == "spending":
-        shop.stop(name)
-        shop.broker.delete_topic("spent")
-        shop.broker.create_topic("spent", cleanup_policy="compact")
-        reset(SPENDING, shop.broker.bootstrap, name=name, state_dir=shop.folder / "state")
-        return
     commands = [
         command.split() for command in re.findall(r"`rafka ((?:rebuild|lineage --accept) [^`]+)`", line)
     ]
     assert commands, f"no remedy: {line}"
-    done = shop.attempt(*commands[0], "--pipelines", shop.folder, "--wait", f"{PATIENCE_S}s")
+    rebuild = [word.replace("FILE.py", "tests.continuity.programs:SPENDING") for word in commands[0]]
+    if "--application" in rebuild:
+        shop.stop(name)
+        rebuild += [f"--set={setting}={value}" for setting, value in STREAM_OPTIONS.items()]
+    done = shop.attempt(*rebuild, "--pipelines", shop.folder, "--wait", f"{PATIENCE_S}s")
     print(line, done.stdout, done.stderr, sep="\n")
     if name in APPENDED and done.returncode:
         shop.rafka(*commands[-1])

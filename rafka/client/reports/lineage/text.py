@@ -103,6 +103,12 @@ def _label(node: LineageNode, edge: LineageEdge | None, *, is_upstream: bool = F
 def trouble_text(part: LineageNode) -> str:
     """Return a line, with a remedy, about a part that has stopped or is stuck."""
     line = f"{part.title} {TROUBLES[part.state]}"
+    if "`rafka streams reset`" in part.error and part.kind in (APPLICATION, VIEW):
+        # A reset alone leaves outdated rows in the output.
+        code = " --application FILE.py" if part.kind == APPLICATION else ""
+        return (
+            f"{line}: {part.error}. To correct its output too, run `rafka rebuild {part.name}{code}` instead"
+        )
     if part.state not in ("stopped", "silent"):
         return f"{line}: {part.error}" if part.error else line
     if part.kind == MIRROR:
