@@ -2,6 +2,9 @@
 
 A SQLite table, a topic with four partitions and a view of `latest()` all get the same rows, in random order for the
 topics. They are filled directly, which is faster than running the programs. One row differs, and must be found.
+
+Each comparison runs in its own process, and the figures are that process's alone: its user and system time, and its peak
+resident memory (Linux only). ROWS must be a multiple of 20,000.
 """
 
 import json
@@ -72,6 +75,8 @@ def define_pipelines(session: AdminSession, folder: Path) -> None:
 
 
 def main(rows: int, names: list[str]) -> None:
+    if rows <= 0 or rows % (PARTITIONS * BATCH_ROWS):
+        sys.exit(f"ROWS must be a multiple of {PARTITIONS * BATCH_ROWS:,}")
     with (
         TemporaryDirectory() as directory,
         rafka.testing.broker() as broker,

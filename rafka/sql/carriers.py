@@ -117,7 +117,16 @@ def carrier_of(kind: DuckDBPyType) -> Carrier:
             raise ValueError(f"{text:.60} is no {kind}")
         return text
 
-    return carry
+    def carry_number(value: Any) -> Any:
+        return str(value) if type(value) is int else carry(value)
+
+    def carry_scalar(value: Any) -> Any:
+        return value if type(value) is str else carry(value)
+
+    if parts or is_json:
+        return carry
+    # The usual values need none of the checks.
+    return carry_number if type_id in _NUMBERS else carry_scalar
 
 
 def _has_fraction(text: str) -> bool:

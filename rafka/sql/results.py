@@ -64,10 +64,10 @@ def json_writer(names: Sequence[str], not_finite: str = "null") -> Callable[[Tex
     `not_finite` is a format string for NaN and the infinities, which JSON lacks.
     """
     labels = [JSON.encode(name).decode() for name in names]
+    template = "{" + ",".join(label.replace("%", "%%") + ":%s" for label in labels) + "}"
 
     def write(row: TextRow) -> str:
-        fields = (f"{label}:{cell or 'null'}" for label, cell in zip(labels, row, strict=True))
-        text = "{" + ",".join(fields) + "}"
+        text = template % tuple(row if all(row) else (cell or "null" for cell in row))
         if "NaN" in text or "Infinity" in text:
             return _STRING_OR_NOT_FINITE.sub(lambda match: match[1] or not_finite.format(match[0]), text)
         return text

@@ -1,18 +1,19 @@
 """Groups any number of entries by key, in linear time and bounded memory, by hash partitioning to temporary files."""
 
 import marshal
+from array import array
 from collections.abc import Iterable, Iterator
 from contextlib import closing
 from tempfile import TemporaryFile
 from typing import IO, Any, Final
 
-BUCKET_BITS: Final = 6
-BUFFER_BYTES: Final = 8 << 20
+BUCKET_BITS: Final = 8
+BUFFER_BYTES: Final = 4 << 20
 BUCKET_BYTES_MAX: Final = 48 << 20
 """The most memory that one bucket's entries may need. A larger bucket is partitioned again."""
 ENTRY_BYTES: Final = 150
 """The memory of an entry's Python objects, without their contents."""
-_DEPTH_MAX: Final = 3
+_DEPTH_MAX: Final = 2
 """Further partitioning would not help: a bucket that is still large has few keys with many entries."""
 SpillEntry = tuple[bytes, Any, int]
 """A key, a value that is bytes or None, and a number."""
@@ -26,8 +27,9 @@ class KeyedSpill:
         self._buffers: list[list[SpillEntry]] = [[] for _ in range(1 << BUCKET_BITS)]
         self._buffered_bytes = 0
         self._file: IO[bytes] | None = None
-        self._extents: list[list[tuple[int, int]]] = [[] for _ in self._buffers]
-        """The position and the length of each piece of a bucket in the file."""
+        self._file_bytes = 0
+        self._extents = [array("q") for _ in self._buffers]
+        """The position and the length of each piece of a bucket in the file, alternately."""
         self._bucket_bytes = [0] * len(self._buffers)
 
     def add(self, entries: Iterable[SpillEntry]) -> None:
@@ -50,9 +52,9 @@ class KeyedSpill:
         for index, buffer in enumerate(self._buffers):
             if buffer:
                 data = marshal.dumps(buffer, 2)  # later versions spend time on finding shared objects
-                self._extents[index].append((self._file.tell(), len(data)))
+                self._extents[index].extend((self._file_bytes, len(data)))
                 self._bucket_bytes[index] += len(data) + ENTRY_BYTES * len(buffer)
-                self._file.write(data)
+                self._file_bytes += self._file.write(data)
                 buffer.clear()
 
     def buckets(self) -> Iterator[Iterator[SpillEntry]]:
@@ -66,7 +68,8 @@ class KeyedSpill:
                 yield from finer.buckets()
 
     def _entries(self, index: int) -> Iterator[SpillEntry]:
-        for position, length in self._extents[index]:
+        extents = self._extents[index]
+        for position, length in zip(extents[::2], extents[1::2], strict=True):
             assert self._file is not None
             self._file.seek(position)
             yield from marshal.loads(self._file.read(length))  # noqa: S302 – the file is this process's own

@@ -72,13 +72,13 @@ def row_reader(
             watch.check(value, schema, time)
         if watch and watch.key_fields and key:
             watch.check_key(key_text(key, headers, "text", schemas))
-        row = {column_key: cell(record, value) for column_key, cell in cells}
+        row = {}
+        for column_key, cell in cells:
+            row[column_key] = cell(record, value)
         if type(value) is dict:
-            row |= {
-                column_key: carry(value[field])
-                for column_key, field, carry in fields
-                if value.get(field) is not None
-            }
+            for column_key, field, carry in fields:
+                if (content := value.get(field)) is not None:
+                    row[column_key] = carry(content)
         return encode(row)
 
     return read_row

@@ -202,8 +202,10 @@ class SqliteDatabase:
                 f"{self.quoted(column)} {self.quoted(types[column] or 'BLOB')} COLLATE {collation}"
             )
         if key:
-            definitions.append(f"UNIQUE ({', '.join(map(self.quoted, key))})")
-        self.execute(f"CREATE TEMP TABLE {name} ({', '.join(definitions)})")
+            definitions.append(f"PRIMARY KEY ({', '.join(map(self.quoted, key))})")
+        # Rows that are stored in the order of their keys are joined with the real table without random reads.
+        storage = "WITHOUT ROWID" if key else ""
+        self.execute(f"CREATE TEMP TABLE {name} ({', '.join(definitions)}) {storage}")
 
     def exact(self, column: str) -> str:
         return f"({column} COLLATE BINARY)"
