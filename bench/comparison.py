@@ -3,8 +3,8 @@
 A SQLite table, a topic with four partitions and a view of `latest()` all get the same rows, in random order for the
 topics. They are filled directly, which is faster than running the programs. One row differs, and must be found.
 
-Each comparison runs in its own process, and the figures are that process's alone: its user and system time, and its peak
-resident memory (Linux only). ROWS must be a multiple of 20,000.
+Each comparison runs in its own process, and the figures are that process's alone: its user and system time, and its
+peak resident memory (Linux only). ROWS must be a multiple of 20,000.
 """
 
 import json

@@ -2,9 +2,15 @@
 
 import pytest
 
+import rafka.testing
+from rafka.cli.backup.choice import stored_choice
 from rafka.core.backup.choice import backup_filter
+from rafka.web.clients import ClusterAccess
+from rafka.web.rest.app import rest_app
 from tests.connect.services import wait_until
 from tests.connect.support import committed
+from tests.results.shop import Shop
+from tests.web.support import served
 
 TOTALS = "MATERIALIZED VIEW totals AS SELECT who, sum(amount) AS total FROM latest(orders) GROUP BY who"
 
@@ -33,6 +39,12 @@ def test_changes_name_the_programs_before_they_harm_them(chain, monkeypatch):
     monkeypatch.setenv("RAFKA_REFUSE_UNSAFE", "1")
     for words, harm in changes.items():
         assert harm in chain.command(*words, code=1).stderr
+    with served(rest_app(ClusterAccess(chain.broker.bootstrap))) as http:
+        (cluster,) = http.get("/v3/clusters").json()["data"]
+        refusal = http.patch(
+            f"/v3/clusters/{cluster['cluster_id']}/topics/orders", json={"partitions_count": 4}
+        )
+        assert (refusal.status_code, "orders is read by view totals" in refusal.text) == (403, True)
     assert (chain.catalog.contents(), len(chain.catalog.partitions(["orders"]))) == (before, 1)
     monkeypatch.delenv("RAFKA_REFUSE_UNSAFE")
     for words, harm in changes.items():
@@ -60,6 +72,25 @@ def test_a_backup_has_no_positions_unless_they_are_chosen(chain):
     for topics, repeats_records in (("orders", True), ("clicks", False), ("orders,connect-.*", False)):
         warnings = chain.command("backup", "enable", "--topics", topics, code=None).stderr
         assert ("pipeline capture would write its records again" in warnings) == repeats_records
+
+
+def test_positions_and_definitions_can_follow_the_topics_of_a_backup(tmp_path):
+    settings = {"remote.storage.url": (tmp_path / "store").as_uri()}
+    (tmp_path / "store").mkdir()
+    with rafka.testing.broker(settings=settings) as broker, Shop(broker, tmp_path) as shop:
+        for topic in ("orders", "clicks"):
+            shop.topic(topic)
+            shop.pipeline(topic, shop.source.access | {"table": topic}, topic)
+        shop.write("orders", {1: {"who": "ann", "amount": 20}})
+        shop.sql(f"CREATE {TOTALS}")
+        shop.command("backup", "enable", "--topics", "orders,totals")
+        assert "lose the definition of view totals" in shop.command("backup", "status", code=None).stderr
+        assert not shop.command("backup", "enable", "--topics", "orders,totals", "--with-programs").stderr
+        is_backed_up = backup_filter(stored_choice(broker.bootstrap))
+        assert all(
+            map(is_backed_up, ["connect-orders-offsets", "_rafka_views", "_rafka_view-totals-0123abcd-x"])
+        )
+        assert not is_backed_up("connect-clicks-offsets")
 
 
 def test_readers_are_warned_while_a_view_lacks_the_records_that_did_not_fit_a_guessed_type(chain):

@@ -19,6 +19,7 @@ from rafka.cli.network.connection import BrokerConnection
 from rafka.cli.network.retry import persist
 from rafka.cli.network.scripts import run
 from rafka.cli.options import Seconds, refuse_idle, with_broker, with_json
+from rafka.cli.results.warnings import warn_of_harm
 from rafka.cli.terminal.output import show_json, show_listing
 from rafka.cli.terminal.progress import ProgressLine
 from rafka.cli.terminal.signals import exit_on_sigterm
@@ -94,8 +95,13 @@ def backup() -> None:
     metavar="REGEX,…",
     help="Leave out the records of these topics; '' leaves out none. [initially: none]",
 )
+@click.option(
+    "--with-programs",
+    is_flag=True,
+    help="Add to --topics the positions, state and definitions of the programs that now write those topics.",
+)
 @with_broker
-def enable(
+def enable(  # noqa: PLR0913
     *,
     every: int | None,
     keep: int | None,
@@ -103,6 +109,7 @@ def enable(
     segments: bool | None,
     topics: str | None,
     exclude_topics: str | None,
+    with_programs: bool,
     bootstrap: str,
     as_json: bool,
 ) -> None:
@@ -110,6 +117,8 @@ def enable(
 
     Every node needs the same remote.storage.url, and the same backup.storage.url if the backup has a store of its own.
     """
+    if with_programs and topics is None:
+        raise click.UsageError("--with-programs needs --topics")
     times = {
         store.BACKUP_INTERVAL: every,
         store.BACKUP_RETENTION: keep,
@@ -126,9 +135,12 @@ def enable(
         changes[store.BACKUP_EXCLUDE] = exclude_topics
     with BrokerConnection(bootstrap) as connection:
         if topics is not None or exclude_topics is not None:
-            from rafka.cli.backup.choice import warn_of_left_out_topics
+            from rafka.cli.backup.choice import harm_of_choice, stored_choice, topics_with_programs
 
-            warn_of_left_out_topics(bootstrap, changes)
+            stored = stored_choice(bootstrap)
+            if with_programs:
+                changes[store.BACKUP_INCLUDE] = topics_with_programs(bootstrap, stored | changes)
+            warn_of_harm(harm_of_choice(bootstrap, stored | changes))
         alter(connection, _ALL_BROKERS, {store.BACKUP_ENABLE: "true", **changes})
     if as_json:
         show_json({"enabled": True})
@@ -178,6 +190,11 @@ def status(ctx: click.Context, *, wait_s: float, bootstrap: str, as_json: bool) 
         )
         for warning in backup_warnings(response):
             click.echo(warning)
+        if response.is_enabled:
+            from rafka.cli.backup.choice import harm_of_choice, stored_choice
+
+            # Programs may have been added since the topics were chosen.
+            warn_of_harm(harm_of_choice(bootstrap, stored_choice(bootstrap)), is_dry_run=True)
     is_current = response.is_enabled and response.point_ms >= 0 and not is_late(response)
     ctx.exit(0 if is_current and not response.store_problem and not response.gap_count else 1)
 

@@ -1,10 +1,17 @@
-"""Names the programs that a change of topics or views would harm. Each function returns sentences for warnings."""
+"""Names the programs that a change of topics or views would harm."""
 
 from collections.abc import Callable, Collection, Iterable
+from typing import Final
 
-from rafka.client.reports.lineage.graph import INSERT, INTERNAL, VIEW, LineageGraph, LineageNode
-from rafka.client.reports.lineage.record import APPLICATION, PIPELINE
+from rafka.client.catalogs import team_topics
+from rafka.client.reports.lineage.graph import INSERT, INTERNAL, TOPIC, VIEW, LineageGraph, LineageNode
+from rafka.client.reports.lineage.record import APPLICATION, PIPELINE, TRANSFORM
+from rafka.client.reports.pipelines import TRANSFORMS_TOPIC
+from rafka.client.views import APPLICATION_PREFIX, VIEWS_TOPIC
 from rafka.operations.results.programs import is_program, output_topics, readers_of, writers_of
+
+_CATALOGS: Final = {VIEW: VIEWS_TOPIC, INSERT: VIEWS_TOPIC, TRANSFORM: TRANSFORMS_TOPIC}
+"""The shared topic with the definitions of each kind of program."""
 
 
 def _titles(programs: Iterable[LineageNode]) -> str:
@@ -61,9 +68,7 @@ def harm_of_partial_backup(graph: LineageGraph, is_backed_up: Callable[[str], bo
     """Name the programs that would go on after a restore without some of their results or their state."""
     harms = []
     for program in filter(is_program, graph.parts()):
-        internal = [
-            graph.nodes[edge.target].name for edge in graph.outgoing(program.id) if edge.role == INTERNAL
-        ]
+        internal = _internal_topics(graph, program)
         outputs = output_topics(graph, program)
         left_out = [topic for topic in (*outputs, *internal) if not is_backed_up(topic)]
         positions = f"connect-{program.name}-offsets"
@@ -77,4 +82,38 @@ def harm_of_partial_backup(graph: LineageGraph, is_backed_up: Callable[[str], bo
                 f"the backup leaves out {', '.join(left_out)}: after a restore, {program.title} would go on from its"
                 " positions without those records"
             )
+    topics = [node.name for node in graph.nodes.values() if node.kind == TOPIC]
+    for shared_topic in dict.fromkeys(_CATALOGS.values()):
+        defined = [program for program in graph.parts() if _CATALOGS.get(program.kind) == shared_topic]
+        left_out = [topic for topic in team_topics(shared_topic, topics).values() if not is_backed_up(topic)]
+        if defined and left_out:
+            harms.append(
+                f"the backup leaves out {', '.join(left_out)}: a restore may lose the definition of {_titles(defined)}"
+            )
     return harms
+
+
+def state_patterns(graph: LineageGraph, is_backed_up: Callable[[str], bool]) -> list[str]:
+    """Return regular expressions for the positions, state and definitions of the programs that write chosen topics.
+
+    Other programs are left out: with its positions but without its output, a source would never fill its topic again.
+    """
+    patterns = []
+    for program in filter(is_program, graph.parts()):
+        if not any(map(is_backed_up, output_topics(graph, program))):
+            continue
+        if program.kind in _CATALOGS:
+            patterns.append(_CATALOGS[program.kind] + "([.].+)?")
+        if program.kind in (VIEW, INSERT):  # each version of a query has other topics
+            patterns.append(_literal(APPLICATION_PREFIX + program.name) + "-[0-9a-f]{8}-.+")
+        else:
+            patterns += map(_literal, _internal_topics(graph, program))
+    return patterns
+
+
+def _literal(topic: str) -> str:
+    return topic.replace(".", "[.]")
+
+
+def _internal_topics(graph: LineageGraph, program: LineageNode) -> list[str]:
+    return [graph.nodes[edge.target].name for edge in graph.outgoing(program.id) if edge.role == INTERNAL]

@@ -4,11 +4,12 @@ The docstring of each handler is published as its summary in the OpenAPI descrip
 """
 
 import logging
+from contextlib import suppress
 
 from starlette.responses import Response
 
 from rafka.client.admin import REQUEST_MS
-from rafka.client.errors import check
+from rafka.client.errors import ClientError, check
 from rafka.client.network.topology import metadata_request
 from rafka.client.offsets import EARLIEST, LATEST, TopicPartition
 from rafka.client.reports.descriptions import (
@@ -16,6 +17,8 @@ from rafka.client.reports.descriptions import (
     TopicDescription,
     describe_topic,
 )
+from rafka.client.reports.lineage.report import describe_lineage
+from rafka.client.reports.lineage.survey import LineageDetail
 from rafka.client.safety import danger_of_adding_partitions, danger_of_deleting
 from rafka.core.api.create_topics_request import (
     CreatableReplicaAssignment,
@@ -29,6 +32,8 @@ from rafka.core.api.list_partition_reassignments_response import ListPartitionRe
 from rafka.core.api.metadata_response import MetadataResponse
 from rafka.formats.http_error import HttpError
 from rafka.formats.json_fields import JsonObject, json_object, optional, required
+from rafka.net.compression import Compression
+from rafka.operations.results.harm import harm_of_more_partitions
 from rafka.operations.strictness import UnsafeChange, tolerated
 from rafka.web.json_api import integer, json_body, json_response, short
 from rafka.web.rest.call import RestCall
@@ -87,7 +92,14 @@ async def add_partitions(call: RestCall) -> JsonObject:
     """Increase a topic's number of partitions."""
     count = required(await json_body(call.request, fields_of("PartitionCount")), "partitions_count", int)
     _check_change(danger_of_adding_partitions(call.name("topic_name")))
-    await call.caller.admin.create_partitions(call.name("topic_name"), count)
+    admin = call.caller.admin
+    with suppress(ClientError):
+        graph = await admin.run(
+            describe_lineage(admin.topology, Compression(), 0, LineageDetail.EDGES), "the lineage"
+        )
+        for harm in harm_of_more_partitions(graph, call.name("topic_name")):
+            _check_change(harm)
+    await admin.create_partitions(call.name("topic_name"), count)
     return _described(call, call.topic) | {"partitions_count": count}
 
 
@@ -100,7 +112,7 @@ async def delete_topic(call: RestCall) -> None:
 def _check_change(danger: str | None) -> None:
     try:
         if tolerated(danger):
-            logging.getLogger(__name__).warning("a request changes a topic of the brokers: %s", danger)
+            logging.getLogger(__name__).warning("a request makes an unsafe change: %s", danger)
     except UnsafeChange as error:
         raise HttpError(403, f"{error}.") from None
 
