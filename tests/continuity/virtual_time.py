@@ -81,6 +81,7 @@ class VirtualTime(ExitStack):
         self._poll = select.poll()
         self._starting = set()
         """The threads that are starting another. They may hold a mutex, so they keep their turn."""
+        self._stalled = set()
         self._has_ended = False
 
     def __enter__(self):
@@ -123,6 +124,7 @@ class VirtualTime(ExitStack):
                 self._ready.append(waiter)
 
     def _give_up_turn(self):
+        self._stalled.discard(threading.current_thread())
         if self._running in (None, threading.current_thread()):
             self._run_next()
 
@@ -133,6 +135,8 @@ class VirtualTime(ExitStack):
                 self.wake(self._readers[descriptor])
             earliest = min(self._deadlines.values(), default=math.inf)
             if not self._ready and earliest < math.inf:
+                if self._stalled:  # such a thread may only lack a processor, so the clock must not run away
+                    clocks.sleep(0.01)
                 self._now_ns = max(self._now_ns, earliest)
             if earliest <= self._now_ns:
                 for waiter in [waiter for waiter, due in self._deadlines.items() if due <= self._now_ns]:
@@ -149,6 +153,7 @@ class VirtualTime(ExitStack):
             clocks.sleep(STALL_S)
             if time.process_time() - cpu_s < 0.001:
                 with self._mutex:
+                    self._stalled |= {self._running} - {None}
                     self._run_next()
 
     def _end(self):
@@ -228,7 +233,8 @@ class VirtualTime(ExitStack):
             self._starting.add(threading.get_ident())
             real_start(thread)
             self._starting.remove(threading.get_ident())
-            self._ready.append(first_turn)
+            with self._mutex:
+                self._ready.append(first_turn)
 
         def join(thread, timeout=None):
             if thread.has_run.wait(timeout):
@@ -241,6 +247,7 @@ class VirtualTime(ExitStack):
             "rafka.client.drivers.thread.threading": SimpleNamespace(
                 **vars(threading) | {"Lock": new_wakeup}
             ),
+            "queue.SimpleQueue": queue.Queue,
             "rafka.io.storage.object_store.SimpleQueue": queue.Queue,
             "rafka.io.storage.silent_requests.SimpleQueue": queue.Queue,
         }
