@@ -2,6 +2,8 @@
 
 from collections.abc import Iterable
 from contextlib import suppress
+from functools import partial
+from typing import Final
 
 from rafka.client.reports.lineage.divergence import DivergenceKind, ProgramDivergence, mark_diverged
 from rafka.client.reports.lineage.graph import VIEW, LineageGraph, LineageNode
@@ -10,7 +12,10 @@ from rafka.core.errors import RafkaError
 from rafka.operations.erasure.programs import group_of, has_passed
 from rafka.operations.erasure.search import TopicSearch
 from rafka.operations.erasure.sinks import deleting_pipelines
-from rafka.operations.session import ClusterSession
+from rafka.operations.session import ClusterSession, WaitLimit
+
+CATCH_UP_MS: Final = 5000
+"""How long an erasure lets running programs read its keys' tombstones."""
 
 
 def readers_behind(
@@ -26,9 +31,11 @@ def readers_behind(
     readers = [target for target in targets if target.kind in (VIEW, APPLICATION)]
     readers += [pipeline for pipeline, _ in deleting_pipelines(cluster, graph, topic)]
     behind = []
+    limit = WaitLimit(cluster, CATCH_UP_MS)
     for reader in readers:
         with suppress(RafkaError):  # the user may not see the reader's offsets
-            if not has_passed(cluster, reader, last_tombstones):
+            has_read = partial(has_passed, cluster, reader, last_tombstones)
+            if not (has_read() if reader.state == "stopped" else limit.wait_for(has_read)):
                 behind.append(reader)
     return behind
 

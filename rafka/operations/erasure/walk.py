@@ -300,10 +300,11 @@ class LineageErasure:
             # Files and backups may still have a spelling that consumers no longer get from this topic.
             searches = [search, *(self._searches[origin] for origin in self._origins_of(node))]
             spellings = {spelling for seen in searches if seen for spelling in seen.spellings}
-            behind = readers_behind(self._cluster, self._graph, node, search) if search else []
+            behind = []
+            if search and not self._choices.is_dry_run:
+                behind = readers_behind(self._cluster, self._graph, node, search)
             self._eraser.erase(topic, [*given, *sorted(spellings)])
-            if not self._choices.is_dry_run:
-                mark_readers(self._cluster, topic, behind)
+            mark_readers(self._cluster, topic, behind)
         self._searches[topic], self._eraser.cleaned_ms[topic] = search, cleaned_ms
         if self._choices.is_dry_run and search is not None:
             self._outcome.add(
