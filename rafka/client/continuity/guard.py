@@ -201,23 +201,34 @@ class ContinuityGuard:
         for partition, removal in removals.items():
             position = positions[partition]
             if position > 0 and removal.offset > max(position, known.get(partition, 0)):
-                yield from self._check_removals(topology, partition, range(position, removal.offset))
+                unread = range(position, removal.offset)
+                # A leader knows exactly what its own cleaner has removed. For an earlier leader it assumes the worst.
+                batches = yield from fetch_batches(topology, partition, unread[-1], 1)
+                if batches and batches[0].header.leader_epoch < topology.epoch(*partition):
+                    yield from self.check_copied_table(topology, partition, unread, is_suspect=True)
+                else:
+                    yield from self._check_removals(topology, partition, unread)
         return {
             partition: max(removal.offset, known.get(partition, 0)) for partition, removal in removals.items()
         }
 
-    def check_copied_table(self, topology: Topology, partition: TopicPartition, unread: range) -> Steps[None]:
+    def check_copied_table(
+        self, topology: Topology, partition: TopicPartition, unread: range, *, is_suspect: bool = False
+    ) -> Steps[None]:
         """Check for missed tombstones after a failover or an undelete, which forget the removal offset.
 
         A tombstone can only be gone if it lay before the first record that is younger than `delete.retention.ms`.
+        With `is_suspect`, all records count as older if that setting is hidden.
         """
         if not unread or not unread.start:
             return
         if (retention_ms := (yield from tombstone_retention_ms(partition.topic))) is not None:
             horizon_ms = max(self._wall_ms() - retention_ms, 0)
             first_young = (yield from offsets_at(topology, [partition], horizon_ms))[partition]
-            if old := range(unread.start, unread.stop if first_young < 0 else first_young):
+            if old := range(unread.start, unread.stop if first_young < 0 else min(first_young, unread.stop)):
                 yield from self._check_removals(topology, partition, old)
+        elif is_suspect:
+            yield from self._check_removals(topology, partition, unread)
 
     def _check_removals(self, topology: Topology, partition: TopicPartition, offsets: range) -> Steps[None]:
         """Report unread offsets in which compaction was free to remove tombstones, unless it has removed nothing."""

@@ -365,8 +365,10 @@ class _Cleaner:
         That offset says how far the log may have lost tombstones and markers (`removals.py`).
         """
         log = self.log
-        if not log.removals.is_saved(self._removal_offset):
-            yield from log.removals.save(log.directory, self._removal_offset, log.attempt)
+        # An offset of 0 would write no checkpoint, and a restart would then take the whole clean part for incomplete.
+        offset = max(self._removal_offset, log.removals.offset, 1)
+        if not log.removals.is_saved(offset):
+            yield from log.removals.save(log.directory, offset, log.attempt)
             self.check(group)
 
     def _permit_swap(self, group: Sequence[Segment]) -> None:
