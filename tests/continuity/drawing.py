@@ -43,6 +43,8 @@ class SequenceMachine(RuleBasedStateMachine):
     def __init__(self):
         super().__init__()
         self.steps = []
+        self.losses = []
+        """The steps that may lose something."""
         self._has_stopped_programs = False
         self._has_failed_over = False
 
@@ -51,7 +53,7 @@ class SequenceMachine(RuleBasedStateMachine):
     def begin(self, random):
         self._random = random
         self._actions_left = random.choice(LENGTHS)
-        self._losses_left = random.choice(LOSSES_MAX)
+        self._losses_max = random.choice(LOSSES_MAX)
 
     @rule()
     def act(self):
@@ -60,9 +62,10 @@ class SequenceMachine(RuleBasedStateMachine):
         self._actions_left -= 1
         self._stop_or_start()
         step = self._draw_step()
-        while self._may_lose(step) and not self._losses_left:
+        while self._may_lose(step) and len(self.losses) == self._losses_max:
             step = self._draw_step()
-        self._losses_left -= self._may_lose(step)
+        if self._may_lose(step):
+            self.losses.append(step)
         if step[0] in ("fail_over", "fail_back"):
             self._has_failed_over = step[0] == "fail_over"
         self.steps.append(step)
@@ -107,7 +110,7 @@ class SequenceMachine(RuleBasedStateMachine):
 
 
 def drawn_sequences(number):
-    """Return the sequences of one seed. Some may be equal."""
+    """Return the finished machines of one seed. Some may have equal steps."""
     machines = []
 
     @seed(number)
@@ -123,4 +126,4 @@ def drawn_sequences(number):
         database=None,
     )
     run_state_machine_as_test(new_machine, settings=options)
-    return [machine.steps for machine in machines if machine.steps]
+    return [machine for machine in machines if machine.steps]

@@ -48,6 +48,12 @@ SEQUENCES = {
         {"replica": "were erased before", "spending": "were erased before"},
     ),
     "unread-failover-marker": ([("fail_back",), ("let_days_pass", 2), ("stop", READERS), ("compact",)], {}),
+    "compaction-before-restart": ([("stop", READERS), ("trade",), ("compact",), ("restart_broker",)], {}),
+    "tombstones-before-restart": (
+        [("stop", ["replica"]), ("let_days_pass", 2), ("restart_broker",)],
+        {"replica": TOMBSTONES},
+    ),
+    "erasure-during-rejoin": ([("let_days_pass", 2), ("erase",)], {}),
     "moves-without-loss": ([("drill",), ("fail_over", True, False), ("fail_back",)], {}),
 }
 IN_EVERY_RUN = ("undelete-under-capture", "expired-tombstones", "expired-offsets", "plain-failover")

@@ -43,7 +43,8 @@ def run_sequences(new_shop, default_count, folder, template=None):
     file = Path(os.environ.get("OUTCOMES", folder / "outcomes.txt"))
     file.touch()
     seeds = count(int(os.environ.get("FIRST_SEED", ROUND * 10_000)))
-    for steps in chain.from_iterable(map(drawn_sequences, seeds)):
+    for sequence in chain.from_iterable(map(drawn_sequences, seeds)):
+        steps = sequence.steps
         outcomes = dict(line.split(" -> ", 1) for line in file.read_text("utf-8").splitlines())
         if len(outcomes) >= int(os.environ.get("SEQUENCES", default_count)):
             break

@@ -25,7 +25,7 @@ def _alarms_at_rest(operator, causes):
     shop.launch()
     time.sleep(0.6)  # with the first pause, long enough for the programs to register
     quiet_until = time.monotonic() + PATIENCE_S / 2
-    for _ in shop.pauses():
+    for _ in shop.pauses(PATIENCE_S):
         wrong = shop.wrong() - operator.given_up
         if wrong and not operator.may_have_lost and time.monotonic() < quiet_until:
             continue  # health is costly, and no alarm could explain these results

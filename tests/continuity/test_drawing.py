@@ -1,0 +1,45 @@
+"""The drawn sequences reach every action, and find the known faults when programs cannot store their marks."""
+
+from functools import cache
+
+import pytest
+
+from tests.continuity.actions import Operator
+from tests.continuity.drawing import drawn_sequences
+from tests.continuity.shop import Shop
+from tests.continuity.test_sequences import outcome_of
+
+pytestmark = pytest.mark.long
+
+FAULTS = {
+    "moved-keys": (("add_partitions", "orders"), "totals"),
+    "undeleted-output": (("undelete", "orders", True), "capture"),
+    "expired-tombstones": (("let_days_pass", 2), "replica"),
+    "unread-records": (("trim",), "takings"),
+    "lost-positions": (("prune",), "till"),
+}
+"""The step that causes each fault, and a result that it makes wrong."""
+
+
+@cache
+def sequences():
+    return [sequence for seed in range(120) for sequence in drawn_sequences(seed)]
+
+
+def test_every_action_is_drawn():
+    drawn = {action for sequence in sequences() for action, *_ in sequence.steps}
+    assert drawn == {name for name in vars(Operator) if not name.startswith("_")}
+
+
+@pytest.mark.parametrize("fault", FAULTS)
+def test_a_fault_is_found_without_the_marks(template, monkeypatch, fault):
+    monkeypatch.setattr("rafka.client.continuity.guard.is_usable", lambda *_: False)
+    monkeypatch.setattr("tests.continuity.verdict.PATIENCE_S", 12)
+    cause, result = FAULTS[fault]
+    for number, sequence in enumerate(sequences()):
+        if sequence.losses == [cause]:  # with another loss, the wrong result could have another cause
+            outcome = outcome_of(sequence.steps, Shop, template).partition(";")[0]
+            print(number, sequence.steps, outcome)
+            if "silently wrong" in outcome and result in outcome:
+                return
+    pytest.fail("no sequence has found it")
