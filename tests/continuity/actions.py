@@ -1,6 +1,7 @@
 """What operators and time do to the shop. Each public method of `Operator` is one step of a sequence."""
 
 import json
+import re
 import time
 from contextlib import contextmanager
 from pathlib import Path
@@ -249,6 +250,17 @@ class Operator:
     def _mirror(self, verb, *words):
         return self.shop.rafka("mirror", verb, "main", *words, at=self.shop.standby)
 
+    def _promote(self):
+        """A mirror keeps deleted topics, such as a replaced view's state, and a promotion asks what to do with them."""
+        shop = self.shop
+        done = shop.attempt("mirror", "promote", "main", at=shop.standby)
+        if done.returncode:
+            orphans = re.search("the source has deleted (.*): delete each here too", done.stderr)
+            assert orphans, done.stderr
+            for topic in orphans[1].split(", "):
+                shop.standby.delete_topic(topic)
+            self._mirror("promote")
+
     def drill(self):
         """Run the views and the application on the standby with a test order, and undo that."""
         shop = self.shop
@@ -305,7 +317,7 @@ class Operator:
                 shop.standby = former
                 self._mirror("reverse", "--from", shop.broker.bootstrap, *MIRROR_SETTINGS)
             self._await_standby()
-            self._mirror("promote")
+            self._promote()
             self._former_broker = shop.broker
             shop.broker = shop.standby
             shop.standby = None
