@@ -29,11 +29,20 @@ class CachingPlanner:
         self._new_planner = lambda: ViewPlanner(*arguments, **options)
 
     def topology(self, view):
-        if repr(view) not in self.topologies:
-            for old in list(self.topologies)[2:-8]:  # the first two are those that every sequence begins with
-                del self.topologies[old]
-            self.topologies[repr(view)] = self._new_planner().topology(view)
-        return self.topologies[repr(view)]
+        key = repr(
+            (
+                view.query,
+                view.sources,
+                view.partitions,
+                view.output_topic,
+                view.lineage,
+                view.has_sorted_state,
+            )
+        )
+        self.topologies[key] = self.topologies.pop(key, None) or self._new_planner().topology(view)
+        for least_recent in list(self.topologies)[:-25]:
+            del self.topologies[least_recent]
+        return self.topologies[key]
 
 
 @pytest.fixture(autouse=True)

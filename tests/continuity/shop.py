@@ -18,11 +18,13 @@ from itertools import count
 from pathlib import Path
 from tempfile import TemporaryDirectory
 from threading import Event, Thread
+from types import SimpleNamespace
 from typing import NamedTuple
 from unittest import mock
 
 import rafka.testing
 from rafka.client import Admin
+from rafka.client.reports.pipelines import REPEAT_MS
 from rafka.io.drivers.selection import DriverChoice
 from rafka.testing.scratch import parent_for_data
 from tests.cli.command import in_process
@@ -101,14 +103,20 @@ class Shop(ExitStack):
         self.standby = None
         self.elapsed_ms = 0
         self._admins = {}
+        self._clock = None
 
     def open(self, template=None):
         """Set everything up, or continue from a copy of the folder of a shop that has been closed down."""
         if self.orders is self.payments:  # a database server lives in real time
-            self.enter_context(VirtualTime(template.wall_ns if template else time.time_ns()))
+            self._clock = self.enter_context(VirtualTime(template.wall_ns if template else time.time_ns()))
             driver = DriverChoice("selectors", "virtual time", SelectorDriver)
             self.enter_context(mock.patch("rafka.testing.runner.choose", lambda _: driver))
         self._brokers = self.enter_context(ExitStack())
+        # With the same names for the versions of views in every sequence, their plans can be cached.
+        versions = count(10 if template else 0)
+        names = SimpleNamespace(token_hex=lambda _: f"{next(versions):08}")
+        for module in ("catalog", "planner"):
+            self.enter_context(mock.patch(f"rafka.sql.views.{module}.secrets", names))
         real_time_ns = time.time_ns
         self.enter_context(mock.patch("time.time_ns", lambda: real_time_ns() + self.elapsed_ms * 1_000_000))
         self.callback(self.stop, *PROGRAMS)
@@ -182,6 +190,12 @@ class Shop(ExitStack):
         for broker in filter(None, (self.standby, self.broker)):
             broker.advance(ms=elapsed_ms)
         self.elapsed_ms += elapsed_ms
+        if self._threads:
+            self._skip(REPEAT_MS / 1000)  # a running program would have reported its state meanwhile
+
+    def _skip(self, seconds):
+        if self._clock:
+            self._clock.skip(seconds)
 
     def attempt(self, *words, at=None):
         return in_process(*words, "-b", (at or self.broker).bootstrap)
@@ -220,6 +234,7 @@ class Shop(ExitStack):
         while limit_s > 0:
             time.sleep(pause_s)
             yield
+            self._skip(2)
             limit_s -= pause_s
             pause_s *= 1.3
 

@@ -115,6 +115,10 @@ class VirtualTime(ExitStack):
             stacks = {"".join(traceback.format_stack(frame, 12)) for frame in sys._current_frames().values()}
             raise Hung("\n".join(stacks))
 
+    def skip(self, seconds):
+        """Move the clock at once, so that each periodic task runs only once for this time."""
+        self._now_ns += round(seconds * 1e9)
+
     def wake(self, waiter):
         with self._mutex:
             waiter.is_over = True
