@@ -276,7 +276,8 @@ class Operator:
                     break
             shop.stop("views", "spending")
             shop.broker = production
-            self._mirror("rejoin")
+            for topic in json.loads(self._mirror("rejoin", "--json"))["own_topics"]:
+                shop.standby.delete_topic(topic)  # as the command advises
 
     def fail_over(self, is_consistent, loses_changes):
         shop = self.shop

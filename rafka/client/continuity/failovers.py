@@ -74,8 +74,8 @@ def _has_abort_at(topology: Topology, partition: TopicPartition, cut: int) -> St
 
 def _may_have_commits(topology: Topology, partition: TopicPartition, offsets: range) -> Steps[bool]:
     """Whether offsets that follow a program's last known record may have a part of another committed transaction."""
-    producers_with_markers = set()
-    aborted_producers = set()
+    producers_with_markers: set[int] = set()
+    aborted_producers: set[int] = set()
     offset = offsets.start
     for _ in range(FETCHES_MAX):
         if offset >= offsets.stop:
