@@ -128,20 +128,33 @@ def test_a_new_sink_needs_no_tombstones_from_before_its_start(broker, tmp_path):
     assert not drain(broker, sink_in(tmp_path)).is_diverged
 
 
+def first_cause_of(version, broker, catalog, folder):
+    """Run the views until a version is marked."""
+    stopping = Event()
+    runner = Thread(target=run_views, args=("views", folder, broker.bootstrap, stopping))
+    runner.start()
+    try:
+        (divergence,) = wait_until(lambda: catalog.session.perform(read_divergences, version.application))
+    finally:
+        stopping.set()
+        runner.join()
+    return divergence.cause
+
+
 def test_replacing_a_view_does_not_hide_keys_that_a_plain_producer_has_moved(broker, catalog, tmp_path):
     command(broker, "sql", f"CREATE {COUNT}")
     catalog.admin.create_partitions("orders", 4)
     broker.produce("orders", *orders(range(10)))
+    cause = first_cause_of(catalog.rebuild("counts"), broker, catalog, tmp_path)
+    assert cause.startswith("orders has grown to 4 partitions")
+
+
+def test_retention_is_noticed_while_a_new_version_waits_for_a_runner(broker, catalog, tmp_path):
+    command(broker, "sql", f"CREATE {COUNT}")
     new_version = catalog.rebuild("counts")
-    stopping = Event()
-    runner = Thread(target=run_views, args=("views", tmp_path, broker.bootstrap, stopping))
-    runner.start()
-    try:
-        (divergence,) = wait_until(lambda: catalog.session.perform(read_divergences, new_version.application))
-    finally:
-        stopping.set()
-        runner.join()
-    assert divergence.cause.startswith("orders has grown to 4 partitions")
+    command(broker, "topic", "trim", "orders", "--offset", 4)
+    cause = first_cause_of(new_version, broker, catalog, tmp_path)
+    assert cause == "offsets 0 to 3 of orders-0 were deleted before they were read"
 
 
 def test_nothing_new_is_stored_before_the_upgrade_is_finalized(broker, catalog, tmp_path, monkeypatch):

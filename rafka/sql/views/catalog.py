@@ -13,6 +13,7 @@ import attrs
 from rafka.client.blocking import Admin, Producer
 from rafka.client.capabilities import CONTINUITY_RECORDS, SORTED_VIEW_STATE, may_store
 from rafka.client.catalogs import team_topic
+from rafka.client.continuity.guard import ContinuityGuard
 from rafka.client.errors import BrokerError, NotAuthorized, NotThere
 from rafka.client.offsets import EARLIEST, LATEST, TopicPartition
 from rafka.client.positions import TopicAncestry, look_up_histories
@@ -216,7 +217,16 @@ class ViewCatalog:
         if superseded := contents.replacements.get(version.name):
             records.append(CatalogRecord.retiring(superseded.version.application))
         self.write(*records)
+        self._note_whole_sources(version)
         return replacement.version
+
+    def _note_whole_sources(self, version: ViewDefinition) -> None:
+        """Have a new version marked as diverged if a source loses its first records before a runner starts it."""
+        topics = [*version.source_topics, version.name]
+        guard = ContinuityGuard(version.application, topics, lambda _: None, self.session.wall_ms)
+        with suppress(RafkaError):  # the runner then does this at the start
+            self.session.perform(guard.start, version.source_topics)
+            self.session.perform(guard.store)
 
     def rebuild(self, name: str, erasure: ViewErasure | None = None) -> ViewDefinition:
         """Have a query computed again from the records that its sources have now, and return its new version.
