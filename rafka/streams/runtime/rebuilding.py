@@ -125,7 +125,7 @@ class ApplicationResult:
             raise RafkaError(
                 f"{self._program.title} writes to {min(missing)}, which does not exist: create it"
             )
-        self._new_run(self._topology)  # refuses invalid settings
+        self._new_run(topology=self._topology)  # refuses invalid settings
         internal = reset_in_cluster(session.admin, self._plan, execute=False)
         session.perform(need_topic_permissions, internal, AclOperation.DELETE)
         session.perform(need_topic_permissions, self._outputs, AclOperation.WRITE)
@@ -134,7 +134,7 @@ class ApplicationResult:
         return f"{text}, and correct {', '.join(self._staged)} in one transaction" if self._staged else text
 
     def losses(self, rebuilt_topics: Collection[str], rewritten_topics: Collection[str]) -> list[str]:
-        losses = []
+        losses: list[str] = []
         for topic in sorted(self._inputs.difference(self._outputs)):
             if self._is_read_as_stream(topic):
                 losses += self._stream_losses(topic, is_rewritten=topic in rewritten_topics)
@@ -267,7 +267,7 @@ class ApplicationResult:
             for end in dict.fromkeys(self._topology.ends)
         )
         with TemporaryDirectory(prefix="rafka-rebuild-") as state_dir:
-            run = self._new_run(attrs.evolve(self._topology, ends=ends), state_dir=state_dir)
+            run = self._new_run(topology=attrs.evolve(self._topology, ends=ends), state_dir=state_dir)
             run.outputs = tuple(self._outputs)
             with run:
                 yield run
