@@ -48,7 +48,7 @@ from rafka.io.drivers.interfaces import Driver
 from rafka.io.drivers.selection import DriverChoice, choose
 from rafka.io.drivers.sockets import bound_socket
 from rafka.io.entropy import SystemEntropy
-from rafka.io.huge_pages import huge_pages_when_busy
+from rafka.io.heap import managed_heap
 from rafka.io.log_output import LogOutput, open_log_output
 from rafka.io.loop_watchdog import LoopSampler, watching_loop
 from rafka.io.storage.datadir import META, DataDir, is_full, need_unused, open_data_dir
@@ -303,7 +303,7 @@ def _drive(
             from rafka.io.span_exporter import traced
 
             server.node = stack.enter_context(traced(node, notes))
-        stack.enter_context(huge_pages_when_busy())
+        stack.enter_context(managed_heap())
         driver.tally.sampler = LoopSampler(driver.tally, node.out.scheduler, notes).sample
         stack.enter_context(watching_loop(driver.tally, notes, node.settings.log_dir_hang_timeout_ms))
         return driver.run(with_store(machine, node, driver), node.identity.data_dir, tls)

@@ -1,39 +1,66 @@
-"""Moves the heap of a busy broker into huge pages, on Linux 6.1 and later.
+"""Moves the heap of a busy broker into huge pages, and returns the heap's free pages to Linux after a burst of load.
 
 A request touches a few hundred objects all over the heap. With small pages, many of these accesses miss the processor's
 cache of address translations, which is expensive in a virtual machine. An idle broker is left alone, because huge pages
 take a little more memory.
 
-Source: madvise(2), MADV_COLLAPSE. Unlike MADV_HUGEPAGE, it never makes the event loop wait for a free huge page.
+By itself, glibc shrinks the heap only from its end, so one long-lived block would keep the memory of a whole burst
+resident. The heap is never trimmed under a steady load, which would only fault the same pages in again.
+
+Sources: malloc_trim(3), and MADV_COLLAPSE in madvise(2), which needs Linux 6.1. Unlike MADV_HUGEPAGE, it never makes
+the event loop wait for a free huge page.
 """
 
 import threading
 import time
+from collections import deque
 from collections.abc import Iterable, Iterator
 from contextlib import contextmanager, suppress
+from sys import platform
 from typing import Final
 
 MADV_COLLAPSE: Final = 25
 INTERVAL_S: Final = 5
 BUSY_CORES: Final = 0.1
+CALM_INTERVALS: Final = 6
+CALM_FRACTION: Final = 2 / 3
+"""A burst has ended when the load has stayed below this fraction of its peak for CALM_INTERVALS."""
 HUGE_PAGE_BYTES: Final = 2 << 20
 _MODE_FILE: Final = "/sys/kernel/mm/transparent_hugepage/enabled"
 
 
+class BurstDetector:
+    """Recognises the end of a burst from the CPU load of each interval."""
+
+    def __init__(self) -> None:
+        self._recent_cores: deque[float] = deque(maxlen=CALM_INTERVALS)
+        self._peak_cores = 0.0
+
+    def observe(self, cores: float) -> bool:
+        """Take the load of the last interval, and return whether a burst has just ended."""
+        self._recent_cores.append(cores)
+        self._peak_cores = max(self._peak_cores, cores)
+        recent_peak = max(self._recent_cores)
+        if self._peak_cores < BUSY_CORES or recent_peak >= CALM_FRACTION * self._peak_cores:
+            return False
+        self._peak_cores = recent_peak
+        return True
+
+
 @contextmanager
-def huge_pages_when_busy() -> Iterator[None]:
+def managed_heap() -> Iterator[None]:
     """Watch the process's load during the block, unless the broker is a guest in another program."""
     stopped = threading.Event()
-    if threading.current_thread() is threading.main_thread() and _are_offered_on_request():
+    if threading.current_thread() is threading.main_thread() and platform.startswith("linux"):
         with suppress(RuntimeError):  # no thread can be started
-            threading.Thread(target=_watch, args=(stopped,), name="huge pages", daemon=True).start()
+            threading.Thread(target=_watch, args=(stopped,), name="heap", daemon=True).start()
     try:
         yield
     finally:
         stopped.set()
 
 
-def _are_offered_on_request() -> bool:
+def _huge_pages_need_a_request() -> bool:
     """In the mode "always" the kernel needs no request, and "never" is the administrator's decision."""
     with suppress(OSError), open(_MODE_FILE, "rb") as file:
         return b"[madvise]" in file.read()
@@ -41,12 +68,24 @@ def _are_offered_on_request() -> bool:
 
 
 def _watch(stopped: threading.Event) -> None:
+    should_collapse = _huge_pages_need_a_request()
+    bursts = BurstDetector()
     cpu_s = time.process_time()
     while not stopped.wait(INTERVAL_S):
-        if time.process_time() - cpu_s >= BUSY_CORES * INTERVAL_S:
-            with suppress(OSError, ImportError):
+        cores = (time.process_time() - cpu_s) / INTERVAL_S
+        with suppress(OSError, ImportError):
+            if bursts.observe(cores):
+                _trim_heap()
+            elif should_collapse and cores >= BUSY_CORES:
                 _collapse_heap()
         cpu_s = time.process_time()
+
+
+def _trim_heap() -> None:
+    import ctypes
+
+    with suppress(AttributeError):  # only glibc has the function
+        ctypes.CDLL(None).malloc_trim(ctypes.c_size_t(0))
 
 
 def _collapse_heap() -> None:
