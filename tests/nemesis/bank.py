@@ -1,4 +1,4 @@
-"""A bank on two topics, with a teller and a copier for each client library. A partition is an account.
+"""A bank on two topics, whose tellers and copiers use several client libraries. A partition is an account.
 
 A teller moves money: one transaction writes a debit and a credit to the ledger, and some are aborted on purpose. A copier
 reads some accounts of the ledger, and writes each entry to the statements in the transaction that commits its offsets.
@@ -8,13 +8,13 @@ An entry is `TRANSFER:AMOUNT`. Its copy ends in `@ATTEMPT`, because a history ta
 import itertools
 import time
 from collections import defaultdict
-from collections.abc import Callable, Iterator, Sequence
+from collections.abc import Callable, Iterator, Mapping, Sequence
 from contextlib import ExitStack, contextmanager
 from random import Random
 
 from rafka.sim.check.reader import Recorder
 from tests.clients.support import until
-from tests.nemesis.clients import CallError, ClientProcess, commands
+from tests.nemesis.clients import WITH_OFFSETS, CallError, ClientProcess
 from tests.nemesis.hosts import RECOVERY_S, Hosts
 from tests.nemesis.judge import LEDGER, STATEMENTS, judge
 from tests.process.history_clients import Notes
@@ -22,7 +22,7 @@ from tests.process.workload import Worker
 
 ACCOUNTS = 6
 PAUSE_S = 0.1
-"""Between two transactions of a client, which bounds the load."""
+"""The default pause between two transactions of a client, which bounds the load."""
 ABORTED = 0.15
 REOPENED = 0.01
 """The shares of transactions that are aborted on purpose, and after which the producer is replaced."""
@@ -34,7 +34,8 @@ Entry = tuple[str, int, str]
 class Clerk(Worker):
     """A client that writes down what it does. latencies_s: of its commits, from the first record on."""
 
-    def __init__(self, notes: Notes, client: ClientProcess, seed: int) -> None:
+    def __init__(self, notes: Notes, client: ClientProcess, seed: int, pause_s: float = PAUSE_S) -> None:
+        self.pause_s = pause_s
         self.notes, self.client, self.process = notes, client, notes.process()
         self.random = Random(f"{seed} {client.name}")
         self.latencies_s: list[float] = []
@@ -124,13 +125,15 @@ class Teller(Clerk):
             (payer, payee), amount = self.random.sample(range(ACCOUNTS), 2), self.random.randint(1, 99)
             entries = [(LEDGER, payer, f"{transfer}:{-amount}"), (LEDGER, payee, f"{transfer}:{amount}")]
             self.transact(entries, {}, commits=self.random.random() >= ABORTED)
-            time.sleep(PAUSE_S)
+            time.sleep(self.pause_s)
 
 
 class Copier(Clerk):
-    def __init__(self, notes: Notes, client: ClientProcess, seed: int, accounts: Sequence[int]) -> None:
+    def __init__(
+        self, notes: Notes, client: ClientProcess, seed: int, pause_s: float, accounts: Sequence[int]
+    ) -> None:
         self.accounts = list(accounts)
-        super().__init__(notes, client, seed)
+        super().__init__(notes, client, seed, pause_s)
 
     def work(self, stopping: Callable[[], bool]) -> None:
         is_placed = False
@@ -145,7 +148,7 @@ class Copier(Clerk):
                 entries = [(STATEMENTS, account, f"{value}@{attempt}") for _, account, _, value in records]
                 offsets = {account: offset + 1 for _, account, offset, _ in records}
                 is_placed = self.transact(entries, offsets, commits=self.random.random() >= ABORTED)
-                time.sleep(PAUSE_S)
+                time.sleep(self.pause_s)
 
     def _resume(self) -> bool:
         """Go back to the committed offsets."""
@@ -186,19 +189,27 @@ class Auditor(Clerk):
 class Bank:
     """history: the file of all that the clients did, once the bank is closed; books: what the last auditor read."""
 
-    def __init__(self, cluster: Hosts, seed: int, ending: ExitStack) -> None:
+    def __init__(
+        self,
+        cluster: Hosts,
+        commands: Mapping[str, Sequence[str]],
+        seed: int,
+        pause_s: float,
+        ending: ExitStack,
+    ) -> None:
         self.cluster, self.history, self._ending = cluster, cluster.directory / "history.jsonl", ending
         self.notes = Notes(LEDGER, ACCOUNTS)
         self.notes.recorder = Recorder()  # markers and aborted records leave gaps
         self.books: dict[str, list[tuple[int, str]]] = {}
         self.clerks: list[Clerk] = []
-        self._bootstrap, self._commands = cluster.bootstrap, commands()
+        self._bootstrap, self._commands = cluster.bootstrap, commands
         ending.callback(self._write_history)
         for topic in (LEDGER, STATEMENTS):
             cluster.create(topic, ACCOUNTS)
-        for number, library in enumerate(self._commands):
-            self._hire(Teller, library, seed)
-            self._hire(Copier, library, seed, range(number, ACCOUNTS, len(self._commands)))
+        for library in commands:
+            self._hire(Teller, library, seed, pause_s)
+        for number, library in enumerate(WITH_OFFSETS):
+            self._hire(Copier, library, seed, pause_s, range(number, ACCOUNTS, len(WITH_OFFSETS)))
 
     def note(self, what: str) -> None:
         """Write down what the nemesis does."""
@@ -236,7 +247,9 @@ class Bank:
 
     def _hire(self, kind: type[Clerk], library: str, *arguments: object) -> Clerk:
         name = f"{library}-{kind.__name__.lower()}"
-        client = ClientProcess(self._commands[library], self._bootstrap, name, self.cluster.directory)
+        client = ClientProcess(
+            self._commands[library], self._bootstrap, name, self.cluster.directory, self.cluster.login
+        )
         clerk = kind(self.notes, self._ending.enter_context(client), *arguments)
         self._ending.callback(clerk.abandon)
         self.clerks.append(clerk)
@@ -261,10 +274,12 @@ class Bank:
 
 
 @contextmanager
-def open_bank(cluster: Hosts, seed: int) -> Iterator[Bank]:
+def open_bank(
+    cluster: Hosts, commands: Mapping[str, Sequence[str]], seed: int, pause_s: float = PAUSE_S
+) -> Iterator[Bank]:
     """Run the clients during the block, and judge what they saw after it."""
     with ExitStack() as ending:
-        bank = Bank(cluster, seed, ending)
+        bank = Bank(cluster, commands, seed, pause_s, ending)
         bank.progress()
         yield bank
         bank.close()

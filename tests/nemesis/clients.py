@@ -3,6 +3,8 @@
 librdkafka can block in `send_offsets_to_transaction` beyond any timeout after it has lost a broker. Only ending the process
 helps, so a call that is long overdue ends it, and the next call gets a new one.
 
+The program's arguments are BOOTSTRAP NAME TIMEOUT_MS, and for a secured cluster also CA_FILE USER PASSWORD.
+
 | call | arguments | result |
 |---|---|---|
 | open | | a new transactional producer, which fences the last |
@@ -25,6 +27,7 @@ from pathlib import Path
 from typing import Any, Self
 
 from tests.jvm.support import FLAGS, driver, jars
+from tests.matrix.support import go_program
 
 CALL_MS = 6_000
 """The timeout that the libraries are given for a call."""
@@ -33,29 +36,36 @@ PATIENCE_S = 90
 """For a start and for the other calls. A JVM on a loaded machine is slow, and a new one would only be slower."""
 JARS = ("kafka-clients-", "jackson-core-", "jackson-databind-", "jackson-annotations-", "slf4j-api-")
 """Without a logger and the broker's jars, the JVM starts sooner."""
+WITH_OFFSETS = ("confluent", "java")
+"""The libraries with the calls `offsets` and `committed`. franz-go commits in a transaction only as a group's member."""
 
 
 class CallError(Exception):
     """The library has raised an error, or the watchdog has ended it."""
 
 
-def commands() -> dict[str, list[str]]:
-    """The program of each library."""
+def commands(*, with_go: bool = False) -> dict[str, list[str]]:
+    """Return the program of each library. Call this outside the cluster's network, because it may download."""
     classes = driver().partition(os.pathsep)[0]
     path = [classes, *(str(jar) for jar in sorted(jars("server").glob("*.jar")) if jar.name.startswith(JARS))]
-    return {
+    programs = {
         "confluent": [sys.executable, str(Path(__file__).with_name("confluent_client.py"))],
         "java": ["java", *FLAGS, "-cp", os.pathsep.join(path), "BankClient"],
     }
+    if with_go:
+        programs["franz"] = [go_program(), "franz-go-bank"]
+    return programs
 
 
 class ClientProcess:
     """name: its transactional id and its group; overdue: the calls that the watchdog has ended."""
 
-    def __init__(self, command: Sequence[str], bootstrap: str, name: str, directory: Path) -> None:
+    def __init__(
+        self, command: Sequence[str], bootstrap: str, name: str, directory: Path, login: Sequence[str] = ()
+    ) -> None:
         self.name = name
         self.overdue: list[str] = []
-        self._command = [*command, bootstrap, name, str(CALL_MS)]
+        self._command = [*command, bootstrap, name, str(CALL_MS), *login]
         self._errors = directory / f"{name}.errors"
         self._process: subprocess.Popen[str] | None = None
         self._is_closed = False

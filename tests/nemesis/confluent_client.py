@@ -1,4 +1,4 @@
-"""confluent-kafka behind the calls of `clients.py`. Arguments: BOOTSTRAP NAME TIMEOUT_MS."""
+"""confluent-kafka behind the calls of `clients.py`, which also lists the arguments."""
 
 import json
 import sys
@@ -8,18 +8,30 @@ from confluent_kafka import Consumer, KafkaException, Producer, TopicPartition
 REQUEST_MS = 3_000
 
 
+def login_settings(ca_file, user, password):
+    return {
+        "security.protocol": "SASL_SSL",
+        "ssl.ca.location": ca_file,
+        "sasl.mechanism": "SCRAM-SHA-512",
+        "sasl.username": user,
+        "sasl.password": password,
+    }
+
+
 class Client:
-    def __init__(self, bootstrap, name, timeout_ms):
+    def __init__(self, bootstrap, name, timeout_ms, *login):
         self._name, self._timeout_s = name, int(timeout_ms) / 1000
         self._settings = {
             "bootstrap.servers": bootstrap,
             "socket.timeout.ms": REQUEST_MS,
-            "socket.connection.setup.timeout.ms": 1_000,
+            "socket.connection.setup.timeout.ms": 5_000 if login else 1_000,
             "reconnect.backoff.max.ms": 500,
             "topic.metadata.refresh.interval.ms": 2_000,
             "metadata.recovery.strategy": "none",
             "log_level": 3,
         }
+        if login:
+            self._settings |= login_settings(*login)
         reading = {
             "group.id": name,
             "enable.auto.commit": False,

@@ -20,14 +20,17 @@ class Nemesis:
     def run(self, kinds: Sequence[str]) -> None:
         """Cause each of these faults, in a drawn order, and let the cluster recover after each."""
         for kind in self._random.sample(kinds, len(kinds)):
-            nodes = self._random.sample(ALL, len(ALL))
-            self._note(f"{kind} {nodes}")
-            getattr(self, kind)(*nodes)
-            self._note("all restored")
-            for node in nodes:
-                self._cluster.restore(node)
-            self._cluster.await_health()
-            self._progress()
+            self.cause(kind, self._random.sample(ALL, len(ALL)))
+
+    def cause(self, kind: str, nodes: Sequence[int]) -> None:
+        """Cause one fault, and let the cluster recover. `nodes` lists all nodes, beginning with those to strike."""
+        self._note(f"{kind} {nodes}")
+        getattr(self, kind)(*nodes)
+        self._note("all restored")
+        for node in nodes:
+            self._cluster.restore(node)
+        self._cluster.await_health()
+        self._progress()
 
     def _linger(self, most_s: float) -> None:
         time.sleep(self._random.uniform(0, most_s))

@@ -47,6 +47,17 @@ class Hosts(Wired):
 
     incomplete_segments = 0
     """How many segments all kills have left without records that are in the journal."""
+    login: tuple[str, ...] = ()
+    """The CA file, user and password of applications, if the cluster is secured."""
+
+    def admin_options(self) -> list[str]:
+        return ["--bootstrap", self.bootstrap]
+
+    def admin(self, *words: object) -> str:
+        """Run a `rafka` command, which must succeed, and return its output."""
+        done = in_process(*words, *self.admin_options())
+        assert done.returncode == 0, f"rafka {words}: {done.stdout}{done.stderr}"
+        return done.stdout
 
     def drop(self, node: int, incoming: str = "", outgoing: str = "") -> None:
         """Replace the rules of a host's firewall; without rules everything passes."""
@@ -105,8 +116,7 @@ class Hosts(Wired):
     def await_health(self) -> None:
         """Wait as an operator would before the next step."""
         until(lambda: all(map(self._is_ready, ALL)), "all nodes serve", RECOVERY_S)
-        done = in_process("health", "--wait", str(RECOVERY_S), "--bootstrap", self.bootstrap)
-        assert done.returncode == 0, done.stdout + done.stderr
+        self.admin("health", "--wait", RECOVERY_S)
 
     def __exit__(self, *raised: object) -> None:
         if raised[0] is None:
@@ -116,10 +126,14 @@ class Hosts(Wired):
             self.kill(node)
 
 
+def require_programs(*programs: str) -> None:
+    if missing := [program for program in programs if shutil.which(program) is None]:
+        pytest.skip(f"needs {', '.join(missing)}, not found on the PATH")
+
+
 @contextmanager
 def hosts(directory: Path) -> Iterator[Hosts]:
     """Run a cluster, with the test in the network of its clients."""
-    if missing := [program for program in ("ip", "nft") if shutil.which(program) is None]:
-        pytest.skip(f"needs {', '.join(missing)}, not found on the PATH")
+    require_programs("ip", "nft")
     with wires() as made, Hosts(directory, made, SETTINGS | TUNING) as cluster:
         yield cluster

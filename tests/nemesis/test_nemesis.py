@@ -8,6 +8,7 @@ import pytest
 from tests.jvm.conftest import java  # noqa: F401 – a fixture
 from tests.nemesis.background_load import background_load
 from tests.nemesis.bank import open_bank
+from tests.nemesis.clients import commands
 from tests.nemesis.faults import KINDS, Nemesis
 from tests.nemesis.hosts import hosts
 from tests.nemesis.judge import LEDGER, judge
@@ -18,7 +19,8 @@ SEEDS = range(int(FIRST), int(LAST or FIRST) + 1)
 
 
 def run_round(directory, seed, kinds):
-    with hosts(directory) as cluster, background_load(cluster), open_bank(cluster, seed) as bank:
+    programs = commands()
+    with hosts(directory) as cluster, background_load(cluster), open_bank(cluster, programs, seed) as bank:
         Nemesis(cluster, seed, bank.progress, bank.note).run(kinds)
     assert cluster.incomplete_segments > 0, "a kill has lost writes that were only in the journal"
     return bank

@@ -1,91 +1,134 @@
-"""The bank for SOAK_MINUTES (30), on processes that are never restarted: memory, descriptors and latency stay flat.
-
-Samples are taken in calm periods. Between those a node is frozen or cut off, so that leaders change and connections come
-and go. The first quarter of the samples is left to warm up, and the last is compared with the second.
-"""
+"""SOAK_MINUTES (60) of mixed traffic and faults on three secured nodes. docs/internals/nemesis.md has the schedule."""
 
 import itertools
+import json
 import os
 import time
-from collections import defaultdict
-from pathlib import Path
-from statistics import median
+from contextlib import closing
 
 import pytest
 
+from tests.journey.deployment import Program
 from tests.jvm.conftest import java  # noqa: F401 – a fixture
 from tests.nemesis.bank import open_bank
+from tests.nemesis.clients import commands
 from tests.nemesis.faults import WITHOUT_RESTARTS, Nemesis
-from tests.nemesis.hosts import hosts
+from tests.nemesis.growth import growth_errors, measure, resources
+from tests.nemesis.hosts import ALL, require_programs
+from tests.nemesis.secured_hosts import secured_hosts
+from tests.nemesis.traffic import Traffic
+from tests.releases import RELEASES, source_of
 
-SOAK_S = 60 * float(os.environ.get("SOAK_MINUTES", "30"))
-CALM_S = min(60, SOAK_S / 4)
-GROWTH_MAX = {"memory": 1.1, "descriptors": 1.2, "latency": 2.0}
-"""Descriptors follow the leaders, and latency follows what else the disk does."""
-
-
-def growth(samples):
-    """Return the median of the last quarter, divided by that of the second."""
-    quarter = len(samples) // 4
-    assert quarter, "the run is too short"
-    return median(samples[-quarter:]) / median(samples[quarter : 2 * quarter])
+MINUTE_S = float(os.environ.get("SOAK_MINUTES", "60"))
+"""How long one minute of the hour's schedule lasts. A shorter soak has the same steps, closer together."""
 
 
-def grown(series):
-    """Return the series that have grown too much. A name begins with a key of GROWTH_MAX."""
-    return [name for name, samples in series.items() if growth(samples) > GROWTH_MAX[name.split()[0]]]
+class Soak:
+    """The steps of the schedule."""
 
+    def __init__(self, bank, traffic):
+        self.bank, self.traffic, self.cluster = bank, traffic, bank.cluster
+        self.nemesis = Nemesis(self.cluster, 1, bank.progress, bank.note)
+        self._start_s = time.monotonic()
 
-def scheduled_ns(pids):
-    """Return how long these processes have run, and how long they have waited for a core."""
-    rows = [Path(f"/proc/{pid}/schedstat").read_text().split() for pid in pids]
-    return sum(int(row[0]) for row in rows), sum(int(row[1]) for row in rows)
+    @property
+    def minute(self):
+        return (time.monotonic() - self._start_s) / MINUTE_S
 
+    def note(self, what):
+        *memory, descriptors = map(round, resources(self.cluster.pids()).values())
+        self.bank.note(f"minute {self.minute:.0f}: {what}; {memory} MiB, {descriptors} descriptors")
 
-def sample(bank, series):
-    """Add the samples of a few transactions. Latency leaves out the share of time that nodes waited for a core."""
-    pids = bank.cluster.pids()
-    counts = {one: len(one.latencies_s) for one in bank.clerks}
-    before = scheduled_ns(pids.values())
-    bank.progress()
-    ran, waited = (late - early for early, late in zip(before, scheduled_ns(pids.values()), strict=True))
-    share = ran / (ran + waited)
-    for one, count in counts.items():
-        latencies_ms = [1000 * latency_s * share for latency_s in one.latencies_s[count:]]
-        series[f"latency of {one.client.name} in ms"] += latencies_ms
-    for node, pid in pids.items():
-        pages = int(Path(f"/proc/{pid}/statm").read_text().split()[1])
-        series[f"memory of node {node} in MiB"].append(pages * os.sysconf("SC_PAGESIZE") / 2**20)
-    descriptors = sum(len(list(Path(f"/proc/{pid}/fd").iterdir())) for pid in pids.values())
-    series["descriptors of all nodes"].append(descriptors)
+    def rest(self, minutes, after):
+        """Cause no fault for a while. All clients must be served meanwhile."""
+        self.note(after)
+        end = self.minute + minutes
+        while self.minute < end:
+            self.traffic.progress()
+            self.bank.progress()
+
+    def measure(self):
+        self.note("measuring")
+        figures = measure(self.bank, 10 * MINUTE_S)
+        self.traffic.progress()
+        return figures
+
+    def warm_up(self):
+        """Take the steps that restart every node. Later, a restart would hide the node's leaks."""
+        self.rest(2, "started on the released version")
+        self.cluster.upgrade(lambda node: self.rest(0.5, f"upgraded node {node}"))
+        self.rest(0.5, "finalized the upgrade")
+        # A node's first failover loads code and opens files, which is no leak.
+        for kind, nodes in [
+            ("kill", [1, 2, 3]),
+            ("kill", [2, 3, 1]),
+            ("pause", [3, 1, 2]),
+            ("pause", [1, 2, 3]),
+        ]:
+            self.nemesis.cause(kind, nodes)
+            self.rest(0.5, "recovered")
+        self.rest(max(15 - self.minute, 5), "warming up")
+
+    def overload(self):
+        """Let `rafka bench` send as much as the nodes take, while the bank must go on."""
+        self.note("overloading")
+        load = [
+            "--duration",
+            max(MINUTE_S, 10),
+            "--connections",
+            200,
+            "--partitions",
+            30,
+            "--record-size",
+            100,
+        ]
+        options = ["--replication-factor", len(ALL), "--max-disk", 1000, *self.cluster.admin_options()]
+        bench = Program(self.cluster.directory / "bench.log", "bench", *load, *options)
+        busiest = 0
+        try:
+            while not bench.has_ended:
+                self.bank.progress()
+                top = json.loads(self.cluster.admin("top", "--count", 1, "--json"))
+                busiest = max([busiest, *(broker["busy_percent"] or 0 for broker in top["brokers"])])
+            assert bench.wait() == 0, bench.log
+        finally:
+            bench.kill()
+        self.cluster.await_health()
+        self.rest(1, f"a node was up to {busiest} % busy")
+
+    def cause_faults(self):
+        """Cause each fault at least once. Only node 3 is killed, so the other two keep whatever they leak."""
+        kinds = ("kill", *WITHOUT_RESTARTS, "lose_host")
+        for count, kind in enumerate(itertools.cycle(kinds)):
+            if count >= len(kinds) and self.minute >= 46:
+                break
+            if kind in WITHOUT_RESTARTS:
+                self.nemesis.run([kind])
+            else:
+                self.nemesis.cause(kind, [3, 1, 2])
+            self.rest(0.5, "recovered")
+        self.rest(max(50 - self.minute, 3), "settling")
 
 
 @pytest.mark.long
 @pytest.mark.jvm
 @pytest.mark.usefixtures("java")
-@pytest.mark.timeout(SOAK_S + 900)
-def test_memory_descriptors_and_latency_stay_flat(tmp_path):
-    series = defaultdict(list)
-    with hosts(tmp_path) as cluster, open_bank(cluster, seed=1) as bank:
-        nemesis, end_s = Nemesis(cluster, 1, bank.progress, bank.note), time.monotonic() + SOAK_S
-        for kind in itertools.cycle(WITHOUT_RESTARTS):
-            calm_until_s = time.monotonic() + CALM_S
-            while time.monotonic() < calm_until_s:
-                sample(bank, series)
-            if time.monotonic() >= end_s:
-                break
-            nemesis.run([kind])
-    for name, samples in series.items():
-        print(f"{name}: median {median(samples):.1f}, growth {growth(samples):.3f}")
-    assert grown(series) == []
-
-
-def test_a_leak_is_growth_and_warming_up_or_a_spike_is_not():
-    series = {
-        "memory that leaks": [60 + n / 5 for n in range(100)],
-        "memory that warms up": [min(30 + 2 * n, 70) for n in range(100)],
-        "descriptors that leak": [100 + n for n in range(100)],
-        "latency with spikes": [900 if n > 90 else 10 for n in range(100)],
-        "latency that climbs": [1 + n * n for n in range(100)],
-    }
-    assert grown(series) == ["memory that leaks", "descriptors that leak", "latency that climbs"]
+@pytest.mark.timeout(60 * MINUTE_S + 1800)
+def test_nothing_is_lost_and_memory_descriptors_and_latency_stay_flat(tmp_path, tmp_path_factory):
+    require_programs("ip", "nft", "go")
+    programs = commands(with_go=True)
+    released = source_of(RELEASES[-1], tmp_path_factory.getbasetemp())
+    with secured_hosts(tmp_path, released) as cluster, closing(Traffic(cluster)) as traffic:
+        with open_bank(cluster, programs, seed=1, pause_s=0.4) as bank:
+            soak = Soak(bank, traffic)
+            soak.warm_up()
+            baseline = soak.measure()
+            soak.overload()
+            soak.cause_faults()
+            final = soak.measure()
+            for name in sorted(baseline.keys() & final.keys()):
+                print(f"{name}: {baseline[name]:.1f} after the warm-up, {final[name]:.1f} at the end")
+            traffic.finish()
+        errors = [*traffic.errors(), *growth_errors(baseline, final)]
+        print(*errors, sep="\n")  # the check of the nodes' logs comes next, and may fail too
+    assert errors == []

@@ -20,13 +20,13 @@ from typing import Self
 import pytest
 
 from rafka.io.storage.datadir import random_uuid, uuid_text
-from tests.cli.command import in_process
-from tests.cli.process import ENVIRONMENT
+from tests.cli.process import ENVIRONMENT, ROOT, rafka
 from tests.clients.support import PATIENCE, until
 from tests.process.cluster import NODES, Asked
 
 CLONE_NEWNET = 0x40000000
 OUTER, INNER = "10.9.0", "10.9.1"
+CLIENT_HOST = f"{OUTER}.100"
 
 
 def ip(*words: str) -> None:
@@ -48,7 +48,7 @@ class Wires:
         for side in ("outer", "inner"):
             ip("-n", self.name, "link", "add", side, "type", "bridge")
             ip("-n", self.name, "link", "set", side, "up")
-        ip("-n", self.name, "addr", "add", f"{OUTER}.100/24", "dev", "outer")
+        ip("-n", self.name, "addr", "add", f"{CLIENT_HOST}/24", "dev", "outer")
         for node in range(1, NODES + 1):
             there = self.of(node)
             self._add(there)
@@ -108,6 +108,8 @@ class Wired(Asked):
         super().__init__(directory)
         self._wires, self._settings = made, settings
         self._running: dict[int, subprocess.Popen[bytes]] = {}
+        self.source = ROOT
+        """The directory with the version of Rafka that a node runs when it is next started."""
 
     def addresses(self) -> dict[int, str]:
         return {node: f"{OUTER}.{node}:9092" for node in self._running}
@@ -119,15 +121,23 @@ class Wired(Asked):
         cluster_id = uuid_text(random_uuid())
         for node in nodes:
             config, data = self.directory / f"node-{node}.toml", self.directory / f"node-{node}"
-            rows = (self._common() | self._own(node) | self._settings).items()
-            config.write_text("".join(f'{name} = "{text}"\n' for name, text in rows))
+            self._write_config(node)
             words = ["--cluster-id", cluster_id, "--initial-controllers", voters]
-            done = in_process("format", "--config", config, "--data-dir", data, *words)
+            done = rafka("format", "--config", config, "--data-dir", data, *words, **self._in_source())
             assert done.returncode == 0, done.stderr
         for node in nodes:
             self._start(node)
         until(lambda: all(map(self._is_ready, nodes)), "all nodes serve, or one has given up")
         return self
+
+    def _write_config(self, node: int) -> None:
+        settings = self._common() | self._own(node) | self._settings
+        lines = [f'"{name}" = "{text}"\n' for name, text in settings.items()]
+        (self.directory / f"node-{node}.toml").write_text("".join(lines))
+
+    def _in_source(self) -> dict[str, object]:
+        """Return the options of a process that runs the version in `source`."""
+        return {"cwd": self.source, "env": ENVIRONMENT | {"PYTHONPATH": str(self.source)}}
 
     def _common(self) -> dict[str, str]:
         nodes = range(1, NODES + 1)
@@ -150,7 +160,7 @@ class Wired(Asked):
         command += ["--config", f"{name}.toml", "--data-dir", str(name), "--ready-file", f"{name}.ready"]
         Path(f"{name}.ready").unlink(missing_ok=True)
         with Path(f"{name}.log").open("ab") as log:
-            self._running[node] = subprocess.Popen(command, stdout=log, stderr=log, env=ENVIRONMENT)
+            self._running[node] = subprocess.Popen(command, stdout=log, stderr=log, **self._in_source())
 
     def _is_ready(self, node: int) -> bool:
         assert self._running[node].poll() is None, self.log_output

@@ -86,7 +86,7 @@ class OnceProducer(PacedWorker):
     """Sends `name:number` to the partitions in turn. sent: the values of each; acknowledged: (partition, offset) → value."""
 
     def __init__(
-        self, bootstrap: str, topic: str, partitions: int, name: str, padding: bytes = PADDING
+        self, bootstrap: str, topic: str, partitions: int, name: str, padding: bytes = PADDING, **more: Any
     ) -> None:
         self.topic = topic
         self.name = name
@@ -100,7 +100,7 @@ class OnceProducer(PacedWorker):
             "message.timeout.ms": 300_000,
             "batch.num.messages": 20,
         }
-        self._producer = Producer({"bootstrap.servers": bootstrap, **settings, **FAST})
+        self._producer = Producer({"bootstrap.servers": bootstrap, **settings, **FAST, **more})
         super().__init__()
 
     def work(self, stopping: Callable[[], bool]) -> None:
@@ -283,9 +283,13 @@ def exactly(inbox: Any, size: int) -> bytes:
     return bytes(data)
 
 
-def read_all(bootstrap: str, topic: str, partitions: int) -> dict[int, dict[int, bytes]]:
+def read_all(
+    bootstrap: str, topic: str, partitions: int, *, has_gaps: bool = False, **settings: Any
+) -> dict[int, dict[int, bytes]]:
     """Every record between the log start and the high watermark, by partition and offset, in the order received."""
-    consumer = consumer_of(bootstrap, "reads-all", **{"fetch.wait.max.ms": 50})
+    consumer = consumer_of(
+        bootstrap, "reads-all", fetch_wait_max_ms=50, enable_partition_eof=True, **settings
+    )
     found: dict[int, dict[int, bytes]] = {}
     try:
         for partition in range(partitions):
@@ -295,12 +299,18 @@ def read_all(bootstrap: str, topic: str, partitions: int) -> dict[int, dict[int,
             consumer.assign([here])
             found[partition] = {}
             deadline = time.monotonic() + PATIENCE
-            while len(found[partition]) < end:
-                assert time.monotonic() < deadline, (topic, partition, len(found[partition]), end)
+            position = 0
+            while position < end:
+                assert time.monotonic() < deadline, (topic, partition, position, end)
                 for message in consumer.consume(1000, 0.2):
+                    # Counting would not find the end, because compaction and transactions leave gaps.
+                    if message.error() and message.error().code() == KafkaError._PARTITION_EOF:
+                        position = message.offset()
+                        continue
                     assert message.error() is None, message.error()
                     assert message.offset() not in found[partition]
                     found[partition][message.offset()] = message.value()
+            assert has_gaps or len(found[partition]) >= end
     finally:
         consumer.close()
     return found

@@ -193,7 +193,7 @@ def _takes_data(settings):
 
 
 @contextmanager
-def seaweedfs():
+def seaweedfs(bind="127.0.0.1"):
     """Yield the S3 server. The storage behind it is another process, so that this one restarts quickly."""
     with Service("seaweedfs") as storage, Service("seaweedfs") as gateway:
         names = [f"{one}.port{kind}" for one in ("master", "volume", "filer") for kind in ("", ".grpc")]
@@ -226,7 +226,7 @@ def seaweedfs():
                 "weed",
                 "s3",
                 f"-filer={filer}.{ports['filer.port.grpc']}",
-                "-ip.bind=127.0.0.1",
+                f"-ip.bind={bind}",
                 "-config=s3.json",
             ),
             *(f"-port={gateway.port}", f"-port.grpc={grpc_port}", "-port.iceberg=0"),

@@ -25,7 +25,7 @@ import org.apache.kafka.common.TopicPartition;
 import org.apache.kafka.common.serialization.StringDeserializer;
 import org.apache.kafka.common.serialization.StringSerializer;
 
-/** Kafka's Java clients behind the calls of tests/nemesis/clients.py. Usage: java BankClient BOOTSTRAP NAME TIMEOUT_MS. */
+/** Kafka's Java clients behind the calls of tests/nemesis/clients.py. That file also lists the arguments. */
 public final class BankClient {
     private final String name;
     private final int timeoutMs;
@@ -33,11 +33,17 @@ public final class BankClient {
     private final KafkaConsumer<String, String> consumer;
     private KafkaProducer<String, String> producer;
 
-    BankClient(String bootstrap, String name, int timeoutMs) {
+    BankClient(String bootstrap, String name, int timeoutMs, List<String> login) {
         this.name = name;
         this.timeoutMs = timeoutMs;
-        common = Map.of("bootstrap.servers", bootstrap, "request.timeout.ms", 3000, "reconnect.backoff.max.ms", 500,
-            "socket.connection.setup.timeout.ms", 1000, "socket.connection.setup.timeout.max.ms", 1000);
+        common = new HashMap<>(Map.of("bootstrap.servers", bootstrap, "request.timeout.ms", 3000, "reconnect.backoff.max.ms", 500,
+            "socket.connection.setup.timeout.ms", 1000, "socket.connection.setup.timeout.max.ms", 1000));
+        if (!login.isEmpty()) {
+            String jaas = "org.apache.kafka.common.security.scram.ScramLoginModule required username=\"%s\" password=\"%s\";";
+            common.putAll(Map.of("security.protocol", "SASL_SSL", "ssl.truststore.type", "PEM", "ssl.truststore.location", login.get(0),
+                "sasl.mechanism", "SCRAM-SHA-512", "sasl.jaas.config", jaas.formatted(login.get(1), login.get(2)),
+                "socket.connection.setup.timeout.ms", 5000, "socket.connection.setup.timeout.max.ms", 5000));
+        }
         Map<String, Object> reading = new HashMap<>(common);
         reading.putAll(Map.of("group.id", name, "enable.auto.commit", false, "isolation.level", "read_committed",
             "auto.offset.reset", "none", "fetch.max.wait.ms", 100, "default.api.timeout.ms", timeoutMs));
@@ -45,7 +51,7 @@ public final class BankClient {
     }
 
     public static void main(String[] args) throws Exception {
-        BankClient client = new BankClient(args[0], args[1], Integer.parseInt(args[2]));
+        BankClient client = new BankClient(args[0], args[1], Integer.parseInt(args[2]), List.of(args).subList(3, args.length));
         ObjectMapper json = new ObjectMapper();
         BufferedReader input = new BufferedReader(new InputStreamReader(System.in));
         System.out.println("ready");

@@ -80,6 +80,10 @@ func main() {
 		readToEnd(os.Args[2:])
 		return
 	}
+	if len(os.Args) >= 5 && os.Args[1] == "franz-go-bank" {
+		serveBank(strings.Split(os.Args[2], ","), os.Args[3], os.Args[4], os.Args[5:])
+		return
+	}
 	makers := map[string]func(string) client{"franz-go": newFranz, "sarama": newSarama, "kafka-go": newSegmentio}
 	if len(os.Args) != 4 || makers[os.Args[1]] == nil {
 		fmt.Fprintln(os.Stderr, "usage: matrix franz-go|sarama|kafka-go BOOTSTRAP NAME")
