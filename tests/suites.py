@@ -37,6 +37,7 @@ MARKS_BY_PREFIX = {
         "tests/connect/iceberg/test_iceberg_commits.py",
         "tests/jvm/engines/test_engines.py",
         "tests/nemesis/",
+        "tests/package/test_debian.py",
         "tests/package/test_image.py",
         "tests/power_cut/",
         "tests/speedups/test_sanitizers.py",
