@@ -36,8 +36,8 @@ help:
 	@echo "make test-peers    tests with Java, Go, Node.js, databases, kcat and Chromium, and installations by pip, uv and pipx"
 	@echo "make test-engines  the recipes for PyFlink and Spark, which download about a gigabyte"
 	@echo "make test-share    this round's share of the long tests, or another (SHARE=3/12)"
-	@echo "make test-long     all long tests, with the nemesis and a soak (SOAK_MINUTES=30), and the other suites in full"
-	@echo "make release-check every test on the built wheel, in stages that resume (STAGES='lint slow'), with a report"
+	@echo "make test-long     all long tests, with the nemesis and a soak (SOAK_MINUTES=60), and the other suites in full"
+	@echo "make release-check every test on the built wheel, with a report; STAGES='lint slow' and FAILED=1 repeat a part"
 	@echo "make test-sdks     build, lint and test the SDKs in Rust, Java and JavaScript, and run the conformance kit on all"
 	@echo "make test-python PYTHON=python3.15   a broker, a simulation and the core's quick tests on another Python"
 
@@ -153,7 +153,7 @@ check: lint
 	$(BIN)/python -m tools.run_suites check $$tests
 
 release-check: | $(BIN)/python
-	$(BIN)/python -m tools.release_check $(STAGES)
+	set -f; $(BIN)/python -m tools.release_check $(STAGES) $(if $(FAILED),--failed)
 
 # The other Python gets an environment of its own, and must simulate the same history as the one in .venv.
 # The tests import too little to repay the bytecode of every library. A new Python lacks some wheels, and optimising

@@ -9,7 +9,7 @@ from unittest.mock import patch
 import pytest
 from hypothesis import HealthCheck, settings
 
-pytest_plugins = ["tests.patches", "tests.quick", "tests.selection"]
+pytest_plugins = ["tests.outcomes", "tests.patches", "tests.quick", "tests.selection"]
 
 # A shell starts background jobs with SIGINT ignored, and children would inherit that; tests send them Ctrl-C.
 if signal.getsignal(signal.SIGINT) is signal.SIG_IGN:

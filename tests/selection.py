@@ -9,6 +9,7 @@ from pathlib import Path
 import pytest
 from hypothesis import settings
 
+from tests.outcomes import kept_tests
 from tests.suites import MARKS_BY_PREFIX, ROUND, SUITES, share_of
 
 BRIEF_EXAMPLES = 0.25
@@ -83,6 +84,8 @@ def pytest_collection_modifyitems(config: pytest.Config, items: list[pytest.Item
     if config.option.brief:
         chosen = samples(chosen)
         reduce_examples(chosen)
+    passed_earlier = kept_tests(config.option.reports)
+    chosen = [item for item in chosen if item.nodeid not in passed_earlier]
     kept = set(chosen)
     config.hook.pytest_deselected(items=[item for item in items if item not in kept])
     items[:] = [item for item in items if item in kept]

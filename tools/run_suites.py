@@ -15,6 +15,7 @@ from collections.abc import Iterator, Sequence
 from functools import cache
 from pathlib import Path
 
+from tests.outcomes import RECORDED, Outcome, kept_tests, write_outcomes
 from tests.suites import BUILDS, ROOT, ROUND, SHARES, SUITES, Suite, share_of
 
 MARKS_FOLDER = ROOT / "build" / "marks"
@@ -54,11 +55,13 @@ def recorded_marks() -> dict[str, list[str]] | None:
         return json.loads(current.read_text("utf-8"))
 
 
-def files_with_tests(suite: Suite, build: str, share: str | None) -> list[str]:
+def files_with_tests(suite: Suite, build: str, share: str | None, kept: set[str]) -> list[str]:
     marks_by_test = recorded_marks()
     if marks_by_test is None:
         return ["tests"]  # pytest will report the error
-    tests = [test for test, marks in marks_by_test.items() if suite.runs(set(marks), build)]
+    tests = [
+        test for test, marks in marks_by_test.items() if suite.runs(set(marks), build) and test not in kept
+    ]
     if share:
         number, shares = map(int, share.split("/"))
         tests = [test for test in tests if share_of(test, shares) == number]
@@ -89,31 +92,40 @@ def run_tests(name: str, options: argparse.Namespace, pytest_options: Sequence[s
         arguments.append("--brief")
     if share:
         arguments.append(f"--share={share}")
+    if options.reports:
+        arguments.append(f"--reports={options.reports.absolute()}")
+    kept = kept_tests(options.reports)
 
     exit_codes = set()
     for build in suite.builds:
-        paths = options.paths or list(expanded(suite.paths)) or files_with_tests(suite, build, share)
+        paths = options.paths or list(expanded(suite.paths)) or files_with_tests(suite, build, share, kept)
         if not paths:
             continue
         print(f"Suite {name} on the {build} build", flush=True)
-        report = [f"--junitxml={options.reports}/{name}-{build}.xml"] if options.reports else []
         exit_codes.add(
-            python(build, "pytest", f"--suite={name}:{build}", *paths, *arguments, *report, *pytest_options)
+            python(build, "pytest", f"--suite={name}:{build}", *paths, *arguments, *pytest_options)
         )
     exit_codes.discard(NO_TESTS_COLLECTED)
     if not exit_codes:
         print(f"Suite {name} selects no test", flush=True)
-        return share is not None  # a share may be empty, but a suite may not
+        return bool(share or kept)  # a part of a suite may be empty, but a whole suite may not
     return exit_codes == {0}
 
 
-def run_simulations(suite: Suite) -> bool:
+def run_simulations(suite: Suite, reports: Path | None) -> bool:
     has_passed = True
     for arguments in suite.simulations:
-        print(f"rafka sim {arguments}", flush=True)
-        if python(suite.builds[0], "rafka", "sim", "--jobs", "2", *arguments.split()):
-            print(f"FAILED on the {suite.builds[0]} build: rafka sim {arguments}", flush=True)
+        command = f"rafka sim {arguments}"
+        if command in kept_tests(reports):
+            continue
+        print(command, flush=True)
+        outcome = Outcome(command, "passed")
+        if exit_code := python(suite.builds[0], "rafka", "sim", "--jobs", "2", *arguments.split()):
+            print(f"FAILED on the {suite.builds[0]} build: {command}", flush=True)
+            outcome = Outcome(command, "failed", f"exit code {exit_code}")
             has_passed = False
+        if reports:
+            write_outcomes(reports / RECORDED, [outcome])
     return has_passed
 
 
@@ -134,7 +146,10 @@ def main(arguments: Sequence[str]) -> int:
     parser.add_argument(
         "--share", type=share_option, metavar="K/N", help="run the Kth of N shares of the tests"
     )
-    parser.add_argument("--reports", type=Path, metavar="FOLDER", help="write JUnit reports there")
+    parser.add_argument(
+        "--reports", type=Path, metavar="FOLDER", help="record outcomes there; see tests/outcomes.py"
+    )
+    parser.add_argument("--only", choices=["tests", "simulations"], help="run only this part of the suites")
     options, pytest_options = parser.parse_known_args(arguments)
     names = options.suites.split("+")
     if not set(names) <= SUITES.keys():
@@ -142,9 +157,10 @@ def main(arguments: Sequence[str]) -> int:
 
     verdicts = []
     for name in names:
-        verdicts.append(run_tests(name, options, pytest_options))
-        if not options.paths and "--collect-only" not in pytest_options:
-            verdicts.append(run_simulations(SUITES[name]))
+        if options.only != "simulations":
+            verdicts.append(run_tests(name, options, pytest_options))
+        if options.only != "tests" and not options.paths and "--collect-only" not in pytest_options:
+            verdicts.append(run_simulations(SUITES[name], options.reports))
     return 0 if all(verdicts) else 1
 
 

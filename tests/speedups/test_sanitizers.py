@@ -6,7 +6,7 @@ from pathlib import Path
 
 import pytest
 
-from tests.speedups.trees import WITHOUT_BUILDS, build, result_of, small_tree
+from tests.speedups.trees import WITHOUT_BUILDS, build, python, result_of, small_tree
 from tools.source_tree import ROOT
 
 pytestmark = [pytest.mark.long, pytest.mark.timeout(2400)]
@@ -48,6 +48,8 @@ def test_the_fuzzers_and_the_simulator_find_no_memory_error(sanitized, tmp_path)
         ("simulations", 2, "default", 3),
     ]:
         assert len(sanitized_result(tmp_path, sanitized, "workloads.py", name, seeds, *options)) == seeds
+    # The workloads above have only the fuzzers that spend most of their time in the C module.
+    python(tmp_path, "-m", "fuzz", "--seconds", 20, PYTHONMALLOC="malloc", **sanitized)
 
 
 def test_the_sample_is_clean_until_a_check_of_bounds_is_removed(sanitized, tmp_path):

@@ -8,6 +8,7 @@ from itertools import combinations
 
 import pytest
 
+from tests.outcomes import KEPT, RECORDED, Outcome, read_outcomes, write_outcomes
 from tests.suites import MARKS_BY_PREFIX, NOT_ORDINARY, ROOT, SUITES, UNDIVIDED_FILES, all_workloads, seeds
 from tools.run_suites import expanded
 
@@ -56,7 +57,7 @@ def run_suites(tmp_path):
     plugins = (
         "tests/conftest.py tests/patches.py tests/quick.py tests/selection.py tests/suites.py tests/*.txt"
     )
-    for path in expanded(f"pyproject.toml tools/run_suites.py {plugins}"):
+    for path in expanded(f"pyproject.toml tools/run_suites.py tests/outcomes.py {plugins}"):
         shutil.copy(ROOT / path, tmp_path / path)
     (tmp_path / "tests/test_example.py").write_text(EXAMPLE)
 
@@ -79,6 +80,14 @@ def test_a_failure_is_named_before_the_summary_and_the_pure_tests_still_run(run_
     assert ran == ["test_plain=", "test_seeds[2]=", "test_patching=1"]
     assert done.returncode == 1
     assert "FAILED in call: tests/test_example.py::test_plain\n" in done.stdout.partition("[100%]")[0]
+
+
+def test_a_repetition_leaves_out_the_kept_tests_and_records_the_others(run_suites, tmp_path):
+    kept = ("test_patching", "test_seeds[1]", "test_seeds[2]")
+    write_outcomes(tmp_path / KEPT, [Outcome(f"tests/test_example.py::{name}", "passed") for name in kept])
+    done, ran = run_suites("slow", "--reports", str(tmp_path))
+    assert (done.returncode, ran) == (0, ["test_plain="])
+    assert list(read_outcomes(tmp_path / RECORDED)) == ["tests/test_example.py::test_plain"]
 
 
 def test_the_rounds_take_the_long_tests_in_turn(run_suites):
