@@ -65,7 +65,7 @@ def assert_serves(root, command, image_user, environment, expected_build):
         root.variables["RAFKA_CONSOLE"] = f"127.0.0.1:{console}"
     for user in (image_user, OPENSHIFT_USER):
         record, _, build_line, _ = root.run(
-            f"{shlex.join(command)} &{PRODUCE_AND_CONSUME}", user
+            f"{shlex.join(command)} >&2 &{PRODUCE_AND_CONSUME}", user
         ).splitlines()
         assert (record, build_line) == ("kept", f"build: {expected_build}")
         assert (root.path / "var/lib/rafka/data/t-0").is_dir()
