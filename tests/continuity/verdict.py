@@ -53,16 +53,23 @@ def _apply_remedy(operator, name, line):
     commands = [
         command.split() for command in re.findall(r"`rafka ((?:rebuild|lineage --accept) [^`]+)`", line)
     ]
+    print(line)
     assert commands, f"no remedy: {line}"
-    rebuild = [word.replace("FILE.py", "tests.continuity.programs:SPENDING") for word in commands[0]]
-    if "--application" in rebuild:
-        shop.stop(name)
-        rebuild += [f"--set={setting}={value}" for setting, value in STREAM_OPTIONS.items()]
-    done = shop.attempt(*rebuild, "--pipelines", shop.folder, "--wait", f"{PATIENCE_S}s")
-    print(line, done.stdout, done.stderr, sep="\n")
-    if name in APPENDED and done.returncode:
+    is_rebuilt = commands[0][0] == "rebuild" and _rebuild(shop, name, commands[0])
+    if name in APPENDED and not is_rebuilt:
         shop.rafka(*commands[-1])
         operator.given_up |= APPENDED if name == "till" else {name}
+
+
+def _rebuild(shop, name, command):
+    words = [word.replace("FILE.py", "tests.continuity.programs:SPENDING") for word in command]
+    if "--application" in words:
+        shop.stop(name)
+        words += [f"--set={setting}={value}" for setting, value in STREAM_OPTIONS.items()]
+    done = shop.attempt(*words, "--pipelines", shop.folder, "--wait", f"{PATIENCE_S}s")
+    print(done.stdout, done.stderr, sep="")
+    assert "cannot be rebuilt" not in done.stderr, "health has advised a rebuild"
+    return done.returncode == 0
 
 
 def check(operator, causes=None):

@@ -9,7 +9,7 @@ from rafka.client.network.discovery import fetch_metadata
 from rafka.client.network.topology import Topology
 from rafka.client.offsets import TopicPartition
 from rafka.client.reports.lineage.graph import SYSTEM, LineageGraph, LineageNode
-from rafka.client.reports.lineage.record import ProgramRecord, read_record
+from rafka.client.reports.lineage.record import SQL_CONNECTORS, ProgramRecord, read_record
 from rafka.client.reports.records import fetch_batches
 from rafka.client.script import Steps
 from rafka.core.errors import RafkaError
@@ -21,7 +21,6 @@ from rafka.operations.session import ClusterSession, WaitLimit
 from rafka.operations.strictness import is_strict
 
 READ_COMMITTED = 1
-SQL_SINKS = ("sqlite", "postgres", "mysql")
 
 
 def deleting_pipelines(
@@ -48,7 +47,7 @@ def _assumes_default_mode(cluster: ClusterSession, topic: str, record: ProgramRe
     Scripts rely on either, so a cluster keeps the behavior of the release that created it.
     """
     sink_type, _, _ = record.sink.partition(" ")
-    if sink_type not in SQL_SINKS or record.dead_letters or is_strict():
+    if sink_type not in SQL_CONNECTORS or record.dead_letters or is_strict():
         return False
     return (selected_release() or cluster.perform(oldest_release, topic)) < RELEASE_0_3
 

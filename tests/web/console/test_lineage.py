@@ -70,5 +70,5 @@ def test_a_diverged_program_and_those_downstream_need_attention(broker, console)
         )
     page = console.go("/lineage", show="troubled")
     assert [row[0] for row in page.rows if row[2] == "diverged"] == ["drain", "feed"]
-    assert "`rafka rebuild feed`" in page.text
+    assert "under a new name, or keep the result with `rafka lineage --accept feed`" in page.text
     assert "may be wrong, because pipeline feed has diverged: fed-0 has lost" in console.go("/views/fed").text

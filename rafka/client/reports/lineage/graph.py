@@ -56,6 +56,8 @@ class LineageNode:
     """Why the part's result may no longer equal its input."""
     diverged_upstream: tuple[str, ...] = ()
     """The titles of the programs with divergences whose records reach this node."""
+    is_rebuildable: bool = True
+    """False for a pipeline whose connectors `rafka rebuild` does not support."""
 
     @property
     def is_diverged(self) -> bool:

@@ -48,6 +48,7 @@ ERROR_CHARS_MAX: Final = 300
 SYSTEM_CHARS_MAX: Final = 160
 COPIES_MAX: Final = 8
 """The most topics with which a record is stored. A reader needs Describe on one of them."""
+SQL_CONNECTORS: Final = ("sqlite", "postgres", "mysql")
 LASTING_MS: Final = 1000 * 365 * 86_400_000
 """The retention of a record that must stay until somebody removes it."""
 RETENTION_VERSION_MAX: Final = 4

@@ -35,6 +35,7 @@ from rafka.client.reports.lineage.record import (
     APPLICATION,
     PIPELINE,
     RETIRED,
+    SQL_CONNECTORS,
     TRANSFORM,
     ProgramRecord,
     names_by_tag,
@@ -204,6 +205,7 @@ def _add_program(
         error=record.error,
         group=group_id if group else "",
         reported_ms=record.reported_ms or None,
+        is_rebuildable=record.kind != PIPELINE or _has_only_tables(record),
     )
     graph.add(node)
     for topic in record.inputs:
@@ -218,6 +220,12 @@ def _add_program(
         graph.connect(LineageEdge(node.id, _add_system(graph, record.sink), WRITES))
     if record.omitted:
         graph.unchecked[f"topics of {node.title}"] = f"its record has no room for {record.omitted:,} of them"
+
+
+def _has_only_tables(record: ProgramRecord) -> bool:
+    """Whether a pipeline's connectors are for databases. A user's own, named `module:Class`, may be."""
+    types = [system.partition(" ")[0] for system in (record.source, record.sink) if system]
+    return bool(types) and all(name in SQL_CONNECTORS or ":" in name for name in types)
 
 
 def _add_system(graph: LineageGraph, name: str) -> str:

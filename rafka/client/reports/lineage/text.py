@@ -134,6 +134,8 @@ def divergence_text(part: LineageNode) -> str:
         repair = f"Stop it and run `rafka rebuild {part.name} --application FILE.py`"
     elif part.kind == TRANSFORM:
         repair = "Delete it with its output topics and deploy it again"
+    elif not part.is_rebuildable:
+        repair = "Empty its output and run it under a new name"
     elif all(divergence.kind == DivergenceKind.SKIPPED for divergence in part.divergences):
         statement = "CREATE OR REPLACE" if part.kind == VIEW else "DROP INSERT INTO and a new INSERT"
         repair = f"Correct its query or its types (--column) with {statement}"
