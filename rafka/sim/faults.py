@@ -248,6 +248,34 @@ LAYOUT_KINDS: Mapping[str, Kind] = {
     ),
 }
 """The kinds that strike only clusters with racks or separate controllers; see chaos/layout_faults.py."""
+AIMED_KINDS: Mapping[str, Kind] = kinds_of(
+    "aimed",
+    [
+        ("journal-frame", 0.005, 0.05, "the power fails between the write and the sync of a journal frame"),
+        (
+            "journal-removal",
+            0.05,
+            0.25,
+            "the power fails while the journal, or a file of it, is removed or reused",
+        ),
+        (
+            "isr-duplicate",
+            0.3,
+            1.0,
+            "a copy of an ISR expansion arrives after the replica has left the ISR again",
+        ),
+        (
+            "quorum-minority",
+            0.02,
+            0.2,
+            "the active controller reaches only a minority of voters until it is deposed",
+        ),
+    ],
+)
+"""The kinds that aim at situations which random faults seldom produce. No built-in profile enables them.
+
+They are not in KINDS, because they would shift the levels that a seed draws for the kinds of workloads.
+"""
 CLUSTER = ("part", "node", "operator", "outage")
 """The groups of kinds that need several hosts."""
 NAMED = ("node.unanswered", "node.deaf")
@@ -317,8 +345,8 @@ class FaultSchedule:
         """Whether all faults are suppressed, as at the start and at the end of a run."""
         self.struck: list[InjectedFault] = []
         """The faults that were injected so far, in order."""
-        self.kinds = dict(KINDS)
-        self.fired: dict[str, int] = dict.fromkeys(KINDS, 0)
+        self.kinds = {**KINDS, **AIMED_KINDS}
+        self.fired: dict[str, int] = dict.fromkeys(self.kinds, 0)
         """The number of injected faults of each kind."""
         self.on_strike: Callable[[InjectedFault], None] = lambda _: None
         """Called with each fault as it is injected."""

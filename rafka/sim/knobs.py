@@ -154,6 +154,8 @@ class Knobs:
     """A follower's backoff after an error; never drawn."""
     trims: bool = False
     """Whether an admin client deletes records up to the log end of an out-of-sync replica; never drawn."""
+    checks_fencing: bool = False
+    """Whether a client sends reads with wrong leader epochs, which brokers must refuse; never drawn."""
     damages_only_indexes: bool = False
     """Whether faults corrupt no file but indexes, so that the run may lose nothing; never drawn."""
     is_beyond: bool = False

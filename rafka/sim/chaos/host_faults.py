@@ -15,6 +15,7 @@ from collections.abc import Callable
 from functools import lru_cache
 
 from rafka.core.effects import Effect, Listen, Rename, Send, Sync, SyncDir, Truncate, Unlink, Write
+from rafka.core.log.formats.journal import JOURNAL
 from rafka.core.node.startup import CANNOT_START
 from rafka.core.time_units import MS
 from rafka.sim.chaos.budget import FaultBudget
@@ -44,6 +45,8 @@ OF_BROKERS = (*PERIODIC, "slow-reboot", "crash-loop", "trigger")
 """The kinds of the group "proc" that this module decides on."""
 OF_NODES = ("dead", "blank", "quorum-leader", "partition-leader", "unanswered", "deaf")
 """The kinds of the group "node" that this module decides on."""
+AT_JOURNAL: dict[type, str] = {Sync: "journal-frame", SyncDir: "journal-removal", Unlink: "journal-removal"}
+"""The kind of the group "aimed" that can cut the power just before each operation on the journal."""
 
 
 class HostFaults(EffectHook):
@@ -67,6 +70,9 @@ class HostFaults(EffectHook):
         name = host.name
         self._sources = {kind: book.source(f"proc.{kind}", name) for kind in OF_BROKERS}
         self._sources |= {kind: book.source(f"node.{kind}", name) for kind in OF_NODES}
+        self._sources |= {
+            kind: book.source(f"aimed.{kind}", name) for kind in dict.fromkeys(AT_JOURNAL.values())
+        }
         self._step = book.source("clock.step", name)
         is_alone = name == "broker"
         self._duration_exponent = 1 if is_alone else 3
@@ -221,7 +227,11 @@ class HostFaults(EffectHook):
             return False
         site = effect_type.__name__
         if effect_type is not Send:
-            site += " " + _role(effect.file)  # type: ignore[union-attr]  # all other SITE_KINDS have a file
+            file = effect.file  # type: ignore[union-attr]  # all other SITE_KINDS have a file
+            site += " " + _role(file)
+            is_aimed_at = effect_type in AT_JOURNAL and file.partition("/")[0] == JOURNAL
+            if is_aimed_at and self._strikes(AT_JOURNAL[effect_type], self.rate_factor):
+                return self.crash(power=True)
         if self._dies_at(site):
             return self.crash(power=self._chance.happens(0.5))
         rolls = effect_type is Write and effect.position == 0  # type: ignore[union-attr]

@@ -3,15 +3,21 @@
     late.isr     a leader's request to add a replica to the ISR reaches the controller only after that replica's
                  broker has restarted or begun to shut down
     late.topic   a host is down from the deletion of a topic until the creation of another with the same name
+    aimed.quorum-minority
+                 the active controller's records reach only a minority of the voters, until the others have elected
+                 a controller that overwrites those records
 
 Random faults almost never produce these timings. No built-in profile has these kinds: they are enabled by name.
 """
+
+from collections.abc import Sequence
 
 import attrs
 
 from rafka.core.metadata.image import BrokerImage, Image
 from rafka.core.time_units import MS
 from rafka.core.types import Uuid
+from rafka.sim.chaos.budget import minority
 from rafka.sim.chaos.nemesis import Nemesis
 from rafka.sim.chaos.partitions import between
 from rafka.sim.random_streams import RandomStream
@@ -38,7 +44,7 @@ class DelayedRequest:
 
 
 class StaleMetadataFaults:
-    """The `late.*` faults of one run."""
+    """The injector of these faults in one run."""
 
     def __init__(self, nemesis: Nemesis, chance: RandomStream) -> None:
         self._nemesis = nemesis
@@ -47,6 +53,8 @@ class StaleMetadataFaults:
         book = self._world.book
         self._isr = book.source("late.isr", "nodes")
         self._topic = book.source("late.topic", "nodes")
+        self._minority = book.source("aimed.quorum-minority", "nodes")
+        self._minority_until_ns = 0
         self._held: DelayedRequest | None = None
         self._topics: dict[str, Uuid] = {}
         """The topic ids in the last image, by name."""
@@ -87,6 +95,23 @@ class StaleMetadataFaults:
         for wire in held.wires:
             wire.release()
         self._world.at(self._world.time_ns + SETTLED_NS, self._world.links.heal, held.cut)
+
+    # ---- aimed.quorum-minority -----------------------------------------------------------------------
+
+    def on_commit(self, controller: Host, voters: Sequence[Host]) -> None:
+        """Maybe keep the next records of the active controller from a majority of the voters.
+
+        Only one direction is cut, so that the controller still gets requests for which to write records.
+        """
+        world = self._world
+        if self._minority is None or world.time_ns < self._minority_until_ns or not self._minority.strikes():
+            return
+        followers = [host.name for host in voters if host is not controller]
+        names = [controller.name, *sorted(followers, key=lambda _: self._chance.draw())]
+        size = minority(len(voters))
+        cut = world.links.cut((sender, receiver) for sender in names[:size] for receiver in names[size:])
+        self._minority_until_ns = world.time_ns + LATE_NS
+        world.at(self._minority_until_ns, world.links.heal, cut)
 
     # ---- metadata changes ----------------------------------------------------------------------------
 

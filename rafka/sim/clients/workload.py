@@ -13,6 +13,7 @@ from rafka.sim.clients.admin import RecordDeleter, ScriptedAdmin
 from rafka.sim.clients.compaction import CompactedTopic, KeyedProducer, KeyedReader
 from rafka.sim.clients.consumer import ScriptedConsumer
 from rafka.sim.clients.deliveries import GroupDeliveries
+from rafka.sim.clients.epoch_fencing import FencingChecker
 from rafka.sim.clients.group_member import ScriptedMember
 from rafka.sim.clients.library import (
     LibraryAdmin,
@@ -66,6 +67,10 @@ class ClientWorkload:
             )
         if knobs.renews and knobs.nodes > 1:
             self._renew()
+        if knobs.checks_fencing:
+            self._add_scripted(
+                "fencing-checker", lambda _, stream: FencingChecker(shared, stream).script(), self._timeout_ms
+            )
         if keyed is not None:
             self._add_library_client(
                 "keyed-producer",

@@ -24,13 +24,22 @@ class JournalReader:
         if data is None:
             return None
         self._read_on()
-        entries = [entry for _, by_segment in self._files.values() for entry in by_segment.get(segment, ())]
+        entries = self._entries_of(segment)
         if entries:
             data = bytearray(data)
         for position, written in entries:
             data.extend(bytes(max(0, position - len(data))))
             data[position : position + len(written)] = written
         return data
+
+    def entries(self) -> dict[str, list[tuple[int, bytes]]]:
+        """Return the position and the data of every entry, by segment."""
+        self._read_on()
+        segments = {segment for _, by_segment in self._files.values() for segment in by_segment}
+        return {segment: self._entries_of(segment) for segment in sorted(segments)}
+
+    def _entries_of(self, segment: str) -> list[tuple[int, bytes]]:
+        return [entry for _, by_segment in self._files.values() for entry in by_segment.get(segment, ())]
 
     def _data(self, name: str) -> bytearray | None:
         if self._durable:

@@ -93,6 +93,10 @@ def _general_promises(outcome: Outcome) -> Iterator[str]:
     knobs = outcome.knobs
     is_cluster = knobs["nodes"] != 1
     yield from ("LO1", "LO2", "LO3", "LO7", "LV", "TX1")
+    if knobs["journal_bytes"] and not knobs["flush_os"]:
+        yield "LO10"
+    if knobs["checks_fencing"]:
+        yield "IS15"
     if outcome.history:
         yield "history"
     if knobs["library_share"]:

@@ -21,6 +21,7 @@ holds.
 """
 
 from collections.abc import Iterable, Iterator
+from functools import cached_property
 
 import attrs
 
@@ -43,6 +44,7 @@ from rafka.net.assembly import peers_of, protocol_of
 from rafka.net.compression import Compression
 from rafka.net.server import Limits
 from rafka.sim.chaos.budget import minority
+from rafka.sim.chaos.duplicate_expansion import DuplicateExpansion
 from rafka.sim.chaos.outages import Outages
 from rafka.sim.chaos.renumbering import Renumbering
 from rafka.sim.chaos.stale_metadata import StaleMetadataFaults
@@ -228,6 +230,8 @@ class ReplicatedRun(MultiHostRun):
         if node.image.offset > broker.offset:
             broker.offset = node.image.offset
             self._applied(number, node.image, is_news=node.image.offset > self.monitor.newest)
+            if isinstance(role, Leader):
+                self.stale_metadata.on_commit(self.world.all_hosts[number - 1], self._voters())
 
     def _applied(self, number: int, image: Image, *, is_news: bool) -> None:
         """Compare a node's metadata image with the images of other nodes at the same offset."""
@@ -403,6 +407,14 @@ class ReplicatedRun(MultiHostRun):
         node = self._node(host)
         if node is not None:
             self.stale_metadata.on_isr_expansion(host, other, node.image, node.quorum.leader_id)
+            self._duplicate.on_isr_expansion(host, other, node)
+
+    @cached_property
+    def _duplicate(self) -> DuplicateExpansion:
+        return DuplicateExpansion(self.world, self.ledger.count)
+
+    def _is_over(self, until_ns: int) -> bool:
+        return super()._is_over(max(until_ns, self._duplicate.ends_at_ns))
 
     def _knows_topics(self, host: Host) -> bool:
         node = self._node(host)

@@ -39,6 +39,7 @@ from rafka.sim.knob_ranges import knob_defaults
 from rafka.sim.knobs import SOON_MINUTES, Knobs, as_dict
 from rafka.sim.oracles.allowances import RESTART_AFTER_DISK_FAULT, STUCK_AFTER_DAMAGE
 from rafka.sim.oracles.compacted_replicas import compare_compacted
+from rafka.sim.oracles.journal_conflicts import check_journal
 from rafka.sim.oracles.ledger import Ledger, Violation, is_index_file, without_indexes
 from rafka.sim.oracles.memory_audit import audit_start
 from rafka.sim.outcome import Outcome
@@ -107,7 +108,7 @@ class Run:
                 host.disk_faults.may_damage = is_index_file
                 host.disk_faults.damage_factor = INDEX_DAMAGE_FACTOR
         self.ledger = self._build_ledger()
-        self.world.on_crash = self._crashed
+        self.world.on_crash = self._on_crash
         self.shared = SharedState(
             self.world, self.ledger, self.knobs, chance.fork("scene"), history, self.PREFIX
         )
@@ -190,6 +191,8 @@ class Run:
             for clients in self.workload_clients:
                 clients.begin()
             self._chaos()
+            for host in self.world.hosts:
+                check_journal(host.name, host.disk, self.ledger)
             self._settle()
             for clients in self.workload_clients:
                 self._phase = "drain"
@@ -371,6 +374,10 @@ class Run:
             self.ledger.excuse(STUCK_AFTER_DAMAGE)
             return ""
         return f"LV: {self._phase} does not end: {stuck}"
+
+    def _on_crash(self, host: Host, how: str) -> None:
+        check_journal(host.name, host.disk, self.ledger)
+        self._crashed(host, how)
 
     def _crashed(self, host: Host, how: str) -> None:
         """Check the disk after a crash."""

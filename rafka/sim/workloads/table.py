@@ -10,7 +10,7 @@ Add rows at the end: their order affects what a seed does.
 from importlib import import_module
 from typing import TYPE_CHECKING
 
-from rafka.sim.faults import KINDS, LAYOUT_KINDS, Kind
+from rafka.sim.faults import AIMED_KINDS, KINDS, LAYOUT_KINDS, Kind
 
 if TYPE_CHECKING:
     from rafka.sim.knobs import Knobs
@@ -80,9 +80,9 @@ def switched_on(knobs: "Knobs") -> list["Workload"]:
 
 
 def fault_kinds() -> dict[str, Kind]:
-    """Return the world's kinds of faults, then those of the workloads, then those of racks and controllers.
+    """Return the world's kinds of faults, those of the workloads, those of racks and controllers, and the aimed ones.
 
     A seed draws the levels of the kinds in this order.
     """
     of_workloads = {name: kind for workload in workloads() for name, kind in workload.faults.items()}
-    return {**KINDS, **of_workloads, **LAYOUT_KINDS}
+    return {**KINDS, **of_workloads, **LAYOUT_KINDS, **AIMED_KINDS}

@@ -1,7 +1,7 @@
 """The index of the bug zoo: the bugs that are planted in the broker to test that the simulator finds them.
 
 Each family is one module of related bugs, and `registry.py` explains how a bug is declared. This module also lists
-the known bugs that are not planted, and the planted bugs that no seed has found yet.
+the known bugs that are not planted.
 """
 
 from rafka.sim.zoo import (
@@ -76,18 +76,3 @@ ABSENT: dict[str, str] = {
     **raft.ABSENT,
 }
 """The ids of known bugs that are not planted, each with the reason."""
-OPEN: dict[str, str] = {
-    "J03": "a direct test finds it, but no seed yet: a full disk seldom strikes a frame before a segment.",
-    "J07": "a direct test finds it, but no seed yet: a power loss seldom tears a frame.",
-    "J08": "a direct test finds it, but no seed yet: the power seldom fails during a replay.",
-    "J09": "a direct test finds it, but no seed yet: the power seldom fails right after a replay.",
-    "J10": "a direct test finds it, but no seed yet: a follower seldom crashes soon after a truncation.",
-    "J11": "a direct test finds it, but no seed yet: a broker seldom crashes while the new topic's segment exists.",
-    "I03": "every fetch compares the logs, which catches nearly all that fencing prevents. 200 seeds miss it, "
-    "as do 110 with brokers cut off from each other or from the metadata.",
-    "I14b": "the checks of broker epoch and leader epoch reject nearly all such requests. 200 seeds with late "
-    "requests, kills, pauses and shutdowns miss it.",
-    "I30": "a node that has applied uncommitted records is usually elected, which commits them. 200 seeds miss "
-    "it, as do 40 with faults aimed at the quorum's leader.",
-}
-"""The bugs that are not found yet, each with the reason and the attempts made."""

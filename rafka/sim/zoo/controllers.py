@@ -174,7 +174,24 @@ def _any_leader_epoch(plant: Plant) -> None:
 
 
 @bug(
-    "I14b", "KIP-497", "the partition epoch of an AlterPartition is not compared", "IS5", "IS1", "IS3", "IS4"
+    "I14b",
+    "KIP-497",
+    "the partition epoch of an AlterPartition is not compared",
+    "IS5",
+    "IS1",
+    "IS3",
+    "IS4",
+    # One restart leads to an ISR expansion. The long respite prevents a second, which would change another epoch.
+    profile="calm",
+    faults=("proc.shutdown", "proc.kill", "aimed.isr-duplicate"),
+    respite_ms=10_000,
+    moves=False,
+    topics=1,
+    producers=1,
+    think_ms=50,
+    readers=0,
+    copy_backoff_ms=20,
+    restarts_at_end=False,
 )
 def _any_partition_epoch(plant: Plant) -> None:
     def outdated(original: Any, wanted: Any, before: Any, leader: int) -> Any:
@@ -327,6 +344,13 @@ def _serves_unfolded(plant: Plant) -> None:
     "IS2",
     "LV",
     "assertion",
+    # Of three voters, the leader and one follower are a majority, so nearly all that a follower receives is committed.
+    profile="calm",
+    faults=("aimed.quorum-minority",),
+    nodes=5,
+    producers=0,
+    readers=0,
+    restarts_at_end=False,
 )
 def _zombie_controller(plant: Plant) -> None:
     def advance(original: Any, raft: Any, high_watermark: int) -> None:

@@ -36,6 +36,8 @@ BUGS, bug = family(
     value_bytes=300,
 )
 POWER = ("proc.power",)
+INTERRUPTED_REPLAY = ("aimed.journal-frame", "aimed.journal-removal", "loss.files")
+"""Power losses that cause a replay, and further ones at its end. Without a `loss` kind they would lose nothing."""
 
 # ---- frames --------------------------------------------------------------------------------------------
 
@@ -69,7 +71,16 @@ def _ignores_failed_sync(plant: Plant) -> None:
     _ignore_failure(plant, "sync")
 
 
-@bug("J03", "here", "a frame that a full disk refused counts as synced", "LO1", faults=("disk.full",))
+@bug(
+    "J03",
+    "here",
+    "a frame that a full disk refused counts as synced",
+    "LO1",
+    faults=("disk.full",),
+    # Without rolls and checkpoints, the first write that the disk refuses is nearly always a frame.
+    journal_bytes=1 << 20,
+    segment_bytes=1 << 20,
+)
 def _ignores_full_disk(plant: Plant) -> None:
     _ignore_failure(plant, "write")
 
@@ -175,10 +186,12 @@ def _drops_failed_segment(plant: Plant) -> None:
     "LO3",
     "LV",
     "crash",
-    faults=(*POWER, "loss.torn"),
-    think_ms=2,
-    value_bytes=600,
-    journal_bytes=30_000,
+    # Recovery cuts off a torn batch, so the tear must hit the header of an entry. Small batches make that likely.
+    faults=("aimed.journal-frame", "loss.torn"),
+    value_bytes=1,
+    batch_records=1,
+    partitions=5,
+    in_flight=5,
 )
 def _replays_torn_frame(plant: Plant) -> None:
     def frames_in(original: Any, data: Any, file_id: bytes) -> Any:
@@ -199,7 +212,7 @@ def _replays_torn_frame(plant: Plant) -> None:
     "here",
     "the journal is removed before its replay is complete",
     "LO1",
-    faults=(*POWER, "proc.crash-loop"),
+    faults=INTERRUPTED_REPLAY,
 )
 def _removes_first(plant: Plant) -> None:
     def read_writes(original: Any, out: Any, file_id: bytes, size_bytes: int, into: Any) -> Any:
@@ -210,7 +223,7 @@ def _removes_first(plant: Plant) -> None:
     plant.patch(replay, "read_writes", read_writes)
 
 
-@bug("J09", "here", "replayed segments are not synced", "LO1", faults=(*POWER, "proc.crash-loop"))
+@bug("J09", "here", "replayed segments are not synced", "LO1", faults=INTERRUPTED_REPLAY)
 def _replay_not_synced(plant: Plant) -> None:
     def restore(original: Any, writes: Any, segments: Any) -> Any:
         if segments:
@@ -240,14 +253,13 @@ def _ignore_journal_hold(plant: Plant, *, has_directory: bool) -> None:
     "J10",
     "here",
     "a follower truncates batches that are in the journal, and a replay puts them over their successors",
-    "IS1",
-    "IS2",
-    "IS6",
-    "LO1",
-    "LO2",
-    "LV",
-    faults=("proc.kill", "part.isolate"),
-    **{**BUSY, "journal_bytes": 1 << 20, "segment_bytes": 1 << 20, "moves": False},
+    "LO10",
+    # With acks=0 and fetches of one batch, a replaced leader usually has records that its successor lacks.
+    **{**BUSY, "journal_bytes": 1 << 20, "segment_bytes": 1 << 20, "topics": 1, "producers": 1, "readers": 0},
+    silent_share=1.0,
+    copy_bytes=1,
+    copy_backoff_ms=20,
+    restarts_at_end=False,
 )
 def _truncates_held(plant: Plant) -> None:
     _ignore_journal_hold(plant, has_directory=True)
@@ -257,15 +269,16 @@ def _truncates_held(plant: Plant) -> None:
     "J11",
     "here",
     "a replay writes a deleted topic's batches into the new topic of that name",
-    "LO3",
-    faults=("proc.kill",),
+    "LO10",
     nodes=3,
     renews=True,
     journal_bytes=1 << 20,
     topics=1,
     partitions=1,
-    producers=1,
-    think_ms=200,
+    producers=0,
+    readers=0,
+    copy_backoff_ms=20,
+    restarts_at_end=False,
 )
 def _reuses_held_name(plant: Plant) -> None:
     _ignore_journal_hold(plant, has_directory=False)
@@ -276,6 +289,7 @@ def _reuses_held_name(plant: Plant) -> None:
     "here",
     "a segment that is in the journal is compacted, and a replay writes into the copy",
     "CO1",
+    "LO10",
     "LB1",
     "LO1",
     "LV",

@@ -97,7 +97,19 @@ def _knows_no_smaller_epoch(plant: Plant) -> None:
     plant.patch(Partition, "diverging_epoch", diverging_epoch)
 
 
-@bug("I03", "KAFKA-7395", "fetches are not fenced by leader epoch", "IS8", "IS3", "IS5", "IS6", "LV", "LB1")
+@bug(
+    "I03",
+    "KAFKA-7395",
+    "fetches are not fenced by leader epoch",
+    "IS15",
+    # The replicas seldom differ, because every fetch also compares the logs. A client sees the bug at once.
+    profile="calm",
+    checks_fencing=True,
+    producers=1,
+    think_ms=200,
+    readers=0,
+    restarts_at_end=False,
+)
 def _no_fencing(plant: Plant) -> None:
     def epoch_refusal(original: Any, partition: Any, epoch: int) -> None:
         if original(partition, epoch) is not None:

@@ -12,7 +12,7 @@ from click.testing import CliRunner
 
 from rafka.cli.main import rafka
 from rafka.sim.fault_profiles import FAULT_PROFILES, swarm
-from rafka.sim.faults import LAYOUT_KINDS, no_faults
+from rafka.sim.faults import AIMED_KINDS, LAYOUT_KINDS, no_faults
 from rafka.sim.knobs import Knobs, as_dict
 from rafka.sim.profile import PROFILES, ProfileError, profile_of
 from rafka.sim.report.invariants import PROMISES
@@ -80,7 +80,7 @@ def test_a_row_is_in_the_help_and_in_the_catalogue(row):
     assert "visitors who ask for the brokers" in typed("--help").output
     listed = json.loads(typed("faults", "--json").stdout)
     names = [fault["name"] for fault in listed["faults"]]
-    assert names[names.index("visitor.misread") + 1 :] == list(LAYOUT_KINDS), (
+    assert names[names.index("visitor.misread") + 1 :] == [*LAYOUT_KINDS, *AIMED_KINDS], (
         "it is the last of the workloads' faults"
     )
     assert (listed["knobs"][-1]["name"], listed["knobs"][-1]["highest"]) == ("visitors", 5)

@@ -4,6 +4,8 @@ import ast
 import json
 import operator
 import sys
+from functools import cache
+from itertools import chain
 from pathlib import Path
 
 import attrs
@@ -17,7 +19,7 @@ from rafka.sim.oracles.history_check import history_violation
 from rafka.sim.run import run
 from rafka.sim.shrink import case_from
 from rafka.sim.zoo import backup, controllers, hunt, mirrors, replication, sites
-from rafka.sim.zoo.all import ABSENT, BUGS, OPEN
+from rafka.sim.zoo.all import ABSENT, BUGS
 from rafka.sim.zoo.hunt import (
     TIME_MS,
     Catch,
@@ -38,8 +40,10 @@ PACKAGE = ROOT / "rafka"
 KNOWN = recorded()
 IN_CLUSTERS = {**replication.BUGS, **controllers.BUGS, **sites.BUGS, **mirrors.BUGS, "T45": BUGS["T45"]}
 """The bugs that need three brokers."""
-SLOW = {"S20", "P07", "J12", "L23", "Q10", *backup.BUGS} - {"BU02", "BU06", "BU10"}
+SLOW = {"S20", "P07", "J10", "J12", "L23", "Q10", *backup.BUGS} - {"BU02", "BU06", "BU10"}
 """Their runs take ten or twenty times as long as the average. Q10 instead needs that many runs of three brokers."""
+COSTLIER = {"S19", "DK05", "J07"}
+"""CI would choose these for their checkers, which find other bugs in less time."""
 CHECKERS_OUTSIDE_CI = {"BK3", "BK4", "BK6", "BK7", "BK8", "IS6", "IS8", "IS13", "UP2"}
 """The checkers whose bugs all take too long to hunt, so that only `make test-long` sees them fail."""
 
@@ -50,7 +54,7 @@ def bugs_of_ci():
     Any change of the broker can alter the recorded seed's run, and the hunt for a rare bug then takes minutes.
     A low recorded seed is the sign of a bug that is easy to find.
     """
-    candidates = [name for name in KNOWN if name not in SLOW]
+    candidates = [name for name in KNOWN if name not in SLOW | COSTLIER]
     common = [name for name in candidates if KNOWN[name].seed <= (1 if name in IN_CLUSTERS else 2)]
     cheapest_first = sorted(candidates, key=lambda name: (name in IN_CLUSTERS, KNOWN[name].seed))
     rarer = [name for name in cheapest_first if KNOWN[name].caught_by not in CHECKERS_OUTSIDE_CI]
@@ -119,40 +123,42 @@ def test_the_history_checkers_confirm_the_ledger(name, invariant, word) -> None:
     assert search(seeds_from(KNOWN[name]), is_confirmed)
 
 
-def test_nearly_all_of_the_zoo_is_recorded() -> None:
-    assert set(KNOWN) <= set(BUGS)
-    assert set(KNOWN) | set(OPEN) == set(BUGS)
-    assert set(KNOWN).isdisjoint(OPEN)
-    alone = BUGS.keys() - IN_CLUSTERS.keys()
-    assert len(alone & KNOWN.keys()) >= 0.95 * len(alone)
-    assert len(IN_CLUSTERS.keys() & KNOWN.keys()) >= 0.5 * len(IN_CLUSTERS)
+def test_every_bug_has_a_seed_that_finds_it() -> None:
+    assert set(KNOWN) == set(BUGS)
 
 
-def namespaces():
-    """Return the live namespace of every module and class that a bug could patch."""
-    found = []
-    for name, module in list(sys.modules.items()):
-        if name.startswith("rafka.") and not name.startswith("rafka.sim.zoo"):
-            classes = [
-                one for one in vars(module).values() if isinstance(one, type) and one.__module__ == name
-            ]
-            found += map(vars, [module, *classes])
-    return found
+@cache
+def namespaces_of(module):
+    """Return live views of the attributes of a module and of its classes."""
+    classes = [
+        one for one in vars(module).values() if isinstance(one, type) and one.__module__ == module.__name__
+    ]
+    return [vars(owner).values() for owner in (module, *classes)]
 
 
-def is_unchanged(live, copy):
-    return all(map(operator.is_, map(live.__getitem__, copy), copy.values()))
+def patchable_namespaces():
+    """Return live views of the attributes of every module and class that a bug could patch."""
+    names = [
+        name
+        for name in list(sys.modules)
+        if name.startswith("rafka.") and not name.startswith("rafka.sim.zoo")
+    ]
+    return [namespace for name in names for namespace in namespaces_of(sys.modules[name])]
+
+
+def is_unchanged(namespaces, attributes):
+    return all(map(operator.is_, chain.from_iterable(namespaces), attributes))
 
 
 @pytest.mark.parametrize("name", BUGS)
 def test_a_bug_takes_root_and_leaves_nothing_behind(name) -> None:
     with planted(BUGS[name]) as plant:  # triggers the bug's imports
         assert plant.hits == 0
-    live = namespaces()
-    before = [one.copy() for one in live]
+    namespaces = patchable_namespaces()
+    before = list(chain.from_iterable(namespaces))
     with planted(BUGS[name]):
-        assert not all(map(is_unchanged, live, before)), "something is changed"
-    assert all(map(is_unchanged, live, before))
+        assert not is_unchanged(namespaces, before), "something is changed"
+    assert is_unchanged(namespaces, before)
 
 
 def test_an_error_in_a_run_takes_the_bug_away_too() -> None:
@@ -235,7 +241,7 @@ def test_the_page_lists_planted_and_absent_bugs() -> None:
     page = (ROOT / "docs" / "internals" / "zoo.md").read_text("utf-8")
     for name, bug in BUGS.items():
         assert f"| {name} | {bug.what} |" in page
-    for name in (*ABSENT, *OPEN):
+    for name in ABSENT:
         assert f"- {name}: " in page
     missed = Catch("L21", 0, 200, "", "", 5, "", 1.0)
     assert "not in 200" in markdown([missed])
@@ -304,7 +310,6 @@ def test_the_output_names_the_adversary() -> None:
         (("--show", "L21", "--json"), "--json goes with a hunt"),
         (("--only", "L21", "--out", "here"), "--out goes with --show"),
         (("--only", "L21", "--recorded", "--seeds", "5"), "--seeds goes with a hunt from seed 1 on"),
-        (("--only", next(iter(OPEN)), "--recorded"), "was not found before"),
         (("--only", "L21", "--table", "nowhere/zoo.md"), "nowhere/zoo.md: No such file or directory"),
     ],
 )
@@ -312,6 +317,13 @@ def test_options_without_effect_are_refused_before_the_hunt(words, sentence) -> 
     result = CliRunner().invoke(sim, ["zoo", *words])
     assert result.exit_code == 2
     assert sentence in result.output
+
+
+def test_a_new_bug_cannot_be_hunted_at_its_recorded_seed(monkeypatch) -> None:
+    monkeypatch.setattr(hunt, "recorded", dict)
+    result = CliRunner().invoke(sim, ["zoo", "--only", "L21", "--recorded"])
+    assert result.exit_code == 2
+    assert "was not found before" in result.output
 
 
 @pytest.mark.parametrize("option", ["--only", "--show"])

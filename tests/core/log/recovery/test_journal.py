@@ -273,7 +273,7 @@ def test_a_follower_does_not_get_back_what_it_has_truncated():
         ("J11", test_a_new_topic_gets_nothing_of_a_deleted_one_of_its_name),
     ],
 )
-def test_these_tests_find_the_planted_bugs_that_seeds_miss(name, test):
+def test_these_tests_find_the_planted_bugs_without_a_simulation(name, test):
     with planted(BUGS[name]) as plant, pytest.raises(AssertionError, match=r"^(\d+\n)?assert"):
         test()
     assert plant.hits
