@@ -47,7 +47,7 @@ from rafka.sim.profile import Profile, knobs_of, levels_of, setup_stream
 from rafka.sim.random_streams import RandomStream
 from rafka.sim.workloads.interface import WorkloadClients, Wrap
 from rafka.sim.workloads.table import switched_on
-from rafka.sim.world.broker import broker
+from rafka.sim.world.broker import METADATA, broker
 from rafka.sim.world.host import Host
 from rafka.sim.world.process import Boot
 from rafka.sim.world.world import Stuck, World
@@ -381,7 +381,11 @@ class Run:
 
     def _crashed(self, host: Host, how: str) -> None:
         """Check the disk after a crash."""
-        del host
+        if how == "power" and self.ledger.grown:
+            # A disk that has ignored syncs of the metadata log may have lost the partitions that were added.
+            for file in host.disk_faults.lied:
+                if file.startswith(METADATA) and file.endswith(".log"):
+                    host.damaged.setdefault(file, self.world.time_ns)
         self.ledger.crashed(how)
 
     def _audit(self, host: Host) -> None:
