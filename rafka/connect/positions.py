@@ -37,6 +37,9 @@ from rafka.connect.errors import FatalError, RetriableError
 _CHECKSUM_MASK: Final = (1 << 32) - 1
 _EPOCH_MAX: Final = (1 << 31) - 1
 
+RECREATED_PHRASE = "was made anew, and is read from its beginning"
+"""Ends the report of an input that was deleted and created again. A rebuild looks for it in the stored marks."""
+
 
 def position_in(identity: Any, at: Any) -> dict[str, Any]:
     """Return a position to store. Both arguments must be JSON values.
@@ -68,7 +71,7 @@ def resumed(
         raise FatalError(
             f"{name} was replaced since it was last read: to read it anew, give the pipeline a new name"
         )
-    report_gap(f"{name} was made anew, and is read from its beginning")
+    report_gap(f"{name} {RECREATED_PHRASE}")
     return None
 
 
@@ -207,7 +210,7 @@ class OffsetLedger:
         if resumption.continuity is Continuity.BEHIND:
             raise RetriableError(behind_message(place, stored))
         if resumption.continuity is Continuity.REPLACED:
-            report_gap(f"{place} was made anew, and is read from its beginning")
+            report_gap(f"{place} {RECREATED_PHRASE}")
         elif resumption.continuity is Continuity.CUT:
             report_gap(loss_message(place, resumption.lost))
         elif resumption.continuity is Continuity.DISCARDED:

@@ -107,13 +107,13 @@ def test_a_table_without_a_key_gets_each_record_once(shop, database):
 
 def test_a_dropped_table_returns_with_the_columns_that_came_later(shop, database, monkeypatch):
     monkeypatch.setattr("rafka.connect.connectors.sql.sink.UpsertSink.batch_records", 1)
-    table = unique()
+    table = unique()  # also names the pipeline, since the database has the offsets of earlier tests
     shop.topic("items")
     shop.write("items", {1: {"a": 1}, 2: {"a": 2, "b": "x"}})
-    drain(shop.broker, *shop.pipeline("report", "items", database.access | {"table": table}))
+    drain(shop.broker, *shop.pipeline(table, "items", database.access | {"table": table}))
     database.run(f"DROP TABLE {table}")
-    assert "there is no table" in shop.command("compare", shop.folder / "report.toml", code=1).stderr
-    assert "2 rows inserted" in shop.rebuild("report").stdout
+    assert "there is no table" in shop.command("compare", shop.folder / f"{table}.toml", code=1).stderr
+    assert "2 rows inserted" in shop.rebuild(table).stdout
     assert list(database.run(f"SELECT * FROM {table} ORDER BY id")) == [(1, 1, None), (2, 2, "x")]
 
 

@@ -169,7 +169,10 @@ class CaptureResult:
                 producer.send(request.topic, request.value, key=request.key, partition=0)
         return limit.wait_for(partial(self._has_reached, BEGUN))
 
-    def finish_rebuild(self, limit: WaitLimit, progress: ProgressFactory) -> str | None:
+    def finish_rebuild(
+        self, limit: WaitLimit, progress: ProgressFactory, *, allows_loss: bool = False
+    ) -> str | None:
+        del allows_loss
         first_total = self._offset_total()
         with progress(f"rebuilding {self._task.pipeline}:") as display:
 

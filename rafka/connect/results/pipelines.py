@@ -45,8 +45,10 @@ class LinkedResult:
         capture = self._capture
         return capture.begin_rebuild(limit, progress) and capture.finish_rebuild(limit, progress) is not None
 
-    def finish_rebuild(self, limit: WaitLimit, progress: ProgressFactory) -> str | None:
-        return self._sink.finish_rebuild(limit, progress)
+    def finish_rebuild(
+        self, limit: WaitLimit, progress: ProgressFactory, *, allows_loss: bool = False
+    ) -> str | None:
+        return self._sink.finish_rebuild(limit, progress, allows_loss=allows_loss)
 
 
 def pipeline_result(

@@ -4,7 +4,7 @@ import heapq
 from collections import defaultdict
 from collections.abc import Iterable, Iterator, Mapping
 from operator import attrgetter
-from typing import Final
+from typing import Final, NamedTuple
 
 import attrs
 
@@ -17,6 +17,7 @@ from rafka.connect.connectors.sql.statements import apply_changes, plan_changes
 from rafka.connect.errors import FatalError, RejectedRecord
 from rafka.connect.pipeline.topics import PLACEHOLDER, TopicDecoder
 from rafka.connect.records import ConnectRecord, EncodedRecord, RecordOrigin, SinkBatch
+from rafka.connect.results.letters import SinkLetters
 from rafka.connect.worker.task import ConnectTask
 from rafka.operations.progress import OperationProgress
 from rafka.operations.results.reading import FETCH_BYTES, CommittedReader
@@ -25,6 +26,19 @@ from rafka.operations.session import ClusterSession
 ALL_FETCHES_BYTES: Final = 16 << 20
 REJECTIONS_MAX: Final = 100_000
 """The most rejected records that are remembered, so that a later record of the same key can supersede them."""
+
+
+class ReplayRejection(NamedTuple):
+    """A record that the replay could not write."""
+
+    partition: TopicPartition
+    offset: int
+    reason: str
+    has_letter: bool
+    """Whether the running sink has rejected the record too."""
+
+    def __str__(self) -> str:
+        return f"offset {self.offset} of {self.partition}: {self.reason}"
 
 
 class SinkReplay:
@@ -50,12 +64,16 @@ class SinkReplay:
         }
         self._tables: dict[str, StagedTable] = {}
         self._created: set[str] = set()
-        self.rejections: dict[tuple[str, int, bytes | int], str] = {}
+        self.rejections: dict[tuple[str, int, bytes | int], ReplayRejection] = {}
         """Why the sink cannot write the last record of a key. An offset stands in for a missing key."""
         self._batch_rejections: dict[int, str] = {}
         """The same for the present batch, by the `id` of each record as it was read."""
         self.missing_tables: set[str] = set()
         self._are_pending = False
+        self._letters = SinkLetters(session, task)
+        self._written: Mapping[TopicPartition, int] = {}
+        self.new_letters: list[tuple[ReplayRejection, EncodedRecord]] = []
+        """In a rebuild, the dead letters for the records that the sink had not reached."""
 
     def stage(
         self, ends: Mapping[TopicPartition, int], written: Mapping[TopicPartition, int] | None = None
@@ -64,6 +82,7 @@ class SinkReplay:
 
         If the offsets that the sink has `written` are given, the real tables get the columns that later records need.
         """
+        self._written = written or {}
         for records_by_table in self._batches(ends):
             if written is not None:
                 self._evolve(records_by_table, written)
@@ -125,7 +144,7 @@ class SinkReplay:
         self._batch_rejections.clear()
         records_by_topic = defaultdict(list)
         has_one_table = PLACEHOLDER not in self._settings.table
-        for record in self._decoded(polled):
+        for record in self._decoded(self._letters.without_refused(polled)):
             records_by_topic["" if has_one_table else record.topic or self._task.pipeline].append(record)
         yield {self._table_name(topic): records for topic, records in records_by_topic.items()}
         self._progress.advance(len(polled))
@@ -139,9 +158,12 @@ class SinkReplay:
             reason = self._batch_rejections.get(id(record))
             # The tombstone of a row that could not be written has nothing to delete.
             if reason and not (record.value is None and supersedes_rejection):
-                self.rejections[identity] = (
-                    f"offset {record.offset} of {record.topic}-{record.partition}: {reason}"
-                )
+                partition = TopicPartition(record.topic, record.partition)
+                rejection = ReplayRejection(partition, record.offset, reason, self._letters.has(record))
+                self.rejections[identity] = rejection
+                is_unwritten = partition in self._written and record.offset >= self._written[partition]
+                if is_unwritten and self._task.dead_letters and not rejection.has_letter:
+                    self.new_letters.append((rejection, self._task.dead_letter(record, reason)))
         if len(self.rejections) > REJECTIONS_MAX:
             raise FatalError(
                 f"the sink rejects over {REJECTIONS_MAX:,} records, such as {next(iter(self.rejections.values()))}"

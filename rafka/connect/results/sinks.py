@@ -5,7 +5,7 @@ exactly which records the tables should reflect, however busy the sink is. A reb
 does, so that the two never write at the same time.
 """
 
-from collections.abc import Collection, Iterator
+from collections.abc import Collection, Iterator, Mapping
 from contextlib import contextmanager, suppress
 
 from rafka.client.errors import NotAuthorized
@@ -18,18 +18,20 @@ from rafka.connect.cluster import ConnectCluster
 from rafka.connect.connector import ConnectorContext
 from rafka.connect.connectors.sql.chunks import parents_first
 from rafka.connect.connectors.sql.database import OFFSETS_TABLE, SqlDatabase
-from rafka.connect.connectors.sql.sink import UpsertSink
+from rafka.connect.connectors.sql.sink import UpsertSink, stored_pipelines
 from rafka.connect.connectors.sql.staging import PENDING, StagedTable
 from rafka.connect.pipeline.topics import PLACEHOLDER
-from rafka.connect.positions import SinkOffset, topic_tag
+from rafka.connect.positions import RECREATED_PHRASE, SinkOffset, topic_tag
 from rafka.connect.results.captures import CaptureResult
 from rafka.connect.results.connectors import opened_connector
 from rafka.connect.results.replay import SinkReplay
+from rafka.connect.worker.kafka import write_dead_letters
 from rafka.connect.worker.task import ConnectTask
 from rafka.core.errors import RafkaError
 from rafka.formats.units import counted
 from rafka.operations.progress import ProgressFactory
-from rafka.operations.results.model import ComparisonOutcome, DifferenceKind
+from rafka.operations.results.inputs import note_inputs, replaced_inputs, unfilled_views
+from rafka.operations.results.model import ComparisonOutcome, DifferenceKind, MissingInput
 from rafka.operations.results.programs import writers_of
 from rafka.operations.results.reading import stored_ranges
 from rafka.operations.session import ClusterSession, WaitLimit
@@ -108,6 +110,7 @@ class SinkResult:
         topics = [topic for topic in self._reads.topic if topic in existing or topic not in rebuilt_topics]
         ranges = stored_ranges(self._session, topics)
         appended, replaced = self._appended_and_replaced(ranges)
+        replaced.update(self._replaced_inputs())
         trimmed = {partition.topic for partition, offsets in ranges.items() if offsets.start}
         losses = []
         for topic in topics:
@@ -120,7 +123,7 @@ class SinkResult:
                 )
             elif topic in rebuilt_topics and topic not in appended:
                 continue
-            elif topic in trimmed and "delete" in policy:
+            elif topic in trimmed and ("delete" in policy or not writers_of(self._graph, topic)):
                 losses.append(f"{topic} no longer has its oldest records, whose rows may be in the table")
             elif topic in replaced and not writers_of(self._graph, topic):
                 losses.append(f"{topic} was deleted and created again, so its earlier records are gone")
@@ -128,12 +131,49 @@ class SinkResult:
             losses.append(
                 'with start = "latest", the sink has left out the records from before its first start'
             )
+        unchanged = [topic for topic in topics if topic not in rebuilt_topics]
+        losses += [
+            f"the view {view} has not run yet"
+            for view in unfilled_views(self._session, self._graph, unchanged)
+        ]
+        if self._has_run() and self._task.pipeline not in dict(self._database_writers()):
+            losses.append(
+                "the database has none of the sink's offsets, so the file may name another database"
+            )
         return losses + [f"{writer.title} writes to the same table" for writer in self._other_writers()]
+
+    def _replaced_inputs(self) -> list[str]:
+        if self._task.is_linked:
+            return []
+        topics = self._reads.topic
+        # The record of the first inputs is deleted with a sink's only topic, so the sink's mark counts too.
+        causes = [mark.cause for mark in self._program.divergences if mark.cause.endswith(RECREATED_PHRASE)]
+        marked = [
+            topic
+            for topic in topics
+            if any(topic in cause.removesuffix(RECREATED_PHRASE) for cause in causes)
+        ]
+        return marked + replaced_inputs(self._session, self._graph, self._program, topics)
+
+    def _has_run(self) -> bool:
+        with suppress(NotAuthorized):
+            return any(self._session.admin.group_offsets(f"connect-{self._task.pipeline}").values())
+        return False
+
+    def _has_database(self) -> bool:
+        return bool(self._task.instantiate(ConnectorContext(self._task.pipeline)).has_database())
+
+    def _database_writers(self) -> list[tuple[str, str]]:
+        """Return each pair of a pipeline and a topic that has offsets in the sink's database."""
+        if not self._has_database():
+            return []
+        with self._connection(is_dry_run=True) as (_, database):
+            return stored_pipelines(database)
 
     def _appended_and_replaced(self, partitions: Collection[TopicPartition]) -> tuple[set[str], set[str]]:
         """Return the topics whose records are inserted without a key, and those that were recreated."""
         settings = self._task.settings
-        if not self._task.instantiate(ConnectorContext(self._task.pipeline)).has_database():
+        if not self._has_database():
             return set(), set()
         appended = set()
         with self._connection(is_dry_run=True) as (sink, database):
@@ -156,15 +196,17 @@ class SinkResult:
     def _other_writers(self) -> list[LineageNode]:
         """Return the other pipelines that name this sink's table. The lineage lacks tables that records choose."""
         graph = self._graph
-        if PLACEHOLDER in self._task.settings.table:
-            return []
-        systems = [
-            edge.target
-            for edge in graph.outgoing(self._program.id)
-            if graph.nodes[edge.target].kind == SYSTEM
-        ]
-        writers = [graph.nodes[edge.source] for system in systems for edge in graph.incoming(system)]
-        return [writer for writer in writers if writer.id != self._program.id]
+        own_tables = {
+            self._task.settings.table.replace(PLACEHOLDER, topic).casefold() for topic in self._reads.topic
+        }
+        writers = {}
+        for pipeline, topic in self._database_writers():
+            writer = graph.nodes.get(f"program:connect-{pipeline}")
+            if writer is not None and writer.id != self._program.id:
+                table = _table_setting(graph, writer).replace(PLACEHOLDER, topic)
+                if table.casefold() in own_tables:
+                    writers[pipeline] = writer
+        return list(writers.values())
 
     # ---- comparing -------------------------------------------------------------------------------------
 
@@ -180,8 +222,11 @@ class SinkResult:
                 for _ in range(2):
                     replay.stage(self._written(sink, database, replay))
                 database.begin_snapshot()
-                replay.stage_in_transaction(self._written(sink, database, replay))
+                written = self._written(sink, database, replay)
+                replay.stage_in_transaction(written)
                 replay.mark_pending(self._ends())
+            for reason in self._unexplained_rejections(replay, written):
+                outcome.doubt(reason)
             self._compare_staged(replay, replay.tables(), outcome)
 
     def compare_with_source(
@@ -221,6 +266,17 @@ class SinkResult:
         if replay.rejections:
             outcome.warnings.append(self._rejection_text(replay))
 
+    def _unexplained_rejections(self, replay: SinkReplay, written: Mapping[TopicPartition, int]) -> list[str]:
+        """Return a sentence if the replay has rejected a record that the sink seems to have written."""
+        for rejection in replay.rejections.values():
+            if rejection.offset < written[rejection.partition] and not rejection.has_letter:
+                text = (
+                    f"this command rejects a record that has no dead letter from the sink ({rejection}):"
+                    " check that it has the pipeline's code and environment"
+                )
+                return [self._task.scrub(text)]
+        return []
+
     def _rejection_text(self, replay: SinkReplay) -> str:
         example = next(iter(replay.rejections.values()))
         return self._task.scrub(
@@ -233,7 +289,9 @@ class SinkResult:
         del limit, progress
         return True
 
-    def finish_rebuild(self, limit: WaitLimit, progress: ProgressFactory) -> str | None:
+    def finish_rebuild(
+        self, limit: WaitLimit, progress: ProgressFactory, *, allows_loss: bool = False
+    ) -> str | None:
         del limit
         histories = self._session.perform(look_up_histories, self._reads.topic)
         ranges = stored_ranges(self._session, self._reads.topic)
@@ -246,19 +304,42 @@ class SinkResult:
                 replay.stage(self._ends(), written)
             database.begin()
             stored = sink.lock_offsets(database, ranges)
-            replay.stage_in_transaction(self._written(sink, database, replay))
+            written = self._written(sink, database, replay)
+            replay.stage_in_transaction(written)
             if replay.rejections and not self._task.dead_letters:
                 raise RafkaError(f"{self._rejection_text(replay)}; correct its row, or set dead_letters")
             if histories != self._session.perform(look_up_histories, self._reads.topic):
                 raise RafkaError("a topic of the sink was replaced meanwhile: try again")
-            summary = _correct_tables(database, replay.tables())
+            tables = [table for table in replay.tables() if table.key or _count(table.differences())]
+            losses = [*self._unexplained_rejections(replay, written), *_lost_columns(tables)]
+            if losses and not allows_loss:
+                raise MissingInput(losses)
+            summary = _correct_tables(database, tables)
+            letters = [
+                letter
+                for rejection, letter in replay.new_letters
+                if rejection.offset >= written[rejection.partition]
+            ]
+            if letters:
+                write_dead_letters(self._cluster, self._task, letters)
             for partition, reader in replay.readers.items():
                 history = histories[partition.topic]
                 offset = SinkOffset(reader.offset, topic_tag(history.topic_id))
                 offset = offset.at_epoch(topic_tag(history.history_id), reader.leader_epoch)
                 sink.store_offset(database, partition, stored[partition], offset)
             database.execute("COMMIT")
+        if self._replaced_inputs():
+            note_inputs(self._session, self._program, self._reads.topic)
         return f"{summary}; {self._rejection_text(replay)}" if replay.rejections else summary
+
+
+def _table_setting(graph: LineageGraph, pipeline: LineageNode) -> str:
+    """Return the setting `table` of a SQL sink. Unless it is the default, it ends the name of the sink's system."""
+    for edge in graph.outgoing(pipeline.id):
+        system = graph.nodes[edge.target]
+        if system.kind == SYSTEM and system.name.endswith(")"):
+            return system.name[:-1].rpartition(" (")[2]
+    return PLACEHOLDER
 
 
 def _compare_table(table: StagedTable, outcome: ComparisonOutcome) -> None:
@@ -273,11 +354,17 @@ def _compare_table(table: StagedTable, outcome: ComparisonOutcome) -> None:
         )
 
 
+def _lost_columns(tables: list[StagedTable]) -> list[str]:
+    return [
+        f"{table.name} has no key, so its rows would be inserted again without their values of {', '.join(columns)}"
+        for table in tables
+        if not table.key and (columns := table.filled_by_others())
+    ]
+
+
 def _correct_tables(database: SqlDatabase, tables: list[StagedTable]) -> str:
     """Make each table equal to its staged copy, and return a summary."""
-    by_name = {
-        database.table(table.name): table for table in tables if table.key or _count(table.differences())
-    }
+    by_name = {database.table(table.name): table for table in tables}
     parents = {name: table.shape.parents for name, table in by_name.items()}
     ordered = [by_name[name] for name in parents_first(parents)]
     # Deletions free unique values, so they come first, unless other rows may still refer to the deleted ones.

@@ -44,7 +44,7 @@ from rafka.connect.cluster import ConnectCluster, ensure_state_topic, ensure_top
 from rafka.connect.connector import ConnectorContext, SourceConnector
 from rafka.connect.errors import FatalError, RetriableError
 from rafka.connect.older_releases import start_entries, stored_starts
-from rafka.connect.positions import SinkOffset, position_of, rewind_past_drill, topic_tag
+from rafka.connect.positions import RECREATED_PHRASE, SinkOffset, position_of, rewind_past_drill, topic_tag
 from rafka.connect.records import EncodedRecord, RecordOrigin, SourcePositions
 from rafka.connect.worker.continuity import InputContinuity, TaskContinuity
 from rafka.connect.worker.ports import OffsetLookup, size_of
@@ -107,6 +107,12 @@ def _chunks(records: list[EncodedRecord]) -> Iterator[list[EncodedRecord]]:
         yield from _chunks(records[len(records) // 2 :])
     else:
         yield records
+
+
+def write_dead_letters(cluster: ConnectCluster, task: ConnectTask, letters: Sequence[EncodedRecord]) -> None:
+    """Write a task's dead letters from outside its worker."""
+    with ExitStack() as stack:
+        _TopicWriter(cluster, task, stack, None).write(letters)
 
 
 def stored_positions(cluster: ConnectCluster, admin: Admin, context: ConnectorContext) -> SourcePositions:
@@ -188,6 +194,14 @@ class _TopicWriter:
             return task.reads.topic
         is_for_rejected = topic in (task.dead_letters, f"connect-{task.pipeline}-rejected")
         return [task.writes.topic, *sorted(self._known)] if task.writes and is_for_rejected else ()
+
+    def write(self, records: Sequence[EncodedRecord]) -> None:
+        """Write records outside a transaction, and wait for their acknowledgements."""
+        self.prepare(records)
+        deliveries = self.enqueue(records)
+        self.producer.flush()
+        for delivery in deliveries:
+            self.producer.confirmed(delivery)
 
     def enqueue(self, records: Sequence[EncodedRecord]) -> list[BatchDelivery]:
         """Hand records to the producer as columns, in the order of each topic, and return their deliveries."""
@@ -453,7 +467,7 @@ class KafkaInput:
         positions = []
         for partition, resumption in self._resumptions(by_partition, bytes.hex).items():
             if resumption.continuity is Continuity.REPLACED:
-                self._context.report_gap(f"the topic {topic} was made anew, and is read from its beginning")
+                self._context.report_gap(f"the topic {topic} {RECREATED_PHRASE}")
                 return []
             if resumption.position is None:
                 raise RetriableError(behind_message(partition, by_partition[partition]))
@@ -653,11 +667,7 @@ class KafkaInput:
                 raise RetriableError(f"the topic {topic} was made anew")
 
     def set_aside(self, letters: Sequence[EncodedRecord]) -> None:
-        self._writer.prepare(letters)
-        deliveries = self._writer.enqueue(letters)
-        self._writer.producer.flush()
-        for delivery in deliveries:
-            self._writer.producer.confirmed(delivery)
+        self._writer.write(letters)
 
     def commit(self, offsets: Mapping[TopicPartition, int]) -> None:
         self._inputs.note_records(offsets)

@@ -4,6 +4,7 @@ from collections.abc import Callable
 
 from rafka.client.reports.lineage.divergence import DivergenceKind, ProgramDivergence, mark_diverged
 from rafka.client.reports.lineage.graph import TOPIC
+from rafka.client.reports.lineage.text import causes_text
 from rafka.core.errors import RafkaError
 from rafka.formats.units import counted
 from rafka.operations.erasure.programs import group_of
@@ -35,6 +36,9 @@ def compare_result(
         open_result(graph, program).compare(outcome, WaitLimit(session, wait_ms), progress)
     except UnsupportedResult as reason:
         raise UnsupportedResult(f"{program.title} cannot be compared: {reason}") from None
+    if program.is_diverged and not outcome.differing:
+        # The comparison reads the input as the program does, so it misses what is wrong with the input itself.
+        outcome.warn(f"the result may still be wrong, because {causes_text(program)}")
     if outcome.differing and outcome.is_conclusive:
         cause = f"a comparison with its input has found {counted(outcome.differing, 'different key')}"
         mark = ProgramDivergence(DivergenceKind.DIFFERENT, cause, session.wall_ms())

@@ -40,7 +40,7 @@ def harm_of_dropping(graph: LineageGraph, view: str) -> list[str]:
     return [
         f"{reader.title} reads {view}, and keeps its rows"
         + (
-            f": if you create the view again, run `rafka rebuild {reader.name}`"
+            f": if you create the view again, let it catch up and run `rafka rebuild {reader.name}`"
             if reader.kind == PIPELINE
             else ""
         )

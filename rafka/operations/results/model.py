@@ -21,6 +21,11 @@ class UnsupportedResult(RafkaError):
 class MissingInput(RafkaError):
     """A rebuild is refused, because the input no longer has all that the result was made from."""
 
+    def __init__(self, losses: Collection[str]) -> None:
+        super().__init__(
+            f"{'; '.join(losses)}. Nothing was changed: to rebuild all the same, add --allow-loss"
+        )
+
 
 class DifferenceKind(StrEnum):
     """How a result's row differs from the row that the input gives."""
@@ -100,8 +105,13 @@ class DerivedResult(Protocol):
     def begin_rebuild(self, limit: WaitLimit, progress: ProgressFactory) -> bool:
         """Request the rebuild, and return whether it has begun within the limit."""
 
-    def finish_rebuild(self, limit: WaitLimit, progress: ProgressFactory) -> str | None:
-        """Return what the rebuild has done, or None if it has not ended within the limit."""
+    def finish_rebuild(
+        self, limit: WaitLimit, progress: ProgressFactory, *, allows_loss: bool = False
+    ) -> str | None:
+        """Return what the rebuild has done, or None if it has not ended within the limit.
+
+        A loss that only the rebuild itself reveals raises MissingInput, unless it is allowed.
+        """
 
 
 ResultOpener = Callable[[LineageGraph, LineageNode], DerivedResult]

@@ -9,6 +9,14 @@ from rafka.operations.results.spill import KeyedSpill
 from rafka.operations.session import ClusterSession
 
 
+def moved_keys_text(topic: str) -> str:
+    """Return why a rebuild cannot correct a table that is read from a topic with moved keys, and what does."""
+    return (
+        f"{topic} has outdated rows in the partitions that their keys have left, which a rebuild would count again:"
+        " rebuild the topic's writer, or first write tombstones for those keys to their old partitions"
+    )
+
+
 def has_moved_keys(session: ClusterSession, topic: str, *, counts_tombstones: bool = False) -> bool:
     """Whether a key that occurs in several partitions has a row outside the partition that it now belongs to.
 

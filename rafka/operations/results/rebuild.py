@@ -88,9 +88,7 @@ def rebuild_result(
     first = named_program(graph, name)
     checked, losses = _check(graph, with_dependents(graph, first), open_result)
     if losses and not choices.allows_loss:
-        raise MissingInput(
-            f"{'; '.join(losses)}. Nothing was changed: to rebuild all the same, add --allow-loss"
-        )
+        raise MissingInput(losses)
     for warning in (*losses, *_lineage_warnings(graph, first)):
         warn(warning)
     if choices.is_dry_run:
@@ -114,7 +112,7 @@ def rebuild_result(
         else:
             if program.is_troubled and not result.is_rebuilt_by_command:
                 warn(f"{program.title} has the state {program.state}: its rebuild waits until it runs")
-            step = _rebuild_one(session, program, result, limit, progress)
+            step = _rebuild_one(session, program, result, limit, progress, allows_loss=choices.allows_loss)
         outcome.steps.append(step)
         if step.state is not RebuildState.REBUILT:
             unfinished_writers |= dict.fromkeys(output_topics(graph, program), step)
@@ -180,6 +178,8 @@ def _rebuild_one(
     result: DerivedResult,
     limit: WaitLimit,
     progress: ProgressFactory,
+    *,
+    allows_loss: bool,
 ) -> RebuildStep:
     pending = RebuildStep(
         program.title,
@@ -191,7 +191,7 @@ def _rebuild_one(
             return pending
         # A divergence that is noticed after this point may have spoilt the rebuild, so its mark stays.
         repaired = session.perform(read_divergences, group_of(program))
-        summary = result.finish_rebuild(limit, progress)
+        summary = result.finish_rebuild(limit, progress, allows_loss=allows_loss)
         if summary is None:
             return pending
         # A query's marks belong to its old version, which the runner is deleting.

@@ -17,8 +17,9 @@ from rafka.core.errors import RafkaError
 from rafka.core.security.acl.model import AclOperation
 from rafka.formats.units import counted
 from rafka.operations.progress import OperationProgress, ProgressFactory
+from rafka.operations.results.inputs import is_trimmed
 from rafka.operations.results.model import ComparisonOutcome, UnsupportedResult
-from rafka.operations.results.moved_keys import has_moved_keys
+from rafka.operations.results.moved_keys import has_moved_keys, moved_keys_text
 from rafka.operations.results.reading import committed_batches, has_processed, stored_ranges
 from rafka.operations.results.rows import DecodedRow, RowComparison, compare_rows, key_text
 from rafka.operations.session import WaitLimit
@@ -120,10 +121,10 @@ class ViewResult:
         }
         losses = [
             f"{topic} may no longer have all the records that the query has counted"
-            for topic in self._catalog.incomplete_sources(attrs.evolve(view, sources=unchanged))
+            for topic in self._incomplete_sources(attrs.evolve(view, sources=unchanged))
         ]
         losses += [
-            f"{source.topic} has outdated rows in the partitions that their keys have left, which latest() would count"
+            moved_keys_text(source.topic)
             for source in unchanged.values()
             if source.is_latest and has_moved_keys(self._session, source.topic)
         ]
@@ -142,6 +143,11 @@ class ViewResult:
         ]
         return losses
 
+    def _incomplete_sources(self, view: ViewDefinition) -> list[str]:
+        tables = set(view.table_topics).difference(self._derived_topics)
+        trimmed = {topic for topic in tables if is_trimmed(self._session, topic)}
+        return sorted(trimmed.union(self._catalog.incomplete_sources(view)))
+
     def begin_rebuild(self, limit: WaitLimit, progress: ProgressFactory) -> bool:
         del limit, progress
         contents = self._catalog.contents()
@@ -150,7 +156,10 @@ class ViewResult:
         self._catalog.rebuild(self._view.name, replacement.version.erasure if replacement else None)
         return True
 
-    def finish_rebuild(self, limit: WaitLimit, progress: ProgressFactory) -> str | None:
+    def finish_rebuild(
+        self, limit: WaitLimit, progress: ProgressFactory, *, allows_loss: bool = False
+    ) -> str | None:
+        del allows_loss
         name = self._view.name
         with progress(f"rebuilding {name}:") as display:
 
@@ -183,7 +192,7 @@ class ViewResult:
             )
         if view.format == AVRO_FORMAT and self._schemas is None:
             raise RafkaError(f"{view.name} has the format Avro: give --registry")
-        for topic in self._catalog.incomplete_sources(view):
+        for topic in self._incomplete_sources(view):
             outcome.doubt(f"{topic} may no longer have all the records that the query has counted")
         read_sides = partial(self._read_sides, outcome, limit, progress)
         compare_rows(_ViewRows(view, self._schemas), read_sides, outcome, progress)

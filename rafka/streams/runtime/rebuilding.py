@@ -25,17 +25,17 @@ from rafka.client.reports.lineage.divergence import (
     DivergenceKind,
     ProgramDivergence,
     change_continuity,
-    read_continuity,
 )
 from rafka.client.reports.lineage.graph import LineageGraph, LineageNode
-from rafka.client.reports.lineage.record import ProgramRecord, look_up_tags
+from rafka.client.reports.lineage.record import ProgramRecord
 from rafka.core.errors import RafkaError
 from rafka.core.security.acl.model import AclOperation
 from rafka.formats.units import counted
 from rafka.operations.progress import OperationProgress, ProgressFactory
 from rafka.operations.results.difference import TopicDifference, switch_timeout_ms
+from rafka.operations.results.inputs import is_trimmed, note_inputs, replaced_inputs
 from rafka.operations.results.model import ComparisonOutcome, UnsupportedResult
-from rafka.operations.results.moved_keys import has_moved_keys
+from rafka.operations.results.moved_keys import has_moved_keys, moved_keys_text
 from rafka.operations.results.programs import output_topics, writers_of
 from rafka.operations.results.reading import has_processed, stored_ranges
 from rafka.operations.session import ClusterSession, WaitLimit
@@ -142,7 +142,7 @@ class ApplicationResult:
                 losses += self._table_losses(topic, is_rebuilt=topic in rebuilt_topics)
         losses += [
             f"{topic} may have been deleted and created again, so that its earlier records are gone"
-            for topic in self._replaced_inputs()
+            for topic in replaced_inputs(self._session, self._graph, self._program, self._inputs)
         ]
         for topic in self._outputs:
             if topic in self._staged:
@@ -164,13 +164,10 @@ class ApplicationResult:
             for operation in part.operations
         )
 
-    def _is_trimmed(self, topic: str) -> bool:
-        return any(offsets.start for offsets in stored_ranges(self._session, [topic]).values())
-
     def _stream_losses(self, topic: str, *, is_rewritten: bool) -> Iterator[str]:
         if is_rewritten:
             yield f"it reads {topic} as a stream, so it would process the rewritten records twice"
-        elif self._is_trimmed(topic):
+        elif is_trimmed(self._session, topic):
             yield f"{topic} no longer has its oldest records"
         elif "compact" in self._settings(topic).get("cleanup.policy", ""):
             yield f"it reads {topic} as a stream, and compaction removes records from that topic"
@@ -179,7 +176,8 @@ class ApplicationResult:
         policy = self._settings(topic).get("cleanup.policy", "")
         if is_rebuilt and not policy:
             return  # the earlier rebuild creates the topic
-        if not is_rebuilt and "delete" in policy and self._is_trimmed(topic):
+        is_refillable = "delete" not in policy and bool(writers_of(self._graph, topic))
+        if not (is_rebuilt or is_refillable) and is_trimmed(self._session, topic):
             yield f"{topic} no longer has its oldest records"
         # Two tasks would write such a key, and the old partition's tombstone could overtake the row.
         if any(_keeps_keys(end, topic) for end in self._topology.ends):
@@ -189,16 +187,7 @@ class ApplicationResult:
                     " partitions, and wait until compaction has removed the tombstones"
                 )
         elif not is_rebuilt and has_moved_keys(self._session, topic):
-            yield f"{topic} has outdated rows in the partitions that their keys have left"
-
-    def _replaced_inputs(self) -> list[str]:
-        """Return the inputs that may have taken the place of a deleted one, unless a program fills them again."""
-        first_inputs = self._session.perform(read_continuity, self._name).whole_inputs
-        names = self._session.perform(look_up_tags)
-        if all(tag in names for tag in first_inputs):
-            return []
-        new_inputs = self._inputs.difference(map(names.get, first_inputs))
-        return [topic for topic in sorted(new_inputs) if not writers_of(self._graph, topic)]
+            yield moved_keys_text(topic)
 
     # ---- rebuilding ------------------------------------------------------------------------------------
 
@@ -214,15 +203,12 @@ class ApplicationResult:
         mark = ProgramDivergence(
             DivergenceKind.LOST_OUTPUT, "its rebuild has not finished", session.wall_ms()
         )
-        whole_inputs = [topic for topic in sorted(self._inputs) if not self._is_trimmed(topic)]
 
         def started_anew(record: ContinuityRecord, tags: Mapping[str, str]) -> ContinuityRecord:
-            record = attrs.evolve(
-                record, written=(), whole_inputs=tuple(tags[topic] for topic in whole_inputs if topic in tags)
-            )
-            return record.with_divergences([mark], tags)
+            return attrs.evolve(record, written=()).with_divergences([mark], tags)
 
         session.perform(change_continuity, self._name, [*sorted(self._inputs), *self._outputs], started_anew)
+        note_inputs(session, self._program, self._inputs)
         reset_in_cluster(session.admin, self._plan)
         return True
 
@@ -241,7 +227,10 @@ class ApplicationResult:
             with suppress(NotThere):
                 self._session.admin.delete_topic(topic)
 
-    def finish_rebuild(self, limit: WaitLimit, progress: ProgressFactory) -> str | None:
+    def finish_rebuild(
+        self, limit: WaitLimit, progress: ProgressFactory, *, allows_loss: bool = False
+    ) -> str | None:
+        del allows_loss
         ends_before = self._table_ends()
         try:
             with progress(f"rebuilding {self._name}:") as display, self._staged_run() as run:

@@ -149,3 +149,13 @@ class UpsertSink(SinkConnector, ABC):
     def close(self) -> None:
         if self._database is not None:
             self._database.close()
+
+
+def stored_pipelines(database: SqlDatabase) -> list[tuple[str, str]]:
+    """Return each pair of a pipeline and a topic that has offsets in a database."""
+    if not database.describe(OFFSETS_TABLE):
+        return []
+    rows = database.execute(
+        f"SELECT DISTINCT pipeline, topic FROM {database.table(OFFSETS_TABLE)}"
+    ).fetchall()
+    return [(pipeline, topic) for pipeline, topic in rows]

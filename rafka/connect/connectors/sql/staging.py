@@ -132,6 +132,16 @@ class StagedTable:
         layouts = [layout for layout, number in self._layouts.items() if number in layout_numbers]
         return [name for name in self._columns if not any(name in layout for layout in layouts)]
 
+    def filled_by_others(self) -> list[str]:
+        """Return the table's columns that have values, although no record writes them."""
+        database = self._database
+        query = f"SELECT 1 FROM {database.own_rows(self.name)} WHERE"
+        return [
+            name
+            for name in self.columns_outside(list(self._layouts.values()))
+            if database.execute(f"{query} {database.quoted(name)} IS NOT NULL LIMIT 1").fetchall()
+        ]
+
     def differences(self) -> Iterator[RowDifference]:
         if not self.key:
             yield from self._multiset_differences()

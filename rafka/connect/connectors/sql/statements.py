@@ -23,6 +23,8 @@ from rafka.connect.connectors.sql.rows import RowChange, TableWriter
 from rafka.connect.errors import RejectedRecord
 from rafka.connect.records import SinkBatch
 
+REFUSAL_PHRASE = "refuses it:"
+"""Part of the reason in the dead letter of each record that the database itself has refused."""
 _Round: TypeAlias = dict[RowAction, list[Sequence[Any]]]
 
 
@@ -98,7 +100,7 @@ def _attempt(database: SqlDatabase, changes: Sequence[RowChange], *, updates_fir
         if not refusal:
             raise
         first_action, *_ = changes[0]
-        reason = f"the table {first_action.table} refuses it: {refusal}"
+        reason = f"the table {first_action.table} {REFUSAL_PHRASE} {refusal}"
     if reason:
         database.execute("ROLLBACK TO SAVEPOINT rafka")
     database.execute("RELEASE SAVEPOINT rafka")
