@@ -27,6 +27,7 @@ class Operator:
         """The results that lack records because the operator wanted that, or has accepted it."""
         self._encryption_key = None
         self._former_broker = None
+        self._mirror_name = None
 
     def _catch_up(self):
         shop = self.shop
@@ -238,6 +239,7 @@ class Operator:
         if shop.standby is None:
             self._retire_other_clusters()
             shop.standby = shop.new_broker()
+            self._mirror_name = f"mirror-{next(shop.numbers)}"  # the source may have one from its own past
             self._mirror("create", "--from", shop.broker.bootstrap, *MIRROR_SETTINGS)
         since_ms = shop.broker.now_ms()
         for _ in shop.pauses():
@@ -248,12 +250,12 @@ class Operator:
         raise AssertionError(f"no consistent point: {mirror.point_problem}")
 
     def _mirror(self, verb, *words):
-        return self.shop.rafka("mirror", verb, "main", *words, at=self.shop.standby)
+        return self.shop.rafka("mirror", verb, self._mirror_name, *words, at=self.shop.standby)
 
     def _promote(self):
         """A mirror keeps deleted topics, such as a replaced view's state, and a promotion asks what to do with them."""
         shop = self.shop
-        done = shop.attempt("mirror", "promote", "main", at=shop.standby)
+        done = shop.attempt("mirror", "promote", self._mirror_name, at=shop.standby)
         if done.returncode:
             orphans = re.search("the source has deleted (.*): delete each here too", done.stderr)
             assert orphans, done.stderr
