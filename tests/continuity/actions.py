@@ -243,7 +243,8 @@ class Operator:
             self._mirror("create", "--from", shop.broker.bootstrap, *MIRROR_SETTINGS)
         since_ms = shop.broker.now_ms()
         for _ in shop.pauses():
-            (mirror,) = shop.perform(describe_mirrors, at=shop.standby)
+            mirrors = shop.perform(describe_mirrors, at=shop.standby)
+            mirror = next(mirror for mirror in mirrors if mirror.name == self._mirror_name)
             if mirror.point_ms > since_ms + 1100:  # the margin covers a round that copies the groups' offsets
                 return
             shop.broker.produce("heartbeats", "")  # an idle source gives no new point
@@ -253,15 +254,21 @@ class Operator:
         return self.shop.rafka("mirror", verb, self._mirror_name, *words, at=self.shop.standby)
 
     def _promote(self):
-        """A mirror keeps deleted topics, such as a replaced view's state, and a promotion asks what to do with them."""
+        """Promote, after deleting the outdated topics that the command names.
+
+        A view's replacement deletes its old state, and an erasure creates its topic of failed records again.
+        """
         shop = self.shop
-        done = shop.attempt("mirror", "promote", self._mirror_name, at=shop.standby)
-        if done.returncode:
-            orphans = re.search("the source has deleted (.*): delete each here too", done.stderr)
-            assert orphans, done.stderr
-            for topic in orphans[1].split(", "):
+        for _ in shop.pauses():
+            done = shop.attempt("mirror", "promote", self._mirror_name, at=shop.standby)
+            outdated = re.search(
+                r"has deleted (.*): delete each here|has a topic (\w+-failed) of its own", done.stderr
+            )
+            if not outdated:
+                break
+            for topic in (outdated[1] or outdated[2]).split(", "):
                 shop.standby.delete_topic(topic)
-            self._mirror("promote")
+        assert done.returncode == 0, done.stderr
 
     def drill(self):
         """Run the views and the application on the standby with a test order, and undo that."""
