@@ -54,6 +54,7 @@ SEQUENCES = {
         {"replica": TOMBSTONES},
     ),
     "erasure-during-rejoin": ([("let_days_pass", 2), ("erase",)], {}),
+    "trimmed-failover-marker": ([("fail_over", True, False), ("trim",), ("stop", READERS)], {}),
     "moves-without-loss": ([("drill",), ("fail_over", True, False), ("fail_back",)], {}),
 }
 IN_EVERY_RUN = ("undelete-under-capture", "expired-tombstones", "expired-offsets", "plain-failover")

@@ -38,7 +38,7 @@ def _alarms_at_rest(operator, causes):
             has_remedy = program["state"] in ("failed", "waiting") and "`rafka " in program["error"]
             if has_remedy or program["divergences"] or program["diverged_upstream"]:
                 alarms[name] = " ".join(line for line in report["problems"] if line.split()[1] == name)
-            else:
+            elif name in NEEDS:  # the mirror of an earlier failover stays stopped
                 is_starting = True
         has_causes = all(cause in alarms.get(name, "") for name, cause in causes.items())
         if wrong <= alarms.keys() and has_causes and not is_starting:

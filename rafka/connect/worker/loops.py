@@ -372,6 +372,7 @@ def run_copy(run: TaskRun, topics: SinkInput) -> None:
         run.count(len(polled), len(records), len(dead_letters))
         if is_drained(run, topics, 0, has_read=bool(polled)):
             return
+    topics.commit_skipped()
 
 
 def is_drained(run: TaskRun, topics: SinkInput, waiting: int, *, has_read: bool) -> bool:
