@@ -285,8 +285,20 @@ class Operator:
                     break
             shop.stop("views", "spending")
             shop.broker = production
-            for topic in json.loads(self._mirror("rejoin", "--json"))["own_topics"]:
-                shop.standby.delete_topic(topic)  # as the command advises
+            self._rejoin()
+
+    def _rejoin(self):
+        """End a drill, and delete the topics that it has created or enlarged, as the command advises."""
+        shop = self.shop
+        while True:
+            done = shop.attempt("mirror", "rejoin", self._mirror_name, "--json", at=shop.standby)
+            answer = json.loads(done.stdout or done.stderr)
+            if "error" not in answer:
+                break
+            assert "has more partitions than at the source" in answer["error"], answer
+            shop.standby.delete_topic(answer["error"].split()[0])
+        for topic in answer["own_topics"]:
+            shop.standby.delete_topic(topic)
 
     def fail_over(self, is_consistent, loses_changes):
         shop = self.shop
