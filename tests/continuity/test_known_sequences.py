@@ -55,6 +55,14 @@ SEQUENCES = {
     ),
     "erasure-during-rejoin": ([("let_days_pass", 2), ("erase",)], {}),
     "trimmed-failover-marker": ([("fail_over", True, False), ("trim",), ("stop", READERS)], {}),
+    "undelete-after-failover": (
+        [("stop", ["archive"]), ("fail_over", False, False), ("undelete", "archived", False)],
+        {},
+    ),
+    "undelete-under-source-after-failover": (
+        [("stop", ["till"]), ("fail_over", False, False), ("undelete", "payments", False)],
+        {},
+    ),
     "moves-without-loss": ([("drill",), ("fail_over", True, False), ("fail_back",)], {}),
 }
 IN_EVERY_RUN = ("undelete-under-capture", "expired-tombstones", "expired-offsets", "plain-failover")
