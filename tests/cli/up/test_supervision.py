@@ -39,6 +39,7 @@ def folder(tmp_path):
 
 def all_processes(up):
     grandchild = int(up.until(lambda: re.search(r"grandchild (\d+)\n", up.log))[1])
+    up.until(lambda: "the key is" in up.log)  # there are also three processes before `greeting` starts
     up.until(lambda: len(up.pids) == 3)
     return [*up.pids, grandchild]
 
@@ -63,8 +64,9 @@ def test_a_killed_run_leaves_nothing_even_if_its_watchdog_is_killed_too(folder):
     with Up(folder) as up:
         orphans = all_processes(up)
         key = (folder / "run/key").read_text()
-        children = Path(f"/proc/{up.process.pid}/task/{up.process.pid}/children").read_text().split()
-        (watchdog,) = set(map(int, children)) - set(orphans)
+        children = Path(f"/proc/{up.process.pid}/task/{up.process.pid}/children")
+        up.until(lambda: len(children.read_text().split()) == 4)  # `greeting` has been reaped
+        (watchdog,) = set(map(int, children.read_text().split())) - set(orphans)
         os.kill(watchdog, signal.SIGKILL)
         up.stop(signal.SIGKILL)
     with Up(folder, environment={"RAFKA_LISTEN": up.bootstrap}) as up:
