@@ -173,7 +173,11 @@ def test_deleting_a_missing_object_is_no_error(store):
 @pytest.mark.long
 def test_listings_and_deletions_go_by_pages(store):
     given = [f"many/{number:04}" for number in range(OBJECTS_MAX + 5)]
-    store.at_once([PutObject(name, [b"1"]) for name in given])
+    answers = store.at_once([PutObject(name, [b"1"]) for name in given])
+    for name, answer in zip(given, answers, strict=True):
+        if not isinstance(answer, Done):  # the client makes one attempt, and leaves retries to its caller
+            assert failure_of(answer) is StoreFailure.UNAVAILABLE, answer
+            assert isinstance(store.perform(PutObject(name, [b"1"])), Done)
     first = names(store, "many")
     assert (first, names(store, "many", first[-1])) == (given[:OBJECTS_MAX], given[OBJECTS_MAX:])
     assert list(store.perform(DeleteObjects(first)).entries) == []
