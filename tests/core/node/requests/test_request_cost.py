@@ -361,7 +361,7 @@ def test_a_divided_request_of_the_documented_size(monkeypatch, name):
 
 @counts_bytecodes
 def test_a_share_fetch_loads_its_partitions_over_several_turns(monkeypatch):
-    lower_limit(monkeypatch, share_manager, "LOADS_A_STEP")
+    lower_limit(monkeypatch, share_manager, "LARGE_STEP_NS")
     assert_divided(partial(share_group, step=1), 10, scale=10, within="rafka.core.coordinator.")
 
 
