@@ -67,6 +67,28 @@ def test_a_view_loses_the_person_for_good(erasing, tmp_path):
         assert "not been rebuilt" in erasing.remaining("orders", "--status", code=3)["view buyer_totals"]
 
 
+def test_a_row_that_has_moved_to_a_new_partition_survives_the_erasure_of_its_old_records(erasing, tmp_path):
+    towns = ["Bern", "Oslo", "Riga", "Rome"]
+    erasing.broker.create_topic("visits", 1)
+    for town in towns:
+        order(erasing, "visits", "v1", town=town)
+    order(erasing, "visits", "v7", town="Graz")
+    erasing.run(
+        "sql", "CREATE MATERIALIZED VIEW guests AS SELECT town, count(*) AS n FROM visits GROUP BY ALL"
+    )
+    with running_views(erasing, tmp_path):
+        until(lambda: len(erasing.values("guests")) == 5, "the view has its first rows")
+    erasing.run("topic", "alter", "guests", "--partitions", 4)
+    for town in towns:
+        order(erasing, "visits", "v2", town=town)
+    with running_views(erasing, tmp_path):
+        until(lambda: len(erasing.values("guests")) == 9, "the view has written the moved rows")
+        until(lambda: "stopped" not in erasing.run("lineage", "guests").stdout, "the view has registered")
+        assert erasing.erase("visits", "--key", "v7", "--wait", "5m")["done"]
+    rows = [json.loads(value) for value in erasing.values("guests") if value.startswith("{")]
+    assert rows == [{"town": town, "n": 2} for town in towns]
+
+
 def test_a_view_that_cannot_be_rebuilt_now_is_never_done(erasing):
     erasing.broker.create_topic("rides", 1)
     for buyer in ("u1", "u2", "u3"):

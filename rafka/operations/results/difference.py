@@ -75,8 +75,12 @@ class TopicDifference:
         return chain.from_iterable(committed_batches(self._session, partition, offsets))
 
     def mark_erased(self, rows: Mapping[tuple[int, bytes], Headers]) -> None:
-        """Make these rows of the output topic count as changed, so that each is written again or deleted."""
+        """Make these rows of the output topic count as changed, so that each is written again or deleted.
+
+        An erasure removes a key from all partitions, so this includes the key's rows in the other partitions.
+        """
         for (partition, key), headers in rows.items():
+            self._database.execute("UPDATE old SET value = x'' WHERE key = ?", [key])
             self._put("old", ChangedRow(partition, key, b"", headers, None))
 
     def _put(self, table: str, row: ChangedRow) -> None:
