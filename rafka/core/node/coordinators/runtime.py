@@ -185,8 +185,7 @@ class CoordinatorRuntime(Generic[S]):
         shard = self.shards.pop(index, None)
         if shard is not None:
             self._replies.send(shard.ended())
-            self.out.alarms.clear(self._alarm_of(index))
-        self._timers.steps.pop(bind(self.tick, index), None)
+        self.out.cancel(self._timers, bind(self.tick, index))
 
     def resign_all(self) -> None:
         """Drop all shards, because the coordinator's topic was deleted."""
