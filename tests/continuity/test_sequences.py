@@ -13,6 +13,7 @@ from pathlib import Path
 
 import pytest
 
+from rafka.cli.imports import without_collections
 from tests.connect.mysql.server import mysql_process
 from tests.connect.postgres.server import postgres_server
 from tests.continuity.actions import Operator
@@ -50,7 +51,8 @@ def run_sequences(new_shop, default_count, folder, template=None):
             break
         if repr(steps) not in outcomes:
             print("running", steps, flush=True)
-            line = f"{steps!r} -> {outcome_of(steps, new_shop, template)}\n"
+            with without_collections():
+                line = f"{steps!r} -> {outcome_of(steps, new_shop, template)}\n"
             gc.collect()
             gc.freeze()  # what survives a sequence is a module or a cache
             print(line, end="", flush=True)
