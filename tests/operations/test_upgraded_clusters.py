@@ -5,6 +5,7 @@ import pytest
 from rafka.client.mirrors.failover import promote
 from rafka.client.mirrors.procedure import promoting_mirrors
 from rafka.client.offsets import TopicPartition
+from rafka.client.positions import look_up_histories
 from rafka.client.protections import look_up_protections
 from rafka.client.reports.lineage.record import PIPELINE, ProgramRecord, read_record, register_program
 from rafka.core.metadata.features import RELEASE_0_2, RELEASE_0_3
@@ -92,3 +93,17 @@ def test_a_source_remembers_no_promotion_before_its_upgrade_is_finalized():
     target.has("people", 2)
     assert target.drive(promote("m"), source).is_fenced
     assert source.script(promoting_mirrors, ["people"]) == {}
+
+
+@pytest.mark.parametrize("is_finalized", [False, True])
+def test_an_undelete_keeps_a_failover_once_the_upgrade_is_finalized(monkeypatch, is_finalized):
+    monkeypatch.setattr("rafka.operations.backup.topics.failover_epoch", lambda *_: 1000)
+    fill(site := upgraded_site(RELEASE_0_3), "people")
+    catalogue = back_up(site)
+    site.admin("delete_topic", "people")
+    if is_finalized:
+        site.finalize()
+    with SimulatedSession(site) as session:
+        restore(session, catalogue, {"people": "people"}, keeps_offsets=True)
+        history = session.perform(look_up_histories, ["people"])["people"]
+    assert history.failover_epoch == (1000 if is_finalized else 0)

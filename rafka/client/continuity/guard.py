@@ -16,12 +16,7 @@ import attrs
 from rafka.client.capabilities import CONTINUITY_RECORDS, is_usable
 from rafka.client.continuity.failovers import FETCH_BYTES, find_split
 from rafka.client.continuity.notes import OffsetNotes
-from rafka.client.continuity.outputs import (
-    OutputEnds,
-    highest_offsets,
-    tombstone_retention_ms,
-    undeleted_outputs,
-)
+from rafka.client.continuity.outputs import OutputEnds, highest_offsets, tombstone_retention_ms
 from rafka.client.errors import BrokerError, ClientError, is_retriable
 from rafka.client.network.topology import Topology
 from rafka.client.offsets import EARLIEST, TopicPartition, ask_leaders
@@ -258,12 +253,11 @@ class ContinuityGuard:
         inputs: Collection[str],
         outputs: Collection[str],
         notes: Collection[OffsetNotes],
-        position_epochs: Collection[tuple[str, int]] = (),
     ) -> Steps[bool]:
         """Check once for each plain failover that it has split no transaction, given the notes of all positions.
 
         Call this before the program writes. Return False if the notes do not suffice: `check_outputs` then reports
-        the failover itself. `position_epochs` has a topic and a leader epoch for each position.
+        the failover itself.
         """
         if any(entry.outputs and not entry.end_offsets for entry in notes):
             return False
@@ -271,32 +265,25 @@ class ContinuityGuard:
         if not written:
             return False
         outputs = {*outputs, *(partition.topic for partition in written)}
-        topics = {*inputs, *outputs}
-        histories = yield from look_up_histories(topology, sorted(topics.union(dict(position_epochs))))
+        histories = yield from look_up_histories(topology, sorted({*inputs, *outputs}))
         failed_over = {
             topic: history
             for topic, history in histories.items()
             if history.failover_epoch and not history.is_mirrored
         }
-        ends = [end for entry in notes for end in entry.outputs]
-        stored_epochs = [(end.topic, end.leader_epoch) for end in ends]
-        undeleted = undeleted_outputs(topology, ends, histories)
-        if undeleted:  # perhaps only the positions still show the failover
-            stored_epochs += position_epochs
-        if not any(
-            topic in failed_over and failed_over[topic].has_failed_over_since(epoch)
-            for topic, epoch in stored_epochs
-        ):
+        is_after_failover = any(
+            end.topic in failed_over and failed_over[end.topic].has_failed_over_since(end.leader_epoch)
+            for entry in notes
+            for end in entry.outputs
+        )
+        if not is_after_failover:
             return False
-        facts = sorted((history.topic_id, history.failover_epoch) for history in failed_over.values())
+        facts = sorted((history.history_id, history.failover_epoch) for history in failed_over.values())
         evidence = _evidence_of(facts)
         yield from self.refresh(topology)
         if evidence not in (*self._record.known_evidence, *self._failover_evidence):
-            suspects = {
-                topic: history for topic, history in (failed_over | undeleted).items() if topic in topics
-            }
-            self._topics += [topic for topic in suspects if topic not in self._topics]
-            for topic, history in suspects.items():
+            self._topics += [topic for topic in failed_over if topic not in self._topics]
+            for topic, history in failed_over.items():
                 if cause := (
                     yield from find_split(topology, topic, history, written if topic in outputs else None)
                 ):

@@ -181,25 +181,6 @@ def highest_offsets(stored: Iterable[Mapping[str, Sequence[int]]]) -> dict[Topic
     return highest
 
 
-def undeleted_outputs(
-    topology: Topology, ends: Iterable[OutputEnd], histories: Mapping[str, TopicAncestry]
-) -> dict[str, TopicAncestry]:
-    """Return the outputs whose leader epoch has leapt since the last write, although they record no failover.
-
-    An undelete forgets an earlier failover, but keeps the log's epochs. The result places a failover at the leap.
-    """
-    newest = {end.topic: end for end in sorted(ends, key=lambda end: end.leader_epoch)}
-    undeleted = {}
-    for topic, end in newest.items():
-        history = histories.get(topic)
-        if history is None or history.failover_epoch or history.is_mirrored:
-            continue
-        within_leap = end.leader_epoch + FAILOVER_LEAP // 2
-        if end.leader_epoch >= 0 and within_leap < topology.epoch(*end.place):
-            undeleted[topic] = history._replace(failover_epoch=within_leap)
-    return undeleted
-
-
 def _loss(topology: Topology, end: OutputEnd, history: TopicAncestry) -> Steps[OutputProblem | None]:
     if history.identities(topic_tag).isdisjoint((end.topic_tag, end.history_tag)):
         cause = f"{end.topic} was deleted and created again, so it lacks the records that were written before"

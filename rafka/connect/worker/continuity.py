@@ -45,16 +45,11 @@ class TaskContinuity:
         inputs = reads.topic if reads and reads.start != "latest" else ()
         self.perform(lambda topology: self.guard.start(topology, inputs))
 
-    def load(
-        self,
-        own: Collection[OffsetNotes],
-        of_pipeline: Collection[OffsetNotes],
-        position_epochs: Collection[tuple[str, int]],
-    ) -> None:
+    def load(self, own: Collection[OffsetNotes], of_pipeline: Collection[OffsetNotes]) -> None:
         """Continue from the notes of this task's positions. `of_pipeline` also has those of the other workers."""
         inputs = self._task.reads.topic if self._task.reads else ()
         self._has_checked_failover |= self.perform(
-            lambda topology: self.guard.check_failover(topology, inputs, (), of_pipeline, position_epochs)
+            lambda topology: self.guard.check_failover(topology, inputs, (), of_pipeline)
         )
         self.outputs.load(end for notes in own for end in notes.outputs)
         self.outputs.load_offsets(notes.end_offsets for notes in own)
@@ -140,8 +135,7 @@ class InputContinuity:
         if not stored and self._task.writes and self._is_first_assignment:
             self._checks.perform(self._guard.check_without_positions)
         own = {partition: stored.get(partition) or OffsetNotes() for partition in assigned}
-        epochs = [(partition.topic, position.leader_epoch) for partition, position in committed.items()]
-        self._checks.load(own.values(), [notes for notes in stored.values() if notes], epochs)
+        self._checks.load(own.values(), [notes for notes in stored.values() if notes])
         self._notes |= own
         for partition, notes in own.items():
             if notes.at and partition in committed and notes.at[0] != committed[partition].offset:

@@ -254,7 +254,7 @@ class KafkaOutput:
         positions, leader_epoch = _read_positions(self._cluster, admin, self._context, self._position_records)
         self._checks.start()
         notes = self._position_records.output_notes
-        self._checks.load(notes, notes, [(self._position_records.partition.topic, leader_epoch)])
+        self._checks.load(notes, notes)
         self._earlier_outputs = set(self._checks.outputs.topics)
         if not positions and not self._earlier_outputs:
             self._checks.perform(self._checks.guard.check_without_positions)

@@ -12,7 +12,7 @@ RESTORE_CLIENT_ID: Final = "rafka-restore"
 FIRST_EPOCH_MAX: Final = 1 << 29
 _FORM: Final = re.compile(
     r"topic=([0-9a-f]{32}) point=(\d{1,18}) erasures=(\d{1,9}) retention=(none|-1|\d{1,19}) "
-    r"epoch=(\d{1,9}) history=((?:[0-9a-f]{32}){0,32})",
+    r"epoch=(\d{1,9}) history=((?:[0-9a-f]{32}){0,32})(?: failover=(\d{1,9}))?",
     re.ASCII,
 )
 
@@ -32,6 +32,8 @@ class RestoreMark(NamedTuple):
     """The topic's first leader epoch if its records keep their offsets and epochs, and 0 otherwise."""
     earlier_ids: tuple[Uuid, ...] = ()
     """The ids of the topics that the backed-up topic had continued (`metadata/topics/histories.py`)."""
+    failover_epoch: int = 0
+    """The first leader epoch after the backed-up topic's last failover, or 0. Brokers before 0.4.0 refuse it."""
 
     @property
     def keeps_offsets(self) -> bool:
@@ -42,9 +44,10 @@ class RestoreMark(NamedTuple):
     def text(self) -> str:
         """The mark as the value of the setting."""
         retention = "none" if self.retention_ms is None else self.retention_ms
+        failover = f" failover={self.failover_epoch}" if self.failover_epoch else ""
         return (
             f"topic={self.topic_id.hex()} point={self.point_ms} erasures={self.erasures} retention={retention} "
-            f"epoch={self.first_epoch} history={b''.join(self.earlier_ids).hex()}"
+            f"epoch={self.first_epoch} history={b''.join(self.earlier_ids).hex()}{failover}"
         )
 
 
@@ -53,7 +56,7 @@ def restore_mark_in(text: str | None) -> RestoreMark | None:
     parts = _FORM.fullmatch(text) if text else None
     if parts is None or int(parts[5]) > FIRST_EPOCH_MAX:
         return None
-    topic_id, point_ms, erasures, retention, first_epoch, history = parts.groups()
+    topic_id, point_ms, erasures, retention, first_epoch, history, failover_epoch = parts.groups()
     return RestoreMark(
         Uuid(bytes.fromhex(topic_id)),
         int(point_ms),
@@ -61,6 +64,7 @@ def restore_mark_in(text: str | None) -> RestoreMark | None:
         None if retention == "none" else int(retention),
         int(first_epoch),
         tuple(Uuid(bytes.fromhex(history[start : start + 32])) for start in range(0, len(history), 32)),
+        int(failover_epoch or 0),
     )
 
 

@@ -22,6 +22,7 @@ from itertools import dropwhile
 from typing import Final
 
 from rafka.client.blocking import Admin, Producer
+from rafka.client.capabilities import CONTINUITY_RECORDS, may_store
 from rafka.client.errors import BrokerError, NotAuthorized
 from rafka.client.offsets import LATEST, TopicPartition
 from rafka.client.positions import look_up_histories
@@ -55,7 +56,7 @@ from rafka.core.config.topic import LEGAL_HOLD, READ_ONLY, kinds_in
 from rafka.core.config.transfers import SettingFate
 from rafka.core.errors import RafkaError
 from rafka.core.metadata.image import Image
-from rafka.core.metadata.topics.histories import EARLIER_IDS_MAX, earlier_ids
+from rafka.core.metadata.topics.histories import EARLIER_IDS_MAX, earlier_ids, failover_epoch
 from rafka.core.metadata.topics.names import INTERNAL_TOPICS
 from rafka.core.metadata.topics.origins import origins_of
 from rafka.core.node.quorum.restore_records import EPOCHS_MIN
@@ -174,6 +175,7 @@ def restore_topics(
     saved = [*wanted.saved, *(live for topic in new_topics for live in _live_erasures(session, topic))]
     erasures = reader.run(newest_erasures(catalogue, point, topics, saved))
     newest = reader.run(newest_image(catalogue))
+    keeps_failovers = wanted.keeps_offsets and session.perform(lambda _: may_store(CONTINUITY_RECORDS))
     for topic_id, topic in topics.items():
         own_cuts = [cut for cut in cuts if cut.topic_id == topic_id]
         topic.notes += gap_notes(reader, point, own_cuts, image)
@@ -184,6 +186,7 @@ def restore_topics(
         topic.mark = topic.mark._replace(
             erasures=len(erasures.get(topic_id, ())),
             first_epoch=_first_epoch(topic, own_cuts, age_ms) if wanted.keeps_offsets else 0,
+            failover_epoch=failover_epoch(image, topic.old.name) if keeps_failovers else 0,
         )
     begun = [topic.name for topic in new_topics if _continues(topic, marks)]
     codecs = Compression()

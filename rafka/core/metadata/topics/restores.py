@@ -15,7 +15,7 @@ from rafka.core.errors import ErrorCode
 from rafka.core.message import Message
 from rafka.core.metadata.decision import Refusal
 from rafka.core.metadata.image import Image
-from rafka.core.metadata.topics.histories import history_records
+from rafka.core.metadata.topics.histories import failover_records, history_records
 from rafka.core.metadata.topics.kinds import refusal_of_combination
 from rafka.core.metadata.topics.names import INTERNAL_TOPICS
 
@@ -44,4 +44,7 @@ def refusal_of_restore(topic: str, overrides: Mapping[str, str], image: Image) -
 
 def continued_history(topic: str, mark: RestoreMark, image: Image) -> tuple[Message, ...]:
     """Return the records by which a new topic continues the backed-up topic whose offsets it keeps."""
-    return tuple(history_records(image, topic, [*mark.earlier_ids, mark.topic_id]))
+    ids = history_records(image, topic, [*mark.earlier_ids, mark.topic_id])
+    # A program that has not run since the failover must still check what the failover has done to its records.
+    failover = failover_records(image, topic, mark.failover_epoch) if mark.failover_epoch else []
+    return (*ids, *failover)
