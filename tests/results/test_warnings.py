@@ -74,6 +74,15 @@ def test_a_backup_has_no_positions_unless_they_are_chosen(chain):
         assert ("pipeline capture would write its records again" in warnings) == repeats_records
 
 
+def test_a_backup_names_the_readers_of_the_topics_that_it_leaves_out(chain):
+    for topics, harm in (
+        ("totals.*,_rafka_view.*", "leaves out orders: after a restore, view totals would miss"),
+        ("orders,connect-.*", "leaves out totals: after a restore, pipeline report would miss"),
+    ):
+        warnings = chain.command("backup", "enable", "--topics", topics, code=None).stderr
+        assert (harm in warnings, warnings.count("would miss")) == (True, 1)
+
+
 def test_positions_and_definitions_can_follow_the_topics_of_a_backup(tmp_path):
     settings = {"remote.storage.url": (tmp_path / "store").as_uri()}
     (tmp_path / "store").mkdir()

@@ -65,15 +65,22 @@ def harm_of_replacing(
 
 
 def harm_of_partial_backup(graph: LineageGraph, is_backed_up: Callable[[str], bool]) -> list[str]:
-    """Name the programs that would go on after a restore without some of their results or their state."""
+    """Name the programs that would go on after a restore without some of their input, results or state."""
     harms = []
     for program in filter(is_program, graph.parts()):
         internal = _internal_topics(graph, program)
         outputs = output_topics(graph, program)
         left_out = [topic for topic in (*outputs, *internal) if not is_backed_up(topic)]
+        inputs = graph.input_topics(program.id)
+        keeps_result = not outputs or any(map(is_backed_up, outputs))
+        if keeps_result and (lost_inputs := [topic for topic in inputs if not is_backed_up(topic)]):
+            harms.append(
+                f"the backup leaves out {', '.join(lost_inputs)}: after a restore, {program.title} would miss the"
+                " records that it had not read, and its result could not be rebuilt from that input"
+            )
         positions = f"connect-{program.name}-offsets"
-        if positions in left_out and not graph.input_topics(program.id):
-            if not outputs or any(map(is_backed_up, outputs)):
+        if positions in left_out and not inputs:
+            if keeps_result:
                 harms.append(
                     f"the backup leaves out {positions}: after a restore, {program.title} would write its records again"
                 )
