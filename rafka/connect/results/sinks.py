@@ -10,7 +10,7 @@ from contextlib import contextmanager, suppress
 
 from rafka.client.errors import NotAuthorized
 from rafka.client.network.topology import Topology
-from rafka.client.offsets import TopicPartition
+from rafka.client.offsets import TopicPartition, ask_leaders
 from rafka.client.positions import Continuity, Resumption, look_up_histories, look_up_resumptions
 from rafka.client.reports.lineage.graph import SYSTEM, LineageGraph, LineageNode
 from rafka.client.script import Steps
@@ -28,10 +28,12 @@ from rafka.connect.results.replay import SinkReplay
 from rafka.connect.worker.kafka import write_dead_letters
 from rafka.connect.worker.task import ConnectTask
 from rafka.core.errors import RafkaError
+from rafka.core.types import REMOVAL_OFFSET
 from rafka.formats.units import counted
 from rafka.operations.progress import ProgressFactory
 from rafka.operations.results.inputs import note_inputs, replaced_inputs, unfilled_views
 from rafka.operations.results.model import ComparisonOutcome, DifferenceKind, MissingInput
+from rafka.operations.results.moved_keys import has_misplaced_rows, moved_keys_text
 from rafka.operations.results.programs import writers_of
 from rafka.operations.results.reading import stored_ranges
 from rafka.operations.session import ClusterSession, WaitLimit
@@ -127,6 +129,8 @@ class SinkResult:
                 losses.append(f"{topic} no longer has its oldest records, whose rows may be in the table")
             elif topic in replaced and not writers_of(self._graph, topic):
                 losses.append(f"{topic} was deleted and created again, so its earlier records are gone")
+            elif "compact" in policy and self._may_revive_rows(topic, ranges):
+                losses.append(moved_keys_text(topic))
         if self._reads.start == "latest":
             losses.append(
                 'with start = "latest", the sink has left out the records from before its first start'
@@ -141,6 +145,13 @@ class SinkResult:
                 "the database has none of the sink's offsets, so the file may name another database"
             )
         return losses + [f"{writer.title} writes to the same table" for writer in self._other_writers()]
+
+    def _may_revive_rows(self, topic: str, partitions: Collection[TopicPartition]) -> bool:
+        """Whether a deleted row may still be in its old partition, while compaction has removed its tombstone."""
+        own = {partition: REMOVAL_OFFSET for partition in partitions if partition.topic == topic}
+        removals, _ = self._session.perform(ask_leaders, own)
+        has_lost_tombstones = any(removal.offset > 0 for removal in removals.values())
+        return has_lost_tombstones and bool(has_misplaced_rows(self._session, topic, has_grown=False))
 
     def _replaced_inputs(self) -> list[str]:
         if self._task.is_linked:

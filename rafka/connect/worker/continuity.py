@@ -9,6 +9,7 @@ from rafka.client.blocking import Admin, Producer
 from rafka.client.continuity.guard import CHECK_MS, ContinuityGuard
 from rafka.client.continuity.notes import OffsetNotes
 from rafka.client.continuity.outputs import OutputEnds, growth_text
+from rafka.client.continuity.partitioners import begins_with_misplaced_row
 from rafka.client.errors import ClientError, TimedOut
 from rafka.client.network.discovery import fetch_metadata
 from rafka.client.network.topology import Topology
@@ -180,6 +181,8 @@ class InputContinuity:
         for partition, start in starts.items():
             if partition not in positions:
                 self._guard.check_unread(partition, self._histories[partition.topic], start)
+                if self._keeps_table and partition.partition == 0 and start < ends[partition]:
+                    self._check_earlier_growth(partition.topic)
             elif self._keeps_table and (unread := range(positions[partition], ends[partition])):
                 self._check_backlog(partition, unread)
         self._is_first_assignment = False
@@ -189,14 +192,27 @@ class InputContinuity:
         """Check what has happened to a table's topic since the task last read a partition."""
         notes = self._notes[partition]
         history = self._histories[partition.topic]
-        count = self._partition_counts.get(partition.topic, 0)
-        if self._is_first_assignment and 0 < notes.partitions < count:
-            # A key's last record in its old partition may now be applied after those in its new partition.
-            self._guard.report(
-                DivergenceKind.MOVED_KEYS, growth_text(partition.topic, count), history.history_id
-            )
+        if 0 < notes.partitions < self._partition_counts.get(partition.topic, 0):
+            self._report_growth(partition.topic)
         if notes.topic_tag not in (0, topic_tag(history.topic_id)):
             self._checks.perform(lambda topology: self._guard.check_copied_table(topology, partition, unread))
+
+    def _check_earlier_growth(self, topic: str) -> None:
+        """Check whether a table's topic has gained partitions before the task first reads it."""
+        count = self._partition_counts.get(topic, 0)
+
+        def has_grown(topology: Topology) -> Steps[bool]:
+            with suppress(ClientError):  # an unavailable partition must not hold up the others
+                return (yield from begins_with_misplaced_row(topology, topic, count))
+            return False
+
+        if count > 1 and self._checks.perform(has_grown):
+            self._report_growth(topic)
+
+    def _report_growth(self, topic: str) -> None:
+        """A key's last record in its old partition may be applied after those in its new partition."""
+        cause = growth_text(topic, self._partition_counts[topic])
+        self._guard.report(DivergenceKind.MOVED_KEYS, cause, self._histories[topic].history_id)
 
     def check_tombstones(self, positions: Mapping[TopicPartition, int]) -> None:
         def look_up(topology: Topology) -> Steps[dict[TopicPartition, int]]:

@@ -1,9 +1,15 @@
 """Finds the rows that stayed behind in their old partitions when a topic got more partitions."""
 
 from collections import defaultdict
+from collections.abc import Callable
 from contextlib import closing
+from itertools import chain
 
+from rafka.client.continuity.partitioners import PARTITIONERS, SAMPLE_RECORDS, Partitioner, guess_partitioner
+from rafka.client.offsets import TopicPartition
 from rafka.client.partitioner import partition_of
+from rafka.client.views import stable_offsets
+from rafka.formats.table_header import MOVED_HEADER
 from rafka.operations.results.reading import committed_batches, stored_ranges
 from rafka.operations.results.spill import KeyedSpill
 from rafka.operations.session import ClusterSession
@@ -12,8 +18,49 @@ from rafka.operations.session import ClusterSession
 def moved_keys_text(topic: str) -> str:
     """Return why a rebuild cannot correct a table that is read from a topic with moved keys, and what does."""
     return (
-        f"{topic} has outdated rows in the partitions that their keys have left, which a rebuild would count again:"
-        " rebuild the topic's writer, or first write tombstones for those keys to their old partitions"
+        f"{topic} has rows in the partitions that their keys have left, which a rebuild would take for current rows:"
+        " rebuild the topic's writer. If that is your own producer, have it write each row again, and a tombstone to"
+        f" the old partition of each key that has moved, with the header {MOVED_HEADER[0]} and an empty value unless"
+        " the row is deleted"
+    )
+
+
+def has_misplaced_rows(
+    session: ClusterSession, topic: str, *, has_grown: bool, is_cancelled: Callable[[], bool] = lambda: False
+) -> bool | None:
+    """Whether one of a topic's oldest rows belongs into another partition, and has no tombstone in its own.
+
+    `has_grown` says that the topic is known to have gained partitions. Otherwise the result is None while the last
+    partition has too few keys to tell. Raises RafkaError.
+    """
+    ranges = stored_ranges(session, [topic])
+    count = len(ranges)
+    if count == 1:
+        return False
+    guess = session.perform(guess_partitioner, topic, count)
+    if not (has_grown or guess.is_certain):
+        return None if guess.candidates else False
+    # Most topics have never grown, and their first partition is enough to show that.
+    partitions = list(ranges) if has_grown else [TopicPartition(topic, 0)]
+    ends = session.perform(stable_offsets, partitions)
+
+    def has_misplaced_row(partition: TopicPartition, partitioner: Partitioner) -> bool:
+        batches = committed_batches(session, partition, range(ranges[partition].start, ends[partition]))
+        misplaced = set()
+        for number, (key, value, *_) in enumerate(chain.from_iterable(batches)):
+            if value is None:
+                misplaced.discard(key)
+            elif (
+                number < SAMPLE_RECORDS and key is not None and partitioner(key, count) != partition.partition
+            ):
+                misplaced.add(key)
+            if (number >= SAMPLE_RECORDS and not misplaced) or is_cancelled():
+                return False
+        return bool(misplaced)
+
+    return all(
+        any(has_misplaced_row(partition, partitioner) for partition in partitions)
+        for partitioner in guess.candidates or PARTITIONERS
     )
 
 
@@ -23,8 +70,11 @@ def has_moved_keys(session: ClusterSession, topic: str, *, counts_tombstones: bo
     With `counts_tombstones`, a tombstone there is enough if the key still has a row.
     """
     ranges = stored_ranges(session, [topic])
-    if len(ranges) == 1:
+    count = len(ranges)
+    if count == 1:
         return False
+    candidates = session.perform(guess_partitioner, topic, count).candidates
+    partitioner = candidates[0] if candidates else partition_of
     with closing(KeyedSpill()) as versions:
         for partition, offsets in ranges.items():
             for batch in committed_batches(session, partition, offsets):
@@ -40,7 +90,7 @@ def has_moved_keys(session: ClusterSession, topic: str, *, counts_tombstones: bo
             for key, by_partition in has_row.items():
                 if len(by_partition) > 1:
                     if not counts_tombstones:
-                        by_partition.pop(partition_of(key, len(ranges)), None)
+                        by_partition.pop(partitioner(key, count), None)
                     if any(by_partition.values()):
                         return True
     return False

@@ -5,32 +5,20 @@ replace or delete the row in the old one.
 """
 
 import logging
-from collections.abc import Callable, Iterator
+from collections.abc import Callable
 from contextlib import suppress
 from threading import Event, Thread
 from typing import Final
-from zlib import crc32
 
 from rafka.client.continuity.guard import CHECK_MS, ContinuityGuard
 from rafka.client.continuity.outputs import growth_text
-from rafka.client.offsets import EARLIEST, TopicPartition
-from rafka.client.partitioner import partition_of
 from rafka.client.reports.lineage.divergence import DivergenceKind
-from rafka.client.reports.records import fetch_batches
-from rafka.client.views import FETCH_BYTES, ViewDefinition
+from rafka.client.views import ViewDefinition
 from rafka.core.errors import RafkaError
-from rafka.net.compression import Compression
+from rafka.operations.results.moved_keys import has_misplaced_rows
 from rafka.sql.views.catalog import ViewCatalog
-from rafka.streams.runtime.engine.feeds import READ_COMMITTED
 
 LOG: Final = logging.getLogger("rafka.streams")
-SAMPLE_RECORDS: Final = 1000
-"""How many of a partition's oldest records are examined. Adding partitions moves at least half of the keys."""
-PARTITIONERS: Final[tuple[Callable[[bytes, int], int], ...]] = (
-    partition_of,
-    lambda key, count: crc32(key) % count,
-)
-"""The default partitioners of the Java client and of librdkafka."""
 
 
 def mark_moved_keys(catalog: ViewCatalog, view: ViewDefinition, topic: str, partitions: int) -> None:
@@ -46,8 +34,17 @@ def mark_moved_keys(catalog: ViewCatalog, view: ViewDefinition, topic: str, part
     catalog.session.perform(guard.store)
 
 
+def keeps_misplaced_rows(
+    catalog: ViewCatalog, view: ViewDefinition, topic: str, is_cancelled: Callable[[], bool] = lambda: False
+) -> bool | None:
+    """Apply `has_misplaced_rows` to one of a view's tables."""
+    count = len(catalog.partitions([topic]))
+    has_grown = count > view.table_partitions.get(topic, count)
+    return has_misplaced_rows(catalog.session, topic, has_grown=has_grown, is_cancelled=is_cancelled)
+
+
 class MovedKeysWatch:
-    """A thread that looks for rows in their old partitions, whenever a table of a view has grown.
+    """A thread that looks for rows in their old partitions, at a view's start and whenever one of its tables has grown.
 
     It reads the records, so that a view which is built again is marked again unless the topic has been repaired.
     """
@@ -55,7 +52,7 @@ class MovedKeysWatch:
     def __init__(self, catalog: ViewCatalog, view: ViewDefinition) -> None:
         self._catalog = catalog
         self._view = view
-        self._checked_counts = dict(view.table_partitions)
+        self._checked_counts = dict.fromkeys(view.table_partitions, 1)
         self._cancelled = Event()
         if self._checked_counts:
             Thread(target=self._run, name=f"rafka-keys-{view.name}", daemon=True).start()
@@ -71,43 +68,11 @@ class MovedKeysWatch:
             self._cancelled.wait(CHECK_MS / 1000)
 
     def _check(self, topic: str) -> None:
-        partitions = self._catalog.partitions([topic])
-        count = len(partitions)
+        count = len(self._catalog.partitions([topic]))
         if count <= self._checked_counts[topic]:
             return
-        has_moved_keys = all(
-            any(self._has_misplaced_row(partition, count, partitioner) for partition in partitions)
-            for partitioner in PARTITIONERS
-        )
+        has_moved_keys = keeps_misplaced_rows(self._catalog, self._view, topic, self._cancelled.is_set)
         if has_moved_keys and not self._cancelled.is_set():
             mark_moved_keys(self._catalog, self._view, topic, count)
-        self._checked_counts[topic] = count
-
-    def _has_misplaced_row(
-        self, partition: TopicPartition, count: int, partitioner: Callable[[bytes, int], int]
-    ) -> bool:
-        """Whether one of the oldest keys belongs into another partition, and has no tombstone in this one."""
-        misplaced = set()
-        for number, (key, value) in enumerate(self._records(partition)):
-            if value is None:
-                misplaced.discard(key)
-            elif number < SAMPLE_RECORDS and partitioner(key, count) != partition.partition:
-                misplaced.add(key)
-            if number >= SAMPLE_RECORDS and not misplaced:
-                break
-        return bool(misplaced)
-
-    def _records(self, partition: TopicPartition) -> Iterator[tuple[bytes, bytes | None]]:
-        catalog = self._catalog
-        codecs = Compression()
-        end = catalog.stable_ends([partition])[partition]
-        offset = catalog.admin.list_offsets({partition: EARLIEST})[partition].offset
-        while offset < end and not self._cancelled.is_set():
-            batches = catalog.session.perform(fetch_batches, partition, offset, FETCH_BYTES, READ_COMMITTED)
-            if not batches:
-                return
-            for batch in batches:
-                yield from (
-                    (key, value) for key, value, *_ in batch.rows(codecs, offset, end) if key is not None
-                )
-            offset = batches[-1].header.last_offset + 1
+        if has_moved_keys is not None:
+            self._checked_counts[topic] = count

@@ -27,6 +27,7 @@ from rafka.sql.columns import SpelledValue
 from rafka.sql.records import SchemaReaders, framed
 from rafka.sql.views.catalog import ViewCatalog
 from rafka.sql.views.encoding import row_encoder
+from rafka.sql.views.moved_keys import keeps_misplaced_rows
 from rafka.sql.views.planner import ViewPlanner
 from rafka.sql.views.recomputation import recomputation
 from rafka.sql.views.switching import input_stages
@@ -124,9 +125,9 @@ class ViewResult:
             for topic in self._incomplete_sources(attrs.evolve(view, sources=unchanged))
         ]
         losses += [
-            moved_keys_text(source.topic)
-            for source in unchanged.values()
-            if source.is_latest and has_moved_keys(self._session, source.topic)
+            moved_keys_text(topic)
+            for topic in sorted({source.topic for source in unchanged.values() if source.is_latest})
+            if keeps_misplaced_rows(self._catalog, view, topic) or has_moved_keys(self._session, topic)
         ]
         source_ids = {
             topic: topic_id

@@ -1,0 +1,119 @@
+"""Views and sinks over a compacted topic that has gained partitions, and that an ordinary producer writes."""
+
+import json
+import time
+from zlib import crc32
+
+import pytest
+
+from rafka.client import Producer
+from rafka.client.partitioner import partition_of
+from rafka.connect.connectors.sql.sink import UpsertSink
+from rafka.formats.table_header import MOVED_HEADER
+from tests.connect.services import wait_until
+from tests.connect.support import drain
+
+IDS = range(60)
+TOTAL = "CREATE MATERIALIZED VIEW total AS SELECT count(*) AS n FROM latest(orders)"
+
+
+def librdkafka_partition_of(key, count):
+    return crc32(key) % count
+
+
+@pytest.fixture(autouse=True)
+def orders(shop):
+    shop.topic("orders")
+    shop.write("orders", {row_id: {"n": 0} for row_id in IDS})
+
+
+def grow(shop):
+    shop.admin.create_partitions("orders", 4)
+
+
+def write(shop, ids, fields, partitioner=partition_of, *, marks_moves=False):
+    """Write rows or tombstones with a producer that knows the new partitions."""
+    with Producer(shop.broker.bootstrap) as producer:
+        for row_id in ids:
+            key = b'{"id":%d}' % row_id
+            value = None if fields is None else json.dumps({"id": row_id, **fields})
+            partition = partitioner(key, 4)
+            producer.enqueue("orders", value, key=key, partition=partition)
+            if marks_moves and partition:
+                producer.enqueue("orders", None, key=key, partition=0, headers=[MOVED_HEADER])
+
+
+@pytest.mark.parametrize("partitioner", [partition_of, librdkafka_partition_of])
+def test_a_later_view_is_marked_and_the_printed_remedy_spares_a_sink(shop, partitioner):
+    (sink,) = shop.pipeline("report", "orders", shop.report.access)
+    drain(shop.broker, sink)
+    grow(shop)
+    write(shop, IDS, {"n": 1}, partitioner)
+    shop.sql(TOTAL)
+    shop.enter_context(shop.run_views())
+    wait_until(lambda: shop.diverged() == ["total"])
+    assert "the header rafka.moved" in shop.rebuild("total", code=1).stderr
+
+    write(shop, IDS, {"n": 1}, partitioner, marks_moves=True)
+    shop.rebuild("total")
+    shop.rebuild("report")
+    assert shop.sql("FROM total") == [[len(IDS)]]
+    assert shop.report.rows("orders") == [(row_id, 1) for row_id in IDS]
+    assert shop.diverged() == []
+
+
+def test_a_rebuild_is_refused_if_its_view_would_be_marked_again(shop):
+    shop.sql(TOTAL)
+    grow(shop)
+    assert "partitions that their keys have left" in shop.rebuild("total", "--dry-run", code=1).stderr
+
+
+@pytest.mark.parametrize("partitioner", [partition_of, lambda key, count: sum(key) % count])
+def test_a_new_sink_is_marked_if_it_may_apply_old_rows_last(shop, partitioner):
+    grow(shop)
+    write(shop, IDS, {"n": 1}, partitioner)
+    write(shop, IDS[:10], None, partitioner)
+    progress = drain(shop.broker, *shop.pipeline("report", "orders", shop.report.access))
+    # With a partitioner of the user's own, nothing shows that the topic has grown.
+    assert progress.is_diverged == (partitioner is partition_of)
+    shop.rebuild("report")
+    assert (shop.report.rows("orders"), shop.diverged()) == ([(row_id, 1) for row_id in IDS[10:]], [])
+
+
+def test_a_topic_that_has_always_had_its_partitions_marks_no_sink(shop):
+    shop.topic("wide", 4)
+    shop.write("wide", {row_id: {"n": 0} for row_id in IDS})
+    assert not drain(shop.broker, *shop.pipeline("report", "wide", shop.report.access)).is_diverged
+
+
+def test_a_running_sink_is_marked_if_it_is_behind(shop, monkeypatch):
+    write_batch = UpsertSink.write
+
+    def write_slowly(*arguments):
+        time.sleep(0.2)
+        return write_batch(*arguments)
+
+    monkeypatch.setattr(UpsertSink, "write", write_slowly)
+    monkeypatch.setattr(UpsertSink, "batch_records", 1)
+    monkeypatch.setattr("rafka.connect.worker.kafka.METADATA_AGE_MS", 200)
+    shop.write("orders", {row_id: {"n": 0} for row_id in range(5000)})
+    shop.start(shop.pipeline("report", "orders", shop.report.access))
+    wait_until(lambda: shop.admin.group_offsets("connect-report"))
+    grow(shop)
+    wait_until(lambda: shop.diverged() == ["report"])
+
+
+def test_a_rebuild_brings_back_no_row_whose_tombstone_has_expired_in_its_new_partition(shop):
+    shop.admin.alter_configs("orders", {"min.cleanable.dirty.ratio": "0", "segment.ms": "3600000"})
+    (sink,) = shop.pipeline("report", "orders", shop.report.access)
+    drain(shop.broker, sink)
+    grow(shop)
+    write(shop, IDS, {"n": 1})
+    write(shop, IDS[:10], None)
+    shop.rebuild("report")
+    shop.broker.advance(hours=2)
+    shop.broker.advance(days=2)
+    assert shop.differences("report")
+    assert shop.diverged() == []
+    assert "the header rafka.moved" in shop.rebuild("report", code=1).stderr
+    assert len(shop.report.rows("orders")) == 50
