@@ -210,6 +210,9 @@ class Operator:
             )
 
     def undelete(self, topic, loses_changes):
+        if topic == "spent" and self._encryption_key:  # an encrypted topic is restored only with its cluster
+            self.restore(True, loses_changes)
+            return
         with self._outage_after_backup(".*", loses_changes) as options:
             self.shop.rafka("topic", "delete", topic)
             self._restore_point()
