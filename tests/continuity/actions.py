@@ -7,6 +7,7 @@ from contextlib import contextmanager
 from pathlib import Path
 
 from rafka.client.mirrors.status import describe_mirrors
+from rafka.connect.worker.loops import LAG_EVERY_S
 from tests.cli.command import in_process
 from tests.continuity.programs import PROGRAMS
 from tests.continuity.shop import NEEDS
@@ -88,6 +89,8 @@ class Operator:
         shop = self.shop
         self._catch_up()
         self.may_have_lost |= bool(shop.wrong(["totals", "report", "replica", "spending"]))
+        # Real days would give the running pipelines time to commit the markers that they have passed.
+        time.sleep(LAG_EVERY_S + 0.5)
         shop.advance(hours=2)
         shop.advance(hours=24 * days)
 
