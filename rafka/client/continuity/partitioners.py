@@ -5,12 +5,13 @@ so they show the producer's partitioner. A row that this partitioner would put e
 records of its key go to another partition.
 """
 
-from collections.abc import Callable
+from collections.abc import Callable, Iterable
+from itertools import accumulate
 from typing import Final, NamedTuple, TypeAlias
 from zlib import crc32
 
 from rafka.client.network.topology import Topology
-from rafka.client.offsets import EARLIEST, TopicPartition
+from rafka.client.offsets import EARLIEST, ISOLATION_LEVELS, TopicPartition
 from rafka.client.partitioner import partition_of
 from rafka.client.reports.records import fetch_batches, offsets_at
 from rafka.client.script import Steps
@@ -20,8 +21,20 @@ Partitioner: TypeAlias = Callable[[bytes, int], int]
 PARTITIONERS: Final[tuple[Partitioner, ...]] = (partition_of, lambda key, count: crc32(key) % count)
 """The default partitioners of the Java client and of librdkafka."""
 SAMPLE_BYTES: Final = 64 << 10
+SAMPLE_FETCHES: Final = 16
+SAMPLE_KEYS: Final = 50
+"""A sample needs no further fetch once it has this many keys."""
 SAMPLE_RECORDS: Final = 1000
-"""How many of a partition's oldest records are examined. Adding partitions moves at least half of the keys."""
+"""The most records of a partition that are examined."""
+MISPLACED_SHARE: Final = 1 / 4
+"""The share of misplaced keys that shows growth.
+
+When n partitions become m, a key stays where it is with the probability gcd(n, m) / m, which is at most a half. So at
+least half of the keys move on average, and the rest of the margin is for chance.
+"""
+MISPLACED_KEYS_MIN: Final = 3
+"""Fewer keys than this may have been sent to a partition by hand."""
+_READ_COMMITTED: Final = ISOLATION_LEVELS.index("read_committed")
 COINCIDENCE_ODDS: Final = 10_000
 """A guess is certain if another partitioner would fit the same keys in fewer than one of this many topics."""
 
@@ -37,28 +50,59 @@ class PartitionerGuess(NamedTuple):
 def guess_partitioner(topology: Topology, topic: str, count: int) -> Steps[PartitionerGuess]:
     """Sample the last of a topic's `count` partitions."""
     keys = yield from _oldest_keys(topology, TopicPartition(topic, count - 1))
-    candidates = [
-        partitioner
-        for partitioner in PARTITIONERS
-        if all(partitioner(key, count) == count - 1 for key in keys)
-    ]
+    candidates = _fitting(PARTITIONERS, keys, count - 1, count)
     return PartitionerGuess(candidates, bool(candidates) and count ** len(keys) >= COINCIDENCE_ODDS)
 
 
-def begins_with_misplaced_row(topology: Topology, topic: str, count: int) -> Steps[bool]:
-    """Whether it is certain that one of the first partition's oldest rows is misplaced."""
+def infer_growth(topology: Topology, topic: str, count: int) -> Steps[bool | None]:
+    """Whether the first partition begins with as many misplaced rows as added partitions leave behind.
+
+    The result is None while the last partition has too few keys to tell.
+    """
     guess = yield from guess_partitioner(topology, topic, count)
     if not guess.is_certain:
-        return False
+        return None if guess.candidates else False
     keys = yield from _oldest_keys(topology, TopicPartition(topic, 0))
-    return all(any(partitioner(key, count) != 0 for key in keys) for partitioner in guess.candidates)
+
+    def shows_growth(partitioner: Partitioner) -> bool:
+        # The keys from before the growth come first, and their number is unknown, so each prefix is tried.
+        misplaced_counts = accumulate(int(partitioner(key, count) != 0) for key in keys)
+        return any(
+            misplaced >= max(MISPLACED_KEYS_MIN, MISPLACED_SHARE * length)
+            for length, misplaced in enumerate(misplaced_counts, 1)
+        )
+
+    return all(map(shows_growth, guess.candidates))
 
 
-def _oldest_keys(topology: Topology, partition: TopicPartition) -> Steps[set[bytes]]:
-    start = (yield from offsets_at(topology, [partition], EARLIEST))[partition]
+def are_oldest_rows_in_place(topology: Topology, topic: str, count: int) -> Steps[bool]:
+    """Whether one default partitioner fits the oldest rows of all partitions."""
+    candidates = list(PARTITIONERS)
+    for index in range(count):
+        keys = yield from _oldest_keys(topology, TopicPartition(topic, index))
+        candidates = _fitting(candidates, keys, index, count)
+    return bool(candidates)
+
+
+def _fitting(
+    partitioners: Iterable[Partitioner], keys: list[bytes], index: int, count: int
+) -> list[Partitioner]:
+    return [
+        partitioner for partitioner in partitioners if all(partitioner(key, count) == index for key in keys)
+    ]
+
+
+def _oldest_keys(topology: Topology, partition: TopicPartition) -> Steps[list[bytes]]:
+    """Return the distinct keys of a partition's oldest committed rows, in their order."""
+    offset = (yield from offsets_at(topology, [partition], EARLIEST))[partition]
     codecs = Compression()
-    keys: list[bytes] = []
-    for batch in (yield from fetch_batches(topology, partition, start, SAMPLE_BYTES)):
-        rows = batch.rows(codecs, start, batch.header.last_offset + 1)
-        keys += [key for key, value, *_ in rows if key is not None and value is not None]
-    return set(keys[:SAMPLE_RECORDS])
+    keys: list[bytes | None] = []
+    for _ in range(SAMPLE_FETCHES):
+        batches = yield from fetch_batches(topology, partition, offset, SAMPLE_BYTES, _READ_COMMITTED)
+        for batch in batches:
+            end = batch.header.last_offset + 1
+            keys += [key for key, value, *_ in batch.rows(codecs, offset, end) if value is not None]
+            offset = max(offset, end)
+        if not batches or len(keys) >= SAMPLE_RECORDS or len(set(keys)) >= SAMPLE_KEYS:
+            break
+    return [key for key in dict.fromkeys(keys[:SAMPLE_RECORDS]) if key is not None]

@@ -8,8 +8,8 @@ from typing import TypeVar
 from rafka.client.blocking import Admin, Producer
 from rafka.client.continuity.guard import CHECK_MS, ContinuityGuard
 from rafka.client.continuity.notes import OffsetNotes
-from rafka.client.continuity.outputs import OutputEnds, growth_text
-from rafka.client.continuity.partitioners import begins_with_misplaced_row
+from rafka.client.continuity.outputs import OutputEnds, growth_text, tombstone_retention_ms
+from rafka.client.continuity.partitioners import infer_growth
 from rafka.client.errors import ClientError, TimedOut
 from rafka.client.network.discovery import fetch_metadata
 from rafka.client.network.topology import Topology
@@ -198,12 +198,16 @@ class InputContinuity:
             self._checks.perform(lambda topology: self._guard.check_copied_table(topology, partition, unread))
 
     def _check_earlier_growth(self, topic: str) -> None:
-        """Check whether a table's topic has gained partitions before the task first reads it."""
+        """Check whether a compacted topic has gained partitions before the task first reads it.
+
+        Any other topic usually has events, which replace no rows, so that their order does not matter.
+        """
         count = self._partition_counts.get(topic, 0)
 
         def has_grown(topology: Topology) -> Steps[bool]:
             with suppress(ClientError):  # an unavailable partition must not hold up the others
-                return (yield from begins_with_misplaced_row(topology, topic, count))
+                if (yield from tombstone_retention_ms(topic)) is not None:
+                    return bool((yield from infer_growth(topology, topic, count)))
             return False
 
         if count > 1 and self._checks.perform(has_grown):

@@ -5,7 +5,13 @@ from collections.abc import Callable
 from contextlib import closing
 from itertools import chain
 
-from rafka.client.continuity.partitioners import PARTITIONERS, SAMPLE_RECORDS, Partitioner, guess_partitioner
+from rafka.client.continuity.partitioners import (
+    PARTITIONERS,
+    SAMPLE_RECORDS,
+    Partitioner,
+    guess_partitioner,
+    infer_growth,
+)
 from rafka.client.offsets import TopicPartition
 from rafka.client.partitioner import partition_of
 from rafka.client.views import stable_offsets
@@ -30,18 +36,17 @@ def has_misplaced_rows(
 ) -> bool | None:
     """Whether one of a topic's oldest rows belongs into another partition, and has no tombstone in its own.
 
-    `has_grown` says that the topic is known to have gained partitions. Otherwise the result is None while the last
-    partition has too few keys to tell. Raises RafkaError.
+    `has_grown` says that the topic is known to have gained partitions. Otherwise `infer_growth` must show that,
+    and the result is None while it cannot tell. Raises RafkaError.
     """
     ranges = stored_ranges(session, [topic])
     count = len(ranges)
     if count == 1:
         return False
+    if not (has_grown or (shows_growth := session.perform(infer_growth, topic, count))):
+        return shows_growth
     guess = session.perform(guess_partitioner, topic, count)
-    if not (has_grown or guess.is_certain):
-        return None if guess.candidates else False
-    # Most topics have never grown, and their first partition is enough to show that.
-    partitions = list(ranges) if has_grown else [TopicPartition(topic, 0)]
+    partitions = list(ranges)
     ends = session.perform(stable_offsets, partitions)
 
     def has_misplaced_row(partition: TopicPartition, partitioner: Partitioner) -> bool:
