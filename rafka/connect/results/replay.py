@@ -8,6 +8,7 @@ from typing import Final, NamedTuple
 
 import attrs
 
+from rafka.client.continuity.partitioners import are_oldest_rows_in_place
 from rafka.client.offsets import TopicPartition
 from rafka.connect.connectors.sql.database import OFFSETS_TABLE, SqlDatabase
 from rafka.connect.connectors.sql.rows import TableWriter
@@ -18,9 +19,11 @@ from rafka.connect.errors import FatalError, RejectedRecord
 from rafka.connect.pipeline.topics import PLACEHOLDER, TopicDecoder
 from rafka.connect.records import ConnectRecord, EncodedRecord, RecordOrigin, SinkBatch
 from rafka.connect.results.letters import SinkLetters
+from rafka.connect.results.replay_order import ReplayOrder
 from rafka.connect.worker.task import ConnectTask
+from rafka.formats.table_header import MOVED_HEADER
 from rafka.operations.progress import OperationProgress
-from rafka.operations.results.reading import FETCH_BYTES, CommittedReader
+from rafka.operations.results.reading import FETCH_BYTES, CommittedReader, stored_ranges
 from rafka.operations.session import ClusterSession
 
 ALL_FETCHES_BYTES: Final = 16 << 20
@@ -41,6 +44,13 @@ class ReplayRejection(NamedTuple):
         return f"offset {self.offset} of {self.partition}: {self.reason}"
 
 
+class _UnexpectedMove(Exception):
+    """A `rafka.moved` tombstone in a topic whose oldest rows had shown no sign of moved keys."""
+
+    def __init__(self, topic: str) -> None:
+        self.topic = topic
+
+
 class SinkReplay:
     """The staged tables of one sink, and how far each partition has been replayed into them."""
 
@@ -52,14 +62,18 @@ class SinkReplay:
         ranges: Mapping[TopicPartition, range],
         progress: OperationProgress,
     ) -> None:
+        self._session = session
+        self._ranges = ranges
         self._task = task
         self._database = database
         self._progress = progress
         self._decode = task.decoder()
         self._settings = attrs.evolve(task.settings, new_fields="ignore")
-        fetch_bytes = min(FETCH_BYTES, ALL_FETCHES_BYTES // len(ranges))
+        self.order = ReplayOrder(session)
+        self._unsampled_topics = {partition.topic for partition in ranges}
+        self._fetch_bytes = min(FETCH_BYTES, ALL_FETCHES_BYTES // len(ranges))
         self.readers = {
-            partition: CommittedReader(session, partition, offsets.start, fetch_bytes)
+            partition: CommittedReader(session, partition, offsets.start, self._fetch_bytes)
             for partition, offsets in ranges.items()
         }
         self._tables: dict[str, StagedTable] = {}
@@ -126,8 +140,60 @@ class SinkReplay:
         return str(self._settings.table.replace(PLACEHOLDER, topic or self._task.pipeline))
 
     def _batches(self, ends: Mapping[TopicPartition, int]) -> Iterator[dict[str, list[ConnectRecord]]]:
-        # Partitions are merged by time, so that the newest row wins if a key has moved to another partition.
-        streams = [_records_of(reader, ends[partition]) for partition, reader in self.readers.items()]
+        if self._are_pending or self._settings.mode == "insert":  # no record replaces another
+            yield from self._merged(
+                [_records_of(reader, ends[reader.partition]) for reader in self.readers.values()]
+            )
+            return
+        while self._unsampled_topics:
+            topic = self._unsampled_topics.pop()
+            count = sum(partition.topic == topic for partition in self.readers)
+            if count > 1 and not self._session.perform(are_oldest_rows_in_place, topic, count):
+                self._scan(topic)
+        try:
+            yield from self._merged(
+                [self._outdated(partition, ends[partition]) for partition in self.order.outdated]
+            )
+            yield from self._merged([self._current(partition, ends[partition]) for partition in self.readers])
+        except _UnexpectedMove as move:
+            ends = {
+                partition: max(ends[partition], reader.offset) for partition, reader in self.readers.items()
+            }
+            self._scan(move.topic)
+            self._start_again()
+            yield from self._batches(ends)
+
+    def _scan(self, topic: str) -> None:
+        ranges = stored_ranges(self._session, [topic])
+        self.order.scan(
+            topic, {partition: ranges[partition] for partition in ranges if partition in self.readers}
+        )
+
+    def _start_again(self) -> None:
+        self._tables.clear()
+        self.rejections.clear()
+        self.new_letters.clear()
+        for partition, reader in self.readers.items():
+            reader.offset = self._ranges[partition].start
+
+    def _outdated(self, partition: TopicPartition, end: int) -> Iterator[RecordOrigin]:
+        reader = CommittedReader(self._session, partition, self.readers[partition].offset, self._fetch_bytes)
+        outdated = self.order.outdated[partition]
+        return (record for record in _records_of(reader, end) if record.offset in outdated)
+
+    def _current(self, partition: TopicPartition, end: int) -> Iterator[RecordOrigin]:
+        is_scanned = partition.topic in self.order.scanned_topics
+        records = _records_of(self.readers[partition], end, expects_moves=is_scanned)
+        if not is_scanned:
+            return records
+        outdated = self.order.outdated.get(partition, ())
+        deleted = self.order.deleted.get(partition, ())
+        return (
+            record for record in records if record.offset not in outdated and record.offset not in deleted
+        )
+
+    def _merged(self, streams: list[Iterator[RecordOrigin]]) -> Iterator[dict[str, list[ConnectRecord]]]:
+        # Only the time can order records that write the same row from different topics, or with different keys.
         polled = []
         size_bytes = 0
         for record in heapq.merge(*streams, key=attrgetter("timestamp")):
@@ -240,8 +306,10 @@ class SinkReplay:
             apply_changes(database, redirected, SinkBatch(records, {}, self._reject))
 
 
-def _records_of(reader: CommittedReader, end: int) -> Iterator[RecordOrigin]:
+def _records_of(reader: CommittedReader, end: int, *, expects_moves: bool = True) -> Iterator[RecordOrigin]:
     topic, partition = reader.partition
     for batch in reader.batches(end):
         for key, value, headers, timestamp, offset in batch:
+            if value is None and not expects_moves and MOVED_HEADER in headers:
+                raise _UnexpectedMove(topic)
             yield RecordOrigin(topic, partition, offset, timestamp, key, value, tuple(headers))

@@ -236,7 +236,7 @@ class SinkResult:
                 written = self._written(sink, database, replay)
                 replay.stage_in_transaction(written)
                 replay.mark_pending(self._ends())
-            for reason in self._unexplained_rejections(replay, written):
+            for reason in self._replay_doubts(replay, written):
                 outcome.doubt(reason)
             self._compare_staged(replay, replay.tables(), outcome)
 
@@ -276,6 +276,11 @@ class SinkResult:
             _compare_table(table, outcome)
         if replay.rejections:
             outcome.warnings.append(self._rejection_text(replay))
+
+    def _replay_doubts(self, replay: SinkReplay, written: Mapping[TopicPartition, int]) -> list[str]:
+        """Return why the staged tables may be wrong."""
+        unordered = map(moved_keys_text, sorted(replay.order.doubtful_topics))
+        return [*unordered, *self._unexplained_rejections(replay, written)]
 
     def _unexplained_rejections(self, replay: SinkReplay, written: Mapping[TopicPartition, int]) -> list[str]:
         """Return a sentence if the replay has rejected a record that the sink seems to have written."""
@@ -322,7 +327,7 @@ class SinkResult:
             if histories != self._session.perform(look_up_histories, self._reads.topic):
                 raise RafkaError("a topic of the sink was replaced meanwhile: try again")
             tables = [table for table in replay.tables() if table.key or _count(table.differences())]
-            losses = [*self._unexplained_rejections(replay, written), *_lost_columns(tables)]
+            losses = [*self._replay_doubts(replay, written), *_lost_columns(tables)]
             if losses and not allows_loss:
                 raise MissingInput(losses)
             summary = _correct_tables(database, tables)
