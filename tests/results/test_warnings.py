@@ -4,6 +4,7 @@ import pytest
 
 import rafka.testing
 from rafka.cli.backup.choice import stored_choice
+from rafka.client.reports.lineage.record import APPLICATION, ProgramRecord, register_program
 from rafka.core.backup.choice import backup_filter
 from rafka.web.clients import ClusterAccess
 from rafka.web.rest.app import rest_app
@@ -52,6 +53,18 @@ def test_changes_name_the_programs_before_they_harm_them(chain, monkeypatch):
         assert harm in chain.command(*words, code=None if "backup" in words else 0).stderr
 
 
+def test_more_partitions_name_the_writer_of_a_topic_without_readers(shop):
+    shop.topic("counts")
+    session = shop.catalog.session
+    record = ProgramRecord(
+        kind=APPLICATION, state="running", outputs=("counts",), reported_ms=session.wall_ms()
+    )
+    session.perform(register_program, "words", record)
+    warning = shop.command("topic", "alter", "counts", "-p", 2).stderr
+    assert "counts is written by application words" in warning
+    assert "`rafka rebuild words --application FILE`" in warning
+
+
 def test_pruning_names_the_programs_and_deletes_their_undeclared_topics(chain, monkeypatch):
     path = chain.folder / "topics.toml"
     path.write_text('prefixes = ["c", "o", "t"]\n[topics.orders]\n')
@@ -81,6 +94,7 @@ def test_a_backup_names_the_readers_of_the_topics_that_it_leaves_out(chain):
     ):
         warnings = chain.command("backup", "enable", "--topics", topics, code=None).stderr
         assert (harm in warnings, warnings.count("would miss")) == (True, 1)
+        assert "add that input to --topics" in warnings
 
 
 def test_positions_and_definitions_can_follow_the_topics_of_a_backup(tmp_path):

@@ -19,19 +19,30 @@ def _titles(programs: Iterable[LineageNode]) -> str:
 
 
 def harm_of_more_partitions(graph: LineageGraph, topic: str) -> list[str]:
-    """Name the programs that may keep a table of a topic's keys."""
+    """Name the programs that may read or write a table of a topic's keys."""
     readers = [
         reader for reader in readers_of(graph, topic) if reader.kind in (VIEW, INSERT, PIPELINE, APPLICATION)
     ]
-    if not readers:
+    writers = [
+        writer
+        for writer in writers_of(graph, topic)
+        if writer.kind in (VIEW, APPLICATION)
+        or (writer.kind == PIPELINE and writer.is_rebuildable and not graph.input_topics(writer.id))
+    ]
+    users = [
+        f"{verb} by {_titles(programs)}"
+        for verb, programs in (("read", readers), ("written", writers))
+        if programs
+    ]
+    if not users:
         return []
     text = (
-        f"{topic} is read by {_titles(readers)}: old rows stay in their old partitions, so a program that reads the"
+        f"{topic} is {' and '.join(users)}: old rows stay in their old partitions, so a program that reads the"
         " topic as a table can keep outdated and deleted rows"
     )
-    for writer in writers_of(graph, topic):
-        if writer.kind == VIEW or (writer.kind == PIPELINE and not graph.input_topics(writer.id)):
-            text += f"; if so, run `rafka rebuild {writer.name}` afterwards"
+    for writer in writers:
+        option = " --application FILE" if writer.kind == APPLICATION else ""
+        text += f"; if the topic holds a table, run `rafka rebuild {writer.name}{option}` afterwards"
     return [text]
 
 
@@ -76,7 +87,7 @@ def harm_of_partial_backup(graph: LineageGraph, is_backed_up: Callable[[str], bo
         if keeps_result and (lost_inputs := [topic for topic in inputs if not is_backed_up(topic)]):
             harms.append(
                 f"the backup leaves out {', '.join(lost_inputs)}: after a restore, {program.title} would miss the"
-                " records that it had not read, and its result could not be rebuilt from that input"
+                " records that it had not read, and its result could not be rebuilt; add that input to --topics"
             )
         positions = f"connect-{program.name}-offsets"
         if positions in left_out and not inputs:
