@@ -115,7 +115,10 @@ class Session(Protocol):
         """Return the bytes that may be sent."""
 
     def close(self) -> Sequence[ClientRequest]:
-        """End the session because its connection has closed. Return any last requests; their responses are dropped."""
+        """End the session because its connection has closed. Return any last requests; their responses are dropped.
+
+        The session must also break its reference cycles, because a broker seldom runs the garbage collector.
+        """
 
 
 class WireProtocol(Protocol):

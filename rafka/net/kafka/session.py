@@ -362,6 +362,7 @@ class KafkaSession:
 
     def close(self) -> Sequence[ClientRequest]:
         """Return the held requests that their client will not send again."""
+        self.authenticator = None
         return list(filter(wants_no_response, self.admission.held))
 
     @hot

@@ -27,6 +27,7 @@ from rafka.core.plain_produce import PlainProduce
 from rafka.core.types import MonoNs, Piece
 from rafka.core.work_costs import PARSED_ITEM_NS
 from rafka.net.frame import MANY
+from rafka.net.kafka.request_order import RequestOrder
 from rafka.net.native.arguments import Arguments
 from rafka.net.native.command_reader import CommandReader, ParsedCommand
 from rafka.net.native.commands.append import answer_run
@@ -36,7 +37,7 @@ from rafka.net.native.login_gate import EARLY_COMMANDS_MAX
 from rafka.net.native.plain_append import PlainAppender
 from rafka.net.native.shared_batches import SharedBatches
 from rafka.net.native.syntax import TAG, Item, sentence
-from rafka.net.session import ClientRequest
+from rafka.net.session import Admission, ClientRequest
 from rafka.speedups import hot
 
 WORK_MAX: Final = 2_000
@@ -54,7 +55,7 @@ class NativeSession:
         self.now = MonoNs(0)
         self.work_ns = 0
         self.frames = reader
-        self.admission = self
+        self.admission: Admission = self
         self.has_answers = True
         self._context = context
         self._connection = connection = context.connection
@@ -164,6 +165,9 @@ class NativeSession:
             if isinstance(owner, NativeCommand) and not owner.is_done:
                 owner.complete("NO [CLOSED]")
         connection.cancel_timers()
+        connection.waiting.clear()
+        connection.on_line = None
+        self.admission = RequestOrder()  # replaces the session's reference to itself
         return self._requests()
 
     @hot

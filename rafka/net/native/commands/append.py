@@ -30,7 +30,7 @@ from rafka.net.native.append_scanner import ScannedAppend
 from rafka.net.native.arguments import Arguments, HashedPosition, PartitionName, text_of
 from rafka.net.native.commands.command import CommandContext, NativeCommand
 from rafka.net.native.commands.proofs import PROOF_WAIT_MS, document_of
-from rafka.net.native.commands.reading import LogReader
+from rafka.net.native.commands.reading import LogReader, ReadingCommand
 from rafka.net.native.plain_append import PlainAppender
 from rafka.net.native.refusals import Refused, check, only, refusal_for
 from rafka.net.native.scanned_records import ScannedRecord
@@ -38,7 +38,7 @@ from rafka.net.native.shared_batches import SHARED_BYTES_MAX
 from rafka.net.native.syntax import EPOCH_MAX, RECORDS_MAX, BadCommand, string
 
 
-class AppendCommand(NativeCommand):
+class AppendCommand(ReadingCommand):
     """Appends records to a partition. With AT, it does so only if the log ends at that position."""
 
     usage = (

@@ -57,6 +57,7 @@ class IdleCommand(NativeCommand):
             self.share.close()
         elif self._log is not None:
             self.context.feed.remove(self._log)
+        self.share = self._log = None
 
     def _begin(self, end: int) -> None:
         assert self.partition is not None

@@ -6,6 +6,7 @@ A command sends Kafka requests to its own node with `ask`, and continues in a ca
 (`cursor.py`) holds fetched batches, and each of its steps decodes some of them into `entries`.
 """
 
+from contextlib import suppress
 from typing import Final
 
 from rafka.core.api.fetch_response import FetchResponse, PartitionData
@@ -94,7 +95,18 @@ class LogReader:
         return topic.topic_id, topic.partitions[self.partition.number].leader_epoch
 
 
-class FetchCommand(NativeCommand):
+class ReadingCommand(NativeCommand):
+    """A command that may create a `LogReader`."""
+
+    _reader: LogReader
+
+    def ended(self) -> None:
+        """Drop the reader. It refers back to the command, so only the garbage collector would free its batches."""
+        with suppress(AttributeError):
+            del self._reader
+
+
+class FetchCommand(ReadingCommand):
     usage = "FETCH [partition] position[:last] [LIMIT n], where last may be *"
 
     def start(self, arguments: Arguments) -> None:
@@ -148,7 +160,7 @@ class FetchCommand(NativeCommand):
         return self._records <= 0 or self._bytes <= 0 or cursor.next_offset > self._last
 
 
-class SearchCommand(NativeCommand):
+class SearchCommand(ReadingCommand):
     usage = "SEARCH [partition] [KEY string] [SINCE time] [BEFORE time] [FROM offset] [LIMIT n]"
 
     def start(self, arguments: Arguments) -> None:
