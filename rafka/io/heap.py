@@ -16,8 +16,12 @@ import time
 from collections import deque
 from collections.abc import Iterable, Iterator
 from contextlib import contextmanager, suppress
+from functools import cache
 from sys import platform
-from typing import Final
+from typing import TYPE_CHECKING, Final
+
+if TYPE_CHECKING:
+    from ctypes import CDLL
 
 MADV_COLLAPSE: Final = 25
 INTERVAL_S: Final = 5
@@ -81,17 +85,25 @@ def _watch(stopped: threading.Event) -> None:
         cpu_s = time.process_time()
 
 
+@cache
+def _libc() -> "CDLL":
+    """Load the library only once, because each load creates a class that only the garbage collector can free."""
+    from ctypes import CDLL
+
+    return CDLL(None)
+
+
 def _trim_heap() -> None:
     import ctypes
 
     with suppress(AttributeError):  # only glibc has the function
-        ctypes.CDLL(None).malloc_trim(ctypes.c_size_t(0))
+        _libc().malloc_trim(ctypes.c_size_t(0))
 
 
 def _collapse_heap() -> None:
     import ctypes
 
-    libc = ctypes.CDLL(None)
+    libc = _libc()
     with open("/proc/self/maps", "rb") as maps:
         addresses = list(candidate_pages(maps))
     size = ctypes.c_size_t(HUGE_PAGE_BYTES)
