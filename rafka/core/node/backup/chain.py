@@ -197,7 +197,7 @@ class ChainWriter:
         before = self.progress.pop(cut.key)
         if piece.end_offset == OUTDATED:
             # The log does not continue the copy. Without an entry in `progress`, the next attempt starts anew.
-            self._note_removed_records(cut)
+            self._note_obstacle(cut, "records of {} were removed before they were copied")
             return False
         # `least_end` is the lowest end at which a restore point is consistent despite compaction.
         least_end = max(before.least_end, piece.least_end)
@@ -210,13 +210,17 @@ class ChainWriter:
             if piece.end_offset < cut.end_offset:
                 return True
         if least_end > cut.end_offset:
-            self._note_removed_records(cut)
+            self._note_obstacle(
+                cut,
+                "compaction may have replaced records of {} with newer ones, which the next attempt copies",
+            )
         return False
 
-    def _note_removed_records(self, cut: Cut) -> None:
+    def _note_obstacle(self, cut: Cut, reason: str) -> None:
+        """Keep the attempt from storing a restore point. The partition's name replaces the braces in `reason`."""
         topic = self.node.image.topic_by_id(cut.topic_id)
         name = "a partition" if topic is None else f"{topic.name}-{cut.partition}"
-        self._obstacle = self._obstacle or f"records of {name} were removed before they were copied"
+        self._obstacle = self._obstacle or reason.format(name)
 
     def _segments_changed(self, obstacle: str, now: Now) -> None:
         if self._cut is not None:

@@ -164,6 +164,33 @@ def test_the_status_has_the_age_and_the_answer_of_a_failing_store():
     assert catalogue_of(origin).points[-1].number > point.number
 
 
+def test_no_point_ends_between_a_compacted_record_and_the_one_that_replaced_it():
+    origin = Tiered(log_cleaner_backoff_ms="100")
+    origin.create("t", cleanup_policy="compact", segment_ms="1000", min_cleanable_dirty_ratio="0.01")
+    alter(origin.connect(), "", BROKER, backup_enable="true", backup_interval_ms="3600000")
+    first = catalogue_of(origin).points[-1]
+    for key in (b"a", b"b", b"c"):
+        write(origin, Record(key, bytes(2000)))
+    # The copy stops at its first bundle, which has only "a". Then "b" is replaced beyond the cut, and compacted.
+    origin.stalled = []
+    alter(origin.connect(), "", BROKER, backup_bundle_bytes="1024", backup_interval_ms="100")
+    origin.wait(1000)
+    write(origin, Record(b"b", b"new"))
+    for _ in range(30):
+        origin.wait(100)
+    assert keys(origin) == {0: b"a", 2: b"c", 3: b"b"}
+    origin.unstall()
+    problem = origin.connect().ask(DescribeBackupRequest()).problem
+    _, second, *_ = catalogue_of(origin).points
+    assert second.chain == first.chain
+    assert keys(restored(origin, second)) == {0: b"a", 2: b"c", 3: b"b"}
+    assert (
+        problem
+        == "compaction may have replaced records of t-0 with newer ones, which the next attempt copies"
+    )
+    assert not origin.connect().ask(DescribeBackupRequest()).problem
+
+
 def placed(offset, batch):
     batch = bytearray(batch)
     patch(batch, offset, 0)
