@@ -53,6 +53,18 @@ SEQUENCES = {
         [("stop", ["replica"]), ("let_days_pass", 2), ("restart_broker",)],
         {"replica": TOMBSTONES},
     ),
+    "switch-after-erasure-in-a-drill": (
+        [
+            ("stop", ["archive", "replica", "till", "views"]),
+            ("erase",),
+            ("start",),
+            ("add_column",),
+            ("drill",),
+            ("stop", READERS),
+            ("fail_over", False, False),
+        ],
+        {"replica": "were erased before"},
+    ),
     "erasure-during-rejoin": ([("let_days_pass", 2), ("erase",)], {}),
     "trimmed-failover-marker": ([("fail_over", True, False), ("trim",), ("stop", READERS)], {}),
     "undelete-after-failover": (

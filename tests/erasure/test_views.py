@@ -89,6 +89,28 @@ def test_a_row_that_has_moved_to_a_new_partition_survives_the_erasure_of_its_old
     assert rows == [{"town": town, "n": 2} for town in towns]
 
 
+def test_readers_get_a_removed_rows_tombstone_although_the_first_switch_fails(erasing, tmp_path, monkeypatch):
+    erasing.broker.create_topic("loans", 1)
+    order(erasing, "loans", "l7")
+    order(erasing, "loans", "l8")
+    erasing.run("sql", "CREATE MATERIALIZED VIEW owed AS SELECT buyer, count(*) AS n FROM loans GROUP BY ALL")
+    with running_views(erasing, tmp_path):
+        await_rows(erasing, "owed", [["l7", 1], ["l8", 1]])
+    erasing.erase("loans", "--key", "l7", "--wait", "0s", code=3)
+    erase = history.HistoryEraser.erase
+
+    def erase_and_fail(eraser):
+        erase(eraser)
+        monkeypatch.undo()
+        raise OSError("the runner is interrupted")
+
+    monkeypatch.setattr(history.HistoryEraser, "erase", erase_and_fail)
+    with running_views(erasing, tmp_path), Admin(erasing.broker.bootstrap) as admin:
+        catalog = ViewCatalog(admin, erasing.broker.bootstrap)
+        until(lambda: catalog.contents().definitions["owed"].erasure, "the view has switched")
+    assert (b'["l7"]', None) in erasing.broker.records("owed")
+
+
 def test_a_view_that_cannot_be_rebuilt_now_is_never_done(erasing):
     erasing.broker.create_topic("rides", 1)
     for buyer in ("u1", "u2", "u3"):

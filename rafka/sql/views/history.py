@@ -25,6 +25,7 @@ import attrs
 from rafka.client.blocking import Admin
 from rafka.client.erasure import erase_before, erase_keys, is_known_to_leaders, last_erasures
 from rafka.client.errors import BrokerError, Unsupported
+from rafka.client.mirrors.status import describe_mirrors
 from rafka.client.network.topology import Topology
 from rafka.client.offsets import TopicPartition
 from rafka.client.reports.topic_scan import scan_topic
@@ -49,6 +50,8 @@ class HistoryEraser:
         """The definition to store, which says if old rows have stayed."""
         self.outdated: dict[tuple[int, bytes], Headers] = {}
         """The partition and the key of each row to erase, with the headers that its tombstone needs."""
+        self.removed: dict[tuple[int, bytes], Headers] = {}
+        """Those of the outdated rows whose keys the new version lacks."""
         self._boundary: Erasure | None = None
         """The erasure that began the new leader epoch. None until `prepare` has succeeded."""
 
@@ -59,6 +62,10 @@ class HistoryEraser:
         never erase the rows that another runner has written.
         """
         if self.version.erasure is None:
+            return
+        if self._is_in_drill():
+            # The drill's end would discard the switch and its tombstones, but could not undo the erasure.
+            self._note_problem("nothing is erased during a drill")
             return
         # Every erasure begins a new epoch, so erasing a key that no record has does just that.
         unused_key = secrets.token_bytes(16)
@@ -78,6 +85,15 @@ class HistoryEraser:
         if self._boundary is not None:
             keys = [key for _, key in self.outdated]
             self._perform(partial(erase_before, topic=self._topic, boundary=self._boundary, keys=keys))
+
+    def _is_in_drill(self) -> bool:
+        try:
+            mirrors = self._perform(describe_mirrors)
+        except (BrokerError, Unsupported):
+            return False
+        return any(
+            topic.name == self._topic and topic.is_drill for mirror in mirrors for topic in mirror.topics
+        )
 
     def _find_outdated(self) -> None:
         new_keys = set[bytes]()
@@ -106,6 +122,9 @@ class HistoryEraser:
             # The rows that the erasure has changed matter most. The others differ only in earlier records.
             chosen_rows = sorted(rows_with_outdated_last_value)[:ERASED_KEYS_MAX]
             self.outdated = {row: self.outdated[row] for row in chosen_rows}
+        self.removed = {
+            row: headers for row, headers in self.outdated.items() if _digest(row[1]) not in new_keys
+        }
 
     def _note_problem(self, problem: str) -> None:
         assert self.version.erasure is not None

@@ -152,6 +152,11 @@ class ViewSwitch:
         offsets = list(map(self._admin.group_offsets, applications))
         history = HistoryEraser(self._admin, version)
         history.prepare()
+        if history.removed:
+            # An erasure outlasts an aborted switch, whose next attempt would no longer find these rows to delete.
+            with self._transaction() as producer:
+                for (partition, key), headers in history.removed.items():
+                    producer.enqueue(version.name, None, key=key, headers=headers, partition=partition)
         with closing(TopicDifference(self._catalog.session, version.name)) as difference:
             # The topic of an INSERT may also have the records of other writers, which must stay.
             difference.read(version.staged_topic, None if version.is_view else LINEAGE_HEADER)
