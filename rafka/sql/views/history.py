@@ -2,7 +2,8 @@
 
 The switch to a new version only appends to the view's topic, so the old rows would stay in its files until they are
 compacted. A record is *outdated* if the new version has not written both its key and its value. The keys of outdated
-records are erased, and the switch then writes the row of each such key again, or a tombstone.
+records are erased, and the switch then writes the row of each such key again, or a tombstone. An erasure cannot be
+undone, so the tombstones are also committed before it, and nothing is erased during a drill (a practice failover).
 
 For example, Ann was erased from the source of `SELECT city, list(name ORDER BY name) … GROUP BY city`:
 
@@ -51,7 +52,7 @@ class HistoryEraser:
         self.outdated: dict[tuple[int, bytes], Headers] = {}
         """The partition and the key of each row to erase, with the headers that its tombstone needs."""
         self.removed: dict[tuple[int, bytes], Headers] = {}
-        """Those of the outdated rows whose keys the new version lacks."""
+        """The outdated rows whose keys the new version lacks. Commit their tombstones before calling `erase`."""
         self._boundary: Erasure | None = None
         """The erasure that began the new leader epoch. None until `prepare` has succeeded."""
 

@@ -37,7 +37,7 @@ def mark_moved_keys(catalog: ViewCatalog, view: ViewDefinition, topic: str, part
 def keeps_misplaced_rows(
     catalog: ViewCatalog, view: ViewDefinition, topic: str, is_cancelled: Callable[[], bool] = lambda: False
 ) -> bool | None:
-    """Apply `has_misplaced_rows` to one of a view's tables."""
+    """Whether one of a view's tables has rows in partitions that their keys have left. None if unknown."""
     count = len(catalog.partitions([topic]))
     has_grown = count > view.table_partitions.get(topic, count)
     return has_misplaced_rows(catalog.session, topic, has_grown=has_grown, is_cancelled=is_cancelled)
