@@ -159,7 +159,6 @@ class ScriptedBroker:
             command = self._named(name)[0]
             self._waiting.remove(command)
         if command.words[: len(words)] != words:
-            command.complete("NO [CANNOT] the script expects another command")
             raise Violation(f"the broker expected `{beginning}`, and got `{command}`")
         return command
 

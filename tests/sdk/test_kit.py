@@ -1,13 +1,16 @@
 """The kit fails what it must: the JavaScript SDK with one planted bug, and drivers that break their contract."""
 
 import shutil
+import socket
 import sys
-from contextlib import closing
+import time
+from contextlib import closing, suppress
 
 import pytest
 
 from sdk.conformance.__main__ import all_checks
 from sdk.conformance.kit import Kit
+from sdk.conformance.scripted import ScriptedBroker
 from tests.matrix.support import needs
 from tests.sdk.javascript import package
 from tests.sdk.support import MARKS, kit
@@ -98,3 +101,22 @@ def test_a_wrong_command_line_is_explained():
     assert (missing.returncode, unknown.returncode) == (2, 2)
     assert "cannot start the driver ./no-such-driver" in missing.stderr
     assert "vectors: record hashes" in unknown.stderr
+
+
+def test_the_scripted_broker_records_its_complaint_before_the_sdk_can_fail():
+    """Otherwise the kit would report the SDK's error, which is only the consequence."""
+
+    def slow_script(broker):
+        try:
+            broker.expect("IDLE orders/0 7")
+        finally:
+            time.sleep(0.2)
+
+    with closing(ScriptedBroker(slow_script)) as broker:
+        host, port = broker.address.split(":")
+        with socket.create_connection((host, port)) as sdk, sdk.makefile("rb") as replies:
+            replies.readline()
+            sdk.sendall(b"a IDLE orders/0 0\r\n")
+            with suppress(ConnectionResetError):
+                replies.readline()
+            assert str(broker.violation) == "the broker expected `IDLE orders/0 7`, and got `IDLE orders/0 0`"
