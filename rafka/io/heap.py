@@ -16,12 +16,10 @@ import time
 from collections import deque
 from collections.abc import Iterable, Iterator
 from contextlib import contextmanager, suppress
-from functools import cache
 from sys import platform
-from typing import TYPE_CHECKING, Final
+from typing import Final
 
-if TYPE_CHECKING:
-    from ctypes import CDLL
+from rafka.io.libc import libc
 
 MADV_COLLAPSE: Final = 25
 INTERVAL_S: Final = 5
@@ -85,34 +83,25 @@ def _watch(stopped: threading.Event) -> None:
         cpu_s = time.process_time()
 
 
-@cache
-def _libc() -> "CDLL":
-    """Load the library only once, because each load creates a class that only the garbage collector can free."""
-    from ctypes import CDLL
-
-    return CDLL(None)
-
-
 def _trim_heap() -> None:
     import ctypes
 
     with suppress(AttributeError):  # only glibc has the function
-        _libc().malloc_trim(ctypes.c_size_t(0))
+        libc().malloc_trim(ctypes.c_size_t(0))
 
 
 def _collapse_heap() -> None:
     import ctypes
 
-    libc = _libc()
     with open("/proc/self/maps", "rb") as maps:
         addresses = list(candidate_pages(maps))
     size = ctypes.c_size_t(HUGE_PAGE_BYTES)
     for address in map(ctypes.c_void_p, addresses):
         # One byte for each small page. Where those exceed 4 KiB, most stay zero, and nothing is collapsed.
         residence = ctypes.create_string_buffer(HUGE_PAGE_BYTES // 4096)
-        libc.mincore(address, size, residence)
+        libc().mincore(address, size, residence)
         if residence.raw.count(0) <= len(residence) // 4:
-            libc.madvise(address, size, MADV_COLLAPSE)  # after a failure the small pages simply stay
+            libc().madvise(address, size, MADV_COLLAPSE)  # after a failure the small pages simply stay
 
 
 def candidate_pages(maps: Iterable[bytes]) -> Iterator[int]:

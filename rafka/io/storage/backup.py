@@ -20,6 +20,7 @@ import os
 from struct import Struct
 
 from rafka.core.node.quorum.restored_copy import RESTORED
+from rafka.io.libc import libc
 from rafka.syncs import sync_file
 
 STARTED = ".started"
@@ -65,7 +66,7 @@ def _change_of(path: str) -> bytes:
 
 def _birth_of(path: str) -> bytes | None:
     """Return the stamp's second line for a file; None if the file or its birth time is missing."""
-    statx = getattr(ctypes.CDLL(None), "statx", None)
+    statx = getattr(libc(), "statx", None)
     status = ctypes.create_string_buffer(_STATX.size)
     if statx is None or statx(AT_FDCWD, os.fsencode(path), 0, STATX_BTIME, status):
         return None

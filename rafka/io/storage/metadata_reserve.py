@@ -8,6 +8,7 @@ import sys
 from typing import Final
 
 from rafka.core.reserve import is_metadata_segment
+from rafka.io.libc import libc
 
 RESERVED_BYTES: Final = 64 << 10
 """Enough for several hundred deletions. At least half is always allocated."""
@@ -31,8 +32,7 @@ def _allocate(fd: int, position: int, length: int) -> bool:
         return False
     import ctypes  # type: ignore[unreachable, unused-ignore]  # Linux only
 
-    library = ctypes.CDLL(None)
-    call = getattr(library, "fallocate64", None) or getattr(library, "fallocate", None)
+    call = getattr(libc(), "fallocate64", None) or getattr(libc(), "fallocate", None)
     if call is None:
         return False
     status: int = call(fd, _KEEP_SIZE, ctypes.c_int64(position), ctypes.c_int64(length))
