@@ -16,7 +16,7 @@ from rafka.cli.terminal.output import show_json, uuid_text
 from rafka.cli.topic.requests import create_topic
 from rafka.client.mirrors.procedure import settings_of
 from rafka.client.network.topology import metadata_request
-from rafka.client.offsets import EARLIEST, LATEST
+from rafka.client.offsets import EARLIEST, LATEST, READ_COMMITTED
 from rafka.core.api.metadata_response import MetadataResponse
 from rafka.core.config.remote.tiering import FORK_OF
 from rafka.core.config.topic import TOPIC_SETTINGS, is_held
@@ -25,7 +25,6 @@ from rafka.core.errors import RafkaError
 from rafka.core.tenant.names import prefix_of, visible_name
 from rafka.formats.units import counted
 
-READ_COMMITTED = 1
 _ByPartition = dict[int, int]
 
 

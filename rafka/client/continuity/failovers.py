@@ -9,12 +9,11 @@ from collections.abc import Mapping
 from typing import Final
 
 from rafka.client.network.topology import Topology
-from rafka.client.offsets import EARLIEST, LATEST, TopicPartition
+from rafka.client.offsets import EARLIEST, LATEST, READ_COMMITTED, TopicPartition
 from rafka.client.positions import StoredPosition, TopicAncestry, look_up_resumptions
 from rafka.client.reports.records import fetch_batches, offsets_at
 from rafka.client.script import Steps
 
-READ_COMMITTED: Final = 1
 FETCH_BYTES: Final = 256 << 10
 FETCHES_MAX: Final = 16
 """The most fetches that search the end of one partition. Usually it has only a marker after the program's records."""

@@ -11,7 +11,7 @@ from typing import Final, NamedTuple, TypeAlias
 from zlib import crc32
 
 from rafka.client.network.topology import Topology
-from rafka.client.offsets import EARLIEST, ISOLATION_LEVELS, TopicPartition
+from rafka.client.offsets import EARLIEST, READ_COMMITTED, TopicPartition
 from rafka.client.partitioner import partition_of
 from rafka.client.reports.records import fetch_batches, offsets_at
 from rafka.client.script import Steps
@@ -34,7 +34,6 @@ least half of the keys move on average, and the rest of the margin is for chance
 """
 MISPLACED_KEYS_MIN: Final = 3
 """Fewer keys than this may have been sent to a partition by hand."""
-_READ_COMMITTED: Final = ISOLATION_LEVELS.index("read_committed")
 COINCIDENCE_ODDS: Final = 10_000
 """A guess is certain if another partitioner would fit the same keys in fewer than one of this many topics."""
 
@@ -98,7 +97,7 @@ def _oldest_keys(topology: Topology, partition: TopicPartition) -> Steps[list[by
     codecs = Compression()
     keys: list[bytes | None] = []
     for _ in range(SAMPLE_FETCHES):
-        batches = yield from fetch_batches(topology, partition, offset, SAMPLE_BYTES, _READ_COMMITTED)
+        batches = yield from fetch_batches(topology, partition, offset, SAMPLE_BYTES, READ_COMMITTED)
         for batch in batches:
             end = batch.header.last_offset + 1
             keys += [key for key, value, *_ in batch.rows(codecs, offset, end) if value is not None]

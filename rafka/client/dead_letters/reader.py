@@ -9,12 +9,11 @@ from typing import Final
 from rafka.client.dead_letters.letters import DeadLetter, dead_letter, record_bytes
 from rafka.client.dead_letters.progress import RedriveProgress
 from rafka.client.network.topology import Topology
-from rafka.client.offsets import TopicPartition
+from rafka.client.offsets import READ_COMMITTED, TopicPartition
 from rafka.client.reports.records import fetch_batches
 from rafka.client.script import Steps
 from rafka.core.record.compression import Codecs
 
-READ_COMMITTED: Final = 1
 FETCH_BYTES: Final = 256 << 10
 COUNTED_BYTES_MAX: Final = 1 << 20
 """How much of a queue is read to count its letters. Beyond that, every offset counts as a letter."""

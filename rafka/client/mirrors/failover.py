@@ -15,7 +15,6 @@ from collections.abc import Sequence
 from rafka.client.errors import ClientError
 from rafka.client.mirrors.group_moves import await_groups
 from rafka.client.mirrors.procedure import (
-    READ_COMMITTED,
     MirrorProcedure,
     MirrorSide,
     Patience,
@@ -37,7 +36,7 @@ from rafka.client.mirrors.status import (
     has_mirrors,
     stores_failovers,
 )
-from rafka.client.offsets import LATEST, TopicPartition
+from rafka.client.offsets import LATEST, READ_COMMITTED, TopicPartition
 from rafka.core.api.alter_mirror_request import AlteredMirrorTopic
 from rafka.core.config.remote.mirror import SOURCE_CLUSTER, TOPIC_PREFIX
 from rafka.core.config.topic import MIRROR_STATE, MIRRORING, READ_ONLY, STOPPING

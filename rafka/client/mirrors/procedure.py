@@ -33,7 +33,6 @@ from rafka.core.shape import value
 T = TypeVar("T")
 P = ParamSpec("P")
 POLL_MS: Final = 50
-READ_COMMITTED: Final = 1
 _SET, _DELETE = 0, 1
 
 

@@ -24,7 +24,6 @@ from rafka.client.mirrors.groups import (
 from rafka.client.mirrors.inventory import group_progress
 from rafka.client.mirrors.omissions import missing_at_start
 from rafka.client.mirrors.procedure import (
-    READ_COMMITTED,
     MirrorProcedure,
     MirrorSide,
     Patience,
@@ -46,7 +45,7 @@ from rafka.client.mirrors.rewind import (
 )
 from rafka.client.mirrors.status import MirrorStatus, MirrorTopicStatus
 from rafka.client.network.topology import Topology, metadata_request
-from rafka.client.offsets import LATEST, TopicPartition
+from rafka.client.offsets import LATEST, READ_COMMITTED, TopicPartition
 from rafka.client.reports.groups import SHARE
 from rafka.client.script import Steps, call
 from rafka.core.api.alter_mirror_request import AlteredMirrorTopic

@@ -26,7 +26,6 @@ from rafka.client.mirrors.group_moves import discard_commits_after_point, move_s
 from rafka.client.mirrors.groups import need_coordinators
 from rafka.client.mirrors.procedure import (
     POLL_MS,
-    READ_COMMITTED,
     MirrorProcedure,
     MirrorSide,
     Patience,
@@ -45,7 +44,7 @@ from rafka.client.mirrors.status import MirrorStatus, MirrorTopicStatus, alter_m
 from rafka.client.mirrors.verify import unconfirmed_offsets
 from rafka.client.network.discovery import fetch_metadata
 from rafka.client.network.topology import Topology
-from rafka.client.offsets import EARLIEST, LATEST, Position, TopicPartition
+from rafka.client.offsets import EARLIEST, LATEST, READ_COMMITTED, Position, TopicPartition
 from rafka.client.positions import look_up_histories
 from rafka.client.script import Steps, call
 from rafka.client.security.acls import Acl, delete_acls

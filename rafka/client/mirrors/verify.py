@@ -18,7 +18,6 @@ from typing import NamedTuple
 from rafka.client.batches.fetch import FetchedBatch
 from rafka.client.mirrors.failover import REPLACED, chosen, need_source, orphans
 from rafka.client.mirrors.procedure import (
-    READ_COMMITTED,
     MirrorProcedure,
     MirrorSide,
     at,
@@ -30,7 +29,7 @@ from rafka.client.mirrors.procedure import (
 from rafka.client.mirrors.reading import read_from
 from rafka.client.mirrors.status import MirrorStatus, MirrorTopicStatus, describe_mirrors
 from rafka.client.network.discovery import fetch_metadata
-from rafka.client.offsets import EARLIEST, LATEST, TopicPartition
+from rafka.client.offsets import EARLIEST, LATEST, READ_COMMITTED, TopicPartition
 from rafka.core.config.remote.mirror import TOPIC_PREFIX
 from rafka.core.config.setting import INT64_MAX
 from rafka.core.config.topic import MIRROR_SOURCE, MIRROR_STATE, MIRRORING, STOPPED

@@ -7,7 +7,7 @@ from functools import partial
 from rafka.client.erasure import oldest_release
 from rafka.client.network.discovery import fetch_metadata
 from rafka.client.network.topology import Topology
-from rafka.client.offsets import TopicPartition
+from rafka.client.offsets import READ_COMMITTED, TopicPartition
 from rafka.client.reports.lineage.graph import SYSTEM, LineageGraph, LineageNode
 from rafka.client.reports.lineage.record import SQL_CONNECTORS, ProgramRecord, read_record
 from rafka.client.reports.records import fetch_batches
@@ -19,8 +19,6 @@ from rafka.operations.erasure.programs import group_of, has_passed
 from rafka.operations.erasure.search import TopicSearch
 from rafka.operations.session import ClusterSession, WaitLimit
 from rafka.operations.strictness import is_strict
-
-READ_COMMITTED = 1
 
 
 def deleting_pipelines(

@@ -6,7 +6,7 @@ from typing import Final
 from rafka.client.blocking import Admin
 from rafka.client.network.discovery import fetch_metadata
 from rafka.client.network.topology import Topology
-from rafka.client.offsets import ISOLATION_LEVELS, TopicPartition
+from rafka.client.offsets import READ_COMMITTED, TopicPartition
 from rafka.client.reports.records import FetchedBatch, fetch_batches
 from rafka.client.reports.topic_scan import offset_ranges
 from rafka.client.script import Steps
@@ -17,7 +17,6 @@ from rafka.net.compression import Compression
 from rafka.operations.session import ClusterSession
 
 FETCH_BYTES: Final = 1 << 20
-_READ_COMMITTED: Final = ISOLATION_LEVELS.index("read_committed")
 _TRANSACTION_POLL_S: Final = 0.1
 
 
@@ -80,9 +79,7 @@ class CommittedReader:
     def _fetch(self, topology: Topology) -> Steps[list[FetchedBatch]]:
         yield from fetch_metadata([self.partition.topic], topology)
         return (
-            yield from fetch_batches(
-                topology, self.partition, self.offset, self._fetch_bytes, _READ_COMMITTED
-            )
+            yield from fetch_batches(topology, self.partition, self.offset, self._fetch_bytes, READ_COMMITTED)
         )
 
 

@@ -18,13 +18,12 @@ from rafka.client.batches.fetcher import FETCH_GRACE_MS, BatchFetcher
 from rafka.client.batches.reader import BatchReader
 from rafka.client.network.link import InFlightRequest
 from rafka.client.network.network_client import NetworkClient
-from rafka.client.offsets import Position, TopicPartition
+from rafka.client.offsets import READ_COMMITTED, Position, TopicPartition
 from rafka.core.api.fetch_response import PartitionData
 from rafka.core.record.compression import Codecs
 from rafka.core.time_units import MS
 from rafka.core.types import MonoNs, Now, Uuid
 
-READ_COMMITTED: Final = 1
 PARTITION_BYTES_MAX: Final = 2 << 20
 BRIEF_WAIT_MS: Final = 10
 """The maximum wait of a fetch that leaves out a full feed. It is short, since that feed will soon need a fetch."""

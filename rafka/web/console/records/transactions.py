@@ -10,7 +10,7 @@ from collections.abc import Iterable
 
 from rafka.client.batches.fetch import FetchedBatch
 from rafka.client.network.topology import Topology
-from rafka.client.offsets import TopicPartition
+from rafka.client.offsets import READ_COMMITTED, TopicPartition
 from rafka.client.reports.records import fetch_batches
 from rafka.client.script import Steps
 from rafka.core.record.batch import Header
@@ -19,7 +19,6 @@ from rafka.core.record.reader import rows_of
 from rafka.web.console.records.scan import CODECS, FETCH_BYTES
 
 ABORTED, OPEN, UNKNOWN = "aborted", "open", "unknown"
-READ_COMMITTED = 1
 SEARCH_FETCHES = 8
 """The number of fetches after which the search for a marker gives up, and calls the outcome UNKNOWN."""
 
