@@ -1,65 +1,56 @@
-"""Moves the heap of a busy broker into huge pages, and returns the heap's free pages to Linux after a burst of load.
+"""Moves the heap of a busy broker into huge pages, and returns the heap's free pages to Linux once a minute.
 
 A request touches a few hundred objects all over the heap. With small pages, many of these accesses miss the processor's
 cache of address translations, which is expensive in a virtual machine. An idle broker is left alone, because huge pages
 take a little more memory.
 
 By itself, glibc shrinks the heap only from its end, so one long-lived block would keep the memory of a whole burst
-resident. The heap is never trimmed under a steady load, which would only fault the same pages in again.
+resident. It also gives threads heaps of their own, called arenas, whose free ends no trim returns. Threads that take
+turns at the GIL gain nothing from those, so they share one arena.
 
-Sources: malloc_trim(3), and MADV_COLLAPSE in madvise(2), which needs Linux 6.1. Unlike MADV_HUGEPAGE, it never makes
+Sources: malloc_trim(3), mallopt(3), and MADV_COLLAPSE in madvise(2), which needs Linux 6.1. Unlike MADV_HUGEPAGE, it never makes
 the event loop wait for a free huge page.
 """
 
+import os
 import threading
 import time
-from collections import deque
 from collections.abc import Iterable, Iterator
 from contextlib import contextmanager, suppress
+from itertools import count
 from sys import platform
 from typing import Final
 
 from rafka.io.libc import libc
 
 MADV_COLLAPSE: Final = 25
+M_ARENA_MAX: Final = -8
 INTERVAL_S: Final = 5
 BUSY_CORES: Final = 0.1
-CALM_INTERVALS: Final = 6
-CALM_FRACTION: Final = 2 / 3
-"""A burst has ended when the load has stayed below this fraction of its peak for CALM_INTERVALS."""
+TRIM_INTERVALS: Final = 12
+"""Trims are this many intervals apart, because a busy broker faults some of the same pages in again."""
 HUGE_PAGE_BYTES: Final = 2 << 20
 _MODE_FILE: Final = "/sys/kernel/mm/transparent_hugepage/enabled"
 
 
-class BurstDetector:
-    """Recognises the end of a burst from the CPU load of each interval."""
-
-    def __init__(self) -> None:
-        self._recent_cores: deque[float] = deque(maxlen=CALM_INTERVALS)
-        self._peak_cores = 0.0
-
-    def observe(self, cores: float) -> bool:
-        """Take the load of the last interval, and return whether a burst has just ended."""
-        self._recent_cores.append(cores)
-        self._peak_cores = max(self._peak_cores, cores)
-        recent_peak = max(self._recent_cores)
-        if self._peak_cores < BUSY_CORES or recent_peak >= CALM_FRACTION * self._peak_cores:
-            return False
-        self._peak_cores = recent_peak
-        return True
-
-
 @contextmanager
 def managed_heap() -> Iterator[None]:
-    """Watch the process's load during the block, unless the broker is a guest in another program."""
+    """Look after the heap during the block, unless the broker is a guest in another program."""
     stopped = threading.Event()
     if threading.current_thread() is threading.main_thread() and platform.startswith("linux"):
+        _share_one_arena()
         with suppress(RuntimeError):  # no thread can be started
             threading.Thread(target=_watch, args=(stopped,), name="heap", daemon=True).start()
     try:
         yield
     finally:
         stopped.set()
+
+
+def _share_one_arena() -> None:
+    if "MALLOC_ARENA_MAX" not in os.environ:
+        with suppress(OSError, ImportError, AttributeError):  # only glibc has the function
+            libc().mallopt(M_ARENA_MAX, 1)
 
 
 def _huge_pages_need_a_request() -> bool:
@@ -71,12 +62,13 @@ def _huge_pages_need_a_request() -> bool:
 
 def _watch(stopped: threading.Event) -> None:
     should_collapse = _huge_pages_need_a_request()
-    bursts = BurstDetector()
     cpu_s = time.process_time()
-    while not stopped.wait(INTERVAL_S):
+    for interval in count(1):
+        if stopped.wait(INTERVAL_S):
+            return
         cores = (time.process_time() - cpu_s) / INTERVAL_S
         with suppress(OSError, ImportError):
-            if bursts.observe(cores):
+            if interval % TRIM_INTERVALS == 0:
                 _trim_heap()
             elif should_collapse and cores >= BUSY_CORES:
                 _collapse_heap()

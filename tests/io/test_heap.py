@@ -6,46 +6,53 @@ import sys
 
 import pytest
 
-from rafka.io.heap import BurstDetector, candidate_pages
+from rafka.io.heap import candidate_pages
 from tests.cli.process import ENVIRONMENT
 
-BURST = """
+PROLOGUE = """
+import threading
 from pathlib import Path
 from rafka.io import heap
+from rafka.io.limits import keep_freed_memory
 from tests.cli.process import until
 
-def resident_pages():
-    return int(Path("/proc/self/statm").read_text().split()[1])
+def resident_mib():
+    return int(Path("/proc/self/status").read_text().split("RssAnon:")[1].split()[0]) >> 10
 
-heap.INTERVAL_S, heap.BUSY_CORES = 0.02, 0.01
-buffers = [b"x" * 50_000 for _ in range(1000)]
-peak = resident_pages()
-del buffers[:-1]
-assert resident_pages() > 0.9 * peak, "the last buffer keeps the heap from shrinking"
-with heap.managed_heap():
-    for _ in range(3_000_000):
-        pass
-    until(lambda: resident_pages() < 0.6 * peak, "the memory is returned")
+heap.INTERVAL_S, heap.BUSY_CORES = 0.01, 1000
+keep_freed_memory()
 """
+BURSTS = {
+    "behind a long-lived block": """
+buffers = [b"x" * 50_000 for _ in range(1000)]
+peak = resident_mib()
+del buffers[:-1]
+assert resident_mib() > peak - 5, "the last buffer keeps the heap from shrinking"
+with heap.managed_heap():
+    until(lambda: resident_mib() < peak - 40, "the memory is returned")
+""",
+    "in threads": """
+def use_a_buffer():
+    buffer = b"x" * (3 << 20)
+    all_have_buffers.wait()
+
+all_have_buffers = threading.Barrier(8)
+before = resident_mib()
+with heap.managed_heap():
+    threads = [threading.Thread(target=use_a_buffer) for _ in range(all_have_buffers.parties)]
+    for thread in threads:
+        thread.start()
+    for thread in threads:
+        thread.join()
+    until(lambda: resident_mib() < before + 6, "the memory is returned")
+""",
+}
 
 
 @pytest.mark.skipif(platform.libc_ver()[0] != "glibc", reason="needs glibc")
-def test_freed_memory_is_returned_after_a_burst():
-    subprocess.run([sys.executable, "-c", BURST], env=ENVIRONMENT, check=True)
-
-
-@pytest.mark.parametrize(
-    ("loads", "ends"),
-    [
-        pytest.param([0.2, 1.0] + [0.2] * 20, [7], id="burst"),
-        pytest.param([0.9, 0.7, 0.1] * 20, [], id="uneven load"),
-        pytest.param([0.05] + [0.0] * 20, [], id="idle"),
-        pytest.param([1.0] + [0.5] * 10 + [0.1] * 10, [6, 16], id="two steps down"),
-    ],
-)
-def test_a_burst_ends_once_when_the_load_has_stayed_low(loads, ends):
-    bursts = BurstDetector()
-    assert [index for index, cores in enumerate(loads) if bursts.observe(cores)] == ends
+@pytest.mark.parametrize("burst", BURSTS)
+def test_freed_memory_is_returned_whatever_the_cpu_load(burst):
+    subprocess.run([sys.executable, "-c", PROLOGUE + BURSTS[burst]], env=ENVIRONMENT, check=True)
 
 
 def test_files_stacks_shared_memory_and_partial_pages_are_left_alone():
