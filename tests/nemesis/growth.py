@@ -17,8 +17,9 @@ def resources(pids: Mapping[int, int]) -> dict[str, float]:
     """Return what the nodes use now. Descriptors are added up, because they move with the leaders."""
     figures = {}
     for node, pid in sorted(pids.items()):
-        pages = int(Path(f"/proc/{pid}/statm").read_text().split()[1])
-        figures[f"memory of node {node} in MiB"] = pages * os.sysconf("SC_PAGESIZE") / 2**20
+        # Linux drops unused pages of libraries at will, which would hide a leak of that size.
+        resident, mapped = map(int, Path(f"/proc/{pid}/statm").read_text().split()[1:3])
+        figures[f"memory of node {node} in MiB"] = (resident - mapped) * os.sysconf("SC_PAGESIZE") / 2**20
     descriptors = sum(len(list(Path(f"/proc/{pid}/fd").iterdir())) for pid in pids.values())
     return figures | {"descriptors of all nodes": descriptors}
 
