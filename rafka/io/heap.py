@@ -8,8 +8,8 @@ By itself, glibc shrinks the heap only from its end, so one long-lived block wou
 resident. It also gives threads heaps of their own, called arenas, whose free ends no trim returns. Threads that take
 turns at the GIL gain nothing from those, so they share one arena.
 
-Sources: malloc_trim(3), mallopt(3), and MADV_COLLAPSE in madvise(2), which needs Linux 6.1. Unlike MADV_HUGEPAGE, it never makes
-the event loop wait for a free huge page.
+Sources: malloc_trim(3), mallopt(3), and MADV_COLLAPSE in madvise(2), which needs Linux 6.1. Unlike MADV_HUGEPAGE,
+it never makes the event loop wait for a free huge page.
 """
 
 import os
