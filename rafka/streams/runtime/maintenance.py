@@ -22,7 +22,7 @@ from rafka.client.group.coordinator import CoordinatorClient
 from rafka.client.group.requests import commit_request
 from rafka.client.network.discovery import fetch_metadata
 from rafka.client.network.network_client import NetworkClient
-from rafka.client.offsets import EARLIEST, LATEST, Position, TopicPartition
+from rafka.client.offsets import EARLIEST, LATEST, READ_COMMITTED, Position, TopicPartition
 from rafka.client.reports.groups import describe_any_group
 from rafka.client.reports.lineage.divergence import continuity_group
 from rafka.client.script import Steps, call
@@ -36,7 +36,7 @@ from rafka.streams.calls.step import WAITING
 from rafka.streams.changes import StoreFate, compare
 from rafka.streams.dsl.topology import StreamTopology
 from rafka.streams.plan import StorePlan, TopologyPlan
-from rafka.streams.runtime.engine.feeds import READ_COMMITTED, PartitionFeed
+from rafka.streams.runtime.engine.feeds import PartitionFeed
 from rafka.streams.runtime.engine.machine import RESTORE_RECORDS
 from rafka.streams.runtime.engine.offsets import StampedOffset, committed_offsets, metadata_of
 from rafka.streams.runtime.state_directory import DEFAULT_STATE_DIR, remove_state

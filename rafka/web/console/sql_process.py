@@ -18,7 +18,7 @@ import attrs
 from starlette.requests import Request
 
 from rafka.client.catalogs import team_topics
-from rafka.client.offsets import EARLIEST, TopicPartition
+from rafka.client.offsets import EARLIEST, READ_COMMITTED, TopicPartition
 from rafka.client.reports.records import fetch_batches, offsets_at
 from rafka.client.reports.views import statuses_in_catalogs
 from rafka.client.views import VIEWS_TOPIC, CatalogContents, read_catalogs, stable_offsets
@@ -30,7 +30,6 @@ from rafka.web.console.masks import inherit_masks
 from rafka.web.console.page import PageError, PageRequest
 from rafka.web.console.records.query import RecordQuery
 from rafka.web.console.records.scan import CODECS, FETCH_BYTES, record_runs
-from rafka.web.console.records.transactions import READ_COMMITTED
 
 TIMEOUT_S: Final = 30
 MEMORY_BYTES: Final = 1_000_000_000

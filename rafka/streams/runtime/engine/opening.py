@@ -17,7 +17,7 @@ from rafka.client.errors import BrokerError, check
 from rafka.client.group.coordinator import CoordinatorClient
 from rafka.client.network.network_client import NetworkClient
 from rafka.client.network.topology import metadata_request
-from rafka.client.offsets import EARLIEST, LATEST, TopicPartition, ask_leaders
+from rafka.client.offsets import EARLIEST, LATEST, READ_COMMITTED, TopicPartition, ask_leaders
 from rafka.client.positions import (
     Continuity,
     Resumption,
@@ -32,7 +32,6 @@ from rafka.core.api.metadata_response import MetadataResponse
 from rafka.core.errors import ErrorCode
 from rafka.core.types import Uuid
 from rafka.streams.plan import SubtopologyPlan
-from rafka.streams.runtime.engine.feeds import READ_COMMITTED
 from rafka.streams.runtime.engine.offsets import StampedOffset, brief_id, committed_offsets
 from rafka.streams.runtime.engine.storage import ChangelogCheckpoint
 
