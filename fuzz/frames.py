@@ -44,6 +44,7 @@ FIXED_BYTES = 4 << 20
 """Codecs compiled at first use, and the harness itself."""
 AMPLIFICATION = 128
 """Bytes of memory per byte received: an object, relative to its smallest encoding."""
+SETTLING_TURNS_MAX = 10_000
 HONEST = ConnId(1)
 SMALLEST = request_bytes(ApiVersionsRequest(), api_key=18, version=0, correlation_id=7, client_id="honest")
 
@@ -320,8 +321,18 @@ class Harness:
             del self.attackers[attacker.conn]
             self.turn(Disconnected(attacker.conn, "closed"))
 
+    def settle(self) -> None:
+        """Let the server finish the work that is due, as a driver does before it waits."""
+        for _ in range(SETTLING_TURNS_MAX):
+            deadline = self.server.deadline()
+            if deadline is None or deadline > self.ms * MS:
+                return
+            self.turn()
+        raise AssertionError("the server stays busy without input")
+
     def outlast(self) -> None:
         """Advance time and check that idle connections are closed, even in the middle of a frame."""
+        self.settle()
         for _ in range(3):
             self.ms += LIMITS.idle_ms_max // 2
             self.serves()
