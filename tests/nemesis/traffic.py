@@ -24,13 +24,16 @@ from tests.nemesis.secured_hosts import SecuredHosts
 from tests.process.workload import OnceProducer, read_all
 
 CLIENT_SETTINGS = {
-    "socket.timeout.ms": 5000,
     "socket.connection.setup.timeout.ms": 5000,
     "reconnect.backoff.max.ms": 1000,
     "topic.metadata.refresh.interval.ms": 5000,
     "metadata.recovery.strategy": "none",
     "log_level": 0,
 }
+IMPATIENT = {"socket.timeout.ms": 5000}
+"""Not for the producers that must deliver every record once. If librdkafka's re-authentication times out, it fails a
+queued batch, raises its epoch, and sends the batches that were in flight to other brokers again as new ones.
+"""
 TOPIC_SETTINGS = {
     EVENTS: {"remote.storage.enable": "true", "segment.ms": 20_000, "local.retention.ms": 10_000},
     PROFILES: {"cleanup.policy": "compact", "segment.ms": 20_000, "delete.retention.ms": 120_000},
@@ -54,6 +57,7 @@ class Traffic:
         }
         settings |= {"bootstrap.servers": cluster.bootstrap}
         self._profiles = ProfileWriter(settings)
+        settings = settings | IMPATIENT
         self._visitors = Visitors(settings)
         self._members = [ShareMember(settings), ShareMember(settings)]
         replayer = Replayer(settings, self._producers[EVENTS])
