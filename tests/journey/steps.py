@@ -72,12 +72,19 @@ def schema_change(shop):
     )
 
 
+def _spread_erased_name(shop):
+    """Write the name again, because views soon trim their repartition topics. Return whether it is everywhere."""
+    shop.write("UPDATE customers SET name = name || '.' WHERE id = 3")
+    shop.settle()
+    holders = " ".join(files_with_erased_name(shop))
+    return all(place in holders for place in ("/report_orders-0/", "-changelog-", "-repartition-", ".sqlite"))
+
+
 def erasure(shop):
     """A customer asks to be forgotten."""
     assert topics_with_erased_name(shop.site, "shop.*") == ["shop.customers"]
     assert tables_with_erased_name(shop) == ["report_orders", "shop.customers"]
-    holders = " ".join(files_with_erased_name(shop))
-    assert all(place in holders for place in ("/report_orders-0/", "-changelog-", "-repartition-", ".sqlite"))
+    shop.wait_for(lambda: _spread_erased_name(shop), "the name to reach every kind of a view's files")
     shop.write("DELETE FROM orders WHERE customer = 3; DELETE FROM customers WHERE id = 3")
     shop.settle()  # The erasure also removes the tombstone, so every consumer must have read it.
 
