@@ -9,13 +9,15 @@ from tests.process.workload import OnceProducer, read_all
 
 TOPIC = "background"
 PARTITIONS = 40
+SETTINGS = {"socket.timeout.ms": 5000}
+"""A power cut closes no connection, so by default the producer would wait a minute for its lost responses."""
 
 
 @contextmanager
 def background_load(cluster: Hosts) -> Iterator[None]:
     """Produce during the block. Afterwards, each partition must have exactly what was sent to it."""
     cluster.create(TOPIC, PARTITIONS)
-    producer = OnceProducer(cluster.bootstrap, TOPIC, PARTITIONS, TOPIC, padding=b"")
+    producer = OnceProducer(cluster.bootstrap, TOPIC, PARTITIONS, TOPIC, padding=b"", **SETTINGS)
     try:
         yield
         producer.stop()

@@ -113,7 +113,8 @@ class OnceProducer(PacedWorker):
                 number += 1
             self._producer.poll(0)
             self.rest()
-        assert self._producer.flush(PATIENCE) == 0
+        undelivered = self._producer.flush(PATIENCE)
+        assert undelivered == 0, f"{undelivered} records for {self.topic} still have no response"
 
     def _delivered(self, error: KafkaError | None, message: Message) -> None:
         if error is not None:
