@@ -31,8 +31,10 @@ CLIENT_SETTINGS = {
     "log_level": 0,
 }
 IMPATIENT = {"socket.timeout.ms": 5000}
-"""Not for the producers that must deliver every record once. If librdkafka's re-authentication times out, it fails a
-queued batch, raises its epoch, and sends the batches that were in flight to other brokers again as new ones.
+"""The settings with which the consumers and the visitors notice a dead broker soon.
+
+The long-lived producers keep the default timeout. If librdkafka's re-authentication times out, it fails a queued batch,
+raises its epoch, and sends the batches that were in flight to other brokers again as new ones.
 """
 TOPIC_SETTINGS = {
     EVENTS: {"remote.storage.enable": "true", "segment.ms": 20_000, "local.retention.ms": 10_000},
