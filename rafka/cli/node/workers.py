@@ -46,6 +46,7 @@ from rafka.io.broker import (
     remove_ready_file,
     settings_of,
 )
+from rafka.io.libc import libc
 from rafka.io.log_output import keep_recent, open_log_output
 from rafka.io.signals import handled_signals
 from rafka.io.storage.auto_format import format_node, is_only_controller
@@ -175,9 +176,7 @@ def _serve(supervisor: Supervisor, workers: list[BrokerWorker], reporter: Startu
 def begin() -> None:
     """Run `rafka` in a worker's process, which is signalled when its parent ends."""
     if sys.platform == "linux":
-        import ctypes
-
-        ctypes.CDLL(None).prctl(PR_SET_PDEATHSIG, signal.SIGTERM)
+        libc().prctl(PR_SET_PDEATHSIG, signal.SIGTERM)
     sys.argv += [f"--set={name}={text}" for name, text in json.load(sys.stdin).items()]
     main()
 

@@ -22,7 +22,7 @@ from rafka.cli.records.subscription import Subscription
 from rafka.cli.sql.output import ResultPrinter
 from rafka.cli.terminal.progress import ProgressLine
 from rafka.client.batches.reader import ConsumerBatch
-from rafka.client.offsets import EARLIEST, ISOLATION_LEVELS, LATEST, Position
+from rafka.client.offsets import EARLIEST, LATEST, READ_COMMITTED, Position
 from rafka.sql.session import SqlSession, UnknownField
 
 SAMPLE_OFFSETS = 20
@@ -56,7 +56,7 @@ class SpoolFiller:
     """Reads records from a cluster into a query's spools. All methods raise RafkaError and RegistryUnavailable."""
 
     def __init__(self, cluster: ConnectionPool, session: SqlSession, bounds: ReadingBounds) -> None:
-        cluster.isolation = ISOLATION_LEVELS.index("read_committed")
+        cluster.isolation = READ_COMMITTED
         self._cluster = cluster
         self._session = session
         self._bounds = bounds
