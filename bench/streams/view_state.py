@@ -131,14 +131,15 @@ def pad(path, copies):
 def measure(query, path, orders, changes):
     """Return the changes for each second of CPU, and the peak memory in MiB."""
     view, random, seconds = RunningView(query, path), Random(time.time_ns()), 0
+    batch_count = max(1, changes // BATCH)
     with closing(view.storage):
-        for _ in range(changes // BATCH):
+        for _ in range(batch_count):
             batch = orders_of(random.sample(range(orders), BATCH), random)
             began = time.process_time()
             view.process("orders", batch)
             seconds += time.process_time() - began
     assert view.written.keys() == {"view"}, view.written
-    return changes // BATCH * BATCH / seconds, resource.getrusage(resource.RUSAGE_SELF).ru_maxrss / 1024
+    return batch_count * BATCH / seconds, resource.getrusage(resource.RUSAGE_SELF).ru_maxrss / 1024
 
 
 def in_new_process(function, *arguments):
