@@ -26,7 +26,7 @@ class SqliteFile:
         self.access = {"type": "sqlite", "path": str(path)}
 
     def run(self, statements):
-        with closing(sqlite3.connect(self._path, 60, isolation_level=None)) as connection:
+        with closing(sqlite3.connect(self._path, timeout=60, isolation_level=None)) as connection:
             return [connection.execute(statement).fetchall() for statement in statements.split(";")][-1]
 
     def rows(self, table):

@@ -94,7 +94,7 @@ class SqliteDatabase:
         self._may_round = may_round
         try:
             self._connection = sqlite3.connect(
-                f"{path.absolute().as_uri()}?mode={mode}", BUSY_S, isolation_level=None, uri=True
+                f"{path.absolute().as_uri()}?mode={mode}", timeout=BUSY_S, isolation_level=None, uri=True
             )
         except sqlite3.OperationalError as error:
             error.args = (f"{path}: {error}",)
