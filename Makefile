@@ -159,12 +159,13 @@ release-check: | $(BIN)/python
 # The tests import too little to repay the bytecode of every library. A new Python lacks some wheels, and optimising
 # their C would take minutes. Each Python has a C module of its own in the checkout.
 OTHER = .peers/venv-$(shell $(PYTHON) -c 'import platform; print(platform.python_version())')
+OTHER_EXTRAS = web,otel,test,streams,sql,postgres,mysql,http,s3,mqtt,redis,nats,rabbitmq,wasm,yaml,iceberg
+OTHER_SUITES = python
 test-python: setup
 	$(BIN)/uv venv --quiet --allow-existing --python "$$($(PYTHON) -c 'import sys; print(sys.executable)')" $(OTHER)
-	CFLAGS=-O0 RAFKA_COMPILE=0 $(UV_INSTALL) --python $(OTHER)/bin/python cython \
-		--editable '.[web,otel,test,streams,sql,postgres,mysql,http,s3,mqtt,redis,nats,rabbitmq,wasm,yaml,iceberg]'
+	CFLAGS=-O0 RAFKA_COMPILE=0 $(UV_INSTALL) --python $(OTHER)/bin/python cython --editable '.[$(OTHER_EXTRAS)]'
 	RAFKA_COMPILE=$${RAFKA_COMPILE:-1} $(OTHER)/bin/python -m tools.build_speedups
-	REFERENCE_PYTHON=$(abspath $(BIN))/python $(OTHER)/bin/python $(call suite,python)
+	REFERENCE_PYTHON=$(abspath $(BIN))/python $(OTHER)/bin/python $(call suite,$(OTHER_SUITES))
 
 # The script runs the compiler itself, because it also works without one. PEERS is accepted and has no effect.
 BENCH ?=

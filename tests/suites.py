@@ -176,6 +176,15 @@ SUITES = {
         "--brief",
         paths="tests/package/test_interpreter.py tests/core tests/net tests/testing",
     ),
+    # The release check adds this suite on the newest Python, because the other parts use most of the standard
+    # library. The ignored folders belong to the suite `python`, or test the checkout's own tools.
+    "python-parts": Suite(
+        "on request",
+        without("slow", "simulator", *NOT_ORDINARY),
+        "--brief --ignore tests/core --ignore tests/net --ignore tests/testing --ignore tests/package "
+        "--ignore tests/docs --ignore tests/speedups --ignore tests/tools --ignore-glob tests/test_*.py",
+        paths="tests",
+    ),
     "engines": Suite("release", of_kind("engines")),
     "endurance": Suite("release", of_kind("endurance"), simulations=(all_workloads(280),)),
     # Two tests assert which nodes are stopped, and the end of a stall can undo their own SIGSTOP.

@@ -90,10 +90,10 @@ def all_stages() -> dict[str, Stage]:
         elif name == "python":
             _, *versions = re.findall(r"Python :: (3\.\d+)", (ROOT / "pyproject.toml").read_text("utf-8"))
             for version in versions:
-                python = f'PYTHON="$(.ci/run --python {version})"'
-                stages[f"python-{version}"] = Stage(
-                    f"{MAKE} test-python {python} TESTS=\"--reports '$REPORTS'\""
-                )
+                variables = f'PYTHON="$(.ci/run --python {version})" TESTS="--reports \'$REPORTS\'"'
+                if version == versions[-1]:
+                    variables += " OTHER_EXTRAS=dev OTHER_SUITES=python+python-parts"
+                stages[f"python-{version}"] = Stage(f"{MAKE} test-python {variables}")
         elif name == "endurance":
             stages |= endurance_stages()
         else:

@@ -129,7 +129,7 @@ def test_punctuation_by_the_wall_clock_needs_no_records():
         (None, b"{}", "'at'"),
         (None, b'{"at": -1}', "is not a time"),
         (None, b'{"at": 1767225600000000}', "is not a time"),
-        (None, b"[" * 100_000, "recursion"),
+        (None, b"[" * 100_000, "while deserializing"),
     ],
     ids=range(6),
 )
