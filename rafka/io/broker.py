@@ -70,6 +70,7 @@ JWT_MODULE = "rafka.core.security.sasl.jwt"
 CODECS = ("cramjam", "zstandard")
 
 
+@managed_heap()  # before the first thread starts
 def run(  # noqa: PLR0913 – one keyword for each option of the command
     *,
     settings: Mapping[str, str],
@@ -303,7 +304,6 @@ def _drive(
             from rafka.io.span_exporter import traced
 
             server.node = stack.enter_context(traced(node, notes))
-        stack.enter_context(managed_heap())
         driver.tally.sampler = LoopSampler(driver.tally, node.out.scheduler, notes).sample
         stack.enter_context(watching_loop(driver.tally, notes, node.settings.log_dir_hang_timeout_ms))
         return driver.run(with_store(machine, node, driver), node.identity.data_dir, tls)

@@ -3,11 +3,12 @@
 import platform
 import subprocess
 import sys
+from pathlib import Path
 
 import pytest
 
 from rafka.io.heap import candidate_pages
-from tests.cli.process import ENVIRONMENT
+from tests.cli.process import ENVIRONMENT, running
 
 PROLOGUE = """
 import threading
@@ -53,6 +54,15 @@ with heap.managed_heap():
 @pytest.mark.parametrize("burst", BURSTS)
 def test_freed_memory_is_returned_whatever_the_cpu_load(burst):
     subprocess.run([sys.executable, "-c", PROLOGUE + BURSTS[burst]], env=ENVIRONMENT, check=True)
+
+
+@pytest.mark.skipif(platform.libc_ver()[0] != "glibc", reason="needs glibc")
+def test_no_thread_of_a_broker_has_an_arena_of_its_own(tmp_path):
+    with running(tmp_path / "data") as broker:
+        maps = Path(f"/proc/{broker.process.pid}/maps").read_text().splitlines()
+    # An arena reserves 64 MiB, and protects the part that it does not use yet.
+    reserves = [line.split()[0].split("-") for line in maps if line.split()[1] == "---p"]
+    assert [start for start, end in reserves if int(end, 16) - int(start, 16) > 32 << 20] == []
 
 
 def test_files_stacks_shared_memory_and_partial_pages_are_left_alone():
