@@ -475,7 +475,8 @@ def replay(data_dir: Path) -> None:
 
     if has_journal(data_dir):
         out = Outbox()
-        ReadWriteRunner(str(data_dir)).run(replay_journal(out))
+        with closing(ReadWriteRunner(str(data_dir))) as files:
+            files.run(replay_journal(out))
         show_notes(out)
 
 
@@ -589,10 +590,10 @@ def reopen(path: Path, *, keeps_receipts: bool = False) -> "Log":
     opened = Log(
         File(real.name), out, LogConfig(receipts=keeps_receipts), (topic_id or ZERO_UUID, partition_of(real))
     )
-    files = ReadWriteRunner(str(real.parent))
-    files.run(opened.recover())
-    if not opened.is_offline:
-        files.run(opened.close())
+    with closing(ReadWriteRunner(str(real.parent))) as files:
+        files.run(opened.recover())
+        if not opened.is_offline:
+            files.run(opened.close())
     show_notes(out)
     if opened.is_offline:
         raise RafkaError(f"{path} cannot be opened: the line above says why")
@@ -609,7 +610,8 @@ def adopting_topic(data_dir: "DataDir", name: str, index: int) -> "TopicImage":
     from rafka.io.storage.script_runner import ReadWriteRunner
 
     quorum = quorum_of(data_dir)
-    ReadWriteRunner(data_dir.path).run(rewrite.read(quorum))
+    with closing(ReadWriteRunner(data_dir.path)) as files:
+        files.run(rewrite.read(quorum))
     topic = quorum.image.topic(name)
     if topic is None or index >= len(topic.partitions):
         raise RafkaError(

@@ -84,8 +84,10 @@ def rewrite(*, data_dir: str, voters: Addresses | None, yes: bool, as_json: bool
 
     if not Path(data_dir, META).exists():
         raise RafkaError(f"{data_dir} is not a data directory: give the node's own with --data-dir")
-    with closing(open_data_dir(data_dir, None)) as directory:
-        files = ReadWriteRunner(directory.path)
+    with (
+        closing(open_data_dir(data_dir, None)) as directory,
+        closing(ReadWriteRunner(directory.path)) as files,
+    ):
         quorum = quorum_of(directory)
         files.run(offline.read(quorum))
         stored = _stored_voters(quorum)

@@ -2,6 +2,7 @@
 
 import json
 import shutil
+import sys
 from contextlib import suppress
 from itertools import accumulate
 from pathlib import Path
@@ -16,6 +17,7 @@ from rafka.client import Producer
 from rafka.core.record.batch import split
 from rafka.formats.timestamps import iso
 from rafka.testing.client import produce
+from tests.io.support import open_descriptors
 
 
 def ran(*arguments: object) -> Result:
@@ -250,6 +252,13 @@ def test_a_repair_drops_only_the_damaged_batch(
     assert json.loads(result.stdout)["lost"] == [{"first_offset": lost, "last_offset": lost}]
     assert offsets_in(data / "orders-0") == [offset for offset in range(12) if offset != lost]
     assert (tmp_path / "kept" / "orders-0" / victim.name).read_bytes() == original
+
+
+@pytest.mark.skipif(sys.platform != "linux", reason="reads /proc")
+def test_a_repair_leaves_no_file_open(data: Path, tmp_path: Path) -> None:
+    segments_of(data)[1].unlink()
+    assert ran("repair", data / "orders-0", "--drop-damaged", "--keep-in", tmp_path / "kept").exit_code == 0
+    assert [file for _, file in open_descriptors() if file.startswith(str(data))] == []
 
 
 def test_a_broker_serves_the_records_on_both_sides_of_a_missing_segment(data: Path, tmp_path: Path) -> None:
