@@ -177,12 +177,14 @@ SUITES = {
         paths="tests/package/test_interpreter.py tests/core tests/net tests/testing",
     ),
     # The release check adds this suite on the newest Python, because the other parts use most of the standard
-    # library. The ignored folders belong to the suite `python`, or test the checkout's own tools.
+    # library. The ignored folders belong to the suite `python`, or test the checkout's own tools. The deselected
+    # test runs released versions, which cannot open a SQLite database on Python 3.15.
     "python-parts": Suite(
         "on request",
         without("slow", "simulator", *NOT_ORDINARY),
         "--brief --ignore tests/core --ignore tests/net --ignore tests/testing --ignore tests/package "
-        "--ignore tests/docs --ignore tests/speedups --ignore tests/tools --ignore-glob tests/test_*.py",
+        "--ignore tests/docs --ignore tests/speedups --ignore tests/tools --ignore-glob tests/test_*.py "
+        "--deselect tests/process/test_released_programs.py::test_a_file_source_and_a_sql_sink",
         paths="tests",
     ),
     "engines": Suite("release", of_kind("engines")),
