@@ -14,6 +14,7 @@ from pyiceberg import exceptions
 from pyiceberg.catalog.rest import CreateTableRequest
 from pyiceberg.catalog.sql import SqlCatalog
 from pyiceberg.table import CommitTableRequest
+from sqlalchemy import NullPool, create_engine
 
 from rafka.client import TopicPartition
 from rafka.connect import ConnectorContext, ConnectRecord, RecordOrigin, SinkBatch
@@ -31,7 +32,11 @@ def in_folder(folder, **more):
 def catalog_of(settings):
     """Return the catalog as a user of pyiceberg opens it, with that library's own access to the files."""
     folder = settings["folder"]
-    return SqlCatalog("default", uri=f"sqlite:///{folder}/catalog.db", warehouse=f"file://{folder}")
+    catalog = SqlCatalog("default", uri=f"sqlite:///{folder}/catalog.db", warehouse=f"file://{folder}")
+    # Without a pool, a table that outlives its catalog leaves no connection open.
+    catalog.close()
+    catalog.engine = create_engine(catalog.engine.url, poolclass=NullPool)
+    return catalog
 
 
 def table_of(settings):
