@@ -177,14 +177,14 @@ SUITES = {
         paths="tests/package/test_interpreter.py tests/core tests/net tests/testing",
     ),
     # The release check adds this suite on the newest Python, because the other parts use most of the standard
-    # library. The ignored folders belong to the suite `python`, or test the checkout's own tools. The deselected
-    # test runs released versions, which cannot open a SQLite database on Python 3.15.
+    # library. The ignored tests belong to the suite `python`, test the checkout's own tools, or start released
+    # versions, not all of which work on that Python.
     "python-parts": Suite(
         "on request",
         without("slow", "simulator", *NOT_ORDINARY),
         "--brief --ignore tests/core --ignore tests/net --ignore tests/testing --ignore tests/package "
         "--ignore tests/docs --ignore tests/speedups --ignore tests/tools --ignore-glob tests/test_*.py "
-        "--deselect tests/process/test_released_programs.py::test_a_file_source_and_a_sql_sink",
+        "--ignore-glob tests/process/test_released_*.py",
         paths="tests",
     ),
     "engines": Suite("release", of_kind("engines")),
