@@ -38,8 +38,14 @@ from tests.jvm.support import MARKS
 pytestmark = MARKS
 CHOSEN = ("message", "brokers", "cluster_id", "controller_id", "session_id")
 """The fields whose values are each broker's own."""
-DIFFERENT = {"AlterShareGroupOffsets": ("topic_id",), "DescribeUserScramCredentials": ("user",)}
-"""Kafka's refusal shows the id of the hidden topic, and does not repeat the user's name."""
+DIFFERENT = {
+    "AlterShareGroupOffsets": ("topic_id",),  # Kafka shows the id of the hidden topic
+    "DescribeUserScramCredentials": ("user",),  # Kafka does not repeat the user's name
+    # Kafka leaves the leader's id at 0, which franz-go takes for a move to broker 0. Rafka sends -1.
+    "ShareAcknowledge": ("current_leader",),
+    "ShareFetch": ("current_leader",),
+}
+"""The fields in which Rafka's refusals differ on purpose."""
 OWN = {api.name for api in APIS.values() if api.is_own}
 SERVED = [
     case for case in CASES if case[1] not in OWN and case != ("controller", "DescribeUserScramCredentials")
