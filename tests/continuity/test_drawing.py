@@ -1,6 +1,6 @@
 """The drawn sequences reach every action, and find the known faults when programs cannot store their marks."""
 
-from functools import cache
+from itertools import islice
 
 import pytest
 
@@ -19,15 +19,15 @@ FAULTS = {
     "lost-positions": (("prune",), "till"),
 }
 """The step that causes each fault, and a result that it makes wrong."""
+TRIES_MAX = 10
 
 
-@cache
-def sequences():
-    return [sequence for seed in range(120) for sequence in drawn_sequences(seed)]
+def sequences(seed_count):
+    return (sequence for seed in range(seed_count) for sequence in drawn_sequences(seed))
 
 
 def test_every_action_is_drawn():
-    drawn = {action for sequence in sequences() for action, *_ in sequence.steps}
+    drawn = {action for sequence in sequences(120) for action, *_ in sequence.steps}
     assert drawn == {name for name in vars(Operator) if not name.startswith("_")}
 
 
@@ -36,10 +36,12 @@ def test_a_fault_is_found_without_the_marks(template, monkeypatch, fault):
     monkeypatch.setattr("rafka.client.continuity.guard.is_usable", lambda *_: False)
     monkeypatch.setattr("tests.continuity.verdict.PATIENCE_S", 12)
     cause, result = FAULTS[fault]
-    for number, sequence in enumerate(sequences()):
-        if sequence.losses == [cause]:  # with another loss, the wrong result could have another cause
-            outcome = outcome_of(sequence.steps, Shop, template).partition(";")[0]
-            print(number, sequence.steps, outcome)
-            if "silently wrong" in outcome and result in outcome:
-                return
-    pytest.fail("no sequence has found it")
+    # With another loss, the wrong result could have another cause. The rarest cause is in 1 of about 120 sequences.
+    candidates = (sequence for sequence in sequences(1000) if sequence.losses == [cause])
+    outcomes = []
+    for sequence in islice(candidates, TRIES_MAX):
+        outcome = outcome_of(sequence.steps, Shop, template).partition(";")[0]
+        if "silently wrong" in outcome and result in outcome:
+            return
+        outcomes.append((sequence.steps, outcome))
+    pytest.fail(f"no sequence has found it: {outcomes}")
