@@ -108,8 +108,10 @@ class Asked:
         """Fail if a node logged an unexpected error."""
         log_output = self.log_output
         assert "Traceback" not in log_output, log_output
-        errors = [line for line in log_output.splitlines() if " error " in line]
-        assert [line for line in errors if not any(words in line for words in self.expected)] == []
+        # The level follows the time. A warning may quote a library's message that has the word "error".
+        errors = [line for line in log_output.splitlines() if line.split()[1:2] == ["error"]]
+        unexpected = [line for line in errors if not any(words in line for words in self.expected)]
+        assert not unexpected, "\n".join(unexpected)
 
 
 class Cluster(Asked):
