@@ -13,12 +13,12 @@ PATIENCE_S = 30.0  # a test that waits this long has failed
 ENVIRONMENT = os.environ | {"PYTHONPATH": str(ROOT), "XDG_CONFIG_HOME": "/nonexistent"}
 
 
-def until(condition, what):
+def until(condition, what, patience_s=PATIENCE_S):
     """Ask again until the answer is true; the answer. The longer it takes, the less often it asks."""
     began = time.monotonic()
     while not (answer := condition()):
         waited_s = time.monotonic() - began
-        assert waited_s < PATIENCE_S, f"not within {PATIENCE_S} s: {what}"
+        assert waited_s < patience_s, f"not within {patience_s} s: {what}"
         time.sleep(min(0.01 + waited_s / 10, 0.1))
     return answer
 

@@ -337,5 +337,6 @@ def test_a_view_is_replaced_while_records_arrive_and_the_runner_serves_metrics(b
         until(lambda: has_rows(1, 2), "the view is filled")
         sql(broker, f"CREATE OR REPLACE {rows.format(10, 3)}")
         assert 'version="next"' in httpx2.get(f"http://{address}/metrics").text
-        until(lambda: write(5) and is_settled(catalog), "the view has switched")
+        # The new version processes all records again, and both versions compete with the writer for the CPU.
+        until(lambda: write(5) and is_settled(catalog), "the view has switched", patience_s=120)
         until(lambda: has_rows(10, 3), "the view has exactly the new rows")
