@@ -116,7 +116,7 @@ class CatalogRecord(NamedTuple):
     def retiring(cls, prefix: str) -> "CatalogRecord":
         return cls(RETIRED_PREFIX + prefix, b"{}")
 
-    def enqueue(self, producer: Producer, topic: str) -> None:
+    def enqueue(self, producer: Producer, topic: str = VIEWS_TOPIC) -> None:
         producer.enqueue(topic, self.value, key=self.key.encode(), headers=self.headers)
 
 
