@@ -18,7 +18,8 @@ from rafka import testing
 from rafka.balance.settings import BROKER
 from rafka.cli.slo.output import span_text
 from rafka.cli.slo.period import TopicHistory, period_of
-from rafka.client import Admin
+from rafka.client import Admin, TopicPartition
+from rafka.client.offsets import EARLIEST_LOCAL
 from rafka.core.config.properties import write_properties
 from rafka.core.metadata.topics.names import USAGE_TOPIC
 from rafka.core.tenant.image import TENANT
@@ -187,10 +188,11 @@ def test_a_tenants_storage_includes_the_object_store(tmp_path):
         admin.create_topic(topic, configs={"remote.storage.enable": "true", "local.retention.ms": "100"})
         run("produce", topic, "x" * 500_000)
 
-        def local_bytes():
-            return json.loads(run("topic", "describe", topic, "--json").stdout)["partitions"][0]["bytes"]
+        def local_start():
+            partition = TopicPartition(topic, 0)
+            return admin.list_offsets({partition: EARLIEST_LOCAL})[partition].offset
 
-        until(lambda: local_bytes() == 0, "the records have left the disk")
+        until(lambda: local_start() == 1, "the record has left the disk")
         used = admin.describe_configs("acme", kind=TENANT)["usage.storage.bytes"]
         assert 500_000 < int(used.value) < 501_000
 
