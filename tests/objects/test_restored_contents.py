@@ -132,7 +132,8 @@ def check(node, listings):
     assert node.numbers("orders", len(COMMITTED) + 1) == [*COMMITTED, 2000]
     assert node.numbers("trial", len(COMMITTED) + 1) == [*COMMITTED, 1000]
     assert node.registry("GET", "/subjects/orders-value/versions/1")["schema"] == SCHEMA
-    assert node.registry("POST", "/subjects/other/versions", schema='"int"')["id"] == 2
+    # A restore skips ids, because clients may have cached those of lost schemas.
+    assert node.registry("POST", "/subjects/other/versions", schema='"int"')["id"] > 1000
 
 
 @pytest.fixture(params=["directory", pytest.param("s3", marks=MARKS)])

@@ -250,7 +250,8 @@ def test_a_captured_table_keeps_its_key_and_types_until_a_view_cannot_follow(tmp
             until(lambda: sql(broker, "FROM large") == [[4, 60, {"x": 1.5, "y": [2]}]], "the view is filled")
             until(lambda: "oops" in described()["large"][2], "the dead letter is the last error")
             assert described()["large"][:2] == ("running", ["id"])
-            assert warnings_of(broker, "FROM large") == ""
+            until(lambda: "has skipped records" in warnings_of(broker, "FROM large"), "a reader is warned")
+            assert "out of date" not in warnings_of(broker, "FROM large")
             capture(broker, [(6, "70.0049", b"{}")], scale=4)
             query = "SELECT id, total FROM large ORDER BY id"
             until(lambda: sql(broker, query) == [[4, 60], [6, 70.0049]], "the view follows the new scale")
