@@ -64,6 +64,8 @@ LONG_PAGES = [
 """Their examples start clusters or run many simulations, which takes up to a minute for each page."""
 FENCE = re.compile(r"^```([\w ]*)\n(.*?)^```$", re.MULTILINE | re.DOTALL)
 READY = re.compile(r"^Rafka is ready: bootstrap\.servers=(\S+)$", re.MULTILINE)
+BLOCK_PATIENCE_S = 180
+"""How long a block may take to end, or to serve. One block can run a dozen commands, on a machine that is busy."""
 DOCUMENTED = "127.0.0.1:9092"
 HTTP_ADDRESSES = ("127.0.0.1:9644", "127.0.0.1:8081", "127.0.0.1:8082", "127.0.0.1:7070", "127.0.0.1:7071")
 """Where the documents have the metrics, the schema registry, the HTTP API, queries and a dashboard; here they are on free ports."""
@@ -163,7 +165,7 @@ class Reader:
     def run(self, command):
         process = self.start(command, subprocess.PIPE, subprocess.PIPE)
         try:
-            self.printed, trouble = process.communicate(timeout=180)
+            self.printed, trouble = process.communicate(timeout=BLOCK_PATIENCE_S)
         finally:
             self.end(process)
         assert process.returncode == 0, f"{command[-1]}\n{self.printed}\n{trouble}"
@@ -191,10 +193,14 @@ class Reader:
             start = len(self.log.read_text())
             process = self.start(["bash", "-euo", "pipefail", "-c", script], log, subprocess.STDOUT)
         self.background.append(process)
-        ready = until(
-            lambda: READY.search(self.log.read_text(), start) or process.poll() is not None, "it serves"
-        )
-        assert ready is not True, self.log.read_text()
+        with suppress(AssertionError):  # the assertion below shows the log
+            until(
+                lambda: READY.search(self.log.read_text(), start) or process.poll() is not None,
+                "it serves",
+                BLOCK_PATIENCE_S,
+            )
+        ready = READY.search(self.log.read_text(), start)
+        assert ready, f"no broker became ready:\n{self.log.read_text()}"
         self.bootstrap = self.environment["RAFKA_BOOTSTRAP"] = ready[1]
 
     def leave(self):
