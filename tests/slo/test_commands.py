@@ -19,9 +19,9 @@ from rafka.balance.settings import BROKER
 from rafka.cli.slo.output import span_text
 from rafka.cli.slo.period import TopicHistory, period_of
 from rafka.client import Admin, TopicPartition
-from rafka.client.offsets import EARLIEST_LOCAL
+from rafka.client.offsets import EARLIEST_LOCAL, LATEST
 from rafka.core.config.properties import write_properties
-from rafka.core.metadata.topics.names import USAGE_TOPIC
+from rafka.core.metadata.topics.names import PROBE_TOPIC, USAGE_TOPIC
 from rafka.core.tenant.image import TENANT
 from rafka.formats.timestamps import iso
 from rafka.hosting.ports import steady_ports
@@ -221,6 +221,9 @@ def test_a_broker_that_admits_no_new_connection_is_down(tmp_path):
         probing(broker.bootstrap, log, "--interval", "200ms"),
     ):
         until(lambda: "probing" in log.read_text(), "the probe begins")
+        # Until its first round has ended, the probe has not opened the connections that it keeps.
+        partition = TopicPartition(PROBE_TOPIC, 0)
+        until(lambda: admin.list_offsets({partition: LATEST})[partition].offset >= 2, "a second round begins")
         for limit, words in (("1", "a new connection fails"), ("1000", "the cluster is available")):
             admin.alter_configs("", {"max.connections.per.ip": limit}, kind=BROKER)
             until(lambda: words in log.read_text(), words)  # noqa: B023
