@@ -119,7 +119,7 @@ def polite(command: list[str], directory: Path) -> "subprocess.CompletedProcess[
         env=os.environ | BUILD_ENVIRONMENT,
         capture_output=True,
         text=True,
-        timeout=500,
+        timeout=1100,  # just under a long test's limit: at this priority, Rust's build can take ten minutes
         check=False,
     )
 
