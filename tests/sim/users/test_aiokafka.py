@@ -48,12 +48,16 @@ def test_a_mistake_is_found_and_its_correction_survives_the_same_faults(mistake,
     assert outcome.decisions
 
 
+# A seed takes more than a second, so one case with all seeds would run for an hour.
+@pytest.mark.endurance
+@pytest.mark.parametrize("first_seed", range(1, 1001, 100))
 @pytest.mark.parametrize("mistake", [long(one) for one in MISTAKES])
-def test_a_correction_passes_a_thousand_seeds_which_repeat_in_a_new_process(mistake, monkeypatch):
-    first = hashes(mistake, True, topics=mistakes.TOPICS, seeds=1000)
+def test_a_correction_passes_a_thousand_seeds_which_repeat_in_a_new_process(mistake, first_seed, monkeypatch):
+    seeds = range(first_seed, first_seed + 100)
+    first = hashes(mistake, True, topics=mistakes.TOPICS, seeds=seeds)
     monkeypatch.setenv("PYTHONHASHSEED", "4711")
-    assert hashes(mistake, True, topics=mistakes.TOPICS, seeds=range(1000, 0, -1)) == first[::-1]
-    assert len(set(first)) == 1000
+    assert hashes(mistake, True, topics=mistakes.TOPICS, seeds=seeds[::-1]) == first[::-1]
+    assert len(set(first)) == len(seeds)
 
 
 @pytest.mark.parametrize("seeds", [2, long(100)])
