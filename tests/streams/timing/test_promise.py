@@ -35,8 +35,15 @@ def test_generated_topologies_keep_the_promise_under_drawn_schedules(seeds):
         check_schedule(seed)
 
 
+def hundred_seeds(first):
+    """Return a case of a few minutes. One case with all seeds would run for more than an hour."""
+    return pytest.param(
+        range(first, first + 100), marks=[pytest.mark.long, pytest.mark.endurance], id=str(first)
+    )
+
+
 @pytest.mark.simulator
-@pytest.mark.parametrize("seeds", [(1, 2, 3), pytest.param(range(4, 2001), marks=pytest.mark.long)])
+@pytest.mark.parametrize("seeds", [(1, 2, 3), *map(hundred_seeds, range(4, 2001, 100))])
 @pytest.mark.timeout(3600)
 def test_generated_topologies_keep_the_promise_in_the_simulator(seeds):
     for seed in seeds:
