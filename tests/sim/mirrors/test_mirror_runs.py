@@ -7,12 +7,16 @@ import pytest
 
 from rafka.client.mirrors.failover import fail_over
 from rafka.client.offsets import Position
+from rafka.core.metadata.mirrors.model import MirrorAction
 from rafka.core.node.mirrors.copier import PartitionCopier
 from rafka.core.record.batch import Header, patch
 from rafka.core.record.builder import Record, build_batch
 from rafka.core.shape import evolve
+from rafka.sim.mirrors.clients import BUSY
 from rafka.sim.mirrors.history import PartitionHistory, StoredBatch, StoredRecord, stored_batches
+from rafka.sim.mirrors.knobs import STEPS
 from rafka.sim.mirrors.oracle import MirrorOracle, end_alike
+from rafka.sim.mirrors.steps import MirrorOperator
 from rafka.sim.oracles.allowances import COMPACTED_AWAY, PARTED_UNSEEN
 from rafka.sim.oracles.ledger import Ledger, Violation
 from rafka.sim.profile import PROFILES
@@ -128,14 +132,44 @@ def test_a_group_may_lack_its_epoch_only_where_histories_part():
         oracle.group_offset("west", FIRST, Position(1))
 
 
-@pytest.mark.long
-@pytest.mark.parametrize(
-    ("first", "case"), [(185, "promotions that timed out on lag"), (259, PARTED_UNSEEN.loss)]
-)
-def test_a_rare_case_breaks_no_promise(first, case):
+def search_case(case, profile, seeds, time_ms):
+    """Run seeds, which must all pass, until one has met the case."""
+
     def shows(seed):
-        outcome = run(seed, PROFILES["mirrors"], time_ms=2000)
+        outcome = run(seed, profile, time_ms=time_ms)
         assert outcome.violation == "", seed
         return case in outcome.checked | outcome.excused
 
-    search(range(first, first + 1000), shows)
+    search(seeds, shows)
+
+
+@pytest.mark.long
+def test_a_promotion_that_times_out_on_lag_breaks_no_promise():
+    search_case("promotions that timed out on lag", PROFILES["mirrors"], range(185, 1185), 2000)
+
+
+def test_a_fork_whose_records_the_source_has_deleted_breaks_no_promise(monkeypatch):
+    """The operator's own steps meet this case in fewer than one of a hundred seeds, so a step here arranges it."""
+    restore = MirrorOperator.restore
+
+    def restore_and_delete_up_to_the_mirrors_end(operator):
+        end_writes = operator.end_writes
+
+        def pause_and_end_writes(cluster):
+            operator._alter(operator.standby, MirrorAction.PAUSE)
+            end_writes(cluster)
+
+        operator.end_writes = pause_and_end_writes
+        restore(operator)
+        operator.end_writes = end_writes
+        end = operator.history(operator.standby, BUSY).end
+        operator.wait(
+            lambda: "" if operator.history(operator.writer, BUSY).end > end else "the source is behind"
+        )
+        operator.insist("deleting records", lambda: operator.writer.admin("delete_records", {BUSY: end}))
+        operator._alter(operator.standby, MirrorAction.RESUME)
+
+    monkeypatch.setattr(MirrorOperator, "restore", restore_and_delete_up_to_the_mirrors_end)
+    profile = PROFILES["mirrors"]
+    profile = evolve(profile, knobs={**profile.knobs, "nodes": 3, "mirror_step": STEPS.index("restore") + 1})
+    search_case(PARTED_UNSEEN.loss, profile, range(1, 21), 1000)
