@@ -1,6 +1,7 @@
 """The broker's spans: sampling, their times, and their way to a collector."""
 
 import json
+import re
 import socket
 import sys
 import threading
@@ -18,6 +19,7 @@ from rafka.core.node.node import Node
 from rafka.core.record.builder import Record, build_batch
 from rafka.core.recording.frozen import freeze, thaw
 from rafka.core.time_units import SECOND
+from rafka.hosting.extras import missing_extra
 from rafka.io.broker import _check_tracing
 from rafka.io.span_exporter import traced
 from rafka.net.compression import Compression
@@ -133,7 +135,8 @@ def test_an_unauthorized_client_causes_no_span():
 
 def test_a_missing_exporter_or_a_wrong_url_is_refused_with_advice(monkeypatch):
     monkeypatch.setitem(sys.modules, "rafka.io.span_exporter", None)
-    with pytest.raises(RafkaError, match=r"is not installed; run: .*\[otel\]"):
+    advice = missing_extra(ImportError(name="rafka.io.span_exporter"), "otel")
+    with pytest.raises(RafkaError, match=re.escape(advice)):
         _check_tracing(World(tracing_otlp_endpoint="http://127.0.0.1:4318").node.settings)
     for url in ("127.0.0.1:4318", "http://user:secret@127.0.0.1:4318"):
         with pytest.raises(RafkaError, match="must be a URL") as refusal:

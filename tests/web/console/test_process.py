@@ -15,6 +15,7 @@ from click.testing import CliRunner
 
 from rafka.cli.main import rafka
 from rafka.cli.web.activation import default_ports
+from rafka.hosting.extras import missing_extra
 from tests.cli.process import ENVIRONMENT, ROOT, Background, running, until
 from tests.web.console.support import Page
 
@@ -68,11 +69,8 @@ def test_without_the_extra_the_page_says_how_to_install_it(tmp_path, visit, monk
     monkeypatch.setitem(ENVIRONMENT, "PYTHONPATH", f"{tmp_path}:{ROOT}")
     with running(tmp_path / "data") as broker:
         page = visit(url_of(broker))
-        assert (page.status, "jinja2 is not installed; run: " in page.text, "[web]" in page.text) == (
-            503,
-            True,
-            True,
-        )
+        assert page.status == 503
+        assert missing_extra(ImportError(name="jinja2"), "web") in page.text
         (tmp_path / "jinja2.py").unlink()
 
         def has_started():
