@@ -8,7 +8,7 @@ from bench.sizing.formula import WAKE_UP, Load, SizingError, work_of
 
 MEASUREMENTS = Path(__file__).with_name("measurements.json")
 FIT_ROUNDS = 2000
-LOWEST_COSTS_US = {"produce request": 30.0, "consumed MB": 460.0}
+LOWEST_COSTS_US = {"produce request": 33.0, "consumed MB": 460.0}
 """A request costs so little beside a wake-up, and sending bytes beside writing them, that the fit alone may price them
 at nothing. These are their costs on a broker that does nothing else (docs/internals/benchmarks.md)."""
 
