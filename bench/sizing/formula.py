@@ -34,7 +34,7 @@ COMBINED_MAX = 7
 SINGLE_BROKER_BYTES = 40 * MIB
 CLUSTER_NODE_BYTES = 64 * MIB
 """The memory of a broker with few partitions under the calibration loads, alone and as a node of a cluster."""
-REPLICA_BYTES = 4200
+REPLICA_BYTES = 5100
 OBJECT_BYTES = 400
 """The measured memory of a replica, and at its peak of a tiered object (docs/reference/performance.md)."""
 PRODUCER_STATE_BYTES = 1000
