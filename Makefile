@@ -162,6 +162,7 @@ OTHER = .peers/venv-$(shell $(PYTHON) -c 'import platform; print(platform.python
 OTHER_EXTRAS = web,otel,test,streams,sql,postgres,mysql,http,s3,mqtt,redis,nats,rabbitmq,wasm,yaml,iceberg
 OTHER_SUITES = python
 test-python: setup
+	$(PYTHON) --version
 	$(BIN)/uv venv --quiet --allow-existing --python "$$($(PYTHON) -c 'import sys; print(sys.executable)')" $(OTHER)
 	CFLAGS=-O0 RAFKA_COMPILE=0 $(UV_INSTALL) --python $(OTHER)/bin/python cython --editable '.[$(OTHER_EXTRAS)]'
 	RAFKA_COMPILE=$${RAFKA_COMPILE:-1} $(OTHER)/bin/python -m tools.build_speedups

@@ -21,6 +21,10 @@ class Outcome(NamedTuple):
     commit: str = ""
     """The commit on which a kept test ran."""
 
+    @property
+    def file(self) -> str:
+        return self.test.partition("::")[0]
+
 
 def write_outcomes(path: Path, outcomes: Iterable[Outcome]) -> None:
     with path.open("a", encoding="utf-8") as file:

@@ -31,18 +31,21 @@ IGNORED_VARIABLES = {
 
 
 def reusable_outcomes(run: StageRun) -> list[Outcome]:
-    """Return the outcomes that a repetition of only the failed tests keeps."""
+    """Return the outcomes that a repetition of only the failed tests keeps.
+
+    A file with a failure is repeated whole, because pytest charges the failed teardown of a shared fixture to the
+    file's last test, whichever test caused the failure.
+    """
     outcomes = run.outcomes()
-    failed_files = {outcome.test.partition("::")[0] for outcome in outcomes if outcome.result == "failed"}
-    if run.status == "failed" and not failed_files:
+    repeated_files = {outcome.file for outcome in outcomes if outcome.result == "failed"}
+    if run.status == "failed" and not repeated_files:
         return []  # any test may have caused the failure
-    repeated_files = tuple(
-        file for file in UNDIVIDED_FILES if file in failed_files or run.status == "unfinished"
-    )
+    if run.status == "unfinished":
+        repeated_files.update(UNDIVIDED_FILES)
     return [
         outcome
         for outcome in outcomes
-        if outcome.result in ("passed", "expected to fail") and not outcome.test.startswith(repeated_files)
+        if outcome.result in ("passed", "expected to fail") and outcome.file not in repeated_files
     ]
 
 
@@ -110,6 +113,13 @@ class ReleaseCheck:
         run.cpu_s = usage.ru_utime + usage.ru_stime
         if process.returncode >= 0:  # after a signal, such as Ctrl-C, the run stays unfinished
             run.status = "failed" if process.returncode else "passed"
+        if run.status == "passed" and {outcome.result for outcome in run.outcomes()} == {"skipped"}:
+            run.status = "failed"
+            with (run.folder / "log").open("a") as log:
+                print(
+                    "The stage has failed, because every test was skipped. The report has the reasons.",
+                    file=log,
+                )
 
     def _publish(self, run: StageRun, message: str) -> None:
         with self._report_lock:
@@ -149,7 +159,9 @@ def main() -> None:
         help="run this stage even if it has passed; 'long-*' names several",
     )
     parser.add_argument(
-        "--failed", action="store_true", help="within each stage, leave out the tests that have passed"
+        "--failed",
+        action="store_true",
+        help="within each stage, leave out what has passed in files without a failure",
     )
     # Many tests wait for processes, so one stage for each core would leave the cores partly idle.
     parser.add_argument(

@@ -68,14 +68,27 @@ def test_a_new_commit_gets_a_new_wheel_and_keeps_the_other_results(checks):
 
 
 def test_repeating_the_failed_tests_keeps_the_commit_of_the_others(checks):
-    journey = UNDIVIDED_FILES[0]
-    repeated = {"t::b": "failed", "t::c": "skipped", f"{journey}::a": "passed", f"{journey}::b": "failed"}
+    # u::a may have spoilt a fixture whose teardown failed in u::b.
+    repeated = {"t::b": "skipped", "u::a": "passed", "u::b": "failed"}
     checks.run("old", {"a": checks.reporting({"t::a": "passed"} | repeated, 1)})
     checks.run("new", {"a": checks.reporting(dict.fromkeys(repeated, "passed"), 0)}, only_failed=True)
     assert list(read_outcomes(checks.folder / "a/2" / KEPT)) == ["t::a"]
     assert "3 of 3 stages have passed, 2 of them wholly" in checks.report
-    assert "| passed, in 2 parts | 1 on old, 4 on new |" in checks.report
-    assert "- [a](a/1/log) on old: `t::b`" in checks.report.partition("Failed in earlier runs")[2]
+    assert "| passed, in 2 parts | 1 on old, 3 on new |" in checks.report
+    assert "- [a](a/1/log) on old: `u::b`" in checks.report.partition("Failed in earlier runs")[2]
+
+
+def test_an_interrupted_stage_repeats_all_tests_of_an_undivided_file(checks):
+    script = checks.reporting({"t::a": "passed", f"{UNDIVIDED_FILES[0]}::a": "passed"}, 0)
+    checks.run("old", {"a": script.replace("exit 0", "kill $$")})
+    checks.run("old", {"a": "true"}, only_failed=True)
+    assert list(read_outcomes(checks.folder / "a/2" / KEPT)) == ["t::a"]
+
+
+def test_a_stage_whose_tests_were_all_skipped_has_failed(checks):
+    assert not checks.run("old", {"a": checks.reporting({"t::a": "skipped"}, 0)})[0]
+    assert "every test was skipped" in (checks.folder / "a/1/log").read_text()
+    assert checks.run("old", {"a": checks.reporting({"t::a": "skipped", "t::b": "passed"}, 0)})[0]
 
 
 def test_a_stage_that_failed_outside_its_tests_is_repeated_in_full(checks):

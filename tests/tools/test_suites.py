@@ -1,6 +1,7 @@
 """The suites leave no test out, and run each test on its build."""
 
 import os
+import re
 import shutil
 import subprocess
 import sys
@@ -110,3 +111,10 @@ def test_two_variables_change_the_simulation_of_every_workload(monkeypatch):
     monkeypatch.setenv("WORKLOAD_SEEDS", "7")
     monkeypatch.setenv("SHARES", "")
     assert all_workloads(100).strip() == f"{seeds(7)} --profile all --time 2000"
+
+
+def test_no_file_skips_itself_while_it_is_imported():
+    """Such a file has no tests to select, so no suite would run it, and no report would list the skip."""
+    skips_module = re.compile(r"^(\w+ = )?pytest\.importorskip\(|allow_module_level[=]True", re.MULTILINE)
+    files = ROOT.glob("tests/**/*.py")
+    assert [file for file in files if skips_module.search(file.read_text("utf-8"))] == []
