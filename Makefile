@@ -161,6 +161,7 @@ release-check: | $(BIN)/python
 OTHER = .peers/venv-$(shell $(PYTHON) -c 'import platform; print(platform.python_version())')
 OTHER_EXTRAS = web,otel,test,streams,sql,postgres,mysql,http,s3,mqtt,redis,nats,rabbitmq,wasm,yaml,iceberg
 OTHER_SUITES = python
+# The first line stops at a missing interpreter, for which uv would silently take the default Python.
 test-python: setup
 	$(PYTHON) --version
 	$(BIN)/uv venv --quiet --allow-existing --python "$$($(PYTHON) -c 'import sys; print(sys.executable)')" $(OTHER)

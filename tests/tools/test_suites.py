@@ -115,6 +115,7 @@ def test_two_variables_change_the_simulation_of_every_workload(monkeypatch):
 
 def test_no_file_skips_itself_while_it_is_imported():
     """Such a file has no tests to select, so no suite would run it, and no report would list the skip."""
+    # The brackets keep the pattern from matching its own source.
     skips_module = re.compile(r"^(\w+ = )?pytest\.importorskip\(|allow_module_level[=]True", re.MULTILINE)
     files = ROOT.glob("tests/**/*.py")
     assert [file for file in files if skips_module.search(file.read_text("utf-8"))] == []
