@@ -15,6 +15,7 @@ from rafka.core.errors import ConfigError, ErrorCode
 from rafka.core.message import decode
 from rafka.core.metadata.image import Image
 from rafka.core.metadata.snapshot import records_of_image, restore
+from rafka.core.node.tenants.manager import TICK_NS
 from rafka.core.recording.frozen import freeze, thaw
 from rafka.core.stored.consumer_protocol_assignment import ConsumerProtocolAssignment
 from rafka.core.stored.consumer_protocol_subscription import ConsumerProtocolSubscription
@@ -308,12 +309,17 @@ def test_the_limit_of_storage_stops_producers_until_there_is_room():
     assert produce(client, second).error_code == 0
 
 
-def test_the_limit_of_groups_covers_every_type():
+def world_with_one_group_allowed():
     world = TenantWorld("alpha")
     world.change("alpha", {"max.groups": 1})
     client = world.enter("alpha")
     create(client, "probe")
     call(client, "FindCoordinator")
+    return world, client
+
+
+def test_the_limit_of_groups_covers_every_type():
+    world, client = world_with_one_group_allowed()
     for _ in range(2):
         assert codes(call(client, "OffsetCommit", 9)) == [0]
         for api in ("JoinGroup", "OffsetCommit", "ShareGroupHeartbeat", "StreamsGroupHeartbeat"):
@@ -323,6 +329,25 @@ def test_the_limit_of_groups_covers_every_type():
     call(client, "DeleteGroups")
     world.wait(1000)
     assert call(client, "ConsumerGroupHeartbeat").error_code == 0
+
+
+def test_a_group_counts_while_its_first_commit_is_written():
+    world, client = world_with_one_group_allowed()
+    client.send(build("OffsetCommit", 9), 9)
+    world.mono_ns += TICK_NS  # the broker measures the usage before the write ends
+    world.run()
+    assert [codes(response) for response in client.answers().values()] == [[0]]
+    assert codes(call(client, "OffsetCommit", 9, group_id="more")) == [AT_LIMIT]
+
+
+@pytest.mark.parametrize("hangs_up", [False, True])
+def test_a_refused_commit_gives_its_place_back(hangs_up):
+    world, client = world_with_one_group_allowed()
+    client.send(build("OffsetCommit", 9, name="missing"), 9)
+    if hangs_up:
+        client.close()
+    world.wait(2000)
+    assert codes(call(world.enter("alpha"), "OffsetCommit", 9, group_id="more")) == [0]
 
 
 def test_each_tenant_has_its_own_share_sessions():

@@ -19,13 +19,13 @@ from rafka.core.events import Requested
 from rafka.core.node.coordinators.table import Coordinators
 from rafka.core.node.quota.reads import asks_for_records
 from rafka.core.node.routing.stages import RequestStages
-from rafka.core.node.tenants.meter import TenantAccount, UsageMeter
+from rafka.core.node.tenants.meter import TenantAccount, UsageMeter, group_measure
 from rafka.core.node.tenants.refusals import TenantRefusals
 from rafka.core.plain_produce import PlainProduce
 from rafka.core.shape import mutable
 from rafka.core.tenant.image import TENANT
 from rafka.core.tenant.usage import GROUPS, LINEAGE_GROUPS, REQUESTS, STORAGE, usage_entries
-from rafka.core.types import LINEAGE_SUFFIX, ConnId, Now
+from rafka.core.types import ConnId, Now
 
 _CREATE_GROUPS: Final = frozenset(
     API_KEYS[name]
@@ -71,7 +71,7 @@ class LimitStage:
                     self.meter.count_segments(account, topic.name, topic.topic_id, data.index)
         elif asks_for_records(request):
             self.stages.amend(request, account.fetched)
-        elif request.api_key in _CREATE_GROUPS and not self._admits_group(account, body.group_id):
+        elif request.api_key in _CREATE_GROUPS and not self._admits_group(account, request, body.group_id):
             self.refusals.refuse_at_limit(request, account, GROUPS, now)
             return None
         elif _creates_fork(body) and account.is_full(STORAGE):
@@ -93,24 +93,25 @@ class LimitStage:
                     self.meter.count_segments(account, produce.head.topic, produce.head.topic_id, index)
 
     def disconnected(self, conn: ConnId) -> None:
-        """Do nothing: the stage keeps no state of connections."""
+        """Forget the connection's requests that wait for a response."""
+        self.meter.group_creations.pop(conn, None)
 
-    def _admits_group(self, account: TenantAccount, group_id: str) -> bool:
+    def _admits_group(self, account: TenantAccount, request: Requested, group_id: str) -> bool:
         limit = account.limit(GROUPS)
-        if limit is None or group_id in account.new_groups or not self._would_create(group_id):
+        if limit is None or not self._would_create(group_id):
             return True
-        if group_id.endswith(LINEAGE_SUFFIX):
-            # Such a group only stores a program's lineage: which topics it reads and writes. It must not use up the
-            # place of the program's consumer group, so these groups have a limit of their own. A program has two.
-            measure = LINEAGE_GROUPS
-            is_full = account.held[LINEAGE_GROUPS] >= 2 * limit
-        else:
-            measure = GROUPS
-            is_full = account.is_full(GROUPS)
-        if is_full:
-            return False
-        account.new_groups.add(group_id)
-        account.held[measure] += 1
+        if group_id not in account.new_groups:
+            if group_measure(group_id) == GROUPS:
+                is_full = account.is_full(GROUPS)
+            else:
+                # Lineage groups must not use up the places of consumer groups, so they have a limit of their own.
+                # A program has two.
+                is_full = account.held[LINEAGE_GROUPS] >= 2 * limit
+            if is_full:
+                return False
+            account.add_group(group_id)
+        self.meter.group_creations.setdefault(request.conn, {})[request.correlation] = group_id
+        self.stages.amend(request, _GroupCreation(self.meter, request.conn, request.correlation).answered)
         return True
 
     def _would_create(self, group_id: str) -> bool:
@@ -131,6 +132,19 @@ class LimitStage:
         for result in response.results:
             if result.resource_type == TENANT and not result.error_code and result.resource_name in usage:
                 result.configs += usage_entries(usage[result.resource_name])
+        return response
+
+
+@mutable(repr=False)
+class _GroupCreation:
+    """A request that may create a group, and waits for its response."""
+
+    meter: UsageMeter
+    conn: ConnId
+    correlation: int
+
+    def answered(self, response: object, _now: Now) -> object:
+        self.meter.group_creations.get(self.conn, {}).pop(self.correlation, None)
         return response
 
 

@@ -27,7 +27,7 @@ from rafka.core.tenant.usage import (
     describe_request,
     usage_in,
 )
-from rafka.core.types import LINEAGE_SUFFIX, Now, TopicIdPartition, Uuid
+from rafka.core.types import LINEAGE_SUFFIX, ConnId, Now, TopicIdPartition, Uuid
 
 SEGMENT_BYTES_LEAST: Final = 16 << 10
 """The least that a closed segment counts as: it has four files, and each takes a block of the disk."""
@@ -47,7 +47,7 @@ class TenantAccount:
     held: Counter[str] = field(factory=Counter)
     """Its usage at the last measurement, plus the segments and groups that were added since."""
     new_groups: set[str] = field(factory=set)
-    """The groups that were admitted since the last measurement."""
+    """The groups that `held` includes, although the last measurement did not find them."""
     segments: dict[TopicIdPartition, int] = field(factory=dict)
     """The number of segments that `held` includes, for each partition that was written since."""
     elsewhere: dict[int, Counter[str]] = field(factory=dict)
@@ -75,6 +75,12 @@ class TenantAccount:
             used += appended_since_measurement
         return used >= limit
 
+    def add_group(self, group_id: str) -> None:
+        """Count a group that the last measurement did not find."""
+        if group_id not in self.new_groups:
+            self.new_groups.add(group_id)
+            self.held[group_measure(group_id)] += 1
+
     def totals(self) -> Counter[str]:
         """Return its connections, and its requests and bytes since the broker started."""
         totals = self.counted.copy()
@@ -98,6 +104,8 @@ class UsageMeter:
     _requests: RequestGroup[int] = field(factory=RequestGroup)
     """The requests in flight, each with the id of the broker that was asked."""
     _denied_by: set[int] = field(factory=set)
+    group_creations: dict[ConnId, dict[int, str]] = field(factory=dict)
+    """The new group of each admitted request that has no response yet, by connection and correlation id."""
 
     def tenants_changed(self, now: Now) -> list[TenantAccount]:
         """Keep one account for each tenant of the image, and return those of deleted tenants."""
@@ -131,8 +139,7 @@ class UsageMeter:
         for group_id in group_ids(self.coordinators):
             usage = usage_by_prefix.get(prefix_of(group_id))
             if usage is not None:
-                # A lineage group only stores which topics a program reads and writes, and is counted apart.
-                usage[LINEAGE_GROUPS if group_id.endswith(LINEAGE_SUFFIX) else GROUPS] += 1
+                usage[group_measure(group_id)] += 1
         return usage_by_prefix
 
     def measure(self) -> None:
@@ -141,6 +148,13 @@ class UsageMeter:
             self.accounts[prefix].held = usage
             self.accounts[prefix].new_groups.clear()
             self.accounts[prefix].segments.clear()
+        # An offset commit creates its group only when the write has completed.
+        awaited = {
+            group_id for by_request in self.group_creations.values() for group_id in by_request.values()
+        }
+        for group_id in sorted(awaited.difference(group_ids(self.coordinators))) if awaited else ():
+            if account := self.accounts.get(prefix_of(group_id)):
+                account.add_group(group_id)
 
     def count_segments(self, account: TenantAccount, topic: str, topic_id: Uuid, index: int) -> None:
         """Add a partition's new segments to the estimate of storage: a topic can start one with every batch."""
@@ -191,6 +205,11 @@ def _stored_bytes(log: Log) -> int:
     remote = log.remote
     size_bytes = log.size_bytes if remote is None else remote.extents.size_bytes + remote.local_only_bytes
     return size_bytes + sum(max(0, SEGMENT_BYTES_LEAST - segment.size_bytes) for segment in closed)
+
+
+def group_measure(group_id: str) -> str:
+    """Return the measure that counts a group. A lineage group only stores which topics a program uses."""
+    return LINEAGE_GROUPS if group_id.endswith(LINEAGE_SUFFIX) else GROUPS
 
 
 def group_ids(coordinators: Coordinators) -> Iterator[str]:
