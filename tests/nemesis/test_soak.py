@@ -8,6 +8,7 @@ from contextlib import closing
 
 import pytest
 
+from rafka.client.reports.load import SATURATED_PERCENT
 from tests.journey.deployment import Program
 from tests.jvm.conftest import java  # noqa: F401 – a fixture
 from tests.nemesis.bank import open_bank
@@ -95,6 +96,7 @@ class Soak:
             bench.kill()
         self.cluster.await_health()
         self.rest(1, f"a node was up to {busiest} % busy")
+        assert busiest >= SATURATED_PERCENT, "the burst has overloaded no node"
 
     def cause_faults(self):
         """Cause each fault at least once. Only node 3 is killed, so the other two keep whatever they leak."""
