@@ -1,5 +1,8 @@
 """Protobuf: source and descriptors, compatibility, data, and imports that stay inside the registry."""
 
+import base64
+import json
+
 import pytest
 
 from rafka.formats.strict_json import JsonText
@@ -243,8 +246,36 @@ def test_an_unusual_value_is_shown(data, value, is_exact):
         (b'{"n": 9007199254740993.5}', "not an integer"),
         (b'{"b": "a!b=="}', "not base64"),
         (b'{"at": "2026-01-01T00:00:00.0000000001Z"}', "more than 9 digits"),
+        (b'{"any": {"@type": "x/M", "n": 9007199254740993.5}}', "not an integer"),
+        (b'{"any": {"@type": "x/M", "b": "a!b=="}}', "not base64"),
     ],
 )
 def test_a_value_is_refused_and_not_cut(text, problem):
     with pytest.raises(RegistryError, match=problem):
         operations.encode(ODD, JsonText(text))
+
+
+BYTES_EVERYWHERE = source(
+    """
+    import "google/protobuf/any.proto"; import "google/protobuf/wrappers.proto";
+    message M { optional bytes b = 1; optional google.protobuf.Any any = 2; extensions 100; }
+    extend M { optional bytes more = 100; }""",
+    head='syntax = "proto2";',
+)
+
+
+@pytest.mark.parametrize(
+    "value",
+    [
+        {"b": "+/8="},
+        {"[more]": "+/8="},
+        {"any": {"@type": "x/M", "b": "+/8="}},
+        {"any": {"@type": "x/google.protobuf.BytesValue", "value": "+/8="}},
+        {"any": {"@type": "x/google.protobuf.Any", "value": {"@type": "x/M", "b": "+/8="}}},
+    ],
+)
+def test_standard_base64_survives_a_python_that_decodes_only_the_url_safe_alphabet(value, monkeypatch):
+    decode = base64.urlsafe_b64decode
+    monkeypatch.setattr(base64, "urlsafe_b64decode", lambda text: decode(text.translate(None, b"+/")))
+    data = operations.encode(BYTES_EVERYWHERE, JsonText(json.dumps(value).encode()))
+    assert operations.show(BYTES_EVERYWHERE, data) == (value, None, True)

@@ -26,6 +26,8 @@ _INTEGERS = (
     FieldDescriptor.CPPTYPE_ENUM,
 )
 _BASE64 = re.compile(r"[\w+/\s-]*[=\s]*", re.ASCII)
+_TO_URL_SAFE = str.maketrans("+/", "-_")
+"""The library decodes both alphabets as URL-safe base64. Python 3.15 warns that it will drop `+` and `/` there."""
 _BELOW_NANOS = re.compile(r"\.\d{9}0*[1-9]")
 _WELL_KNOWN = "google.protobuf."
 _TIMES = ("google.protobuf.Timestamp", "google.protobuf.Duration")
@@ -109,9 +111,14 @@ def _checked(value: Any, descriptor: Any) -> Any:
         return _checked_item(value, descriptor.fields[0])
     if descriptor.full_name in _TIMES and isinstance(value, str) and _BELOW_NANOS.search(value):
         raise ValueError(f"{value[:60]} has more than 9 digits after the second")
+    if descriptor.full_name == "google.protobuf.Any" and isinstance(value, dict):
+        return _checked_any(value, descriptor.file.pool)
     if descriptor.full_name.startswith(_WELL_KNOWN) or not isinstance(value, dict):
         return value
     fields = {name: field for field in descriptor.fields for name in (field.name, field.json_name)}
+    if descriptor.is_extendable:
+        extensions = descriptor.file.pool.FindAllExtensions(descriptor)
+        fields |= {f"[{field.full_name}]": field for field in extensions}
     checked = dict(value)
     for name in value.keys() & fields.keys():
         field = fields[name]
@@ -124,6 +131,17 @@ def _checked(value: Any, descriptor: Any) -> Any:
         else:
             checked[name] = _checked_item(content, field)
     return checked
+
+
+def _checked_any(value: dict[str, Any], pool: Any) -> Any:
+    """Check the message inside an Any. A well-known type has its content under the key "value"."""
+    try:
+        descriptor = pool.FindMessageTypeByName(str(value["@type"]).rpartition("/")[2])
+    except KeyError:
+        return value  # the library reports a missing or unknown type
+    if not descriptor.full_name.startswith(_WELL_KNOWN):
+        return _checked(value, descriptor)
+    return value | {"value": _checked(value["value"], descriptor)} if "value" in value else value
 
 
 def _checked_item(item: Any, field: Any) -> Any:
@@ -142,6 +160,8 @@ def _checked_item(item: Any, field: Any) -> Any:
                 if number != int(number):
                     raise ValueError(f"{field.full_name}: {str(item)[:40]} is not an integer")
                 return int(number)
-    if field.type == FieldDescriptor.TYPE_BYTES and isinstance(item, str) and not _BASE64.fullmatch(item):
-        raise ValueError(f"{field.full_name}: '{item[:40]}' is not base64")
+    if field.type == FieldDescriptor.TYPE_BYTES and isinstance(item, str):
+        if not _BASE64.fullmatch(item):
+            raise ValueError(f"{field.full_name}: '{item[:40]}' is not base64")
+        return item.translate(_TO_URL_SAFE)
     return item

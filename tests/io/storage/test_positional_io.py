@@ -15,7 +15,7 @@ def fd(tmp_path):
         try:
             os.preadv(file.fileno(), [bytearray(1)], 0, os.RWF_NOWAIT)
         except (AttributeError, OSError):
-            pytest.skip("this file system has no RWF_NOWAIT")
+            pytest.skip("this build of Python or this file system has no RWF_NOWAIT")
         yield file.fileno()
 
 
