@@ -93,6 +93,7 @@ def _retire(log: LogState) -> None:
     """Stop serving and saving: the files are about to belong to another log."""
     log.go_offline()
     log.invalidate_lookups()
+    log.index_cache.forget(log.segments)
     if log.journal is not None and log.head.buffer is not None:
         # A log is released only after a checkpoint, so no acknowledged batch is left in its buffer.
         log.journal.behind.discard(log.head.buffer)

@@ -511,6 +511,7 @@ class LogState:
 
     def keep_segments(self, count: int) -> None:
         """Forget all but the first `count` segments. The last of those becomes the active segment."""
+        self.index_cache.forget(self.segments[count:])
         del self.segments[count:]
         self.active = self.segments[-1] if self.segments else None
 
@@ -528,6 +529,7 @@ class LogState:
 
     def clear(self, offset: int, states: dict[int, ProducerStateEntry]) -> None:
         """Become an empty log at `offset` with the given producer state; `mark_durable` must follow."""
+        self.index_cache.forget(self.segments)
         self.segments.clear()
         self.tail.truncate(0)
         if self.transactions is not None:

@@ -5,6 +5,8 @@ partitions than that would have each index loaded again for each fetch. An evict
 and a sample of its index (`Segment.coarsen`), about 80 KiB, which serve a search by offset with a few more reads.
 """
 
+from collections.abc import Iterable
+
 from rafka.core.log.formats.index import OFFSET_ENTRY_BYTES, TIME_ENTRY_BYTES
 from rafka.core.log.segment import Segment
 
@@ -31,8 +33,7 @@ class IndexCache:
 
     def use(self, segment: Segment) -> None:
         """Record a search in a segment, and evict others if the cache is full."""
-        self.size_bytes -= self._segments.pop(segment, 0)
-        self._coarse_bytes -= self._coarse.pop(segment, 0)
+        self.forget((segment,))
         if segment.coarse is not None:
             self._add_coarse(segment)
             return
@@ -44,6 +45,12 @@ class IndexCache:
             oldest.coarsen()
             if oldest.coarse is not None:
                 self._add_coarse(oldest)
+
+    def forget(self, segments: Iterable[Segment]) -> None:
+        """Stop tracking segments. The cache would otherwise keep removed ones in memory until it is full."""
+        for segment in segments:
+            self.size_bytes -= self._segments.pop(segment, 0)
+            self._coarse_bytes -= self._coarse.pop(segment, 0)
 
     def _add_coarse(self, segment: Segment) -> None:
         self._coarse[segment] = _memory_of(segment)

@@ -77,3 +77,25 @@ def test_no_sample_outlives_a_truncation(replay):
     replay.script(replay.log.truncate_to(10))
     replay.fill(BATCHES - 10, b"a longer value")
     assert [offset for offset, _, _ in replay.locations()] == IN_A_CYCLE
+
+
+REMOVALS = {
+    "retention": lambda replay: replay.log.delete_before(100, replay.now),
+    "truncation": lambda replay: replay.log.truncate_to(10),
+    "restart": lambda replay: replay.log.restart_at(1000),
+    "compaction": lambda replay: replay.cleaning(),
+    "deletion of the topic": lambda replay: replay.log.destroy(),
+}
+
+
+@pytest.mark.parametrize("cache_bytes", [1, index_cache.BYTES_MAX], ids=["samples", "whole indexes"])
+@pytest.mark.parametrize("removal", REMOVALS)
+def test_a_removed_segment_leaves_the_cache(replay, removal, cache_bytes):
+    cache = replay.log.index_cache = IndexCache(cache_bytes)
+    replay.locations()
+    before = {*cache._segments, *cache._coarse}
+    replay.beside(REMOVALS[removal](replay))
+    remaining = set() if replay.log.is_offline else set(replay.log.segments)
+    assert before - remaining
+    assert {*cache._segments, *cache._coarse} <= remaining
+    assert cache.size_bytes == sum(cache._segments.values())
