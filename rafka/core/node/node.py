@@ -219,6 +219,8 @@ class Node:
             errors,
             stage,
         )
+        if stage is not None:
+            stage.records.backlogged = self.produces.backlog.queues
         sessions = FetchSessions(self.entropy, settings.max_incremental_fetch_session_cache_slots)
         selector, access = replica_selector(settings, self.image), None if stage is None else stage.records
         self.fetches: FetchHandler = FetchHandler(

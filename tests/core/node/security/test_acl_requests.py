@@ -127,6 +127,33 @@ def test_a_produce_that_waits_for_validation_is_checked_again(is_withdrawn, acks
     assert end_of(world, NAME) == (0 if is_withdrawn else 50_000)
 
 
+def test_a_client_that_has_disconnected_is_forgotten_after_two_minutes(world):
+    records = world.node.authorization.records
+    send(world.alice, world.topic_id, batch(b"x"))
+    world.alice.close()
+    world.run()
+    assert records.current(world.alice.conn, world.now) is not None
+    world.wait(120_000)
+    send(world.login("alice"), world.topic_id, batch(b"x"))
+    assert records.current(world.alice.conn, world.now) is None
+
+
+def test_a_client_that_has_disconnected_is_remembered_for_as_long_as_its_produce_waits():
+    world = AclWorld(record_validation="full")
+    topic_id, alice, backlog = world.create(NAME), world.login("alice"), world.node.produces.backlog
+    world.grant(WRITE)
+    backlog.on_due = lambda _now: None  # the validation makes no progress
+    alice.send(producing(topic_id, bytes(build_batch([b""] * 50_000, timestamp=WALL_MS)), acks=0))
+    alice.close()
+    world.wait(180_000)
+    send(world.login("alice"), topic_id, batch(b"x"))
+    assert end_of(world, NAME) == 1
+    backlog.on_due = world.node.produces.resume
+    backlog.wake()
+    world.wait(1000)
+    assert end_of(world, NAME) == 50_001
+
+
 @pytest.mark.parametrize("is_withdrawn", [False, True])
 def test_a_small_produce_that_waits_behind_another_is_checked_again(is_withdrawn):
     world = AclWorld(record_validation="full")

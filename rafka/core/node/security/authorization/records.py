@@ -5,7 +5,7 @@ caches the topics that it was allowed. The cache ends with any change of the ACL
 observers of decisions see that a right is still in use.
 """
 
-from collections.abc import Iterable
+from collections.abc import Container, Iterable
 from typing import Any, Final
 
 from rafka.core.client_identity import ClientIdentity
@@ -15,7 +15,7 @@ from rafka.core.node.broker_client import LOCAL_CONN
 from rafka.core.node.security.authorization import rights
 from rafka.core.node.security.authorization.access import AccessPolicy, AccessRight
 from rafka.core.security.acl.model import CLUSTER_NAME, ResourceType
-from rafka.core.shape import field, mutable
+from rafka.core.shape import field, mutable, value
 from rafka.core.types import ConnId, Now, Uuid
 
 _CACHE_MS: Final = 60_000
@@ -40,6 +40,15 @@ class ConnectionGrants:
     """Up to _OTHERS_MAX rights on resources that are not topics, each with the resource's name."""
 
 
+@value
+class _DepartedClient:
+    """The client of a closed connection, whose waiting requests must still be authorized."""
+
+    client: ClientIdentity
+    until_ms: int
+    """The wall time from which it may be forgotten: at least a minute after its last request."""
+
+
 @mutable(repr=False)
 class RecordAccess:
     """Authorizes the topics of Produce, Fetch and ShareFetch requests, with a cache for each connection."""
@@ -48,14 +57,15 @@ class RecordAccess:
     clients: dict[ConnId, ClientIdentity]
     """The router's table of connected clients."""
     grants: dict[ConnId, ConnectionGrants] = field(factory=dict)
-    _departed: dict[ConnId, ClientIdentity] = field(factory=dict)
-    """The clients that have disconnected last. Their requests with acks=0 may still wait for validation."""
+    backlogged: Container[ConnId] = ()
+    """The connections whose Produce requests wait for validation. With acks=0, these outlive their connection."""
+    _departed: dict[ConnId, _DepartedClient] = field(factory=dict)
 
     def disconnected(self, conn: ConnId) -> None:
-        """Forget a connection's rights."""
+        """Forget a connection's rights, but not yet its client."""
         grants = self.grants.pop(conn, None)
         if grants is not None:
-            self._departed[conn] = grants.client
+            self._departed[conn] = _DepartedClient(grants.client, grants.until_ms + _CACHE_MS)
             if len(self._departed) > _DEPARTED_MAX:
                 del self._departed[next(iter(self._departed))]
 
@@ -148,9 +158,11 @@ class RecordAccess:
 
     def current(self, conn: ConnId, now: Now) -> ConnectionGrants | None:
         """Return a connection's valid cache; None if its client is no longer known."""
-        client = self.clients.get(conn) or self._departed.get(conn)
+        client = self.clients.get(conn)
         if client is None:
-            return None
+            if conn not in self._departed:
+                return None
+            client = self._departed[conn].client
         grants = self.grants.get(conn)
         changed_at = self.policy.image.acls.changed_at
         if not (
@@ -162,4 +174,12 @@ class RecordAccess:
             grants = ConnectionGrants(client, changed_at, (now.wall // _CACHE_MS + 1) * _CACHE_MS)
             if conn in self.clients:
                 self.grants[conn] = grants
+                self._expire_departed(now)
         return grants
+
+    def _expire_departed(self, now: Now) -> None:
+        while self._departed:
+            conn, departed = next(iter(self._departed.items()))
+            if now.wall < departed.until_ms or conn in self.backlogged:
+                return
+            del self._departed[conn]
