@@ -3,6 +3,7 @@
 import os
 import threading
 import time
+import weakref
 from types import SimpleNamespace
 
 import pytest
@@ -196,6 +197,23 @@ def test_uploads_delay_neither_diskless_writes_nor_restore_points(tmp_path, urge
     driver = choose(REAL[0]).driver(print)
     driver.run(StoreThreads(Asker(effects), StoreClient(Busy(str(tmp_path)), ""), driver, 4), str(tmp_path))
     assert waits == [True] * len(names)
+
+
+def test_an_idle_thread_keeps_no_bytes_of_its_last_request(tmp_path):
+    class Piece(bytearray):
+        """Bytes that a weak reference can follow."""
+
+    asker = Asker([PutObject("o", [Piece(b"1")], token=1)])
+    piece = weakref.ref(asker.effects[0].pieces[0])
+    driver = SimpleNamespace(tally=SimpleNamespace(), soon=lambda _: None)
+    threads = StoreThreads(asker, StoreClient(DirectoryStore(str(tmp_path)), ""), driver, 1)
+    try:
+        threads.drain()
+        until(lambda: threads.tick(None) or not asker.left, "the upload is answered")
+        until(lambda: piece() is None, "the uploaded bytes are freed")
+    finally:
+        asker.effects = [Stop(0)]
+        threads.drain()
 
 
 def test_as_many_uploads_run_at_once_as_the_setting_says(tmp_path, monkeypatch):

@@ -311,6 +311,7 @@ class StoreThreads:
             began = monotonic_ns()
             answer = self._client.perform(effect)
             self._answers.append((effect, answer, monotonic_ns() - began))
+            del effect, answer  # or else each idle thread would keep the bytes of its last request
             with suppress(RuntimeError):  # the driver has ended
                 # The empty call only wakes the event loop.
                 self._driver.soon(lambda: None)
