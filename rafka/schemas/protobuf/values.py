@@ -27,7 +27,7 @@ _INTEGERS = (
 )
 _BASE64 = re.compile(r"[\w+/\s-]*[=\s]*", re.ASCII)
 _TO_URL_SAFE = str.maketrans("+/", "-_")
-"""The library decodes both alphabets as URL-safe base64. Python 3.15 warns that it will drop `+` and `/` there."""
+"""Protobuf's parser uses Python's URL-safe base64 decoder, which will drop `+` and `/` in a future Python."""
 _BELOW_NANOS = re.compile(r"\.\d{9}0*[1-9]")
 _WELL_KNOWN = "google.protobuf."
 _TIMES = ("google.protobuf.Timestamp", "google.protobuf.Duration")

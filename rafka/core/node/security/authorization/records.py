@@ -46,7 +46,7 @@ class _DepartedClient:
 
     client: ClientIdentity
     until_ms: int
-    """The wall time from which it may be forgotten: at least a minute after its last request."""
+    """The wall time from which the client may be forgotten: at least a minute after its last request."""
 
 
 @mutable(repr=False)
