@@ -194,8 +194,7 @@ def drop_segments(log: LogState, now: Now) -> None:
             log.transactions.aborted.advance(log.end_of(log.segments[count - 1]))
         if count == len(log.segments):
             log.head.written_chain = log.segments[-1].chain
-        log.index_cache.forget(log.segments[:count])
-        del log.segments[:count]
+        log.remove_segments(0, count)
         # Deleted records count as synced. With the journal (the shared write-ahead log) that holds only for whole
         # segments: after a crash, recovery stops at a hole in a segment, even among its deleted batches.
         only_whole_segments = log.journal is not None and bool(log.segments)

@@ -509,10 +509,14 @@ class LogState:
         """Make searches in progress start again, and the results of earlier ones stale."""
         self.generation += 1
 
+    def remove_segments(self, start: int, stop: int) -> None:
+        """Remove `segments[start:stop]` from the log and from the index cache. Their files stay."""
+        self.index_cache.forget(self.segments[start:stop])
+        del self.segments[start:stop]
+
     def keep_segments(self, count: int) -> None:
         """Forget all but the first `count` segments. The last of those becomes the active segment."""
-        self.index_cache.forget(self.segments[count:])
-        del self.segments[count:]
+        self.remove_segments(count, len(self.segments))
         self.active = self.segments[-1] if self.segments else None
 
     def rewind(self, end: int) -> None:
@@ -529,8 +533,7 @@ class LogState:
 
     def clear(self, offset: int, states: dict[int, ProducerStateEntry]) -> None:
         """Become an empty log at `offset` with the given producer state; `mark_durable` must follow."""
-        self.index_cache.forget(self.segments)
-        self.segments.clear()
+        self.remove_segments(0, len(self.segments))
         self.tail.truncate(0)
         if self.transactions is not None:
             self.transactions = LogTransactions()

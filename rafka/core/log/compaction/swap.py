@@ -116,8 +116,8 @@ def _replace(log: LogState, old: Sequence[Segment], new: Segment) -> None:
     assert old[-1] is not log.segments[-1], "the active segment is never replaced"
     first = log.segment_index(old[0].base_offset)
     log.tail.advance(log.end_of(old[-1]))
-    log.index_cache.forget(old)
-    log.segments[first : first + len(old)] = [new]
+    log.remove_segments(first, first + len(old))
+    log.segments.insert(first, new)
     if log.end_of(new) == log.written_offset:  # it was rolled without an append, and none has followed
         log.head.written_position = new.size_bytes
     log.invalidate_lookups()
