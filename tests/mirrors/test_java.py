@@ -1,5 +1,7 @@
 """Java's clients move across a failover and back. They check leader epochs, and read the failover's markers."""
 
+import pytest
+
 from rafka import testing
 from tests.cli.command import CommandLine
 from tests.clients.support import until
@@ -25,6 +27,7 @@ def read(broker, count):
     return tool("consumer.ConsoleConsumer", *where, *how).split()
 
 
+@pytest.mark.long
 def test_a_group_goes_on_at_its_offsets():
     with testing.broker(topics={"t": 1}) as east, testing.broker() as west:
         there, back = CommandLine(west.bootstrap), CommandLine(east.bootstrap)

@@ -193,6 +193,7 @@ public class Codec {
 """
 
 
+@pytest.mark.long
 @pytest.mark.jvm
 @pytest.mark.timeout(600)
 @pytest.mark.skipif(bool(MISSING), reason=f"needs {', '.join(MISSING)}, not found on the PATH")

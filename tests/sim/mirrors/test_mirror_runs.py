@@ -27,6 +27,7 @@ from tests.mirrors.test_following import FIRST
 from tests.sim.seed_search import run_until_checked, search
 
 
+@pytest.mark.long
 def test_every_promise_is_checked_and_kept():
     assert run_until_checked(PROFILES["mirrors"], ("MR1", "MR3", "MR5", "MR6", "MR7", "MR8"), 2000)
 

@@ -17,7 +17,7 @@ def flood(seed, nodes=1, time_ms=100):
     ("nodes", "seed", "time_ms"),
     [
         (1, 1, 1000),
-        (3, 2, 1000),
+        pytest.param(3, 2, 1000, marks=pytest.mark.long),
         *(pytest.param(3, seed, 6_000, marks=pytest.mark.long) for seed in range(5, 9)),
     ],
 )

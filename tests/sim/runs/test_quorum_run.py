@@ -26,7 +26,7 @@ def test_without_faults_one_leads_from_the_first_to_the_last() -> None:
     assert run.log.counts["IS10"] > 5
 
 
-@pytest.mark.sampled("nodes")
+@pytest.mark.long_cases("5")
 @pytest.mark.parametrize("nodes", [3, 5])
 def test_no_id_is_given_twice_across_leader_changes(nodes) -> None:
     terms, fired = 0, set()
