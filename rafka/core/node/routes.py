@@ -68,9 +68,13 @@ def add_routes(node: RoutedParts) -> None:
     first = node.services.chain()
     if node.member is not None:
         from rafka.core.node.cluster.request_checks import ClusterChecks
+        from rafka.core.node.cluster.stable_offsets import StableOffsetReads
 
         cluster, roles = ClusterChecks(node.member, node.router), node.settings.membership.roles
         handlers |= {Family.RAFT: quorum.handle_replica, Family.ENVELOPE: cluster.handle_envelope}
         rules = [rule for rule in rules if any(role in rule.api.listeners for role in roles)]
         first = cluster.chain(first)
+        # This check comes last, because a request that it has held goes straight to its handler.
+        stable_reads = StableOffsetReads(node.member, node.router.handle, node.fetches.demand_proof)
+        chain = [*chain, (stable_reads.hold, lambda rule: rule.api.name == "OffsetFetch")]
     node.router.add(rules, handlers, [*first, *chain])

@@ -229,7 +229,7 @@ DEPOSED_LEADER: Final = _define(
 DEPOSED_COORDINATOR: Final = _define(
     "deposed-coordinator",
     "An answer about a group may be stale if it can have come from a deposed coordinator.",
-    "CG2 GR3 SG1 SG2 SG3 TX6",
+    "CG2 GR3 SG1 SG2 SG3",
     is_temporary=True,
 )
 

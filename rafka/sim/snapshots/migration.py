@@ -229,6 +229,8 @@ def _add_new_parts(converter: Converter, node: Node) -> None:
     renew_produces(converter, node)
     connect_fetches(converter, node.fetches)
     node.log_manager.image = node.image
+    if node.member is not None:
+        _renew_barrier(node.member.barrier)
     for old, new in converter.objects.items():
         if isinstance(new, Log):
             new.directory_stage = _directory_stage(old)
@@ -249,6 +251,12 @@ def _add_new_parts(converter: Converter, node: Node) -> None:
         elif isinstance(new, GroupShard):
             new.out = node.out
             new.rebalancer.history = GroupHistory(node.out)
+
+
+def _renew_barrier(barrier: Any) -> None:
+    """Replace each reply that the releases held at the barrier with the callback that sends it."""
+    for wait in barrier.held.values():
+        wait.waiter = bind(barrier.send_reply, wait.waiter)
 
 
 def _directory_stage(log: StandIn) -> DirectoryStage:

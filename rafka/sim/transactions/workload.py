@@ -27,7 +27,6 @@ from rafka.sim.clients.shared_state import SharedState
 from rafka.sim.diskless.knobs import diskless_overrides
 from rafka.sim.fault_profiles import SURVIVABLE, Profile
 from rafka.sim.knobs import Knob
-from rafka.sim.oracles.allowances import DEPOSED_COORDINATOR
 from rafka.sim.oracles.ledger import Violation
 from rafka.sim.random_streams import RandomStream
 from rafka.sim.transactions.oracle import BALANCES, JOURNAL, TransactionOracle, audit_replica
@@ -140,10 +139,7 @@ class TransactionClients(WorkloadClients):
                 name, route, partition, start, chance.one_of(100, 700, 1 << 20)
             )
             positions[partition] = max(end, positions[partition])
-            # A deposed group coordinator may still answer with an older offset.
-            yield from self._check_offset(
-                route, chance.one_of(*self._ids), is_current=self._shared.knobs.nodes == 1
-            )
+            yield from self._check_offset(route, chance.one_of(*self._ids))
             if chance.happens(0.1):
                 self._audit_replicas()
             yield Wait(chance.below(60))
@@ -168,7 +164,7 @@ class TransactionClients(WorkloadClients):
                         "LV", f"read_committed consumers of {partition} stay at offset {position}"
                     )
         for group in self._ids:
-            while not (yield from self._check_offset(route, group, is_current=True)):
+            while not (yield from self._check_offset(route, group)):
                 yield Wait(1000)
                 if self._world.time_ns > until:
                     raise Violation("LV", f"{group} gets no stable offset")
@@ -211,10 +207,9 @@ class TransactionClients(WorkloadClients):
             oracle.note(process, "ok", "poll", [["poll", {key: [list(pair) for pair in values.items()]}]])
         return values, end, data.high_watermark
 
-    def _check_offset(self, route: BrokerRoute, group: str, *, is_current: bool) -> WorkloadSubscript:
+    def _check_offset(self, route: BrokerRoute, group: str) -> WorkloadSubscript:
         """Check a group's stable offset, and return whether there was one."""
-        may_be_stale = self._shared.ledger.allows(DEPOSED_COORDINATOR, when=not is_current)
-        at_least = -1 if may_be_stale else self._oracle.last_offset(group)
+        at_least = self._oracle.last_offset(group)
         topics = [OffsetFetchRequestTopic(name=JOURNAL, partition_indexes=[0])]
         request = OffsetFetchRequest(group_id=group, topics=topics, require_stable=True)
         response = (yield from route.to_coordinator(group)) and (yield from route.ask(request, version=7))

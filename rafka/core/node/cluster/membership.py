@@ -65,7 +65,7 @@ class ClusterMembership:
     incarnation: Uuid
     """Identifies this run of the node; random for each start."""
     barrier: Barrier = field(init=False)
-    """Holds the response to a forwarded write until this node's own metadata shows the write (`barrier.py`)."""
+    """Waits until this node's own metadata has caught up with the controller's (`barrier.py`)."""
     forwarder: Forwarder = field(init=False)
     liveness: BrokerLiveness = field(init=False)
     assignments: DirectoryAssignments = field(init=False)

@@ -12,7 +12,8 @@ The broker may also be the last one alive, and should then still serve its commi
 disconnects therefore grows, and a client that keeps returning evidently has no other broker and is served.
 
 Stable offsets cannot wait for a session timeout: a stale one makes a transactional consumer process records twice.
-They are refused as soon as neither the broker's session nor its followers show that it still leads.
+They are refused as soon as neither the broker's session nor its followers show that it still leads, and otherwise
+wait for a proof (`stable_offsets.py`).
 
 A broker that is fenced while its disk hangs is treated as isolated too. It cannot store metadata, so it never learns
 who has replaced it.

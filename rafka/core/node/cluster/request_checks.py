@@ -7,7 +7,6 @@ from rafka.core.api.broker_heartbeat_request import BrokerHeartbeatRequest
 from rafka.core.api.broker_registration_request import BrokerRegistrationRequest
 from rafka.core.api.envelope_request import EnvelopeRequest
 from rafka.core.api.envelope_response import EnvelopeResponse
-from rafka.core.api.offset_fetch_request import OffsetFetchRequest
 from rafka.core.api_rules import DISCOVERY, FORWARDED, RULES, ApiRule, Family
 from rafka.core.client_identity import ClientIdentity
 from rafka.core.config.quorum import BROKER, CONTROLLER
@@ -16,7 +15,6 @@ from rafka.core.errors import ErrorCode
 from rafka.core.events import Requested
 from rafka.core.metadata.capabilities import forwarding_refusal
 from rafka.core.metadata.configs.alter_configs import wrong_with_own_cordon
-from rafka.core.metadata.topics.names import CONSUMER_OFFSETS
 from rafka.core.node.cluster.envelope_sender import sender_of
 from rafka.core.node.cluster.membership import ClusterMembership
 from rafka.core.node.routing.forward_errors import unanswered
@@ -44,7 +42,6 @@ class ClusterChecks:
         return (
             (self._close_if_isolated, lambda rule: rule.has(DISCOVERY)),
             (self._close_on_wrong_listener, lambda rule: len(rule.api.listeners) == 1),
-            (self._refuse_stale_offsets, lambda rule: rule.api.name == "OffsetFetch"),
             (self._track_liveness, lambda rule: rule.api.name in ("BrokerHeartbeat", "BrokerRegistration")),
             *local,
             (self._forward, self._is_forwarded),
@@ -70,28 +67,6 @@ class ClusterChecks:
     def _close_if_isolated(self, event: Requested, client: ClientIdentity, now: Now) -> bool:
         isolation = self.member.isolation
         return isolation is not None and isolation.sends_away(event, client, now)
-
-    def _refuse_stale_offsets(self, event: Requested, _client: ClientIdentity, now: Now) -> bool:
-        """Answer NOT_COORDINATOR to a request for stable offsets that a successor may have overwritten."""
-        from rafka.core.coordinator.group.fan_out import groups_of, unavailable
-        from rafka.core.coordinator.group.partitioner import partition_for
-
-        member, body = self.member, event.body
-        assert isinstance(body, OffsetFetchRequest)
-        isolation, topic = member.isolation, member.quorum.image.topic(CONSUMER_OFFSETS)
-        if not body.require_stable or isolation is None or topic is None or not topic.partitions:
-            return False
-        indexes = {
-            partition_for(group_id, len(topic.partitions)) for group_id in groups_of(body, event.api_version)
-        }
-        local = [member.partitions.find(CONSUMER_OFFSETS, index) for index in indexes]
-        if not any(
-            partition is not None and isolation.may_be_replaced(partition, now) for partition in local
-        ):
-            return False
-        refusal = unavailable(body, event.api_version, ErrorCode.NOT_COORDINATOR)
-        member.out.effects.append(Reply(event.conn, event.correlation, refusal))
-        return True
 
     def _close_on_wrong_listener(self, event: Requested, client: ClientIdentity, _now: Now) -> bool:
         api = RULES[event.api_key].api

@@ -191,6 +191,12 @@ class FetchHandler:
         self.wake(partition)
         self._await_followers(partition, now)
 
+    def demand_proof(self, partition: Partition, now: Now) -> None:
+        """Make a partition's followers fetch in quick succession, which proves that this broker still leads it."""
+        if partition.leading is not None:
+            self.idle_followers.demand_proof(partition.leading, now)
+        self._await_followers(partition, now)
+
     def _await_followers(self, partition: Partition, now: Now) -> None:
         """Wake the parked fetches of a partition's followers, and shorten their waits for AWAITED_NS."""
         until = now.mono + AWAITED_NS

@@ -4,17 +4,25 @@ from itertools import pairwise
 
 import pytest
 
+from rafka.core.api.alter_partition_reassignments_request import (
+    AlterPartitionReassignmentsRequest,
+    ReassignablePartition,
+    ReassignableTopic,
+)
 from rafka.core.api.fetch_request import FetchPartition, FetchRequest, FetchTopic
 from rafka.core.api.find_coordinator_request import FindCoordinatorRequest
 from rafka.core.api.metadata_request import MetadataRequest
 from rafka.core.api.offset_fetch_request import OffsetFetchRequest, OffsetFetchRequestGroup
+from rafka.core.coordinator.group.partitioner import OFFSETS_TOPIC, partition_for
+from rafka.core.effects import Ask
 from rafka.core.errors import ErrorCode
 from tests.core.node.brokers import Cluster
 from tests.core.node.fleet import Fleet
 from tests.core.node.replicas.test_manager import fetched, produced
 from tests.core.node.requests.test_controller import creating
 from tests.core.node.requests.test_groups import commit_of_nine
-from tests.core.node.test_quorum_nodes import CLIENTS
+from tests.core.node.test_quorum_nodes import CLIENTS, CONTROLLERS
+from tests.core.node.world import MS
 
 NONE = ErrorCode.NONE
 SESSION_MS = 9_000
@@ -227,3 +235,74 @@ def test_a_coordinator_gives_stable_offsets_while_only_one_side_is_silent(silent
     for _ in range(12):
         fleet.wait(1_000)
         assert offset_of(coordinator) == 9
+
+
+def withhold_metadata(fleet, host):
+    """Lose a broker's fetches of the metadata log, but none of its other requests."""
+    perform = host.perform
+
+    def perform_the_rest(effect):
+        if (
+            isinstance(effect, Ask)
+            and effect.port == CONTROLLERS
+            and isinstance(effect.request, FetchRequest)
+        ):
+            fleet.silent.append((fleet.ns + effect.timeout_ms * MS, host, host.node, effect.token))
+        else:
+            perform(effect)
+
+    host.perform = perform_the_rest
+
+
+def test_a_replaced_coordinator_that_regains_its_session_before_its_metadata_gives_no_stable_offset() -> None:
+    fleet = three_brokers()
+    replaced = with_a_group(fleet)
+    fleet.apart = {replaced.id}
+    withhold_metadata(fleet, replaced)
+    others = [host for host in fleet.up() if host.id not in (1, replaced.id)]
+    fleet.wait(2 * SESSION_MS)
+    fleet.until(lambda: any(commit(host, 12) == NONE for host in others))
+    fleet.apart = set()
+    fleet.until(lambda: replaced.node.member.lifecycle.heard_ns > fleet.ns - 100 * MS)
+    assert offset_of(replaced, stable=False) == 9, "it still takes itself for the coordinator"
+    assert offset_of(replaced) == "NOT_COORDINATOR"
+
+
+def test_a_coordinator_that_has_not_heard_of_its_reassignment_gives_no_stable_offset() -> None:
+    fleet = three_brokers()
+    replaced = with_a_group(fleet)
+    withhold_metadata(fleet, replaced)
+    fleet.wait(1_000)  # its last fetch is answered
+    others = [host for host in fleet.up() if host.id not in (1, replaced.id)]
+    index = partition_for("g", len(replaced.image.topic(OFFSETS_TOPIC).partitions))
+    moved = ReassignablePartition(partition_index=index, replicas=[host.id for host in others])
+    topics = [ReassignableTopic(name=OFFSETS_TOPIC, partitions=[moved])]
+    others[0].answer(AlterPartitionReassignmentsRequest(timeout_ms=5_000, topics=topics))
+    fleet.until(lambda: any(commit(host, 12) == NONE for host in others))
+    assert offset_of(replaced, stable=False) == 9, "it still takes itself for the coordinator"
+    assert offset_of(replaced) == "NOT_COORDINATOR"
+
+
+def test_a_coordinator_gives_stable_offsets_from_the_moment_that_the_controller_is_down() -> None:
+    fleet = three_brokers()
+    coordinator = with_a_group(fleet)
+    fleet.wait(SESSION_MS)  # the idle followers now fetch rarely
+    fleet.down = {1}
+    assert [offset_of(coordinator) for _ in range(3)] == [9, 9, 9]
+
+
+def test_stable_reads_that_arrive_together_share_their_questions_to_the_controller() -> None:
+    fleet = three_brokers()
+    coordinator = with_a_group(fleet)
+    request = OffsetFetchRequest(
+        groups=[OffsetFetchRequestGroup(group_id="g", topics=None)], require_stable=True
+    )
+    connections_before = fleet.hosts[1].conns
+    conns = [coordinator.ask(request) for _ in range(50)]
+    fleet.carry()
+    assert [
+        coordinator.answers[conn].groups[0].topics[0].partitions[0].committed_offset for conn in conns
+    ] == [9] * 50
+    assert fleet.hosts[1].conns - connections_before == 2, (
+        "one for the first read, and one for all later reads"
+    )
