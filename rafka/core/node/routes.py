@@ -6,7 +6,7 @@ The rows of `services.py` add the requests of optional parts.
 
 from typing import TYPE_CHECKING, Protocol
 
-from rafka.core.api_rules import RULES, Family
+from rafka.core.api_rules import EXCLUSIVE, RULES, Family
 from rafka.core.config.settings import Settings
 from rafka.core.machine import bind
 from rafka.core.node.coordinators.runtime import CoordinatorRuntime
@@ -74,7 +74,12 @@ def add_routes(node: RoutedParts) -> None:
         handlers |= {Family.RAFT: quorum.handle_replica, Family.ENVELOPE: cluster.handle_envelope}
         rules = [rule for rule in rules if any(role in rule.api.listeners for role in roles)]
         first = cluster.chain(first)
-        # This check comes last, because a request that it has held goes straight to its handler.
+        # These checks come last, because a request that they have held goes straight to its handler.
+        offset_families = (Family.GROUP, Family.TRANSACTION_OFFSETS)
         stable_reads = StableOffsetReads(node.member, node.router.handle, node.fetches.demand_proof)
-        chain = [*chain, (stable_reads.hold, lambda rule: rule.api.name == "OffsetFetch")]
+        chain = [
+            *chain,
+            (stable_reads.hold_read, lambda rule: rule.api.name == "OffsetFetch"),
+            (stable_reads.hold_write, lambda rule: rule.family in offset_families and rule.has(EXCLUSIVE)),
+        ]
     node.router.add(rules, handlers, [*first, *chain])

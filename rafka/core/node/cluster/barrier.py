@@ -67,7 +67,7 @@ class Barrier:
         self.held[token] = _Wait(waiter, MonoNs(now.mono + WAIT_MS_MAX * MS))
 
     def answered(self, event: PeerEvent, now: Now) -> None:
-        """Take the controller's offset. Without one there is nothing to wait for."""
+        """Take the controller's offset. Without one the wait fails at once."""
         del now
         wait = self.held.get(event.token)
         if wait is not None:

@@ -14,15 +14,19 @@ from rafka.core.api.find_coordinator_request import FindCoordinatorRequest
 from rafka.core.api.metadata_request import MetadataRequest
 from rafka.core.api.offset_fetch_request import OffsetFetchRequest, OffsetFetchRequestGroup
 from rafka.core.coordinator.group.partitioner import OFFSETS_TOPIC, partition_for
-from rafka.core.effects import Ask
+from rafka.core.effects import Ask, Reply
 from rafka.core.errors import ErrorCode
+from rafka.core.events import Requested
+from rafka.core.raft.voters import ReplicaKey, Voter, VoterEndpoint, VoterSet
+from rafka.core.recording.frozen import freeze, thaw
+from rafka.core.types import Uuid
 from tests.core.node.brokers import Cluster
 from tests.core.node.fleet import Fleet
 from tests.core.node.replicas.test_manager import fetched, produced
 from tests.core.node.requests.test_controller import creating
 from tests.core.node.requests.test_groups import commit_of_nine
 from tests.core.node.test_quorum_nodes import CLIENTS, CONTROLLERS
-from tests.core.node.world import MS
+from tests.core.node.world import KEYS, MS
 
 NONE = ErrorCode.NONE
 SESSION_MS = 9_000
@@ -201,12 +205,15 @@ def commit(host, offset):
     return host.answer(request).topics[0].partitions[0].error_code
 
 
-def offset_of(host, *, stable=True):
-    """Return the group's offset, or the error."""
-    request = OffsetFetchRequest(
+def offset_request(*, stable=True):
+    return OffsetFetchRequest(
         groups=[OffsetFetchRequestGroup(group_id="g", topics=None)], require_stable=stable
     )
-    (group,) = host.answer(request).groups
+
+
+def offset_of(host, *, stable=True):
+    """Return the group's offset, or the error."""
+    (group,) = host.answer(offset_request(stable=stable)).groups
     return (
         ErrorCode(group.error_code).name
         if group.error_code
@@ -268,16 +275,21 @@ def test_a_replaced_coordinator_that_regains_its_session_before_its_metadata_giv
     assert offset_of(replaced) == "NOT_COORDINATOR"
 
 
+def move_group_to(hosts):
+    """Reassign the partition of the group g."""
+    index = partition_for("g", len(hosts[0].image.topic(OFFSETS_TOPIC).partitions))
+    moved = ReassignablePartition(partition_index=index, replicas=[host.id for host in hosts])
+    topics = [ReassignableTopic(name=OFFSETS_TOPIC, partitions=[moved])]
+    hosts[0].answer(AlterPartitionReassignmentsRequest(timeout_ms=5_000, topics=topics))
+
+
 def test_a_coordinator_that_has_not_heard_of_its_reassignment_gives_no_stable_offset() -> None:
     fleet = three_brokers()
     replaced = with_a_group(fleet)
     withhold_metadata(fleet, replaced)
     fleet.wait(1_000)  # its last fetch is answered
     others = [host for host in fleet.up() if host.id not in (1, replaced.id)]
-    index = partition_for("g", len(replaced.image.topic(OFFSETS_TOPIC).partitions))
-    moved = ReassignablePartition(partition_index=index, replicas=[host.id for host in others])
-    topics = [ReassignableTopic(name=OFFSETS_TOPIC, partitions=[moved])]
-    others[0].answer(AlterPartitionReassignmentsRequest(timeout_ms=5_000, topics=topics))
+    move_group_to(others)
     fleet.until(lambda: any(commit(host, 12) == NONE for host in others))
     assert offset_of(replaced, stable=False) == 9, "it still takes itself for the coordinator"
     assert offset_of(replaced) == "NOT_COORDINATOR"
@@ -291,18 +303,70 @@ def test_a_coordinator_gives_stable_offsets_from_the_moment_that_the_controller_
     assert [offset_of(coordinator) for _ in range(3)] == [9, 9, 9]
 
 
-def test_stable_reads_that_arrive_together_share_their_questions_to_the_controller() -> None:
+def test_a_controller_that_is_cut_off_with_the_coordinator_does_not_vouch_for_it() -> None:
+    fleet = Fleet(1, 2, 3)
+    voters = VoterSet(
+        Voter(
+            ReplicaKey(node, Uuid(bytes([node, 1]) * 8)),
+            (VoterEndpoint("CONTROLLER", f"host{node}", CONTROLLERS),),
+        )
+        for node in (1, 2, 3)
+    )
+    for node in (1, 2, 3):
+        fleet.add(node, "controller", voters)
+    brokers = [fleet.add(node, "broker") for node in (11, 12, 13)]
+    fleet.serve()
+    assert brokers[0].answer(creating("t", partitions=1)).topics[0].error_code == 0
+    replaced = with_a_group(fleet)
+    fleet.wait(3_000)
+    controller = fleet.active()
+    minority = {replaced.id, controller.id}
+    fleet.is_cut = lambda one, other: (one.id in minority) != (other.id in minority)
+    others = [host for host in brokers if host is not replaced]
+    fleet.until(lambda: all(host.node.quorum.leader_id not in (-1, controller.id) for host in others))
+    move_group_to(others)
+    fleet.until(lambda: any(commit(host, 12) == NONE for host in others))
+    assert controller.node.quorum.is_active, "it does not know of its successor"
+    assert offset_of(replaced) == "NOT_COORDINATOR"
+
+
+def test_the_last_broker_gives_stable_offsets_once_the_others_are_fenced() -> None:
     fleet = three_brokers()
     coordinator = with_a_group(fleet)
-    request = OffsetFetchRequest(
-        groups=[OffsetFetchRequestGroup(group_id="g", topics=None)], require_stable=True
-    )
-    connections_before = fleet.hosts[1].conns
-    conns = [coordinator.ask(request) for _ in range(50)]
-    fleet.carry()
-    assert [
-        coordinator.answers[conn].groups[0].topics[0].partitions[0].committed_offset for conn in conns
-    ] == [9] * 50
-    assert fleet.hosts[1].conns - connections_before == 2, (
-        "one for the first read, and one for all later reads"
-    )
+    fleet.down = {11, 12, 13} - {coordinator.id}
+    fleet.wait(2 * SESSION_MS)
+    assert offset_of(coordinator) == 9
+
+
+def test_a_held_read_does_not_see_a_later_commit_of_its_connection() -> None:
+    fleet = three_brokers()
+    coordinator = with_a_group(fleet)
+    later = commit_of_nine()
+    later.topics[0].topic_id = coordinator.image.topic("t").topic_id
+    later.topics[0].partitions[0].committed_offset = 12
+    conn = coordinator.ask(offset_request())
+    coordinator.node.handle(Requested(conn, 2, KEYS["OffsetCommit"], 10, "test", later), coordinator.now)
+    replies, perform = [], coordinator.perform
+
+    def note_replies(effect):
+        if isinstance(effect, Reply) and effect.conn == conn:
+            replies.append(effect)
+        perform(effect)
+
+    coordinator.perform = note_replies
+    fleet.wait(1_000)
+    assert [reply.correlation for reply in replies] == [1, 2]
+    assert replies[0].body.groups[0].topics[0].partitions[0].committed_offset == 9
+    assert offset_of(coordinator) == 12
+
+
+@pytest.mark.pure
+def test_held_reads_share_a_question_to_the_controller_and_survive_a_snapshot() -> None:
+    fleet = three_brokers()
+    coordinator = with_a_group(fleet)
+    fleet.apart = {1, next(node for node in (11, 12, 13) if node != coordinator.id)}
+    for _ in range(50):
+        coordinator.ask(offset_request())
+    fleet.wait(150)
+    node = coordinator.node
+    assert len(thaw(freeze(node, node.entropy), node.entropy).member.barrier.held) == 1
