@@ -36,8 +36,10 @@ public final class BankClient {
     BankClient(String bootstrap, String name, int timeoutMs, List<String> login) {
         this.name = name;
         this.timeoutMs = timeoutMs;
+        // The retry backoff must stay below the reconnect backoff. The client opens no connection for metadata while it
+        // dials a dead leader, and each failed attempt restarts the retry backoff, so it would never find the new leader.
         common = new HashMap<>(Map.of("bootstrap.servers", bootstrap, "request.timeout.ms", 3000, "reconnect.backoff.max.ms", 500,
-            "socket.connection.setup.timeout.ms", 1000, "socket.connection.setup.timeout.max.ms", 1000));
+            "retry.backoff.max.ms", 200, "socket.connection.setup.timeout.ms", 1000, "socket.connection.setup.timeout.max.ms", 1000));
         if (!login.isEmpty()) {
             String jaas = "org.apache.kafka.common.security.scram.ScramLoginModule required username=\"%s\" password=\"%s\";";
             common.putAll(Map.of("security.protocol", "SASL_SSL", "ssl.truststore.type", "PEM", "ssl.truststore.location", login.get(0),
