@@ -7,8 +7,8 @@ metadata that names its successor, and a partition may be moved away from a brok
 The proof is that every replica which could have been elected has fetched from this broker since the request arrived.
 One silent follower must not stop all consumers, so the controller is asked if that proof is late: the broker's metadata
 must catch up with the controller's (`barrier.py`), and still name this broker as leader. A controller that was cut off
-together with this broker has old metadata too. Its word therefore counts only if some follower has fetched as well,
-or if all followers are fenced.
+together with this broker has old metadata too. The controller's answer therefore counts only if some follower has
+fetched as well, or if all followers are fenced.
 
 Without a proof the client gets NOT_COORDINATOR, and looks its coordinator up again.
 """
@@ -77,6 +77,7 @@ class StableOffsetReads:
         ]
         if not partitions:
             return False
+        # A broker that has heard neither a controller nor its followers for seconds would wait in vain.
         if any(isolation.may_be_replaced(partition, now) for partition in partitions):
             self._refuse(event)
             return True
@@ -132,7 +133,7 @@ class StableOffsetReads:
         """Serve or refuse a request, unless it must wait longer. Return whether it has ended."""
         is_replaced = not all(map(self._leads, request.partitions))
         if not is_replaced and all(
-            self._has_led_since(partition, request.arrived_ns) for partition in request.partitions
+            self._has_led_at(partition, request.arrived_ns) for partition in request.partitions
         ):
             self.serve(request.event, request.client, now)
         elif is_replaced or now.mono >= request.arrived_ns + WAIT_NS_MAX:
@@ -147,15 +148,16 @@ class StableOffsetReads:
         topic = image.topic_by_id(partition.topic_id)
         return topic is not None and topic.partitions[partition.index].leader == image.node_id
 
-    def _has_led_since(self, partition: Partition, since_ns: MonoNs) -> bool:
+    def _has_led_at(self, partition: Partition, time_ns: MonoNs) -> bool:
+        """Whether the followers, or the controller in their place, show that this broker still led at a time."""
         leading = partition.leading
         if leading is None:
-            return partition.following is None  # it has become the only replica
-        if leading.proven_ns > since_ns:
+            return partition.following is None  # this broker now has the only replica
+        if leading.proven_ns > time_ns:
             return True
         unfenced = [copy for copy in leading.copies.values() if copy.node_id in leading.brokers.alive]
-        is_followed = not unfenced or any(copy.proven_ns > since_ns for copy in unfenced)
-        return is_followed and self._caught_up_ns > since_ns
+        is_followed = not unfenced or any(copy.proven_ns > time_ns for copy in unfenced)
+        return is_followed and self._caught_up_ns > time_ns
 
     def _refuse(self, event: Requested) -> None:
         from rafka.core.coordinator.group.fan_out import unavailable
