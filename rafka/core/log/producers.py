@@ -12,6 +12,11 @@ The batches in flight behind a refused one get its retriable error, and not OUT_
 code librdkafka raises its epoch and renumbers the unacknowledged batches of all partitions, so that any of them that
 was stored after all is stored again. A producer that never resends the refused batch gets the code at its next retry.
 
+A leader may not have seen the refusal: the previous leader gave it, or this broker had no log for the partition yet.
+librdkafka can even send the next batch to a new leader before it has queued the refused one again. `refuse_if_early`
+therefore gives a batch behind a gap a retriable error for a short time. Accepting the batch from an unknown producer
+would lose records, because librdkafka takes a batch's success as proof that all earlier batches are stored.
+
 A producer's entry consists of its epoch, its remembered batches (oldest first) and the time of its last append.
 Each batch is a first sequence, a last sequence and a base offset. In memory an entry is packed into bytes: HEAD has
 the epoch and the time, and one BATCH follows for each batch, newest first.
@@ -42,6 +47,8 @@ from rafka.speedups import hot
 
 SEQUENCES = 1 << 31
 """The number of different sequences, at which they wrap."""
+GAP_GRACE_MS = 500
+"""How long a producer has to fill a gap. One retry is too few: a client thread can stall past its backoff."""
 
 
 @value
@@ -59,8 +66,13 @@ class _Refusal:
     """The epoch and the first sequence of the batch behind the refused one; None if they are unknown."""
     rejection: BatchRejection
     wall_ms: int
+    """The time of the refusal. In a series of MAY_OVERTAKE, it is the time of the first."""
 
 
+MAY_OVERTAKE = BatchRejection(
+    ErrorCode.NOT_ENOUGH_REPLICAS, "the new leader lacks the producer's earlier batches"
+)
+"""The refusal of a batch whose predecessors may still arrive. Every client retries this code after a pause."""
 _NO_BATCH = BATCH.pack(-1, -1, -1)
 """Appended to a packed entry, so that an entry without batches reads as having the last sequence -1."""
 _NOT_WRITTEN = BatchRejection(ErrorCode.KAFKA_STORAGE_ERROR, "an earlier batch could not be written")
@@ -101,6 +113,11 @@ class Producers:
             if header.producer_epoch == epoch and header.base_sequence == last_sequence + 1:
                 return None  # the usual case: the next sequence
         return None if header.is_control else self._check_unusual(header)  # markers have no sequence
+
+    @hot
+    def knows(self, producer: int) -> bool:
+        """Return whether the log has state for a producer."""
+        return producer in self._states
 
     def entry(self, producer: int) -> ProducerStateEntry | None:
         """Return a producer's state; None if the producer is unknown."""
@@ -145,9 +162,12 @@ class Producers:
         self.refused(header, wall_ms)
         if header.producer_id >= 0:
             next_sequence = (header.base_sequence + header.last_offset_delta + 1) % SEQUENCES
+            since_ms = (
+                self._gap_seen_ms(header.producer_id, wall_ms) if rejection == MAY_OVERTAKE else wall_ms
+            )
             self._refusals = self._refusals or {}
             self._refusals[header.producer_id] = _Refusal(
-                (header.producer_epoch, next_sequence), rejection, wall_ms
+                (header.producer_epoch, next_sequence), rejection, since_ms
             )
         return rejection
 
@@ -158,6 +178,19 @@ class Producers:
         if previous is None or previous.next_batch not in (None, this_batch):
             return None
         return self.refuse_for_now(header, previous.rejection, wall_ms)
+
+    def refuse_if_early(self, header: Header, wall_ms: int) -> BatchRejection | None:
+        """Refuse a batch for now if earlier batches are missing, and have been for less than GAP_GRACE_MS."""
+        if not 0 <= wall_ms - self._gap_seen_ms(header.producer_id, wall_ms) < GAP_GRACE_MS:
+            return None
+        batches = self.batches_of(header.producer_id, header.producer_epoch)
+        is_early = _follows(header.base_sequence, batches[-1][1] + 1) if batches else header.base_sequence > 0
+        return self.refuse_for_now(header, MAY_OVERTAKE, wall_ms) if is_early else None
+
+    def _gap_seen_ms(self, producer: int, wall_ms: int) -> int:
+        """Return when a producer's present gap was first refused; `wall_ms` if it has not been yet."""
+        previous = self._refusals.get(producer) if self._refusals else None
+        return previous.wall_ms if previous is not None and previous.rejection == MAY_OVERTAKE else wall_ms
 
     def reopened(self, wall_ms: int) -> None:
         """Assume that every producer had a batch refused while the log was offline."""

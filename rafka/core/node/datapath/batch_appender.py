@@ -66,6 +66,12 @@ class BatchAppender:
         verdict = log.producers.check(header) if header.producer_id >= 0 else None
         if verdict is not None:
             self._out_of_sequence(part, partition, (view, header), verdict, now)
+        elif (
+            header.base_sequence > 0
+            and not log.producers.knows(header.producer_id)
+            and (rejection := self._rejection_if_early(part, partition, header, now)) is not None
+        ):
+            part.refuse(rejection)
         elif part.options is not None and part.options.expected_offset not in (None, log.log_end_offset):
             self._refuse_offset(part, partition, header, now)
         elif not (self.partitions.space.has_room(log, len(view)) or partition.topic in INTERNAL_TOPICS):
@@ -128,11 +134,28 @@ class BatchAppender:
                 self._await_original(part, partition, batch, now)
         elif verdict is not ErrorCode.OUT_OF_ORDER_SEQUENCE_NUMBER:
             part.refuse(BatchRejection(verdict, ""))
-        elif rejection := log.producers.refuse_like_previous(header, now.wall):
+        elif rejection := (
+            log.producers.refuse_like_previous(header, now.wall)
+            or self._rejection_if_early(part, partition, header, now)
+        ):
             part.refuse(rejection)
         else:
             part.refuse(BatchRejection(verdict, ""))
             _await_proof_of_leadership(part, partition, now)
+
+    def _rejection_if_early(
+        self, part: PartitionAppend, partition: Partition, header: Header, now: Now
+    ) -> BatchRejection | None:
+        """Refuse a Kafka client's batch for now if its predecessor may have been refused without this log's knowledge.
+
+        That takes a second broker: a former leader, or one that announced the partition before this broker had it.
+        """
+        producers = partition.log.producers
+        if header.producer_id < 0 or part.request.head.is_built_here or len(self.hints.image.brokers) < 2:
+            return None
+        if partition.leader_epoch == 0 and producers.knows(header.producer_id):
+            return None  # the first leader has seen all that followed the producer's first batch
+        return producers.refuse_if_early(header, now.wall)
 
     def _await_original(self, part: PartitionAppend, partition: Partition, batch: Batch, now: Now) -> None:
         """Complete a repeat once the batch at its offset is committed, and has proved to be the same."""

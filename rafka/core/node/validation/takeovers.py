@@ -14,7 +14,7 @@ then sees that the partition no longer follows.
 
 from collections.abc import Callable
 
-from rafka.core.errors import ErrorCode
+from rafka.core.log.producers import MAY_OVERTAKE
 from rafka.core.machine import Alarm, Alarms
 from rafka.core.node.broker_client import LOCAL_CONN
 from rafka.core.record.batch import Header
@@ -23,16 +23,6 @@ from rafka.core.record.validate import BatchRejection
 from rafka.core.replication.partition import Partition
 from rafka.core.shape import field, mutable
 from rafka.core.types import ConnId, MonoNs, Now
-
-_MAY_OVERTAKE = BatchRejection(
-    ErrorCode.NOT_ENOUGH_REPLICAS, "the new leader lacks the producer's earlier batches"
-)
-"""The retriable refusal of a batch that is not the first of its producer, when the log does not know the producer.
-
-The earlier batches may have been refused during the change of leader. If this batch were accepted, it would
-overtake their retries. A log normally prevents that by remembering the batches that it has refused
-(`log/producers.py`), but this broker had no log for the partition at that time.
-"""
 
 
 @mutable(repr=False)
@@ -67,8 +57,8 @@ class Takeovers:
         """Wait until a takeover succeeds, fails or reaches its deadline, unless the request could time out before
         that.
 
-        Return a rejection if the batch could overtake earlier batches of its producer (see `_MAY_OVERTAKE`).
-        Otherwise return None, and the caller goes on with the usual checks.
+        Return a rejection if the batch could overtake earlier batches of its producer, which were refused while this
+        broker had no log to remember them in. Otherwise return None, and the caller goes on with the usual checks.
 
         The broker's own writers never wait. They all use LOCAL_CONN, and the produces of a connection are validated
         in order, so one waiting write would hold up all the others.
@@ -79,10 +69,10 @@ class Takeovers:
         can_wait = deadline <= now.mono + timeout_ms * 1_000_000
         while can_wait and partition.following is not None and self._deadlines.get(partition) == deadline:
             yield WAIT
-        is_unknown_producer = (
-            header.producer_id >= 0 and partition.log.producers.epoch_of(header.producer_id) < 0
+        is_unknown_producer = header.producer_id >= 0 and not partition.log.producers.knows(
+            header.producer_id
         )
-        return _MAY_OVERTAKE if is_unknown_producer and header.base_sequence > 0 else None
+        return MAY_OVERTAKE if is_unknown_producer and header.base_sequence > 0 else None
 
     def _expire(self, now: Now) -> None:
         """Give up the takeovers whose deadline has passed, and set the alarm for the next one."""
