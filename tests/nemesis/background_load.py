@@ -2,6 +2,7 @@
 
 from collections.abc import Iterator
 from contextlib import contextmanager
+from itertools import zip_longest
 
 from tests.clients.support import until
 from tests.nemesis.hosts import Hosts
@@ -23,8 +24,12 @@ def background_load(cluster: Hosts) -> Iterator[None]:
         producer.stop()
     finally:
         producer.abandon()
-    assert producer.refused == []
+    assert producer.refused == [], f"the producer gave up on records: {producer.refused[:5]}"
     stored = read_all(cluster.bootstrap, TOPIC, PARTITIONS)
-    assert {index: list(records.values()) for index, records in stored.items()} == producer.sent
-    assert all(stored[index][offset] == value for (index, offset), value in producer.acknowledged.items())
+    for index, sent in producer.sent.items():
+        pairs = enumerate(zip_longest(stored[index].values(), sent))
+        difference = next(((number, pair) for number, pair in pairs if pair[0] != pair[1]), None)
+        assert difference is None, f"{TOPIC}-{index}: (number of the record, (stored, sent)) is {difference}"
+    for (index, offset), value in producer.acknowledged.items():
+        assert stored[index][offset] == value, f"{value} was acknowledged at {TOPIC}-{index}, offset {offset}"
     until(lambda: cluster.agree_on(TOPIC, PARTITIONS), "all replicas are the same")
