@@ -61,7 +61,7 @@ final class Surviving {
             }
         });
         try (KafkaProducer<byte[], byte[]> producer = driver.producer("delivery.timeout.ms", "120000",
-                "reconnect.backoff.ms", 20, "reconnect.backoff.max.ms", 100, "retry.backoff.ms", 20, "retry.backoff.max.ms", 100,
+                "reconnect.backoff.ms", 20, "reconnect.backoff.max.ms", 100, "retry.backoff.ms", 20, "retry.backoff.max.ms", 40,
                 "max.block.ms", "60000")) {
             reader.start();
             producer.partitionsFor(topic);
@@ -99,7 +99,8 @@ final class Surviving {
     /** Reads and commits to the end of all that was sent. */
     private void consume(String topic) {
         try (KafkaConsumer<byte[], byte[]> consumer = driver.consumer("group.id", driver.prefix + "survivor", "group.instance.id", "s",
-                "reconnect.backoff.ms", 20, "reconnect.backoff.max.ms", 100, "retry.backoff.ms", 20, "heartbeat.interval.ms", 200)) {
+                "reconnect.backoff.ms", 20, "reconnect.backoff.max.ms", 100, "retry.backoff.ms", 20, "retry.backoff.max.ms", 40,
+                "heartbeat.interval.ms", 200)) {
             consumer.subscribe(List.of(topic));
             while (!isAllSent || !isAllRead()) {
                 for (ConsumerRecord<byte[], byte[]> record : consumer.poll(Duration.ofMillis(50))) {
