@@ -13,9 +13,9 @@ code librdkafka raises its epoch and renumbers the unacknowledged batches of all
 was stored after all is stored again. A producer that never resends the refused batch gets the code at its next retry.
 
 A leader may not have seen the refusal: the previous leader gave it, or this broker had no log for the partition yet.
-librdkafka can even send the next batch to a new leader before it has queued the refused one again. `refuse_if_early`
-therefore gives a batch behind a gap a retriable error for a short time. Accepting the batch from an unknown producer
-would lose records, because librdkafka takes a batch's success as proof that all earlier batches are stored.
+librdkafka can even send the next batch to a new leader before it has queued the refused one again. So a batch behind a
+gap first gets a retriable error (`refuse_if_early`). So does a batch of an unknown producer whose sequence is not 0,
+because librdkafka takes a batch's success as proof that all earlier batches are stored, and never resends them.
 
 A producer's entry consists of its epoch, its remembered batches (oldest first) and the time of its last append.
 Each batch is a first sequence, a last sequence and a base offset. In memory an entry is packed into bytes: HEAD has
@@ -48,7 +48,7 @@ from rafka.speedups import hot
 SEQUENCES = 1 << 31
 """The number of different sequences, at which they wrap."""
 GAP_GRACE_MS = 500
-"""How long a producer has to fill a gap. One retry is too few: a client thread can stall past its backoff."""
+"""How long a known producer has to fill a gap. One retry is too few: a client thread can stall past its backoff."""
 
 
 @value
@@ -66,13 +66,13 @@ class _Refusal:
     """The epoch and the first sequence of the batch behind the refused one; None if they are unknown."""
     rejection: BatchRejection
     wall_ms: int
-    """The time of the refusal. In a series of MAY_OVERTAKE, it is the time of the first."""
+    """The time of the refusal. If the cause is a gap, the time at which the gap was first seen."""
 
 
 MAY_OVERTAKE = BatchRejection(
-    ErrorCode.NOT_ENOUGH_REPLICAS, "the new leader lacks the producer's earlier batches"
+    ErrorCode.NOT_ENOUGH_REPLICAS, "the partition lacks the producer's earlier batches"
 )
-"""The refusal of a batch whose predecessors may still arrive. Every client retries this code after a pause."""
+"""The refusal of a batch whose predecessors may still arrive. Clients pause before they retry this code."""
 _NO_BATCH = BATCH.pack(-1, -1, -1)
 """Appended to a packed entry, so that an entry without batches reads as having the last sequence -1."""
 _NOT_WRITTEN = BatchRejection(ErrorCode.KAFKA_STORAGE_ERROR, "an earlier batch could not be written")
@@ -162,9 +162,7 @@ class Producers:
         self.refused(header, wall_ms)
         if header.producer_id >= 0:
             next_sequence = (header.base_sequence + header.last_offset_delta + 1) % SEQUENCES
-            since_ms = (
-                self._gap_seen_ms(header.producer_id, wall_ms) if rejection == MAY_OVERTAKE else wall_ms
-            )
+            since_ms = self._gap_seen_ms(header, wall_ms) if rejection == MAY_OVERTAKE else wall_ms
             self._refusals = self._refusals or {}
             self._refusals[header.producer_id] = _Refusal(
                 (header.producer_epoch, next_sequence), rejection, since_ms
@@ -180,17 +178,23 @@ class Producers:
         return self.refuse_for_now(header, previous.rejection, wall_ms)
 
     def refuse_if_early(self, header: Header, wall_ms: int) -> BatchRejection | None:
-        """Refuse a batch for now if earlier batches are missing, and have been for less than GAP_GRACE_MS."""
-        if not 0 <= wall_ms - self._gap_seen_ms(header.producer_id, wall_ms) < GAP_GRACE_MS:
-            return None
+        """Refuse a batch for now if earlier batches are missing, and the producer has had no chance to send them."""
         batches = self.batches_of(header.producer_id, header.producer_epoch)
         is_early = _follows(header.base_sequence, batches[-1][1] + 1) if batches else header.base_sequence > 0
-        return self.refuse_for_now(header, MAY_OVERTAKE, wall_ms) if is_early else None
+        if self.knows(header.producer_id):
+            has_had_chance = abs(wall_ms - self._gap_seen_ms(header, wall_ms)) >= GAP_GRACE_MS
+        else:
+            # An expired producer has no earlier batch to send, and may have only one retry (Sarama allows that).
+            awaited = self._awaited.get(header.producer_id)
+            has_had_chance = awaited is not None and awaited[0] >= header.producer_epoch
+        return self.refuse_for_now(header, MAY_OVERTAKE, wall_ms) if is_early and not has_had_chance else None
 
-    def _gap_seen_ms(self, producer: int, wall_ms: int) -> int:
-        """Return when a producer's present gap was first refused; `wall_ms` if it has not been yet."""
-        previous = self._refusals.get(producer) if self._refusals else None
-        return previous.wall_ms if previous is not None and previous.rejection == MAY_OVERTAKE else wall_ms
+    def _gap_seen_ms(self, header: Header, wall_ms: int) -> int:
+        """Return when a gap was first seen in a batch's producer epoch; `wall_ms` if none has been since an append."""
+        previous = self._refusals.get(header.producer_id) if self._refusals else None
+        if previous is None or previous.rejection != MAY_OVERTAKE or previous.next_batch is None:
+            return wall_ms
+        return previous.wall_ms if previous.next_batch[0] == header.producer_epoch else wall_ms
 
     def reopened(self, wall_ms: int) -> None:
         """Assume that every producer had a batch refused while the log was offline."""

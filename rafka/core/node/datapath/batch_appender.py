@@ -148,7 +148,8 @@ class BatchAppender:
     ) -> BatchRejection | None:
         """Refuse a Kafka client's batch for now if its predecessor may have been refused without this log's knowledge.
 
-        That takes a second broker: a former leader, or one that announced the partition before this broker had it.
+        A former leader may have refused the predecessor. So may this broker, if another broker told the client of a new
+        partition before this broker had created the log. Neither can happen with a single broker.
         """
         producers = partition.log.producers
         if header.producer_id < 0 or part.request.head.is_built_here or len(self.hints.image.brokers) < 2:

@@ -64,6 +64,8 @@ def test_a_new_leader_lets_a_producer_retry_a_batch_that_came_early(old_producer
 
 
 def test_a_new_leader_lets_a_producer_retry_the_second_batch_of_an_epoch(old_producer):
+    assert old_producer.send(5) == [RETRY]
+    old_producer.cluster.wait(GAP_GRACE_MS)
     assert old_producer.send(1, 0, 1, epoch=1) == [RETRY, *stored_at(1, 2)]
 
 
@@ -81,11 +83,17 @@ def test_a_batch_that_the_log_has_forgotten_gets_the_sequence_error_at_once(old_
 
 def test_the_second_batch_of_a_new_producer_is_not_stored_before_the_first(new_producer):
     """librdkafka would take the success of the second as proof that the first is stored, and never resend it."""
-    assert new_producer.send(1, 2, 1) == [RETRY] * 3
+    assert new_producer.send(1, 2) == [RETRY] * 2
     assert new_producer.send(0, 1, 2) == stored_at(0, 1, 2)
 
 
-def test_a_producer_that_the_log_has_forgotten_continues_after_the_grace_period(new_producer):
-    assert new_producer.send(40, 41) == [RETRY] * 2
+def test_a_refusal_in_an_earlier_epoch_does_not_let_a_new_producer_skip_its_first_batch(new_producer):
+    assert new_producer.send(5) == [RETRY]
     new_producer.cluster.wait(GAP_GRACE_MS)
+    assert new_producer.send(1, 0, 1, epoch=1) == [RETRY, *stored_at(0, 1)]
+
+
+def test_a_producer_that_the_log_has_forgotten_needs_only_one_retry(new_producer):
+    """Sarama gives up after three retries by default, which take 300 ms."""
+    assert new_producer.send(40, 41) == [RETRY] * 2
     assert new_producer.send(40, 41) == stored_at(0, 1)
