@@ -13,7 +13,7 @@ from confluent_kafka.admin import (
 )
 
 from tests.cli.command import in_process
-from tests.clients.support import admin_of
+from tests.clients.support import admin_of, until
 
 SHOP = """\
 prefixes = ["shop"]
@@ -131,6 +131,10 @@ def summary(actions):
     return sorted({f"{one['verb']} {one['kind']} {one['name']}".strip() for one in actions})
 
 
+def topic_names(judge):
+    return set(judge.list_topics(timeout=60).topics)
+
+
 def check_whole_life(bootstrap, folder):
     team, judge = Team(folder / "team", bootstrap), admin_of(bootstrap)
     team.file.write_text(SHOP)
@@ -141,7 +145,9 @@ def check_whole_life(bootstrap, folder):
     check_refusals(team)
     check_large_batches(Team(folder / "large", bootstrap))
     team.run("topic", "create", "shop-counts-changelog")
-    before = judge.list_topics(timeout=60).topics.keys()
+    # Kafka confirms a creation before its broker lists the topic.
+    until(lambda: "shop-counts-changelog" in topic_names(judge), "the topic is listed")
+    before = topic_names(judge)
 
     team.run("topic", "config", "shop.orders", "--set", "retention.ms=5000", "--set", "segment.ms=7000000")
     team.edit("partitions = 2", "partitions = 4")
@@ -149,14 +155,15 @@ def check_whole_life(bootstrap, folder):
     team.edit('["produce", "describe-configs"]', '"produce"')
     team.edit("request_percentage = 12.5", "")
     assert team.converge() == ["change topic shop.orders"]
-    assert judge.list_topics(timeout=60).topics.keys() == before
+    after = topic_names(judge)
+    assert after == before, f"created {after - before}, and deleted {before - after}"
     assert team.converge("--prune") == [
         "delete acl User:shop-app",
         "delete topic shop.carts",
         "remove quota user=shop-app",
         "remove topic shop.orders",
     ]
-    assert judge.list_topics(timeout=60).topics.keys() == before - {"shop.carts"}
+    assert topic_names(judge) == before - {"shop.carts"}
     team.file.write_text('prefixes = ["shop"]')
     assert "delete user shop-app" in team.converge("--prune")
     assert set(judge.describe_user_scram_credentials().result(60)) == {"till"}
