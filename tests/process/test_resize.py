@@ -3,12 +3,16 @@
 import json
 import subprocess
 import sys
+import tomllib
 
 import pytest
 
+from rafka.cli.network.connection import BrokerConnection
+from rafka.core.api.describe_cluster_request import DescribeClusterRequest
+from rafka.core.api.describe_cluster_response import DescribeClusterResponse
 from tests.cli.command import cluster_command, in_process
 from tests.cli.process import ENVIRONMENT
-from tests.clients.support import until
+from tests.clients.support import PATIENCE, until
 from tests.process.cluster import replica_counts
 
 
@@ -96,8 +100,16 @@ def test_a_running_or_unknown_broker_is_not_unregistered(cluster):
     assert "broker 1 is running, and would register again" in in_process("unregister", 1, *at).stderr
 
 
+def registered_controllers(config_file):
+    """Ask a node's controller listener for the ids of the registered controllers."""
+    address = tomllib.loads(config_file.read_text())["listeners"][-1].removeprefix("CONTROLLER://")
+    with BrokerConnection(address, PATIENCE) as connection:
+        described = connection.call(DescribeClusterRequest(endpoint_type=2), DescribeClusterResponse)
+    return {node.broker_id for node in described.brokers}
+
+
 @pytest.mark.long
-def test_a_controller_is_unregistered_once_it_has_no_vote(cluster):
+def test_a_controller_is_unregistered_once_it_has_no_vote(cluster, tmp_path):
     at = ["--bootstrap", cluster("up", "--nodes", 3, "--port", 0).strip().partition(",")[2]]
 
     def registered():
@@ -105,6 +117,8 @@ def test_a_controller_is_unregistered_once_it_has_no_vote(cluster):
             one["node"] for one in json.loads(in_process("upgrade", "check", "--json", *at).stdout)["nodes"]
         ]
 
+    # A node is ready before its controller has registered.
+    until(lambda: 1 in registered_controllers(tmp_path / "c/node-2.toml"), "controller 1 is registered")
     cluster("restart", 1)
     cluster("kill", 1)
     for code in (0, 1):  # at first it is a broker too
