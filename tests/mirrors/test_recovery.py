@@ -322,6 +322,22 @@ def test_a_point_is_void_once_one_of_its_topics_was_deleted_here():
     west.until(lambda: west.status().point_ms > 0)
 
 
+@pytest.mark.parametrize("event", ["records are deleted", "the leader changes"])
+def test_a_point_that_can_no_longer_be_copied_is_replaced_before_the_interval_ends(event):
+    east, west = sites(3, 1)
+    east.admin("create_topic", "t", replication_factor=3)
+    for _ in range(8):
+        east.write("t", bytes(1000))
+    west.follow(east, consistent_interval_ms=ONE_POINT, bytes_per_second="1000", fetch_max_bytes="1024")
+    west.until(lambda: "lags behind" in west.status().point_problem)
+    east.write("t", b"after the cut")
+    if event == "records are deleted":
+        east.admin("delete_records", {FIRST: 8})
+    else:
+        east.leader("t").crash(power=False)
+    west.until(lambda: point_ends(west) == [9], limit_ms=60_000)
+
+
 def test_the_end_of_a_chain_gets_no_point():
     east, west, north = sites(1, 1, 1)
     east.admin("create_topic", "t")

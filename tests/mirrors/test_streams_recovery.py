@@ -97,11 +97,12 @@ def test_applications_count_once_across_a_drill_a_failover_and_a_failback(tmp_pa
         at_east("backup enable --every 2s")
         at_west("backup enable --every 2s")
 
-        def await_point():
-            until(
-                lambda: at_west.json("mirror describe east")["point_age_seconds"] is not None,
-                "a point is copied",
-            )
+        def await_point(meanwhile=lambda: None):
+            def has_point():
+                meanwhile()
+                return at_west.json("mirror describe east")["point_age_seconds"] is not None
+
+            until(has_point, "a point is copied")
 
         with applications(east, tmp_path / "production"):
             send(east, 5)
@@ -121,8 +122,7 @@ def test_applications_count_once_across_a_drill_a_failover_and_a_failback(tmp_pa
             assert [topic for topic in recopied if not is_repartition_topic(topic)] == []
 
             # The point falls while the applications are busy, and the mirror then copies much that is newer.
-            while at_west.json("mirror describe east")["point_age_seconds"] is None:
-                send(east)
+            await_point(meanwhile=lambda: send(east))
             send(east, 5)
             until(
                 lambda: has_counted_all(east) and has_counted_all(west), "the copy is ahead of the point", 120

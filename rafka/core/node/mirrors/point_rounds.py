@@ -50,6 +50,8 @@ _NO_PERMISSION: Final = (
 CANDIDATES_MAX: Final = 8
 REST_MS: Final = 60_000
 """The pause after a refusal that only an operator can remedy, and after giving a point up."""
+RECUT_MS: Final = 5_000
+"""The longest wait for a new cut once the newest can no longer be copied, however long the mirror's interval is."""
 FAILING_MS_MAX: Final = 3_600_000
 """Compaction waits for the stored point, so it is given up if a reachable source gives no new one for this long."""
 
@@ -143,6 +145,10 @@ class PointRounds(Rounds):
                 self.ask([(self.node.image.node_id, self._storing(candidate))], self._ask_versions, now)
                 self._failing_since = None
                 return
+        recut_at = now.mono + RECUT_MS * MS
+        if recut_at < self._cut_at and self._candidates and self._is_outdated(self._candidates[-1]):
+            self._candidates.pop()
+            self._cut_at = recut_at
         # No candidate has been copied. Only the time in which the source is reachable counts towards giving up.
         if self.source.problem or self._failing_since is None:
             self._failing_since = now.mono
@@ -170,6 +176,19 @@ class PointRounds(Rounds):
                 if why := _why_not_at(cut, progress):
                     return f"{name}-{index} {why}"
         return ""
+
+    def _is_outdated(self, candidate: _Candidate) -> bool:
+        """Whether waiting is useless, because a copy has skipped records of a cut or follows a later leader."""
+        for topic in self._followed():
+            topic_id = source_id(self.node.image, topic.name)
+            for partition in topic.partitions:
+                cut = candidate.cuts.get((topic_id, partition.index))
+                progress = self._progress.get((topic.topic_id, partition.index))
+                if cut is None or progress is None:
+                    continue
+                if cut.end_offset < progress.least_point_end or cut.leader_epoch < progress.confirmed_epoch:
+                    return True
+        return False
 
     def _storing(self, candidate: _Candidate) -> UpdateMirrorRequest:
         """Return the request that stores a candidate, with this cluster's topic ids."""
