@@ -113,7 +113,8 @@ class Producer(ScriptedClient):
 class IdempotentProducer(Producer):
     """A producer with one request in flight, which sometimes repeats a batch or has a wrong sequence or epoch.
 
-    It leaves no gap after a refusal, for which 0.3.0 has a wrong error code; `test_produce.py` covers that.
+    It leaves no gap after a refusal or a change of leader, for which 0.3.0 has a wrong error code. `test_produce.py` and
+    `test_early_batches.py` cover those gaps.
     """
 
     transactional_id = None
@@ -126,12 +127,18 @@ class IdempotentProducer(Producer):
         self.refused = set()
         self.in_flight = None
 
+    def _has_new_leader(self, name, index):
+        images = [broker.node.image for broker in self.site.brokers.values()]
+        return len(images) > 1 and any(image.topic(name).partitions[index].leader_epoch for image in images)
+
     def act(self):
         if self.in_flight:
             return None
         place = name, index = self.rng.choice([("t", 0), ("t", 0), ("t", 1), ("u", 0)])
         may_err = self.sequences[place] and place not in self.refused and self.rng.random() < 0.5
         mistake = self.rng.choice(self.mistakes) if may_err else ""
+        if mistake == "gap" and self._has_new_leader(name, index):
+            mistake = ""
         version = self.rng.choice([12, 13, self.rng.randint(3, 13)])
         batch = build_batch(
             [Record(b"k", b"w" if mistake == "changed repeat" else b"v")]

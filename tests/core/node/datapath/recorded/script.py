@@ -88,7 +88,8 @@ def transcript(name):
             if partition.topic.removeprefix(site.prefix) in ("t", "u"):
                 log = partition.log
                 segments = [(segment.base_offset, segment.size_bytes) for segment in log.segments]
-                yield f"broker {node_id} has {partition.topic}-{partition.index}: {segments} {log.head.written_chain} {log.traffic.fetched_bytes}"
+                chain = getattr(log, "head", log).written_chain  # 0.3.0 keeps it in the log itself
+                yield f"broker {node_id} has {partition.topic}-{partition.index}: {segments} {chain} {log.traffic.fetched_bytes}"
 
 
 def _responses(site, clients):

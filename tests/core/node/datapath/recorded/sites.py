@@ -22,12 +22,12 @@ from rafka.core.metadata.image import BROKER, TOPIC
 from rafka.core.record.batch import Header
 from rafka.core.record.builder import Record, build_batch
 from rafka.core.record.marker import ProducerIdAndEpoch, TransactionMarker, build_marker
+from rafka.core.security.acl.model import Acl, AclOperation, ResourceType
 from rafka.core.stored.config_record import ConfigRecord
 from rafka.core.tenant.names import prefix_for
 from rafka.sim.random_streams import RandomStream
 from rafka.sim.world.store import SimStore
 from tests.core.node.brokers import Cluster
-from tests.core.node.security.acl_cases import acl
 from tests.core.tenant.tenant_world import AUTHORIZER, TenantWorld
 
 PARTITIONS = 3
@@ -116,8 +116,11 @@ class SingleBroker:
         self.broker = FallibleBroker(*["alpha"] if self.prefix else [], **settings)
         self.brokers = {1: self.broker}
         self.wait(500)
-        self.rights = [acl("alice", right, name) for right in ("Topic.Read", "Topic.Write") for name in "tu"]
-        self.rights.append(acl("alice", "TransactionalId.Write"))
+        operations = AclOperation.READ, AclOperation.WRITE
+        self.rights = [
+            Acl("User:alice", one, ResourceType.TOPIC, name) for one in operations for name in "tu"
+        ]
+        self.rights.append(Acl("User:alice", AclOperation.WRITE, ResourceType.TRANSACTIONAL_ID, "*"))
         if kind == "acls":
             self._ask(creation(*self.rights))
         elif kind == "bounded":
