@@ -184,13 +184,13 @@ class Producers:
         if self.knows(header.producer_id):
             has_had_chance = abs(wall_ms - self._gap_seen_ms(header, wall_ms)) >= GAP_GRACE_MS
         else:
-            # An expired producer has no earlier batch to send, and may have only one retry (Sarama allows that).
+            # An expired producer has no earlier batch to send, and may be set to retry only once.
             awaited = self._awaited.get(header.producer_id)
             has_had_chance = awaited is not None and awaited[0] >= header.producer_epoch
         return self.refuse_for_now(header, MAY_OVERTAKE, wall_ms) if is_early and not has_had_chance else None
 
     def _gap_seen_ms(self, header: Header, wall_ms: int) -> int:
-        """Return when a gap was first seen in a batch's producer epoch; `wall_ms` if none has been since an append."""
+        """Return when the producer's current gap was first refused in this batch's epoch; `wall_ms` for a new gap."""
         previous = self._refusals.get(header.producer_id) if self._refusals else None
         if previous is None or previous.rejection != MAY_OVERTAKE or previous.next_batch is None:
             return wall_ms

@@ -155,7 +155,7 @@ class BatchAppender:
         if header.producer_id < 0 or part.request.head.is_built_here or len(self.hints.image.brokers) < 2:
             return None
         if partition.leader_epoch == 0 and producers.knows(header.producer_id):
-            return None  # the first leader has seen all that followed the producer's first batch
+            return None  # the first leader has recorded every refusal since it stored this producer's batch
         return producers.refuse_if_early(header, now.wall)
 
     def _await_original(self, part: PartitionAppend, partition: Partition, batch: Batch, now: Now) -> None:

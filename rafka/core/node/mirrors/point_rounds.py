@@ -178,7 +178,7 @@ class PointRounds(Rounds):
         return ""
 
     def _is_outdated(self, candidate: _Candidate) -> bool:
-        """Whether waiting is useless, because a copy has skipped records of a cut or follows a later leader."""
+        """Whether a candidate can never be stored: a copy has skipped its records, or follows a later source leader."""
         for topic in self._followed():
             topic_id = source_id(self.node.image, topic.name)
             for partition in topic.partitions:
