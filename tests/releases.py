@@ -14,8 +14,8 @@ from rafka.core.metadata.features import RELEASE_COMMITS, release_text
 
 ROOT = Path(__file__).parents[1]
 RELEASES = tuple(RELEASE_COMMITS.values())
-FIRST, SECOND, THIRD, FOURTH = RELEASES
-"""The commits of the two releases that call themselves 0.1.0, of 0.2.0 and of 0.3.0."""
+FIRST, SECOND, THIRD, FOURTH, FIFTH = RELEASES
+"""The commits of the two releases that call themselves 0.1.0, of 0.2.0, of 0.3.0 and of 0.4.0."""
 VERSIONS = {commit: release_text(release) for release, commit in RELEASE_COMMITS.items()}
 SINCE_0_2 = [RELEASES[-1], *(pytest.param(commit, marks=pytest.mark.long) for commit in RELEASES[2:-1])]
 """The parameters of a test that needs 0.2.0 or later. Only the newest release is tested in every run."""

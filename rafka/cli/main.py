@@ -20,7 +20,7 @@ from rafka.compiled import PureBuildRequired
 from rafka.core.errors import RafkaError
 from rafka.hosting import client_logging
 
-VERSION = "0.4.0"
+VERSION = "0.5.0"
 
 SIGNALLED = 128
 INTERRUPTED = 130

@@ -36,10 +36,11 @@ STREAMS_FEATURE: Final = "streams.version"
 COORDINATOR_LEVELS: Final = {TRANSACTION_FEATURE: 2, GROUP_FEATURE: 1, SHARE_FEATURE: 2, STREAMS_FEATURE: 1}
 """The highest level of each coordinator feature."""
 RELEASE_FEATURE: Final = "rafka.release"
-RELEASE: Final = 400
+RELEASE: Final = 500
 """This release, as major * 10000 + minor * 100 + patch; see `capabilities.py`."""
 RELEASE_MARKER: Final = b"%d\n" % RELEASE
 """What this release writes into the file `.finalized`."""
+RELEASE_0_4: Final = 400
 RELEASE_0_3: Final = 300
 RELEASE_0_2: Final = 200
 """Release 0.2.0: the first with the journal (a write-ahead log that all partitions share) and finalized upgrades."""
@@ -51,6 +52,7 @@ RELEASE_COMMITS: Final = {
     LATE_0_1: "cd8a2fb",
     RELEASE_0_2: "56d6f019",
     RELEASE_0_3: "0a3c58e0",
+    RELEASE_0_4: "5ec66af3",
 }
 """The commit of each earlier release, oldest first. The tests and the simulator run them beside this release."""
 _METADATA_OF_0_1: Final = (25, 33)
