@@ -104,7 +104,7 @@ def _store(log: LogState, segment: Segment, view: memoryview, header: Header, of
     size_bytes = len(view)
     is_behind = writer.may_write_behind(log, segment, size_bytes, now)
     last_offset = offset + header.last_offset_delta
-    log.head.log_end_offset = last_offset + 1
+    log.head.mark_appended(last_offset + 1)
     index_interval_bytes = log.config.index_interval_bytes
     position = segment.add(last_offset, size_bytes, header.max_timestamp, index_interval_bytes)
     log.tail.add(offset, position)

@@ -102,5 +102,4 @@ def _forget_absent(log: LogState, token: Token) -> None:
     if token == head.rollback_token:
         head.rollback_token = NO_ANSWER
     elif token == head.sync_token:
-        head.sync_token = NO_ANSWER
-        head.syncing_offset = min(head.syncing_offset, max(head.synced_offset, head.written_offset))
+        head.forget_sync()

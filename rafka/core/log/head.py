@@ -45,7 +45,11 @@ class KeptWrite:
 
 @hot
 class Head:
-    """How far a log is appended, written and durable, and the disk operations that move these offsets."""
+    """How far a log is appended, written and durable, and the disk operations that move these offsets.
+
+    The offsets change only through the methods of this class, and `check` asserts the order that their descriptions
+    state. They grow, except in `lower_offsets`, `forget_sync` and recovery.
+    """
 
     __slots__ = {  # noqa: RUF023  # grouped by subject
         # ---- appended --------------------------------------------------------------------------------
@@ -55,28 +59,29 @@ class Head:
         "in_flight": "Issued Writes, oldest first.",
         "rollback_token": "The Truncate, and then the Sync, that remove a failed write from the file.",
         # ---- written ---------------------------------------------------------------------------------
-        "written_offset": "Records below it are in the files, or in the buffer.",
+        "written_offset": "Records below it are in the files, or in the buffer. At most log_end_offset.",
         "written_position": "The file position at written_offset.",
         "written_chain": "The chain at written_offset, while that is below log_end_offset or there is no segment.",
         "buffer": "The newest batches, while the file does not have them (`write_behind.py`).",
         "is_awaited": "Whether a reader that needs its batches in memory has come to the end since the last write.",
         "kept_write": "The last write, if it was awaited and small.",
         # ---- durable ---------------------------------------------------------------------------------
-        "durable_offset": "Records below it may be acknowledged.",
-        "synced_offset": "The end of the last completed Sync.",
-        "syncing_offset": "The end of the last issued Sync.",
+        "durable_offset": "Records below it may be acknowledged. At most written_offset.",
+        "synced_offset": "The end of the last completed Sync. At most syncing_offset, but it may exceed "
+        "written_offset, because a Sync can complete before a Write that it covers.",
+        "syncing_offset": "The end of the last issued Sync. At most log_end_offset.",
         "sync_token": "The Sync in flight.",
         "unnamed": "The new segment whose directory entry is not durable yet.",
         "name_token": "The SyncDir that makes that entry durable.",
         "journal_entry": "The log's last entry for the journal's next frame, if it has one.",
         "journal_file_number": "The number of the last journal file that has got an entry of this log.",
-        "direct_offset": "The end of the last write that the journal does not have.",
-        "framed_offset": "The end of the last write that the journal has synced.",
-        "journalled_offset": "Every batch below it is synced, in its segment or in the journal.",
+        "direct_offset": "The end of the last write that the journal does not have. At most log_end_offset.",
+        "framed_offset": "The end of the last write that the journal has synced. At most written_offset.",
+        "journalled_offset": "Every batch below it is synced, in its segment or in the journal. At most "
+        "framed_offset, which it follows once the direct writes are synced.",
     }
 
     def __init__(self, chain: int) -> None:
-
         self.log_end_offset = 0
         self.history: bytearray | None = None
         self.queue: list[PendingWrite] = []
@@ -97,6 +102,54 @@ class Head:
         self.journal_file_number = -1
         self.direct_offset = self.framed_offset = self.journalled_offset = 0
 
+    def check(self) -> None:
+        """Assert the order of the offsets."""
+        assert self.durable_offset <= self.written_offset <= self.log_end_offset
+        assert self.synced_offset <= self.syncing_offset <= self.log_end_offset
+        assert self.direct_offset <= self.log_end_offset
+        assert self.journalled_offset <= self.framed_offset <= self.written_offset
+
+    # ---- appending and writing ---------------------------------------------------------------------
+
+    @hot
+    def mark_appended(self, end_offset: int) -> None:
+        """Record that the log's batches now end at `end_offset`."""
+        self.log_end_offset = end_offset
+
+    @hot
+    def mark_written(self, end_offset: int, position: int) -> None:
+        """Record that the batches below `end_offset` can be read, and end at `position` of their segment."""
+        self.written_offset = end_offset
+        self.written_position = position
+
+    # ---- syncing -----------------------------------------------------------------------------------
+
+    @hot
+    def mark_direct(self, end_offset: int) -> None:
+        """Record that the write which ends at `end_offset` must be synced in its segment."""
+        self.direct_offset = max(self.direct_offset, end_offset)
+
+    @hot
+    def mark_framed(self, end_offset: int) -> None:
+        """Record that the journal has synced the write which ends at `end_offset`."""
+        self.framed_offset = end_offset
+
+    def begin_sync(self, end_offset: int, token: Token) -> None:
+        """Record that a Sync of the batches below `end_offset` is in flight."""
+        self.syncing_offset = end_offset
+        self.sync_token = token
+
+    @hot
+    def complete_sync(self) -> None:
+        """Record that the Sync in flight has succeeded."""
+        self.synced_offset = self.syncing_offset
+        self.sync_token = NO_ANSWER
+
+    def forget_sync(self) -> None:
+        """Stop waiting for the Sync in flight, whose file was never created."""
+        self.sync_token = NO_ANSWER
+        self.syncing_offset = min(self.syncing_offset, max(self.synced_offset, self.written_offset))
+
     @hot
     def segment_synced_offset(self) -> int:
         """Return the offset up to which both the batches and the names of their files are synced."""
@@ -108,6 +161,36 @@ class Head:
         """Record that no batch below `offset` needs a sync."""
         self.synced_offset = max(self.synced_offset, offset)
         self.syncing_offset = max(self.syncing_offset, offset)
+
+    @hot
+    def advance_durable_offset(self, *, needs_sync: bool, is_offline: bool) -> bool:
+        """Raise the durable offset as far as writes and syncs allow, and return whether it has moved.
+
+        `needs_sync` is false under flush=os. An offline log acknowledges nothing more.
+        """
+        # A write that the journal has synced counts only when the direct writes are synced too.
+        synced_offset = self.segment_synced_offset()
+        if self.framed_offset > self.journalled_offset and synced_offset >= self.direct_offset:
+            self.journalled_offset = self.framed_offset
+        offset = self.written_offset
+        # After a change to flush=os, the batches that are still buffered would not survive the death of the process.
+        if needs_sync or self.buffer is not None:
+            offset = max(synced_offset, self.journalled_offset)
+        if offset <= self.durable_offset or is_offline:
+            return False
+        self.durable_offset = offset
+        return True
+
+    # ---- recovery and truncation -------------------------------------------------------------------
+
+    def begin_recovery(self, start_offset: int) -> None:
+        """Begin as an empty log at `start_offset`. A running node sees a log during its recovery."""
+        self.log_end_offset = self.written_offset = self.durable_offset = start_offset
+
+    def mark_all_durable(self) -> None:
+        """Record that all batches, which are written, are synced in their segments."""
+        self.durable_offset = self.synced_offset = self.syncing_offset = self.log_end_offset
+        self.direct_offset = self.framed_offset = self.journalled_offset = 0
 
     def lower_offsets(self, end: int) -> None:
         """Make `end`, which is written, the end of the log."""

@@ -137,9 +137,8 @@ class Log(LogState):
 
     def check(self) -> None:
         """Assert every invariant; the simulator calls it after each event."""
-        assert self.log_start_offset <= self.durable_offset <= self.written_offset <= self.log_end_offset
-        assert self.head.synced_offset <= self.head.syncing_offset
-        assert self.head.journalled_offset <= self.head.framed_offset <= self.written_offset
+        self.head.check()
+        assert self.log_start_offset <= self.durable_offset
         if self.head.buffer is not None:
             assert self.journal is not None
             self.journal.behind.check()

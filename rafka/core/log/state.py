@@ -541,18 +541,18 @@ class LogState:
         self.producers.is_changed = True
         self.epochs.truncate(0)
         self.out.cuts += 1
-        self.log_start_offset = self.head.log_end_offset = self.altered_offset = offset
+        self.log_start_offset = self.altered_offset = offset
+        self.head.mark_appended(offset)
 
     def mark_written(self) -> None:
         """Record that the segment files hold all batches up to the log end offset."""
-        end = self.head.written_offset = self.log_end_offset
+        end = self.log_end_offset
         has_batches = bool(self.segments) and self.segments[0].base_offset < end
-        self.head.written_position = self.segment_before(end).size_bytes if has_batches else 0
+        self.head.mark_written(end, self.segment_before(end).size_bytes if has_batches else 0)
         self.head.written_chain = self.segments[-1].chain if self.segments else self.seed
 
     def mark_durable(self) -> None:
         """Record that all batches are written and synced, and continue in the last segment."""
         self.keep_segments(len(self.segments))
         self.mark_written()
-        self.head.durable_offset = self.head.synced_offset = self.head.syncing_offset = self.log_end_offset
-        self.head.direct_offset = self.head.framed_offset = self.head.journalled_offset = 0
+        self.head.mark_all_durable()

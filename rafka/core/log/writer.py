@@ -89,8 +89,7 @@ def write_behind(log: LogState, segment: Segment, position: int, batch: bytes, n
             journal,
             FrameEntry(log, segment, position, [batch], size_bytes, head.log_end_offset, now.mono),
         )
-    head.written_offset = head.log_end_offset
-    head.written_position = position + size_bytes
+    head.mark_written(head.log_end_offset, position + size_bytes)
     if log.is_followed:
         log.out.moved.append(log)
 
@@ -126,8 +125,7 @@ def completed(log: LogState, event: DiskEvent, now: Now) -> None:
     elif isinstance(event, Written):
         _on_written(log, event.token)
     elif isinstance(event, Synced):
-        head.synced_offset = head.syncing_offset
-        head.sync_token = NO_ANSWER
+        head.complete_sync()
     elif event.token == head.name_token:
         head.name_token = NO_ANSWER
         head.unnamed = None
@@ -140,7 +138,7 @@ def completed(log: LogState, event: DiskEvent, now: Now) -> None:
 @hot
 def on_journalled(log: LogState, end_offset: int) -> None:
     """Handle the journal's sync of the write that ends at `end_offset`."""
-    log.head.framed_offset = end_offset
+    log.head.mark_framed(end_offset)
     _advance_durable_offset(log)
 
 
@@ -153,7 +151,7 @@ def _write(log: LogState, now: Now) -> None:
         if not log.is_copying:
             log.traffic.appended(write.buffers, write.size_bytes, write.end_offset)
         if journal is None or not journal.is_open or _is_direct(log, write.position, write.size_bytes):
-            head.direct_offset = write.end_offset
+            head.mark_direct(write.end_offset)
         else:
             write.is_journalled = True
         write.token = log.out.token(log)
@@ -217,8 +215,7 @@ def sync_segment(log: LogState, now: Now) -> None:
     newest = head.in_flight[-1] if head.in_flight else None
     end_offset = newest.end_offset if newest is not None else head.written_offset
     if end_offset > head.syncing_offset:
-        head.syncing_offset = end_offset
-        head.sync_token = log.out.token(log)
+        head.begin_sync(end_offset, log.out.token(log))
         segment = log.segment_before(end_offset)
         log.out.effects.append(Sync(segment.file, head.sync_token))
         if not head.queue and segment is log.segments[-1] and recovery_point.is_due(log, segment, now):
@@ -241,8 +238,7 @@ def _on_written(log: LogState, token: Token) -> None:
 def _mark_written(log: LogState, write: PendingWrite) -> None:
     """Advance the written offset over a write, and hand the write to the journal if that is to sync it."""
     head = log.head
-    head.written_offset = write.end_offset
-    head.written_position = write.position + write.size_bytes
+    head.mark_written(write.end_offset, write.position + write.size_bytes)
     head.written_chain = write.chain
     log.failed = head.kept_write = None
     log.producers.mark_written(write.end_offset)
@@ -275,15 +271,5 @@ def _on_directory(log: LogState, failed: Failed | None, now: Now) -> None:
 
 @hot
 def _advance_durable_offset(log: LogState) -> None:
-    head = log.head
-    # A write that the journal has synced counts only when the direct writes are synced too.
-    synced_offset = head.segment_synced_offset()
-    if head.framed_offset > head.journalled_offset and synced_offset >= head.direct_offset:
-        head.journalled_offset = head.framed_offset
-    offset = head.written_offset
-    # After a change to flush=os, the batches that are still buffered would not survive the death of the process.
-    if log.config.flush_fsync or head.buffer is not None:
-        offset = max(synced_offset, head.journalled_offset)
-    if offset > head.durable_offset and not log.is_offline:
-        head.durable_offset = offset
+    if log.head.advance_durable_offset(needs_sync=log.config.flush_fsync, is_offline=log.is_offline):
         log.out.moved.append(log)

@@ -119,7 +119,7 @@ def _replace(log: LogState, old: Sequence[Segment], new: Segment) -> None:
     log.remove_segments(first, first + len(old))
     log.segments.insert(first, new)
     if log.end_of(new) == log.written_offset:  # it was rolled without an append, and none has followed
-        log.head.written_position = new.size_bytes
+        log.head.mark_written(log.written_offset, new.size_bytes)
     log.invalidate_lookups()
 
 

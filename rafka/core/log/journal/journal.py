@@ -253,7 +253,7 @@ class Journal:
         """Let the logs sync these writes in their own segments, because the journal cannot."""
         for entry in entries:
             log = entry.log
-            log.head.direct_offset = max(log.head.direct_offset, entry.end_offset)
+            log.head.mark_direct(entry.end_offset)
             writer.flush(log, now)
         self.update_held(now)
 

@@ -407,9 +407,8 @@ class _LogLoader:
             for stored in stored_segments:
                 stored.links = 0
             yield from self._start_without_link(stored_segments, sizes, start)
-        log.log_start_offset = log.head.log_end_offset = bases[0] if bases else start
-        # A running node sees the log during its recovery, so the offsets stay in order.
-        log.head.durable_offset = log.head.written_offset = log.log_start_offset
+        log.log_start_offset = bases[0] if bases else start
+        log.head.begin_recovery(log.log_start_offset)
         # Pair each segment with the next. The lengths differ if the log has no segment.
         for stored, following in zip(stored_segments, [*stored_segments[1:], None], strict=False):
             yield from self._read_one(stored, following)
@@ -475,7 +474,7 @@ class _LogLoader:
             # A rolled segment with a trusted link has all its files on disk, so nothing remains to be saved for it.
             segment.is_kept = following is not None
             log.tail.truncate(0)
-            log.head.log_end_offset = stored.link.end_offset
+            log.head.mark_appended(stored.link.end_offset)
         elif stored.has_files:
             yield from file_deletion.remove(
                 log, [file_name(stored.base_offset, suffix) for suffix in DERIVED_SUFFIXES]
@@ -583,7 +582,7 @@ class _LogLoader:
                 # Treat the oldest marker as committed, and forget it.
                 second_marker_offset, _, _ = transactions.ended[1]
                 transactions.settle(second_marker_offset)
-        log.head.log_end_offset = header.last_offset + 1
+        log.head.mark_appended(header.last_offset + 1)
 
     # ---- producer state and leader epochs ------------------------------------------------------------
 
