@@ -41,6 +41,7 @@ def test_the_fuzzers_and_the_simulator_find_no_memory_error(sanitized, tmp_path)
     build(tmp_path, **sanitized)
     for name, seeds, *options in [
         ("scans", 3000),
+        ("records", 1000),
         ("codecs", 1000),
         ("sessions", 1000),
         ("fuzzers", 100),

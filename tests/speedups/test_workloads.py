@@ -18,6 +18,12 @@ def test_valid_and_damaged_batches_are_scanned_alike():
     assert min(results) < 0 < max(results)
 
 
+def test_valid_and_damaged_batches_are_read_and_encoded_alike():
+    outcomes = "\n".join(common_outcomes("records", 100))
+    assert "CorruptRecord(" in outcomes
+    assert "['RecordTails'" in outcomes
+
+
 @pytest.mark.parametrize(
     ("workload", "kinds"),
     [("codecs", ["['ProduceRequest'", "['FetchRequest'", "Error("]), ("sessions", ["['Send'", "['Close'"])],

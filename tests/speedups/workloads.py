@@ -12,12 +12,16 @@ from zlib import crc32
 
 from fuzz import batches, commands, frames
 from rafka import speedups
+from rafka.client.partitioner import murmur2
 from rafka.core.api import APIS
 from rafka.core.effects import Note
 from rafka.core.errors import RafkaError
 from rafka.core.events import Connected, Received
 from rafka.core.message import Message, encode
 from rafka.core.record.batch import HEADER_BYTES, Header
+from rafka.core.record.builder import build_batch
+from rafka.core.record.columns import BatchEncoder
+from rafka.core.record.reader import rows_of, tails_of, values_of
 from rafka.core.record.scan import count_items
 from rafka.net.kafka import fetch, produce
 from tests.core.message.fill import damaged, message
@@ -55,6 +59,25 @@ def scans(rng: Random) -> Iterator[object]:
             latest = header.max_timestamp - header.base_timestamp + rng.choice((0, 0, 0, 2**64, -1))
             items_max = rng.choice((2**63, 4))
             yield count_items(exact_copy(data), HEADER_BYTES, count, latest, items_max, rng.random() < 0.5)
+
+
+def records(rng: Random) -> Iterator[object]:
+    """Decode valid and damaged batches as a client does, hash their keys, and encode their records again."""
+    for make in (batches.a_usual_batch, batches.a_batch, batches.records_that_lie):
+        batch = bytes(make(rng))
+        header, body = batch[:HEADER_BYTES], batch[HEADER_BYTES:]
+        for data in (batch, header + damaged(body, rng), header + body[: rng.randint(0, len(body))]):
+            for read in (values_of, tails_of, rows_of):
+                try:
+                    result = read(data)
+                except RafkaError as error:
+                    result = []
+                    yield repr(error)
+                yield described(result)
+            yield [murmur2(key or b"") for key, *_ in result]
+            encoder = BatchEncoder(rng.choice((100, 1000, 1 << 20)))
+            encoder.add([(key, value, headers, time % (1 << 62)) for key, value, headers, time, _ in result])
+            yield described([build_batch(encoded, timestamp=0) for encoded in encoder.batches])
 
 
 def codecs(rng: Random) -> Iterator[object]:
