@@ -16,6 +16,7 @@ A leader may not have seen the refusal: the previous leader gave it, or this bro
 librdkafka can even send the next batch to a new leader before it has queued the refused one again. So a batch behind a
 gap first gets a retriable error (`refuse_if_early`). So does a batch of an unknown producer whose sequence is not 0,
 because librdkafka takes a batch's success as proof that all earlier batches are stored, and never resends them.
+`node/datapath/early_batches.py` limits this to the cases in which a refusal can have been missed.
 
 A producer's entry consists of its epoch, its remembered batches (oldest first) and the time of its last append.
 Each batch is a first sequence, a last sequence and a base offset. In memory an entry is packed into bytes: HEAD has

@@ -177,6 +177,7 @@ class MetadataPublisher:
             is_sole = topic.partitions[index].replicas == (image.node_id,)
             if is_sole and partitions.find(topic.name, index) is None:
                 partition = partitions.create(topic.name, topic_id, index, image.log_config(topic.name))
+                partition.leader_since_ms = now.wall
                 partitions.open(partition)
                 self.coordinators.partition_created(partition, now)
         return created

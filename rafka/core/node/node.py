@@ -62,6 +62,7 @@ from rafka.core.node.config.dynamic import DynamicConfig
 from rafka.core.node.context import NodeContext, PolicyContext
 from rafka.core.node.coordinators.table import Coordinators
 from rafka.core.node.datapath.delayed_produce import DelayedProduce
+from rafka.core.node.datapath.early_batches import EarlyBatches
 from rafka.core.node.datapath.fetch import FetchHandler
 from rafka.core.node.datapath.produce import ProduceHandler
 from rafka.core.node.disk_watchdog import DiskWatchdog
@@ -212,6 +213,7 @@ class Node:
             purgatory,
             codecs,
             hints,
+            EarlyBatches(self.image, clients),
             self.brokers,
             self.transactions.produce,
             self.transactions.is_verified,

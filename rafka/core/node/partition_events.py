@@ -24,6 +24,8 @@ class PartitionEvents:
     def leadership_changed(self, changes: list[LeadershipChange], now: Now) -> None:
         """Report the partitions that this broker has begun or ceased to lead."""
         for change in changes:
+            if change.is_leader:
+                change.partition.leader_since_ms = now.wall
             for waiter in change.waiters:
                 waiter.lost(ErrorCode.NOT_LEADER_OR_FOLLOWER, now)
             self._fetches.leadership_changed(change.partition, now)

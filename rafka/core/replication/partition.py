@@ -84,6 +84,7 @@ class Partition:
         "kept",
         "leader_epoch",
         "leader_id",
+        "leader_since_ms",
         "leading",
         "lines",
         "log",
@@ -112,6 +113,8 @@ class Partition:
         self.leader_epoch = 0
         self.leader_id = NO_NODE
         """-1 if there is no leader, or if this node is the only replica."""
+        self.leader_since_ms = 0
+        """The wall-clock time at which this node last took the partition over, or created it as its only replica."""
         self.replicas = 1
         """The size of the ISR; 0 at a follower."""
         self.acks: OffsetWaiters[CommitWaiter] = OffsetWaiters()

@@ -149,7 +149,7 @@ ADDED: AddedFields = {
         "deletions": FileDeletions(),
     },
     LeaderState: lambda: {"candidates": (), "stored": None},
-    Partition: lambda: {"once_committed": 0, "lost": None, "stored": None},
+    Partition: lambda: {"leader_since_ms": 0, "once_committed": 0, "lost": None, "stored": None},
     RemoteChunk: lambda: {"may_have_fillers": True},
     RemoteReplica: lambda: {"verified": None},
     StartedScript: lambda: {"on_done": None},  # it was delivered or cancelled

@@ -12,6 +12,7 @@ from rafka.core.machine import CommitWaiter
 from rafka.core.metadata.topics.names import INTERNAL_TOPICS
 from rafka.core.node.datapath.acceptance import rejection_of
 from rafka.core.node.datapath.delayed_produce import PartitionAppend
+from rafka.core.node.datapath.early_batches import EarlyBatches
 from rafka.core.node.free_space import NEARLY_FULL
 from rafka.core.node.partitions import Partitions
 from rafka.core.node.requests.leader_hints import LeaderHints
@@ -38,6 +39,7 @@ class BatchAppender:
     partitions: Partitions
     codecs: Codecs
     hints: LeaderHints
+    early_batches: EarlyBatches
     _checker: "RepeatChecker | None" = None
 
     @hot
@@ -146,17 +148,10 @@ class BatchAppender:
     def _rejection_if_early(
         self, part: PartitionAppend, partition: Partition, header: Header, now: Now
     ) -> BatchRejection | None:
-        """Refuse a Kafka client's batch for now if its predecessor may have been refused without this log's knowledge.
-
-        A former leader may have refused the predecessor. So may this broker, if another broker told the client of a new
-        partition before this broker had created the log. Neither can happen with a single broker.
-        """
-        producers = partition.log.producers
-        if header.producer_id < 0 or part.request.head.is_built_here or len(self.hints.image.brokers) < 2:
+        """Refuse a batch for now if the producer may still have to send its predecessor."""
+        if not self.early_batches.is_possible(part.request, partition, header, now):
             return None
-        if partition.leader_epoch == 0 and producers.knows(header.producer_id):
-            return None  # the first leader has recorded every refusal since it stored this producer's batch
-        return producers.refuse_if_early(header, now.wall)
+        return partition.log.producers.refuse_if_early(header, now.wall)
 
     def _await_original(self, part: PartitionAppend, partition: Partition, batch: Batch, now: Now) -> None:
         """Complete a repeat once the batch at its offset is committed, and has proved to be the same."""

@@ -35,6 +35,7 @@ from rafka.core.node.datapath.delayed_produce import (
     from_decoded,
     from_plain,
 )
+from rafka.core.node.datapath.early_batches import EarlyBatches
 from rafka.core.node.datapath.produce_waiters import ProduceWaiters
 from rafka.core.node.datapath.validator import Validator
 from rafka.core.node.partitions import Partitions
@@ -64,6 +65,7 @@ class ProduceHandler:
     purgatory: Purgatory
     codecs: Codecs
     hints: LeaderHints
+    early_batches: EarlyBatches
     brokers: BrokerClient
     serve_transactional: "Callable[[ProduceHandler, Portion, Now], None]"
     """Verifies a transaction with its coordinator, and then calls `refresh` and `serve`."""
@@ -83,7 +85,7 @@ class ProduceHandler:
     def __attrs_post_init__(self) -> None:
         validator = Validator(self.partitions, self.codecs, self.schema_check)
         self.backlog = Backlog(validator, self.out.alarms, self.resume, self.out.scheduler)
-        self.appender = BatchAppender(self.partitions, self.codecs, self.hints)
+        self.appender = BatchAppender(self.partitions, self.codecs, self.hints, self.early_batches)
         self.waiters = ProduceWaiters(self.out, self.purgatory, self.hints, self.errors)
 
     def schema_check(self) -> "SchemaCheck":

@@ -2,10 +2,12 @@
 
 import pytest
 
+from rafka.core.api.api_versions_request import ApiVersionsRequest
 from rafka.core.errors import ErrorCode
 from rafka.core.log.producers import GAP_GRACE_MS
+from rafka.core.node.datapath.early_batches import NEW_LEADER_MS
 from tests.core.node.brokers import Cluster
-from tests.core.node.replicas.test_manager import Producer
+from tests.core.node.replicas.test_manager import Producer, produced
 
 RETRY = (ErrorCode.NOT_ENOUGH_REPLICAS, -1)
 OUT_OF_ORDER = (ErrorCode.OUT_OF_ORDER_SEQUENCE_NUMBER, -1)
@@ -22,14 +24,20 @@ class Sender:
         self.cluster = Cluster()
         self.topic = self.cluster.topic("t", replicas)
 
-    def send(self, *sequences, epoch=0):
+    def send(self, *sequences, epoch=0, version=None, software=None):
         """Send a batch for each sequence, one after the other, and return their results."""
         producer, results = Producer(self.cluster, self.cluster.image().leader), []
-        for sequence in sequences:
-            result = producer.ask(
-                self.topic, b"%d" % sequence, producer_id=7, producer_epoch=epoch, base_sequence=sequence
+        if software:
+            producer.client.send(
+                ApiVersionsRequest(client_software_name=software, client_software_version="1")
             )
-            if result is None:  # a sequence error waits for the followers' next fetches
+            self.cluster.run()
+            producer.client.answers()
+        for sequence in sequences:
+            header = {"producer_id": 7, "producer_epoch": epoch, "base_sequence": sequence}
+            producer.client.send(produced(self.topic, b"%d" % sequence, **header), version)
+            self.cluster.run()
+            if (result := producer.told()) is None:  # a sequence error waits for the followers' next fetches
                 self.cluster.wait(1_200)
             results.append(result or producer.told())
         return results
@@ -97,3 +105,29 @@ def test_a_producer_that_the_log_has_forgotten_needs_only_one_retry(new_producer
     """Sarama gives up after three retries by default, which take 300 ms."""
     assert new_producer.send(40, 41) == [RETRY] * 2
     assert new_producer.send(40, 41) == stored_at(0, 1)
+
+
+def test_a_settled_leader_accepts_an_expired_producer_at_once(new_producer):
+    new_producer.cluster.wait(NEW_LEADER_MS)
+    assert new_producer.send(40, 41) == stored_at(0, 1)
+
+
+def test_an_unknown_producer_is_doubted_again_after_a_change_of_leader():
+    sender = Sender([1, 2, 3])
+    sender.cluster.wait(NEW_LEADER_MS)
+    sender.cluster.depose(1)
+    sender.cluster.wait(61_000)  # librdkafka has now given up its request to the former leader
+    assert sender.send(1, 0, 1) == [RETRY, *stored_at(0, 1)]
+
+
+def test_a_client_like_kafkajs_is_accepted_at_once_by_a_new_leader(new_producer):
+    """A retry would make it lose and duplicate the records that have no key."""
+    assert new_producer.send(40, 41, version=7) == stored_at(0, 1)
+
+
+def test_a_client_like_kafkajs_gets_the_sequence_error_at_once(old_producer):
+    assert old_producer.send(2, version=7) == [OUT_OF_ORDER]
+
+
+def test_an_old_librdkafka_keeps_its_protection(new_producer):
+    assert new_producer.send(1, 0, 1, version=7, software="librdkafka") == [RETRY, *stored_at(0, 1)]

@@ -1,0 +1,53 @@
+"""Decides whether a batch may have overtaken one that was refused without the knowledge of the partition's log.
+
+A former leader may have refused the predecessor. So may this broker, if another broker told the client of a new
+partition before this broker had created the log. The batch then gets a retriable error, where Kafka gives a sequence
+error or, to an unknown producer, a success. `core/log/producers.py` says how either makes librdkafka lose or duplicate
+records.
+
+That error must not reach a healthy producer which has merely expired, or whose topic was created again. KafkaJS
+partitions records without keys anew for each retry, and so loses and duplicates them.
+"""
+
+from typing import Final
+
+from rafka.core.client_identity import ClientIdentity
+from rafka.core.metadata.image import Image
+from rafka.core.node.datapath.delayed_produce import DelayedProduce
+from rafka.core.record.batch import Header
+from rafka.core.replication.partition import Partition
+from rafka.core.shape import mutable
+from rafka.core.types import ConnId, Now
+
+NEW_LEADER_MS: Final = 90_000
+"""How long a request to the former leader may stay unanswered. librdkafka gives it up after 60 s by default."""
+_PRODUCE_OF_KAFKA_2_4: Final = 8
+
+
+@mutable(repr=False)
+class EarlyBatches:
+    """The rule for the batches of Kafka's clients that do not follow a stored batch of their producer."""
+
+    image: Image
+    clients: dict[ConnId, ClientIdentity]
+    """The router's table of connections."""
+
+    def is_possible(self, produce: DelayedProduce, partition: Partition, header: Header, now: Now) -> bool:
+        """Return whether the producer may still have to send a batch that comes before this one."""
+        if header.producer_id < 0 or produce.head.is_built_here or len(self.image.brokers) < 2:
+            return False
+        if self._is_old_client(produce):
+            return False
+        if partition.log.producers.knows(header.producer_id):
+            # The first leader has recorded every refusal since it stored this producer's batch.
+            return partition.leader_epoch > 0
+        return abs(now.wall - partition.leader_since_ms) < NEW_LEADER_MS
+
+    def _is_old_client(self, produce: DelayedProduce) -> bool:
+        """Return whether a client speaks the protocol of Kafka 2.3 or earlier, as KafkaJS does.
+
+        librdkafka used an old version of Produce for years after it had begun to name its software (KIP-511).
+        """
+        client = self.clients.get(produce.conn)
+        is_named = client is not None and client.software[0] != "unknown"
+        return produce.head.api_version < _PRODUCE_OF_KAFKA_2_4 and not is_named
