@@ -170,6 +170,15 @@ def test_a_transform_works_on_fields_and_on_json_and_lets_tombstones_pass(table,
     assert transformed(table, None, "k") == [ConnectRecord(None, "k", "in")]
 
 
+def test_a_filter_can_delete_the_row_that_stops_matching():
+    table = 'type = "filter"\nfield = "id"\nequals = 8\nold_rows = '
+    assert transformed(table + '"keep"', ROW, "k") == []
+    assert transformed(table + '"delete"', ROW, "k") == [ConnectRecord(None, "k", "in")]
+    assert transformed(table + '"delete"', {"id": 8}, "k") == [ConnectRecord({"id": 8}, "k", "in")]
+    with pytest.raises(RejectedRecord, match="put the transform key before the filter"):
+        transformed(table + '"delete"', ROW)
+
+
 def test_keys_and_routes_follow_fields_also_for_tombstones():
     assert transformed('type = "key"\nfield = "id"', ROW)[0].key == "7"
     assert transformed('type = "key"\nfields = ["id"]', None, {"id": 7, "x": 1})[0].key == {"id": 7}

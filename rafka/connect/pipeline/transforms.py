@@ -88,6 +88,8 @@ class _Filter:
     """Whether the field is there, and not null."""
     drop: bool = False
     """Drops those records instead, and keeps the others."""
+    old_rows: Literal["delete", "keep"] | None = None
+    """What becomes of a table's row that stops matching. With delete, a dropped record becomes a tombstone."""
 
     def __attrs_post_init__(self) -> None:
         if all(getattr(self, name) is None for name in CONDITIONS):
@@ -98,10 +100,15 @@ class _Filter:
             raise SettingError("matches", f"this is no regular expression: {error}") from None
 
     def __call__(self, record: ConnectRecord) -> list[ConnectRecord]:
-        is_kept = (
-            record.value is None or self._holds(opened(field_at(fields_of(record), self.field))) != self.drop
-        )
-        return [record] if is_kept else []
+        if record.value is None or self._holds(opened(field_at(fields_of(record), self.field))) != self.drop:
+            return [record]
+        if self.old_rows != "delete":
+            return []
+        if record.key is None:
+            raise RejectedRecord(
+                "it has no key by which the filter could delete its row: put the transform key before the filter"
+            )
+        return [evolve(record, value=None, value_schema=None)]
 
     def _holds(self, content: Any) -> bool:
         if content is ABSENT or content is None:
@@ -462,6 +469,16 @@ def sought_fields(transform: RecordTransform) -> Iterable[str]:
             return transform.fields
         case _:
             return ()
+
+
+def deleting_old_rows(transform: RecordTransform) -> RecordTransform:
+    """Return a transform as it is, but a filter without the setting `old_rows` as one that deletes what it can."""
+    if isinstance(transform, LimitedTransform):
+        return evolve(transform, transform=deleting_old_rows(transform.transform))
+    if not isinstance(transform, _Filter) or transform.old_rows is not None:
+        return transform
+    deleting = evolve(transform, old_rows="delete")
+    return lambda record: transform(record) if record.key is None else deleting(record)
 
 
 def find_transform(name: str) -> type[Any]:
