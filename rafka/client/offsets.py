@@ -19,6 +19,7 @@ CONSUMER: Final = -1
 """The replica id that clients send."""
 ISOLATION_LEVELS: Final = ("read_uncommitted", "read_committed")
 """The names of the isolation levels, by number."""
+READ_UNCOMMITTED: Final = ISOLATION_LEVELS.index("read_uncommitted")
 READ_COMMITTED: Final = ISOLATION_LEVELS.index("read_committed")
 
 

@@ -20,11 +20,18 @@ from typing import Any, Final
 
 import attrs
 
+from rafka.client.batches.ranges import AtDeleted, AtOpenTransaction, RangeReader
 from rafka.client.catalogs import team_topics
 from rafka.client.errors import check_exists
 from rafka.client.network.discovery import fetch_metadata
 from rafka.client.network.topology import Topology, metadata_request
-from rafka.client.offsets import EARLIEST, LATEST, TopicPartition, ask_leaders
+from rafka.client.offsets import (
+    EARLIEST,
+    LATEST,
+    READ_COMMITTED,
+    TopicPartition,
+    ask_leaders,
+)
 from rafka.client.reports.records import fetch_batches
 from rafka.client.script import Steps, call
 from rafka.core.api.metadata_response import MetadataResponse
@@ -45,11 +52,8 @@ UNFINISHED_SUFFIX: Final = "/unfinished"
 RETIRED_PREFIX: Final = "retired/"
 JSON_FORMAT, AVRO_FORMAT = "json", "avro"
 ANY_FIELD: Final = "*"
-FETCH_BYTES: Final = 1 << 20
 _FAILURE_OFFSETS: Final = 20
 """How far from the end the last failed record is looked for. Transaction markers take offsets too."""
-_COMMITTED: Final = 1
-"""The isolation level read_committed."""
 
 
 @attrs.frozen
@@ -368,13 +372,14 @@ class LatestRecords:
         ends = yield from _offsets(topology, partitions, LATEST)
         for partition in sorted(partitions):
             offset = max(starts[partition], self._positions.get(partition, 0))
-            while batches := (yield from fetch_batches(topology, partition, offset, FETCH_BYTES, _COMMITTED)):
-                for batch in batches:
-                    for row in batch.rows(codecs, offset, batch.header.last_offset + 1):
+            reader = _committed_reader(partition, range(offset, ends[partition]))
+            if reader.is_done:  # only a fetch checks the right to read
+                yield from fetch_batches(topology, partition, offset, 1, READ_COMMITTED)
+            while not reader.is_done and self._size_bytes <= self.bytes_max:
+                for batch in (yield from reader.fetch(topology)):
+                    for row in reader.rows(batch, codecs):
                         self._take(partition.partition, row)
-                offset = self._positions[partition] = max(offset, batches[-1].header.last_offset) + 1
-                if self._size_bytes > self.bytes_max or offset >= ends[partition]:
-                    break
+                self._positions[partition] = reader.offset
             if self._size_bytes > self.bytes_max:
                 self._origin = None
                 raise ViewTooLarge(
@@ -391,6 +396,16 @@ class LatestRecords:
                 self._size_bytes += _weight(row)
 
 
+def _committed_reader(partition: TopicPartition, offsets: range) -> RangeReader:
+    return RangeReader(
+        partition,
+        offsets,
+        isolation=READ_COMMITTED,
+        at_open_transaction=AtOpenTransaction.STOP,
+        at_deleted=AtDeleted.SKIP,
+    )
+
+
 def _weight(row: RecordRow | None) -> int:
     """Estimate the memory of a row in bytes: its key, its value and a fixed overhead."""
     return 0 if row is None else 300 + len(row[0] or b"") + len(row[1] or b"")
@@ -399,7 +414,7 @@ def _weight(row: RecordRow | None) -> int:
 def _offsets(
     topology: Topology, partitions: list[TopicPartition], timestamp: int
 ) -> Steps[Mapping[TopicPartition, int]]:
-    offsets, errors = yield from ask_leaders(topology, dict.fromkeys(partitions, timestamp), _COMMITTED)
+    offsets, errors = yield from ask_leaders(topology, dict.fromkeys(partitions, timestamp), READ_COMMITTED)
     if errors:
         raise errors[0]
     return {partition: result.offset for partition, result in offsets.items()}
@@ -420,14 +435,12 @@ def read_last_failure(topology: Topology, codecs: Codecs, view: ViewDefinition) 
     partition = TopicPartition(view.failed_topic, 0)
     start = (yield from _offsets(topology, [partition], EARLIEST))[partition]
     end = (yield from _offsets(topology, [partition], LATEST))[partition]
-    offset, error = max(start, end - _FAILURE_OFFSETS), ""
-    while offset < end and (
-        batches := (yield from fetch_batches(topology, partition, offset, FETCH_BYTES, _COMMITTED))
-    ):
-        for row in (row for batch in batches for row in batch.rows(codecs, offset, end)):
+    reader = _committed_reader(partition, range(max(start, end - _FAILURE_OFFSETS), end))
+    error = ""
+    while not reader.is_done:
+        for row in (yield from reader.fetch_rows(topology, codecs)):
             with suppress(ValueError, TypeError, LookupError):
                 error = str(json.loads(row[1] or b"")["error"])
-        offset = batches[-1].header.last_offset + 1
     return error
 
 

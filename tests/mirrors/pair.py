@@ -2,8 +2,8 @@
 
 from rafka.client import make_producer
 from rafka.client.batches.produce import produce_request
+from rafka.client.batches.ranges import AtDeleted, AtOpenTransaction, RangeReader
 from rafka.client.mirrors.procedure import offsets_of, partitions_of
-from rafka.client.mirrors.reading import read_from
 from rafka.client.mirrors.status import alter_mirror, describe_mirrors
 from rafka.client.offsets import EARLIEST, LATEST, TopicPartition
 from rafka.client.script import call
@@ -71,10 +71,16 @@ class Site(OperatedCluster):
         return tuple(self.script(offsets_of, [topic], one, isolation)[place] for one in (EARLIEST, LATEST))
 
     def batches(self, topic, index=0, isolation=0):
-        (offset, end), found = self.range(topic, index, isolation), []
-        while offset < end:
-            found += self.script(read_from, TopicPartition(topic, index), offset, isolation)
-            offset = found[-1].header.last_offset + 1
+        reader = RangeReader(
+            TopicPartition(topic, index),
+            range(*self.range(topic, index, isolation)),
+            isolation=isolation,
+            at_open_transaction=AtOpenTransaction.WAIT if isolation else None,
+            at_deleted=AtDeleted.FAIL,
+        )
+        found = []
+        while not reader.is_done:
+            found += self.script(reader.fetch)
         return found
 
     def stored(self, topic, index=0):

@@ -1,11 +1,8 @@
 """A mirror holds what its source has committed, or says why not."""
 
-from types import SimpleNamespace
-
 import pytest
 
 from rafka.client.errors import BrokerError
-from rafka.client.mirrors.reading import read_from
 from rafka.client.mirrors.rewind import truncate
 from rafka.client.mirrors.status import alter_mirror
 from rafka.client.mirrors.verify import verify
@@ -14,16 +11,8 @@ from rafka.client.network.topology import metadata_request
 from rafka.client.offsets import TopicPartition
 from rafka.client.reports.problems import notices
 from rafka.client.script import RequestStep
-from rafka.core.api.fetch_response import FetchableTopicResponse, FetchResponse, PartitionData
-from rafka.core.api.list_offsets_response import (
-    ListOffsetsPartitionResponse,
-    ListOffsetsResponse,
-    ListOffsetsTopicResponse,
-)
 from rafka.core.errors import ErrorCode
 from rafka.core.metadata.mirrors.model import MirrorAction
-from rafka.core.record.batch import patch
-from rafka.core.record.builder import build_batch
 from rafka.core.record.compression import LZ4
 from tests.mirrors.pair import CODECS, sites
 
@@ -207,31 +196,6 @@ def test_a_compacted_topic_keeps_its_gaps():
     west.has("t", 5)
     assert [one.header.base_offset for one in west.batches("t")] == [2, 3, 4]
     assert (west.stored("t"), west.status().notices, differences(west, east)) == (east.stored("t"), [], [])
-
-
-def test_a_committed_read_crosses_a_compacted_gap_that_ends_at_an_open_transaction():
-    # Compaction has left nothing between the offset and the last stable offset, so read_committed shows no batch.
-    topology = SimpleNamespace(leader=lambda *_: 1, topic_id=lambda _: bytes(16), addresses={1})
-    topology.topics = {"t": SimpleNamespace(leaders={0: 1})}
-    on_disk = ListOffsetsTopicResponse(name="t", partitions=[ListOffsetsPartitionResponse(offset=0)])
-    transactional = bytearray(build_batch([b"open"], timestamp=1))
-    patch(transactional, 5, 0)
-
-    def response_with(records):
-        partition = PartitionData(partition_index=0, high_watermark=6, last_stable_offset=5, records=records)
-        return FetchResponse(responses=[FetchableTopicResponse(topic="t", partitions=[partition])])
-
-    script = read_from(topology, FIRST, 3, isolation=1)
-    assert next(script).request.isolation_level == 1
-    script.send(response_with(b""))  # the script now asks whether the offset is only in the object store
-    assert script.send([ListOffsetsResponse(topics=[on_disk])]).request.isolation_level == 0
-    # A broker that withholds its records shows no batch at either isolation level, which proves no gap.
-    assert script.send(response_with(b"")).request.isolation_level == 1
-    script.send(response_with(b""))
-    assert script.send([ListOffsetsResponse(topics=[on_disk])]).request.isolation_level == 0
-    with pytest.raises(StopIteration) as finished:
-        script.send(response_with(bytes(transactional)))
-    assert [batch.header.base_offset for batch in finished.value.value] == [5]
 
 
 def test_a_pause_that_may_have_cost_a_tombstone_is_reported_and_verify_finds_the_record():

@@ -125,22 +125,26 @@ class TopicHistory:
 
     def values(self, offset: int, until_ms: int) -> Iterator[bytes]:
         """Yield the values from an offset on. Batches whose first timestamp is after `until_ms` are skipped."""
-        from rafka.client.mirrors.reading import read_from
+        from rafka.client.batches.ranges import AtDeleted, RangeReader
+        from rafka.client.offsets import READ_UNCOMMITTED
         from rafka.net.compression import Compression
 
         codecs = Compression()
         partition = self._place
-        while offset < self._end:
-            batches = self._admin.perform(
-                lambda client: read_from(client.topology, partition, offset, 0),  # noqa: B023 – it is called at once
-                f"reading {partition.topic}",
-            )
-            if not batches:
-                raise RafkaError(f"records of {partition.topic} were deleted while they were read: try again")
-            for batch in batches:
+        reader = RangeReader(
+            partition,
+            range(offset, self._end),
+            isolation=READ_UNCOMMITTED,
+            at_deleted=AtDeleted.FAIL,
+            fetch_bytes=8 << 20,
+        )
+        about = f"reading {partition.topic}"
+        while not reader.is_done:
+            for batch in self._admin.perform(lambda client: reader.fetch(client.topology), about):
                 end = min(batch.header.last_offset + 1, self._end)
                 if batch.header.base_timestamp <= until_ms:
                     rows = batch.rows(codecs, offset, end)
                     self.has_gaps |= len(rows) < end - offset
                     yield from (row[1] or b"" for row in rows)  # the second field of a row is its value
                 offset = end
+        self.has_gaps |= offset < self._end

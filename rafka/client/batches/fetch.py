@@ -10,7 +10,7 @@ from typing import Final, NamedTuple
 
 from rafka.client.errors import BrokerError, Unanswered, check
 from rafka.client.network.topology import Topology
-from rafka.client.offsets import EARLIEST, EARLIEST_LOCAL, LATEST, TopicPartition, ask_leaders
+from rafka.client.offsets import EARLIEST_LOCAL, TopicPartition, ask_leaders
 from rafka.client.script import Steps, call
 from rafka.core.api.fetch_request import FetchPartition, FetchRequest, FetchTopic
 from rafka.core.api.fetch_response import AbortedTransaction, FetchResponse, PartitionData
@@ -145,59 +145,37 @@ def _check_continues(header: batch.Header, end: int) -> None:
 
 
 def fetch_partition(
-    topology: Topology,
-    at: FetchPosition,
-    bytes_max: int,
-    isolation: int = 0,
-    *,
-    expects_records: bool = False,
-    crosses_gap: bool = False,
+    topology: Topology, at: FetchPosition, bytes_max: int, isolation: int = 0
 ) -> Steps[PartitionData | None]:
     """Fetch one partition without waiting for new records; None if the position is not in its log.
 
     A broker sends no records while it is loading them from the object store, or is limiting its checks of old
     records. That is waited for, so a result without records means that there is none to read. Raises Unanswered if
     the wait is too long.
-
-    `expects_records` says that the caller has seen the log reach beyond the offset, so a broker that denies this is
-    asked for its offsets. With `crosses_gap`, if compaction has left nothing before the first open transaction, a
-    read of committed records returns that transaction's first batch.
     """
     limits = FetchLimits(bytes_max, bytes_max, isolation, min_bytes=0)
     is_in_store = False
     for _ in range(LOAD_FETCHES):
         data = yield from _fetch_once(topology, at, limits)
-        if data is not None and data.records:
+        if data is None or data.records or at.offset >= visible_end(data, isolation):
             return data
-        if data is None or at.offset >= _visible_end(data, isolation):
-            if not expects_records or not (yield from _is_in_log(topology, at, isolation)):
-                return data
-        else:
-            is_in_store = yield from _is_only_in_store(topology, at)
-            if not is_in_store and (after_gap := (yield from _after_gap(topology, at, data, isolation))):
-                return after_gap if crosses_gap else data
+        is_in_store = yield from _is_only_in_store(topology, at)
+        if not is_in_store and (yield from _is_in_gap(topology, at, data, isolation)):
+            return data
         limits = limits._replace(wait_ms=LOAD_WAIT_MS, min_bytes=1)
     holder = "the object store" if is_in_store else "the broker"
     raise Unanswered(f"{at.place}: {holder} has not delivered offset {at.offset}")
 
 
-def _visible_end(data: PartitionData, isolation: int) -> int:
+def visible_end(data: PartitionData, isolation: int) -> int:
+    """Return the offset up to which the broker would have sent records."""
     return data.last_stable_offset if isolation else data.high_watermark
 
 
-def _is_in_log(topology: Topology, at: FetchPosition, isolation: int) -> Steps[bool]:
-    """Ask the leader whether it has an offset.
-
-    A new leader's high watermark may be behind. Until it has caught up, this raises a retriable error (KIP-207).
-    """
-    start = yield from _listed_offset(topology, at.place, EARLIEST)
-    end = yield from _listed_offset(topology, at.place, LATEST, isolation)
-    return start <= at.offset < end
-
-
-def _listed_offset(
+def listed_offset(
     topology: Topology, place: TopicPartition, timestamp: int, isolation: int = 0
 ) -> Steps[int]:
+    """Ask the leader for the offset at a time: ms, EARLIEST or LATEST."""
     if place.topic not in topology.topics:
         raise Unanswered(f"{place} has no leader now")
     offsets, errors = yield from ask_leaders(topology, {place: timestamp}, isolation)
@@ -206,17 +184,15 @@ def _listed_offset(
     return offsets[place].offset
 
 
-def _after_gap(
-    topology: Topology, at: FetchPosition, empty: PartitionData, isolation: int
-) -> Steps[PartitionData | None]:
-    """If a fetch was `empty` because compaction has left no visible records, return what follows. Otherwise None."""
-    visible_end = _visible_end(empty, isolation)
-    if visible_end >= empty.high_watermark:
-        return empty if (yield from _may_end_with_gap(topology, at)) else None
+def _is_in_gap(topology: Topology, at: FetchPosition, empty: PartitionData, isolation: int) -> Steps[bool]:
+    """Whether a fetch was `empty` because compaction has left no records before the visible end."""
+    end = visible_end(empty, isolation)
+    if end >= empty.high_watermark:
+        return (yield from _may_end_with_gap(topology, at))
     # A transaction is open, and read_uncommitted shows whether its first batch is the next one.
     data = yield from _fetch_once(topology, at, FetchLimits(1, 1, min_bytes=0))
     batches = [] if data is None else batches_in(data.records, at.offset)
-    return data if batches and batches[0].header.base_offset >= visible_end else None
+    return bool(batches) and batches[0].header.base_offset >= end
 
 
 def _may_end_with_gap(topology: Topology, at: FetchPosition) -> Steps[bool]:
@@ -234,7 +210,7 @@ def _is_only_in_store(topology: Topology, at: FetchPosition) -> Steps[bool]:
     A broker without tiered storage refuses the question, or takes it for a search by time and finds its first record.
     """
     try:
-        return at.offset < (yield from _listed_offset(topology, at.place, EARLIEST_LOCAL))
+        return at.offset < (yield from listed_offset(topology, at.place, EARLIEST_LOCAL))
     except BrokerError as error:
         if error.raw_code == ErrorCode.UNSUPPORTED_VERSION:
             return False

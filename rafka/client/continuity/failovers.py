@@ -8,6 +8,7 @@ account for, and the failover has aborted no transaction in an input or an outpu
 from collections.abc import Mapping
 from typing import Final
 
+from rafka.client.batches.ranges import AtDeleted, AtOpenTransaction, RangeReader, RecordsLost
 from rafka.client.network.topology import Topology
 from rafka.client.offsets import EARLIEST, LATEST, READ_COMMITTED, TopicPartition
 from rafka.client.positions import StoredPosition, TopicAncestry, look_up_resumptions
@@ -75,15 +76,25 @@ def _may_have_commits(topology: Topology, partition: TopicPartition, offsets: ra
     """Whether offsets that follow a program's last known record may have a part of another committed transaction."""
     producers_with_markers: set[int] = set()
     aborted_producers: set[int] = set()
-    offset = offsets.start
+    reader = RangeReader(
+        partition,
+        offsets,
+        isolation=READ_COMMITTED,
+        at_open_transaction=AtOpenTransaction.STOP,
+        at_deleted=AtDeleted.FAIL,
+        fetch_bytes=FETCH_BYTES,
+    )
     for _ in range(FETCHES_MAX):
-        if offset >= offsets.stop:
+        if reader.offset >= offsets.stop:
             # A second producer's marker commits records that lie before the last known one.
             return len(producers_with_markers - aborted_producers) > 1
-        for batch in (yield from fetch_batches(topology, partition, offset, FETCH_BYTES, READ_COMMITTED)):
+        try:
+            batches = yield from reader.fetch(topology)
+        except RecordsLost:
+            return True
+        for batch in batches:
             header = batch.header
-            offset = header.last_offset + 1
-            if header.base_offset >= offsets.stop or not header.is_transactional or header.producer_id < 0:
+            if not header.is_transactional or header.producer_id < 0:
                 continue
             if header.is_control:
                 producers_with_markers.add(header.producer_id)

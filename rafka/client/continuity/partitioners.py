@@ -10,10 +10,11 @@ from itertools import accumulate
 from typing import Final, NamedTuple, TypeAlias
 from zlib import crc32
 
+from rafka.client.batches.ranges import LOG_END, AtDeleted, AtOpenTransaction, RangeReader
 from rafka.client.network.topology import Topology
 from rafka.client.offsets import EARLIEST, READ_COMMITTED, TopicPartition
 from rafka.client.partitioner import partition_of
-from rafka.client.reports.records import fetch_batches, offsets_at
+from rafka.client.reports.records import offsets_at
 from rafka.client.script import Steps
 from rafka.net.compression import Compression
 
@@ -96,12 +97,17 @@ def _oldest_keys(topology: Topology, partition: TopicPartition) -> Steps[list[by
     offset = (yield from offsets_at(topology, [partition], EARLIEST))[partition]
     codecs = Compression()
     keys: list[bytes | None] = []
+    reader = RangeReader(
+        partition,
+        range(offset, LOG_END),
+        isolation=READ_COMMITTED,
+        at_open_transaction=AtOpenTransaction.STOP,
+        at_deleted=AtDeleted.SKIP,
+        fetch_bytes=SAMPLE_BYTES,
+    )
     for _ in range(SAMPLE_FETCHES):
-        batches = yield from fetch_batches(topology, partition, offset, SAMPLE_BYTES, READ_COMMITTED)
-        for batch in batches:
-            end = batch.header.last_offset + 1
-            keys += [key for key, value, *_ in batch.rows(codecs, offset, end) if value is not None]
-            offset = max(offset, end)
-        if not batches or len(keys) >= SAMPLE_RECORDS or len(set(keys)) >= SAMPLE_KEYS:
+        rows = yield from reader.fetch_rows(topology, codecs)
+        keys += [key for key, value, *_ in rows if value is not None]
+        if reader.is_done or len(keys) >= SAMPLE_RECORDS or len(set(keys)) >= SAMPLE_KEYS:
             break
     return [key for key in dict.fromkeys(keys[:SAMPLE_RECORDS]) if key is not None]

@@ -6,17 +6,28 @@ The letters of an aborted transaction are left out, because their program proces
 from collections.abc import Callable, Mapping
 from typing import Final
 
+from rafka.client.batches.ranges import AtDeleted, AtOpenTransaction, RangeReader
 from rafka.client.dead_letters.letters import DeadLetter, dead_letter, record_bytes
 from rafka.client.dead_letters.progress import RedriveProgress
 from rafka.client.network.topology import Topology
 from rafka.client.offsets import READ_COMMITTED, TopicPartition
-from rafka.client.reports.records import fetch_batches
 from rafka.client.script import Steps
 from rafka.core.record.compression import Codecs
 
 FETCH_BYTES: Final = 256 << 10
 COUNTED_BYTES_MAX: Final = 1 << 20
 """How much of a queue is read to count its letters. Beyond that, every offset counts as a letter."""
+
+
+def _queue_reader(partition: TopicPartition, offsets: range) -> RangeReader:
+    return RangeReader(
+        partition,
+        offsets,
+        isolation=READ_COMMITTED,
+        at_open_transaction=AtOpenTransaction.STOP,
+        at_deleted=AtDeleted.SKIP,
+        fetch_bytes=FETCH_BYTES,
+    )
 
 
 def read_letters(
@@ -27,21 +38,16 @@ def read_letters(
     The list is empty only at the end of the range, or at an open transaction.
     """
     letters: list[DeadLetter] = []
-    position = offsets.start
     size_bytes = 0
-    while position < offsets.stop and not letters:
-        batches = yield from fetch_batches(topology, partition, position, FETCH_BYTES, READ_COMMITTED)
-        if not batches:
-            break
-        for batch in batches:
-            for row in batch.rows(codecs, offsets.start, offsets.stop):
+    reader = _queue_reader(partition, offsets)
+    while not reader.is_done and not letters:
+        for batch in (yield from reader.fetch(topology)):
+            if size_bytes >= FETCH_BYTES:  # compressed batches can hold far more than was fetched
+                return letters, batch.header.base_offset
+            for row in reader.rows(batch, codecs):
                 letters.append(dead_letter(partition, row))
                 size_bytes += record_bytes(letters[-1])
-            position = min(max(position, batch.header.last_offset) + 1, offsets.stop)
-            # Compressed batches can hold far more than was fetched.
-            if size_bytes >= FETCH_BYTES or position == offsets.stop:
-                break
-    return letters, position
+    return letters, reader.offset
 
 
 def visit_letters(
@@ -71,19 +77,17 @@ def count_waiting(
     count = uncounted = size_bytes = 0
     for partition, log in logs.items():
         redriven = progress.get(partition, RedriveProgress())
-        position = redriven.rest(log).start
-        while position < log.stop and size_bytes < COUNTED_BYTES_MAX:
-            batches = yield from fetch_batches(topology, partition, position, FETCH_BYTES, READ_COMMITTED)
-            for batch in batches:
+        reader = _queue_reader(partition, range(redriven.rest(log).start, log.stop))
+        while not reader.is_done and size_bytes < COUNTED_BYTES_MAX:
+            for batch in (yield from reader.fetch(topology)):
                 header = batch.header
                 size_bytes += header.size_bytes
-                offsets = range(max(position, header.base_offset), min(header.last_offset + 1, log.stop))
                 has_gaps = header.count <= header.last_offset_delta
                 if has_gaps:
-                    rows = batch.rows(codecs, offsets.start, offsets.stop)
-                    count += sum(not redriven.has_passed(offset) for *_, offset in rows)
+                    count += sum(not redriven.has_passed(offset) for *_, offset in reader.rows(batch, codecs))
                 elif not batch.is_hidden:
-                    count += redriven.waiting(offsets)
-            position = max(position, batches[-1].header.last_offset) + 1 if batches else log.stop
-        uncounted += redriven.waiting(range(position, log.stop))
+                    first = max(reader.offsets.start, header.base_offset)
+                    count += redriven.waiting(range(first, min(header.last_offset + 1, log.stop)))
+        if not reader.is_done:
+            uncounted += redriven.waiting(range(reader.offset, log.stop))
     return count + uncounted, not uncounted

@@ -33,6 +33,7 @@ from rafka.core.shape import value
 T = TypeVar("T")
 P = ParamSpec("P")
 POLL_MS: Final = 50
+FETCH_BYTES: Final = 8 << 20
 _SET, _DELETE = 0, 1
 
 

@@ -19,12 +19,14 @@ from typing import Final
 
 from rafka.client.batches.fetch import FetchedBatch
 from rafka.client.batches.produce import produce_request
+from rafka.client.batches.ranges import AtDeleted, AtOpenTransaction, RangeReader
 from rafka.client.errors import BrokerError, ClientError, check
 from rafka.client.group.requests import commit_request, offset_fetch_request, read_offsets
 from rafka.client.mirrors.failover import chosen
 from rafka.client.mirrors.group_moves import discard_commits_after_point, move_share_groups_back
 from rafka.client.mirrors.groups import need_coordinators
 from rafka.client.mirrors.procedure import (
+    FETCH_BYTES,
     POLL_MS,
     MirrorProcedure,
     MirrorSide,
@@ -38,13 +40,12 @@ from rafka.client.mirrors.procedure import (
     settings_of,
     status_of,
 )
-from rafka.client.mirrors.reading import read_from
 from rafka.client.mirrors.reversal import hand_over, mirrored_groups, reversible_topics
 from rafka.client.mirrors.status import MirrorStatus, MirrorTopicStatus, alter_mirror, describe_mirrors
 from rafka.client.mirrors.verify import unconfirmed_offsets
 from rafka.client.network.discovery import fetch_metadata
 from rafka.client.network.topology import Topology
-from rafka.client.offsets import EARLIEST, LATEST, READ_COMMITTED, Position, TopicPartition
+from rafka.client.offsets import EARLIEST, LATEST, READ_COMMITTED, READ_UNCOMMITTED, Position, TopicPartition
 from rafka.client.positions import look_up_histories
 from rafka.client.script import Steps, call
 from rafka.client.security.acls import Acl, delete_acls
@@ -386,16 +387,26 @@ def open_at(topic_partition: TopicPartition, cut: int, stable: int = 0) -> Mirro
     offset = max(start, stable)
     end = min(cut, (yield from at(TARGET, offsets_of, [topic_partition.topic]))[topic_partition])
     open_transactions: dict[int, int] = {}
-    while offset < end:
-        if not (batches := (yield from at(TARGET, read_from, topic_partition, offset, 0))):
-            raise ClientError(f"{topic_partition} has lost the offset {offset} meanwhile: try again")
-        for header in (batch.header for batch in batches if batch.header.base_offset < cut):
+    reader = _reader(topic_partition, range(offset, end), READ_UNCOMMITTED)
+    while not reader.is_done:
+        for batch in (yield from at(TARGET, reader.fetch)):
+            header = batch.header
             if header.is_control:
                 open_transactions.pop(header.producer_id, None)
             elif header.is_transactional:
                 open_transactions.setdefault(header.producer_id, header.base_offset)
-        offset = batches[-1].header.last_offset + 1
     return open_transactions
+
+
+def _reader(partition: TopicPartition, offsets: range, isolation: int) -> RangeReader:
+    return RangeReader(
+        partition,
+        offsets,
+        isolation=isolation,
+        at_open_transaction=AtOpenTransaction.WAIT if isolation == READ_COMMITTED else None,
+        at_deleted=AtDeleted.FAIL,
+        fetch_bytes=FETCH_BYTES,
+    )
 
 
 def _rewind(
@@ -538,12 +549,12 @@ def save_lost(
     counts: dict[str, int] = {}
     for partition, cut in cuts.items():
         saved = saved_name(partition.topic)
-        offset = max(starts[partition], min([cut.offset, *cut.aborted.values()]))
-        while offset < ends[partition]:
-            isolation = READ_COMMITTED if offset < stable[partition] else 0
-            batches = yield from at(TARGET, read_from, partition, offset, isolation)
-            if not batches:
-                raise ClientError(f"{partition} has lost the offset {offset} meanwhile: try again")
+        start = max(starts[partition], min([cut.offset, *cut.aborted.values()]))
+        stable_end = max(start, min(stable[partition], ends[partition]))
+        decided = _reader(partition, range(start, stable_end), READ_COMMITTED)
+        undecided = _reader(partition, range(stable_end, ends[partition]), READ_UNCOMMITTED)
+        while not (reader := undecided if decided.is_done else decided).is_done:
+            batches = yield from at(TARGET, reader.fetch)
             lost = [
                 Record(
                     key,
@@ -552,16 +563,13 @@ def save_lost(
                     timestamp,
                 )
                 for batch in filter(cut.loses, batches)
-                for key, value, headers, timestamp, record_offset in batch.rows(
-                    codecs, offset, ends[partition]
-                )
+                for key, value, headers, timestamp, record_offset in reader.rows(batch, codecs)
             ]
             if lost and saved not in counts:
                 yield from at(TARGET, _create_saved, partition.topic)
             for chunk in _in_batches(lost):
                 yield from at(TARGET, _produce, partition, build_batch(chunk, timestamp=0))
                 counts[saved] = counts.get(saved, 0) + len(chunk)
-            offset = batches[-1].header.last_offset + 1
     return counts
 
 

@@ -16,8 +16,10 @@ from collections.abc import Mapping, Sequence
 from typing import NamedTuple
 
 from rafka.client.batches.fetch import FetchedBatch
+from rafka.client.batches.ranges import AtDeleted, AtOpenTransaction, RangeReader, RecordsLost
 from rafka.client.mirrors.failover import REPLACED, chosen, need_source, orphans
 from rafka.client.mirrors.procedure import (
+    FETCH_BYTES,
     MirrorProcedure,
     MirrorSide,
     at,
@@ -26,17 +28,16 @@ from rafka.client.mirrors.procedure import (
     settings_of,
     status_of,
 )
-from rafka.client.mirrors.reading import read_from
 from rafka.client.mirrors.status import MirrorStatus, MirrorTopicStatus, describe_mirrors
 from rafka.client.network.discovery import fetch_metadata
-from rafka.client.offsets import EARLIEST, LATEST, READ_COMMITTED, TopicPartition
+from rafka.client.offsets import EARLIEST, LATEST, READ_COMMITTED, READ_UNCOMMITTED, TopicPartition
 from rafka.core.config.remote.mirror import TOPIC_PREFIX
 from rafka.core.config.setting import INT64_MAX
 from rafka.core.config.topic import MIRROR_SOURCE, MIRROR_STATE, MIRRORING, STOPPED
 from rafka.core.metadata.mirrors.model import Mirror
 from rafka.core.record.compression import Codecs
 from rafka.core.record.reader import RecordRow
-from rafka.core.shape import evolve, field, mutable, value
+from rafka.core.shape import evolve, value
 
 TARGET, SOURCE = MirrorSide.TARGET, MirrorSide.SOURCE
 _ONLY = {TARGET: "only the mirror has it", SOURCE: "only the source has it"}
@@ -65,27 +66,38 @@ class _LogBounds(NamedTuple):
     stable_end: int
 
 
-class _Outrun(Exception):
-    """Retention has deleted the offset that was to be read."""
-
-
-@mutable
 class _BatchCursor:
-    """Reads the batches of one partition at one cluster in order, up to the offset `end`."""
+    """Reads the committed batches of one partition at one cluster in order, up to the offset `end`."""
 
-    side: MirrorSide
-    place: TopicPartition
-    offset: int
-    end: int
-    _batches: deque[FetchedBatch] = field(factory=deque)
+    def __init__(self, side: MirrorSide, place: TopicPartition, offset: int, end: int) -> None:
+        self._side = side
+        self._place = place
+        self.offset = offset
+        """The offset after the last batch that was fetched."""
+        self._batches = deque[FetchedBatch]()
+        self.read_until(end)
+
+    def read_until(self, end: int) -> None:
+        self._reader = RangeReader(
+            self._place,
+            range(self.offset, end),
+            isolation=READ_COMMITTED,
+            at_open_transaction=AtOpenTransaction.STOP,
+            at_deleted=AtDeleted.FAIL,
+            fetch_bytes=FETCH_BYTES,
+        )
 
     def peek(self) -> MirrorProcedure[FetchedBatch | None]:
-        if not self._batches and self.offset < self.end:
-            self._batches += yield from at(self.side, read_from, self.place, self.offset, READ_COMMITTED)
-            if not self._batches:
-                raise _Outrun
-            self.offset = self._batches[-1].header.last_offset + 1
-        return self._batches[0] if self._batches and self._batches[0].header.base_offset < self.end else None
+        reader = self._reader
+        while not self._batches and reader.offset < reader.offsets.stop:
+            if reader.is_done:
+                raise RecordsLost(
+                    f"{reader.partition} has been truncated: its last stable offset has gone back"
+                )
+            self._batches += yield from at(self._side, reader.fetch)
+            if self._batches:
+                self.offset = self._batches[-1].header.last_offset + 1
+        return self._batches[0] if self._batches else None
 
     def skip(self) -> None:
         self._batches.popleft()
@@ -117,7 +129,7 @@ def verify(name: str, topics: Sequence[str], codecs: Codecs) -> MirrorProcedure[
             try:
                 comparisons += yield from _compare_topic(topic, source, codecs, failovers)
                 break
-            except _Outrun:
+            except RecordsLost:  # retention has overtaken the comparison
                 continue
     if status.state == STOPPED and not topics:
         comparisons += yield from _topics_left_behind(status)
@@ -284,7 +296,14 @@ def _unconfirmed(
     """
     last_batches = []
     for side in (TARGET, SOURCE):
-        batches = yield from at(side, read_from, topic_partition, end - 1, 0, 1)
+        reader = RangeReader(
+            topic_partition,
+            range(end - 1, end),
+            isolation=READ_UNCOMMITTED,
+            at_deleted=AtDeleted.SKIP,
+            fetch_bytes=1,
+        )
+        batches = yield from at(side, reader.fetch)
         if batches:
             last_batches.append(bytes(batches[0].data))
     if len(last_batches) == 2 and last_batches[0] == last_batches[1]:
@@ -297,7 +316,7 @@ def _unconfirmed(
     )
     try:
         return (yield from _compacted(*cursors, stable, codecs))[0]
-    except _Outrun:
+    except RecordsLost:
         return start
 
 
@@ -353,7 +372,7 @@ def _compacted(
             if is_on_one_side and any(key in live_keys for live_keys in live):
                 unmatched[key] = offset, _ONLY[TARGET if offset in target_rows else SOURCE]
     for cursor, end in zip((target, source), later_ends, strict=True):
-        cursor.end = end
+        cursor.read_until(end)
         yield from _forget_overwritten(unmatched, cursor, codecs)
     return min(unmatched.values(), default=(-1, ""))
 

@@ -5,11 +5,12 @@ from contextlib import suppress
 
 import attrs
 
+from rafka.client.batches.ranges import AtDeleted, RangeReader
 from rafka.client.errors import check
 from rafka.client.network.discovery import fetch_metadata
 from rafka.client.network.topology import Topology
-from rafka.client.offsets import EARLIEST, LATEST, TopicPartition
-from rafka.client.reports.records import fetch_batches, offsets_at
+from rafka.client.offsets import EARLIEST, LATEST, READ_UNCOMMITTED, TopicPartition
+from rafka.client.reports.records import offsets_at
 from rafka.client.script import Steps
 from rafka.core.errors import ErrorCode
 from rafka.core.record.compression import Codecs
@@ -85,15 +86,16 @@ def connector_statuses(topology: Topology, codecs: Codecs) -> Steps[list[Connect
     check(topic.error_code, STATUS_TOPIC)
     partition = TopicPartition(STATUS_TOPIC, 0)
     end = (yield from offsets_at(topology, [partition], LATEST))[partition]
-    offset = (yield from offsets_at(topology, [partition], EARLIEST))[partition]
+    start = (yield from offsets_at(topology, [partition], EARLIEST))[partition]
     latest: dict[bytes | None, bytes | None] = {}
     batches_left = OFFSETS_MAX
-    while offset < end and (batches := (yield from fetch_batches(topology, partition, offset, 1 << 20))):
+    reader = RangeReader(partition, range(start, end), isolation=READ_UNCOMMITTED, at_deleted=AtDeleted.SKIP)
+    while not reader.is_done:
+        batches = yield from reader.fetch(topology)
         for batch in batches:
             # A row begins with the record's key and value.
-            latest.update(row[:2] for row in batch.rows(codecs, offset, end))
-        offset = max(offset, batches[-1].header.last_offset) + 1
+            latest.update(row[:2] for row in reader.rows(batch, codecs))
         if (batches_left := batches_left - len(batches)) < 0:
-            offset = max(offset, end - OFFSETS_MAX)
+            reader.skip_to(end - OFFSETS_MAX)
     statuses = [status for data in latest.values() if data and (status := decode_status(data))]
     return sorted(statuses, key=lambda status: (status.pipeline, status.role != "source", status.instance))

@@ -9,13 +9,14 @@ from collections.abc import Iterable, Mapping, Sequence
 from contextlib import suppress
 from typing import Literal
 
+from rafka.client.batches.ranges import AtDeleted, RangeReader, RecordsLost
 from rafka.client.errors import BrokerError, ClientError, NotThere, Unanswered, check, check_exists
 from rafka.client.group.requests import TRANSACTION_KEY, find_coordinator
 from rafka.client.network.discovery import fetch_metadata
 from rafka.client.network.topology import Topology
-from rafka.client.offsets import LATEST, TopicPartition
+from rafka.client.offsets import LATEST, READ_UNCOMMITTED, TopicPartition
 from rafka.client.producer.transaction_requests import TransactionRequests
-from rafka.client.reports.records import fetch_batches, offsets_at
+from rafka.client.reports.records import offsets_at
 from rafka.client.script import Steps, call
 from rafka.core.api.describe_producers_request import DescribeProducersRequest, TopicRequest
 from rafka.core.api.describe_producers_response import DescribeProducersResponse
@@ -206,16 +207,24 @@ def _next_outcome(
 ) -> Steps[TransactionOutcome]:
     """Read the producer's first marker at or after an offset."""
     end = (yield from offsets_at(topology, [topic_partition], LATEST))[topic_partition]
-    while offset < end and (
-        batches := (yield from fetch_batches(topology, topic_partition, offset, FETCH_BYTES))
-    ):
+    reader = RangeReader(
+        topic_partition,
+        range(offset, end),
+        isolation=READ_UNCOMMITTED,
+        at_deleted=AtDeleted.FAIL,
+        fetch_bytes=FETCH_BYTES,
+    )
+    while not reader.is_done:
+        try:
+            batches = yield from reader.fetch(topology)
+        except RecordsLost:  # a later marker may belong to another transaction
+            break
         for batch in batches:
             header = batch.header
             if header.is_control and header.producer_id == producer_id and header.count:
                 marker = marker_of(header, records_of(batch.data)[0])
                 if marker is not None:
                     return "committed" if marker.is_commit else "aborted"
-        offset = max(offset, batches[-1].header.last_offset) + 1
     return "unknown"
 
 

@@ -8,6 +8,7 @@ from typing import Final, NamedTuple
 
 import attrs
 
+from rafka.client.batches.ranges import FETCH_BYTES
 from rafka.client.continuity.partitioners import are_oldest_rows_in_place
 from rafka.client.offsets import TopicPartition
 from rafka.connect.connectors.sql.database import OFFSETS_TABLE, SqlDatabase
@@ -23,7 +24,7 @@ from rafka.connect.results.replay_order import ReplayOrder
 from rafka.connect.worker.task import ConnectTask
 from rafka.formats.table_header import MOVED_HEADER
 from rafka.operations.progress import OperationProgress
-from rafka.operations.results.reading import FETCH_BYTES, CommittedReader, stored_ranges
+from rafka.operations.results.reading import CommittedReader, stored_ranges
 from rafka.operations.session import ClusterSession
 
 ALL_FETCHES_BYTES: Final = 16 << 20

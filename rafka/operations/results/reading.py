@@ -1,23 +1,19 @@
 """Reads the committed records of partitions up to given offsets, one fetch at a time."""
 
 from collections.abc import Iterable, Iterator, Mapping
-from typing import Final
 
+from rafka.client.batches.ranges import (
+    FETCH_BYTES,
+    AtDeleted,
+    AtOpenTransaction,
+    RangeReader,
+)
 from rafka.client.blocking import Admin
-from rafka.client.network.discovery import fetch_metadata
-from rafka.client.network.topology import Topology
 from rafka.client.offsets import READ_COMMITTED, TopicPartition
-from rafka.client.reports.records import FetchedBatch, fetch_batches
 from rafka.client.reports.topic_scan import offset_ranges
-from rafka.client.script import Steps
-from rafka.client.views import stable_offsets
-from rafka.core.errors import RafkaError
 from rafka.core.record.reader import RecordRow
 from rafka.net.compression import Compression
 from rafka.operations.session import ClusterSession
-
-FETCH_BYTES: Final = 1 << 20
-_TRANSACTION_POLL_S: Final = 0.1
 
 
 def stored_ranges(session: ClusterSession, topics: Iterable[str]) -> dict[TopicPartition, range]:
@@ -53,34 +49,19 @@ class CommittedReader:
     def batches(self, end: int) -> Iterator[list[RecordRow]]:
         """Yield the records before an offset. An open transaction is waited for. Raises RafkaError."""
         codecs = Compression()
-        while self.offset < end:
-            fetched = self._session.perform(self._fetch) or self._fetch_when_stable(end)
-            if not fetched:  # the last records have been compacted or erased
-                self.offset = end
-            for batch in fetched:
-                if batch.header.base_offset >= end:
-                    self.offset = end
-                    return
-                yield batch.rows(codecs, self.offset, end)
-                self.offset = min(end, max(self.offset, batch.header.last_offset) + 1)
-                self.leader_epoch = batch.header.leader_epoch
-
-    def _fetch_when_stable(self, end: int) -> list[FetchedBatch]:
-        session = self._session
-        partition = self.partition
-        while True:
-            stored = stored_ranges(session, [partition.topic]).get(partition, range(0))
-            if stored.start > self.offset or stored.stop < end:
-                raise RafkaError(f"{partition} has lost records while it was read: try again")
-            if session.perform(stable_offsets, [partition])[partition] >= end:
-                return session.perform(self._fetch)
-            session.sleep(_TRANSACTION_POLL_S)
-
-    def _fetch(self, topology: Topology) -> Steps[list[FetchedBatch]]:
-        yield from fetch_metadata([self.partition.topic], topology)
-        return (
-            yield from fetch_batches(topology, self.partition, self.offset, self._fetch_bytes, READ_COMMITTED)
+        reader = RangeReader(
+            self.partition,
+            range(self.offset, end),
+            isolation=READ_COMMITTED,
+            at_open_transaction=AtOpenTransaction.WAIT,
+            at_deleted=AtDeleted.FAIL,
+            fetch_bytes=self._fetch_bytes,
         )
+        while not reader.is_done:
+            for batch in self._session.perform(reader.fetch):
+                yield reader.rows(batch, codecs)
+                self.leader_epoch = batch.header.leader_epoch
+            self.offset = reader.offset
 
 
 def committed_batches(

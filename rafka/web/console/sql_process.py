@@ -17,9 +17,10 @@ from uuid import UUID
 import attrs
 from starlette.requests import Request
 
+from rafka.client.batches.ranges import AtDeleted, AtOpenTransaction, RangeReader, RecordsLost
 from rafka.client.catalogs import team_topics
 from rafka.client.offsets import EARLIEST, READ_COMMITTED, TopicPartition
-from rafka.client.reports.records import fetch_batches, offsets_at
+from rafka.client.reports.records import offsets_at
 from rafka.client.reports.views import statuses_in_catalogs
 from rafka.client.views import VIEWS_TOPIC, CatalogContents, read_catalogs, stable_offsets
 from rafka.core.record.reader import RecordRow
@@ -148,17 +149,28 @@ class ConsoleQuery:
         ends = await admin.perform(stable_offsets, partitions)
         starts = await admin.perform(offsets_at, partitions, EARLIEST if since_ms is None else since_ms)
         for partition in partitions:
-            offset = starts[partition]
-            while 0 <= offset < ends[partition]:
-                batches = await admin.perform(fetch_batches, partition, offset, FETCH_BYTES, READ_COMMITTED)
-                if not batches:
-                    raise PageError(f"Records of {topic} have just been deleted. Run the query again.", 503)
-                for rows, _ in record_runs(batches, range(offset, ends[partition]), 1):
+            if starts[partition] < 0:  # all records are older
+                continue
+            reader = RangeReader(
+                partition,
+                range(starts[partition], ends[partition]),
+                isolation=READ_COMMITTED,
+                at_open_transaction=AtOpenTransaction.WAIT,
+                at_deleted=AtDeleted.FAIL,
+                fetch_bytes=FETCH_BYTES,
+            )
+            while not reader.is_done:
+                try:
+                    batches = await admin.perform(reader.fetch)
+                except RecordsLost:
+                    raise PageError(
+                        f"Records of {topic} have just been deleted. Run the query again.", 503
+                    ) from None
+                for rows, _ in record_runs(batches, reader.offsets, 1):
                     # Dead letters and the rows of views inherit the masks of the topics that they come from.
                     if settings.masks and any(browser.decoder(row).masks for row in rows):
                         raise masked
                     yield partition.partition, [row for row in rows if since_ms is None or row[3] >= since_ms]
-                offset = max(offset, batches[-1].header.last_offset) + 1
 
     async def _schema(self, topic: str, schema_id: int | str, subject: str) -> SchemaSource | None:
         if isinstance(schema_id, int) and schema_id >> 31:

@@ -4,15 +4,13 @@ from collections.abc import Iterable
 
 from rafka.client.errors import known
 from rafka.client.network.discovery import fetch_metadata
-from rafka.client.offsets import LATEST, TopicPartition, offsets_request
+from rafka.client.offsets import LATEST, READ_UNCOMMITTED, TopicPartition, offsets_request
 from rafka.client.reports.probes.prober import BrokerProber
 from rafka.client.script import Steps
 from rafka.core.api.list_offsets_response import ListOffsetsResponse
 from rafka.core.api.metadata_response import MetadataResponseTopic
 from rafka.core.grouping import grouped
 from rafka.core.shape import value
-
-READ_UNCOMMITTED, READ_COMMITTED = 0, 1
 
 
 @value

@@ -3,8 +3,8 @@
 from collections.abc import Mapping
 
 from rafka.client.errors import ClientError, NotAuthorized
-from rafka.client.offsets import TopicPartition
-from rafka.client.reports.probes.leaders import READ_COMMITTED, log_ends
+from rafka.client.offsets import READ_COMMITTED, TopicPartition
+from rafka.client.reports.probes.leaders import log_ends
 from rafka.client.reports.probes.prober import BrokerProber, impatient
 from rafka.client.reports.transactions import (
     ENDING,

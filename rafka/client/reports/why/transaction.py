@@ -2,7 +2,9 @@
 
 from typing import Final
 
+from rafka.client.batches.ranges import LOG_END, AtDeleted, RangeReader
 from rafka.client.network.topology import Topology
+from rafka.client.offsets import READ_COMMITTED, READ_UNCOMMITTED
 from rafka.client.reports.records import fetch_batches
 from rafka.client.reports.transactions import describe_producers, list_transactions
 from rafka.client.reports.why.model import RecordReport, TransactionFacts
@@ -18,8 +20,8 @@ SEARCHED_MIB: Final = 16
 
 def add_transaction(topology: Topology, report: RecordReport, header: Header, codecs: Codecs) -> Steps[None]:
     """Add the outcome, the marker and the transactional id to the report. `header` is that of the record's batch."""
-    # Isolation 1 is read_committed. Such a fetch returns nothing at or above the last stable offset.
-    stable = yield from fetch_batches(topology, report.place, report.offset, 1, isolation=1)
+    # A fetch with read_committed returns nothing at or above the last stable offset.
+    stable = yield from fetch_batches(topology, report.place, report.offset, 1, READ_COMMITTED)
     facts = report.transaction = TransactionFacts("unknown", bool(stable))
     if not stable:
         producers = yield from describe_producers(topology, [report.place])
@@ -44,9 +46,12 @@ def add_transaction(topology: Topology, report: RecordReport, header: Header, co
 def _add_marker(
     topology: Topology, report: RecordReport, facts: TransactionFacts, producer_id: int, codecs: Codecs
 ) -> Steps[None]:
-    offset, bytes_left = report.offset, SEARCHED_MIB << 20
-    while bytes_left > 0 and (batches := (yield from fetch_batches(topology, report.place, offset, 1 << 20))):
-        for batch in batches:
+    bytes_left = SEARCHED_MIB << 20
+    reader = RangeReader(
+        report.place, range(report.offset, LOG_END), isolation=READ_UNCOMMITTED, at_deleted=AtDeleted.FAIL
+    )
+    while bytes_left > 0 and not reader.is_done:
+        for batch in (yield from reader.fetch(topology)):
             bytes_left -= len(batch.data)
             if not batch.header.is_control or batch.header.producer_id != producer_id:
                 continue
@@ -55,5 +60,4 @@ def _add_marker(
                     facts.outcome = "committed" if marker.is_commit else "aborted"
                     facts.marker_offset, facts.marker_timestamp = marker_offset, timestamp
                     return
-        offset = max(offset, batches[-1].header.last_offset) + 1
     report.unknown.append(f"The transaction's marker: it is not in the {SEARCHED_MIB} MiB after the record.")

@@ -9,8 +9,9 @@ from collections import defaultdict, deque
 from collections.abc import Iterable
 
 from rafka.client.batches.fetch import FetchedBatch
+from rafka.client.batches.ranges import LOG_END, AtDeleted, RangeReader, RecordsLost
 from rafka.client.network.topology import Topology
-from rafka.client.offsets import READ_COMMITTED, TopicPartition
+from rafka.client.offsets import READ_COMMITTED, READ_UNCOMMITTED, TopicPartition
 from rafka.client.reports.records import fetch_batches
 from rafka.client.script import Steps
 from rafka.core.record.batch import Header
@@ -72,14 +73,16 @@ def _by_markers(
     for header in headers:
         waiting[header.producer_id].append(header)
     marked = []
-    without_marker = UNKNOWN
-    offset = headers[0].base_offset
+    offsets = range(headers[0].base_offset, LOG_END)
+    reader = RangeReader(
+        partition, offsets, isolation=READ_UNCOMMITTED, at_deleted=AtDeleted.FAIL, fetch_bytes=FETCH_BYTES
+    )
     for _ in range(SEARCH_FETCHES):
-        if not any(waiting.values()):
+        if reader.is_done or not any(waiting.values()):
             break
-        batches = yield from fetch_batches(topology, partition, offset, FETCH_BYTES)
-        if not batches:
-            without_marker = OPEN
+        try:
+            batches = yield from reader.fetch(topology)
+        except RecordsLost:
             break
         for marker in (batch for batch in batches if batch.header.is_control):
             is_abort = any(control_type(row[0]) == ABORT for row in rows_of(marker.data, CODECS, FETCH_BYTES))
@@ -88,5 +91,5 @@ def _by_markers(
                 ended = of_producer.popleft()
                 if is_abort:
                     marked.append((ended, ABORTED))
-        offset = batches[-1].header.last_offset + 1
+    without_marker = OPEN if reader.is_done else UNKNOWN
     return marked + [(header, without_marker) for remaining in waiting.values() for header in remaining]
