@@ -21,6 +21,7 @@ class Tap:
         self.address = f"127.0.0.1:{listener.getsockname()[1]}"
         self.broker = ""  # host:port; to be set before the first client comes
         self.asked: set[tuple[int, int]] = set()  # API key and version
+        self.lost: set[int] = set()  # API keys whose requests end their connection, and never arrive
 
     def serve(self) -> None:
         with contextlib.suppress(OSError):  # closed: the test has ended
@@ -47,6 +48,8 @@ class Tap:
             frame = stream.read(int.from_bytes(size, "big"))
             if frame[10 : 10 + int.from_bytes(frame[8:10], "big")] == self.CLIENT:  # after the correlation id
                 self.asked.add((int.from_bytes(frame[:2], "big"), int.from_bytes(frame[2:4], "big")))
+            if int.from_bytes(frame[:2], "big") in self.lost:
+                return
             broker.sendall(size + frame)
 
     def _answers(self, broker: socket.socket, client: socket.socket) -> None:
