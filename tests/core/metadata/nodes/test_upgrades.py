@@ -59,6 +59,7 @@ def new_format(monkeypatch):
 OLD_NODES = NODES | {
     "56d6f019": {**ADVERTISED_FEATURES, RELEASE_FEATURE: (0, 200)},
     "0a3c58e0": {**ADVERTISED_FEATURES, RELEASE_FEATURE: (0, 300)},
+    "5ec66af3": {**ADVERTISED_FEATURES, RELEASE_FEATURE: (0, 400)},
 }
 
 
@@ -88,7 +89,14 @@ def described(cluster):
 
 @pytest.mark.parametrize(
     ("old", "release"),
-    [("d79be88", 100), ("cd8a2fb", 101), ("56d6f019", 200), ("0a3c58e0", 300), ("Kafka 4.4", 0)],
+    [
+        ("d79be88", 100),
+        ("cd8a2fb", 101),
+        ("56d6f019", 200),
+        ("0a3c58e0", 300),
+        ("5ec66af3", 400),
+        ("Kafka 4.4", 0),
+    ],
 )
 def test_the_previous_release_outlasts_its_last_node_and_the_next_leader(old, release):
     assert {one.node_id: one.release for one in described(mixed(old)).nodes}[7] == release
@@ -162,7 +170,7 @@ def test_finalize_needs_every_node_and_this_level():
     cluster = mixed()
     assert finalize(cluster).endswith("Node 7 runs Rafka 0.1.0: upgrade it, or unregister it.")
     add_controller(cluster, 7, ADVERTISED_FEATURES)
-    assert "can only be raised to 200, 300 or 400" in finalize(cluster, 101)
+    assert "can only be raised to 200, 300, 400 or 500" in finalize(cluster, 101)
     cluster.controller.voters = (7, 8, cluster.image.node_id)
     assert "Controller 8 has not registered" in finalize(cluster)
     assert described(cluster).previous_release == 101
