@@ -75,14 +75,14 @@ class MemoryPool:
         del self.waiting[conn]
         return conn
 
-    def ended(self, conn: ConnId, request: int) -> bool:
-        """Mark a connection's request, with this sequence number, as complete. Return whether it was waiting."""
+    def ended(self, conn: ConnId, request: int) -> None:
+        """Mark a connection's request, with this sequence number, as complete."""
         size = self.under_way.pop(conn, 0)
         if size:
             self.whole.setdefault(conn, deque()).append((request, size))
         if self._is_ahead(conn):
             self._ahead_until = request
-        return self.waiting.pop(conn, None) is not None
+        self.waiting.pop(conn, None)
 
     def received(self, conn: ConnId, last: int, size: int) -> None:
         """Charge complete requests, the newest of which has the sequence number `last`."""

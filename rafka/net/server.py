@@ -1,36 +1,26 @@
 """The server: a node with protocol sessions around it, which turns bytes into requests and replies into bytes.
 
 This is the state machine that an I/O driver or the simulator runs. It does no I/O itself: it takes *events*, such
-as received bytes, and returns *effects*, such as Send, at the end of each *turn* of the event loop. It owns the
-sessions (`session.py`), back-pressure, limits and idle timeouts of all connections, and knows no wire format.
-Requests reach the node as `Requested`; the node's `Reply` effects leave as one `Send` per turn and connection.
-Other events and effects pass through.
+as received bytes, and returns *effects*, such as Send, at the end of each *turn* of the event loop. It knows no wire
+format. A request takes this way:
 
-Limits, with Kafka's setting where there is one:
+    Received ──▶ session ──▶ request queue ──▶ node ──▶ Reply ──▶ session ──▶ one Send per turn and connection
+                 decodes     waits for the                        encodes, and
+                             scheduler                            keeps the order
 
-- `connections_max` (max.connections), `connections_per_ip_max` (max.connections.per.ip): a connection beyond these
-  is closed at once and logged. The node can replace both with a `Limit`.
-- `unanswered_max`: a connection with this many unanswered requests is not read until half are answered, and surplus
-  bytes go back to the driver. This bounds the responses queued for a client that does not read them.
-- `produces_max`: up to this many produces in progress do not count against `unanswered_max`. A diskless topic keeps
-  each for a long time, and librdkafka sends one for each partition.
-- `frame_bytes_max` (socket.request.max.bytes): a larger frame ends its connection.
-- `queued_bytes_max` (queued.max.request.bytes): the memory of all requests together; see `memory_pool.py`.
-- `idle_ms_max` (connections.max.idle.ms): a connection is closed after this long without a byte from the client and
-  without an open request. A frame that has begun must be complete within that time too.
+Other events and effects pass through. Requests to other nodes go through `peers.py`, whose connections have negative
+ids. The server itself decides three things:
 
-A connection is not read either while its requests wait for the node's scheduler (`request_queue.py`). While the memory
-for responses is used up, a client that holds some and has stopped reading is disconnected.
-
-The node *mutes* a connection that is over its quota. A muted connection is not read, and its open requests neither
-keep it open nor keep memory from others. Requests to other nodes go through `peers.py`, whose connections have
-negative ids. A client's protocol violation ends its own connection and nothing else.
+- **Whether to accept a connection** (`connection_counts.py`).
+- **Whether to read from it.** `connection.py` lists the reasons not to, and `memory_pool.py` has the rules for memory.
+- **When to close it:** after a protocol violation, when it is idle, and when it holds memory that others need and
+  makes no progress.
 """
 
 from collections.abc import Sequence
 from typing import TYPE_CHECKING, Generic, TypeVar
 
-from rafka.core.effects import Ask, Close, Effect, Fill, Limit, Mute, Note, Pause, Reply, Resume, Send, Unread
+from rafka.core.effects import Ask, Close, Effect, Fill, Limit, Mute, Note, Reply, Send
 from rafka.core.errors import LocalProtocolError, RemoteProtocolError
 from rafka.core.events import Blocked, Connected, Dialled, Disconnected, Event, Filled, Received
 from rafka.core.machine import Entropy, Machine, bind
@@ -40,6 +30,16 @@ from rafka.core.shape import field, mutable, value
 from rafka.core.time_units import MS
 from rafka.core.types import ConnId, MonoNs, Now, WallMs
 from rafka.net.client_warnings import ClientWarnings
+from rafka.net.connection import (
+    BACKLOG,
+    MUTED,
+    NO_ROOM_FOR_REQUEST,
+    OVER_MEMORY_SHARE,
+    TOO_MANY_REQUESTS,
+    WAITS_FOR_SCHEDULER,
+    Connection,
+)
+from rafka.net.connection_counts import ConnectionCounts
 from rafka.net.memory_pool import FREE_BYTES, REQUEST_OVERHEAD_BYTES, STALLED_MS, MemoryPool
 from rafka.net.request_queue import STEP_NS, RequestQueue
 from rafka.net.session import ClientRequest, Session, WireProtocol, wants_no_response
@@ -60,12 +60,30 @@ class Limits:
     """The limits of one server; the defaults are those of the settings."""
 
     connections_max: int = 10_000
+    """max.connections. The node can replace this limit and the next with a `Limit`."""
     connections_per_ip_max: int = (1 << 31) - 1
+    """max.connections.per.ip."""
     unanswered_max: int = 128
+    """The most unanswered requests of a connection. This bounds the responses for a client that does not read."""
     produces_max: int = 0
+    """Up to this many produces in progress do not count against `unanswered_max`.
+
+    A diskless topic keeps each for a long time, and librdkafka sends one for each partition.
+    """
     frame_bytes_max: int = 100 << 20
+    """socket.request.max.bytes. A larger frame ends its connection."""
     queued_bytes_max: int = 256 << 20
+    """queued.max.request.bytes: the memory of all requests together."""
     idle_ms_max: int = 600_000
+    """connections.max.idle.ms: the longest time without a byte from the client and without an open request.
+
+    A frame that has begun must be complete within that time too.
+    """
+
+    @property
+    def of_connections(self) -> Limit:
+        """The static limits on the number of connections."""
+        return Limit(self.connections_max, self.connections_per_ip_max, ())
 
 
 class PeersFactory:
@@ -87,34 +105,6 @@ class PeersFactory:
 
 @hot
 @mutable
-class _Connection:
-    """The server's state of one client connection."""
-
-    session: Session
-    peer: str
-    """The client's address, "host:port"."""
-    active: MonoNs
-    """The last time at which the client began or completed a frame."""
-    queue: RequestQueue
-    undecoded: memoryview | None = None
-    """The received bytes behind the requests in `queue`. Decoded, they would take several times the memory."""
-    read_at: MonoNs = MonoNs(0)
-    """The last time at which the client is known to have read, while responses wait for it."""
-    blocked_bytes: int = 0
-    """The memory of those responses."""
-    is_paused: bool = False
-    """Whether reading has stopped until some of its requests have been started or answered."""
-    is_closing: bool = False
-    is_muted: bool = False
-
-    @property
-    def has_input(self) -> bool:
-        """Whether requests or bytes wait for the scheduler."""
-        return self.queue.needs_step or self.undecoded is not None
-
-
-@hot
-@mutable
 class Server(Generic[W]):
     """The machine that connects clients to `node`, which takes Requested events and emits Reply effects."""
 
@@ -129,22 +119,13 @@ class Server(Generic[W]):
     scheduler: Scheduler = field(factory=Scheduler)
     """The node's scheduler, which has an account for each connection."""
     room: MemoryPool = field(init=False)
-    """The memory for requests.
-
-    Its `under_way` has the connections with an incomplete request, `whole` those with complete but unanswered
-    ones, and `waiting` those that are paused until memory is free.
-
-    A large request is charged for its buffer while it arrives (`_gather`). Once the request is complete, the charge
-    is kept under its sequence number (`_gathered`) until the response leaves (`drain`). Each session numbers its
-    requests from 1, and `session.count` is the number of the latest.
-    """
-    _connections: dict[ConnId, _Connection] = field(factory=dict)
+    """The memory for requests. It knows a request by its sequence number in its session, which counts from 1."""
+    _connections: dict[ConnId, Connection] = field(factory=dict)
+    _counts: ConnectionCounts = field(factory=ConnectionCounts)
     _effects: list[Effect] = field(factory=list)
     _complaints: ClientWarnings = field(factory=ClientWarnings)
-    _per_ip: dict[str, int] = field(factory=dict)
-    """The number of connections from each IP address that has any."""
-    _sendable: dict[ConnId, _Connection] = field(factory=dict)
-    """Connections whose session may have answers to send, in the order they got them."""
+    _sendable: dict[ConnId, Connection] = field(factory=dict)
+    """The connections that have made progress in this turn: they may have answers to send, and may be read again."""
     _released: list[ClientRequest] = field(factory=list)
     """Requests that `request_order.py` held back, and that start in the next turn."""
     _sweep_at: MonoNs | None = None
@@ -154,11 +135,11 @@ class Server(Generic[W]):
     accepted: int = 0
     """How many connections were accepted so far. `refused` counts those that met a limit."""
     refused: int = 0
-    _dynamic: Limit | None = None
-    """The connection limits that the node last set in place of those in `limits`."""
 
     def __attrs_post_init__(self) -> None:
         self.room = MemoryPool(self.limits.queued_bytes_max)
+
+    # ---- the machine ---------------------------------------------------------------------------------
 
     @hot
     def handle(self, event: Event, now: Now) -> None:
@@ -194,7 +175,7 @@ class Server(Generic[W]):
             self._start_released(now)
         self.node.tick(now)
         if self._sweep_at is not None and self._sweep_at <= now.mono:
-            self._tick_connections(now)
+            self._sweep(now)
 
     @hot
     def drain(self) -> list[Effect]:
@@ -213,25 +194,15 @@ class Server(Generic[W]):
             elif kind is Mute:
                 self._mute(effect)  # type: ignore[arg-type]
             else:
-                self._dynamic = effect  # type: ignore[assignment]  # a Limit
+                self._counts.dynamic = effect  # type: ignore[assignment]  # a Limit
         if self.peers is not None and self.peers.has_effects:
             self._effects += self.peers.drain()
-        for conn, connection in self._sendable.items():
-            if connection.is_closing:
-                continue
-            session = connection.session
-            pieces = session.drain()
-            if pieces:
-                self._effects.append(Send(conn, pieces))
-            if self.room.whole and conn in self.room.whole:
-                # All but the newest `unanswered` requests count as answered, so their memory is released.
-                self.room.answered(conn, session.count - session.unanswered)
-                connection.queue.account.request_bytes = self.room.held_by(conn)
-            if connection.is_paused:
-                self._resume(conn, connection)
+        for connection in self._sendable.values():
+            if not connection.is_closing:
+                self._send_answers(connection)
         self._sendable.clear()
         if self.room.waiting:
-            self._resume_waiting()
+            self._admit_waiting_frames()
         effects, self._effects = self._effects, []
         return effects
 
@@ -258,47 +229,44 @@ class Server(Generic[W]):
         """Assert the invariants that hold between turns."""
         assert not self._effects
         assert not self._sendable
-        assert sum(self._per_ip.values()) == len(self._connections)
-        assert all(self._per_ip.values())
-        if self._dynamic is None:  # open connections outlast a lowered limit
-            assert len(self._connections) <= self.limits.connections_max
-            assert all(count <= self.limits.connections_per_ip_max for count in self._per_ip.values())
         assert self._sweep_at is not None or not self._connections
+        self._counts.check(len(self._connections), self.limits.of_connections)
         self.room.check()
+        for conn, connection in self._connections.items():
+            if not connection.is_closing:
+                reasons = connection.pause_reasons
+                assert bool(reasons & NO_ROOM_FOR_REQUEST) == (conn in self.room.waiting)
+                assert connection.session.frames.rest is None
+                assert connection.undecoded is None or reasons & WAITS_FOR_SCHEDULER
         if self.peers is not None:
             self.peers.check()
 
+    # ---- connections ---------------------------------------------------------------------------------
+
     def _connected(self, event: Connected, now: Now) -> None:
-        ip = _ip(event.peer)
-        total_max, per_ip_max = self._limits_at(event.local_port)
-        if len(self._connections) >= total_max:
-            self._refuse(event, "max.connections", total_max, now)
-            return
-        if self._per_ip.get(ip, 0) >= per_ip_max:
-            self._refuse(event, "max.connections.per.ip", per_ip_max, now)
+        reached = self._counts.reached_limit(event, len(self._connections), self.limits.of_connections)
+        if reached is not None:
+            self._refuse(event, *reached, now)
             return
         self.accepted += 1
         protocol = self.listener_protocols.get(event.listener, self.protocol)
         session = protocol.open(event.conn, self.limits.frame_bytes_max)
         self.node.handle(event, now)
         queue = RequestQueue(self.node, self.scheduler.account_of(event.conn), session.may_delay_requests)
-        connection = self._connections[event.conn] = _Connection(session, event.peer, now.mono, queue)
+        connection = Connection(event.conn, session, event.peer, now.mono, queue)
+        self._connections[event.conn] = connection
         if session.has_answers:  # a greeting
             self._sendable[event.conn] = connection
-        self._count(ip, 1)
+        self._counts.change(event.peer, 1)
         if self._sweep_at is None:
             self._sweep_at = self._next_sweep(now)
 
-    def _limits_at(self, port: int) -> tuple[int, int]:
-        """Return max.connections and max.connections.per.ip for a new connection to a port."""
-        dynamic = self._dynamic
-        limits: list[Limit | Limits] = [dynamic or self.limits]
-        if dynamic is not None and port in dynamic.protected_ports:
-            # On a controller's port the static limits are a minimum: undoing too low a limit needs the quorum.
-            limits.append(self.limits)
-        total_max = max(limit.connections_max for limit in limits)
-        per_ip_max = max(limit.connections_per_ip_max for limit in limits)
-        return total_max, per_ip_max
+    def _refuse(self, event: Connected, setting: str, limit: int, now: Now) -> None:
+        self.refused += 1
+        self._effects.append(Close(event.conn, f"{setting} is reached"))
+        self._effects += self._complaints.of(
+            event.peer, "connection refused", now.mono, setting=setting, limit=limit
+        )
 
     def _disconnected(self, event: Disconnected, now: Now) -> None:
         connection = self._connections.get(event.conn)
@@ -306,10 +274,10 @@ class Server(Generic[W]):
             self._of_peer(event, now)
             return
         while connection.has_input:  # a client need not wait for responses, as with acks=0
-            self._serve_input(event.conn, connection, now)
+            self._serve_input(connection, now)
         del self._connections[event.conn]
         self._sendable.pop(event.conn, None)
-        self._count(_ip(connection.peer), -1)
+        self._counts.change(connection.peer, -1)
         self.room.left(event.conn)
         connection.queue.account.hold_responses(-connection.blocked_bytes)
         released = [request for request in self._released if request.conn == event.conn]
@@ -325,6 +293,12 @@ class Server(Generic[W]):
             connection.read_at = now.mono
             self._sweep_soon(now)
 
+    def _mute(self, mute: Mute) -> None:
+        connection = self._connections.get(mute.conn)
+        if connection is not None and not connection.is_closing:
+            connection.active = self._now.mono
+            connection.change_pause_reasons(self._effects, remove=MUTED, add=MUTED if mute.is_muted else 0)
+
     def _of_peer(self, event: Dialled | Received | Filled | Disconnected, now: Now) -> None:
         """Handle an event of a peer connection; ignore one of a closed client connection."""
         if event.conn >= 0:
@@ -339,23 +313,7 @@ class Server(Generic[W]):
             self.peers = self.peers_factory.peers()
         self.peers.ask(ask, self._now)
 
-    def _refuse(self, event: Connected, setting: str, limit: int, now: Now) -> None:
-        self.refused += 1
-        self._effects.append(Close(event.conn, f"{setting} is reached"))
-        self._effects += self._complaints.of(
-            event.peer, "connection refused", now.mono, setting=setting, limit=limit
-        )
-
-    def _count(self, ip: str, change: int) -> None:
-        count = self._per_ip.get(ip, 0) + change
-        if count:
-            self._per_ip[ip] = count
-        else:
-            del self._per_ip[ip]
-
-    def _counted(self, session: Session) -> int:
-        """Return how many of a connection's requests count against `unanswered_max`."""
-        return session.unanswered - min(session.open_produces, self.limits.produces_max)
+    # ---- from bytes to requests ----------------------------------------------------------------------
 
     @hot
     def _received(self, event: Received, now: Now) -> None:
@@ -367,64 +325,54 @@ class Server(Generic[W]):
             connection.undecoded = memoryview(bytearray(connection.undecoded) + event.data)
             return
         session = connection.session
-        self._take(event.conn, connection, event.data, self.limits.unanswered_max - session.unanswered, now)
-        # `rest` is what the session has left unread at its limit. Running produces may leave room for more.
-        # Once `_pass_on` pauses the connection, it takes `rest` away, which ends this loop.
+        self._decode(connection, event.data, self.limits.unanswered_max - session.unanswered, now)
+        # If the session has stopped at its limit and the connection is not paused, running produces have left room.
         while (rest := session.frames.rest) is not None and not connection.is_closing:
             session.frames.rest = None
-            self._take(event.conn, connection, rest, self.limits.unanswered_max - self._counted(session), now)
+            self._decode(connection, rest, self.limits.unanswered_max - self._counted(session), now)
 
     @hot
-    def _take(self, conn: ConnId, connection: _Connection, data: memoryview, free: int, now: Now) -> None:
-        """Give received bytes to a session, and start its requests. `free` is how many more it may have unanswered."""
+    def _decode(self, connection: Connection, data: memoryview, requests_max: int, now: Now) -> None:
+        """Have a session decode up to `requests_max` requests, but at least one, and pass them on."""
         session = connection.session
         was_mid_frame = session.frames.is_mid_frame
-        size_bytes = len(data) + (self._uncharged_bytes(conn, session) if was_mid_frame else 0)
+        size_bytes = len(data) + (self._uncharged_bytes(connection) if was_mid_frame else 0)
         session.now = now.mono
         if not self.scheduler.has_room:
-            free = min(free, STEP_REQUESTS_MAX)
+            requests_max = min(requests_max, STEP_REQUESTS_MAX)
         try:
-            requests = session.receive(data, free if free > 0 else 1)
+            requests = session.receive(data, requests_max if requests_max > 0 else 1)
         except RemoteProtocolError as error:
-            self._violated(conn, connection, error, now)
+            self._violated(connection, error, now)
             return
         if requests or not was_mid_frame:
             connection.active = now.mono
         # An incomplete frame has ended if a request came out, even if the same bytes begin the next frame.
         if was_mid_frame and (requests or not session.frames.is_mid_frame):
-            self._gathered(conn, connection, requests)
-        self._pass_on(conn, connection, requests, size_bytes, now)
-
-    def _uncharged_bytes(self, conn: ConnId, session: Session) -> int:
-        """Return the memory of a connection's incomplete frame, unless the pool counts it already."""
-        return 0 if conn in self.room.under_way else session.frames.held_bytes
+            self._frame_completed(connection, requests)
+        self._pass_on(connection, requests, size_bytes, now)
 
     def _filled(self, event: Filled, now: Now) -> None:
-        """Like `_take`, for bytes that the driver has received straight into the buffer that `_gather` lent it."""
+        """Like `_decode`, for bytes that the driver has received straight into the buffer of an incomplete frame."""
         connection = self._connections.get(event.conn)
         if connection is None or connection.is_closing:
             self._of_peer(event, now)
             return
         connection.session.now = now.mono
-        size_bytes = self._uncharged_bytes(event.conn, connection.session)
+        size_bytes = self._uncharged_bytes(connection)
         try:
             requests = connection.session.filled()
         except RemoteProtocolError as error:
-            self._violated(event.conn, connection, error, now)
+            self._violated(connection, error, now)
             return
         connection.active = now.mono
         if not connection.session.frames.is_mid_frame:
-            self._gathered(event.conn, connection, requests)
-        self._pass_on(event.conn, connection, requests, size_bytes, now)
+            self._frame_completed(connection, requests)
+        self._pass_on(connection, requests, size_bytes, now)
 
     @hot
     def _pass_on(
-        self,
-        conn: ConnId,
-        connection: _Connection,
-        requests: Sequence[ClientRequest],
-        size_bytes: int,
-        now: Now,
+        self, connection: Connection, requests: Sequence[ClientRequest], size_bytes: int, now: Now
     ) -> None:
         """Start the requests that a session has made of `size_bytes`, and pause the connection if it has enough."""
         if self._released:
@@ -438,81 +386,96 @@ class Server(Generic[W]):
             queue.charge_session(session.work_ns)
             session.work_ns = 0
         if queue.needs_step and not queue.is_waiting:
-            self._schedule(conn, connection)
-        unanswered, limit = session.unanswered, self.limits.unanswered_max
+            self._schedule(connection)
+        unanswered = session.unanswered
         if requests and unanswered * (size_bytes + REQUEST_OVERHEAD_BYTES) > FREE_BYTES:
-            self._charge_memory(conn, connection, len(requests), size_bytes)
+            self._charge_memory(connection, len(requests), size_bytes)
         if session.frames.is_mid_frame:
-            self._gather(conn, connection, now)
-        is_full = unanswered >= limit and self._counted(session) >= limit
-        is_full = is_full or (self.room.held > 0 and self.room.must_pause(conn))
-        if is_full or queue.is_waiting:
-            self._pause(conn, connection)
-            if is_full:
-                self._give_back(conn, connection)
+            self._continue_frame(connection, now)
+        reasons = self._backlog_reasons(connection, unanswered, self.limits.unanswered_max)
+        if reasons:
+            connection.change_pause_reasons(self._effects, add=reasons)
+            connection.keep_undecoded()
+            if reasons != WAITS_FOR_SCHEDULER:  # only that wait is sure to be short
+                connection.return_undecoded(self._effects)
         if session.has_answers:  # the session has answered a request without the node
-            self._sendable[conn] = connection
+            self._sendable[connection.id] = connection
 
-    def _charge_memory(self, conn: ConnId, connection: _Connection, count: int, size_bytes: int) -> None:
-        """Charge the newest requests of a connection, which were made of at most `size_bytes`."""
-        session = connection.session
-        cost = count * REQUEST_OVERHEAD_BYTES + size_bytes - len(session.frames.rest or b"")
-        self.room.received(conn, session.count, cost)
-        connection.queue.account.request_bytes += cost
+    @hot
+    def _backlog_reasons(self, connection: Connection, unanswered: int, limit: int) -> int:
+        """Return those of the `BACKLOG` reasons that apply, if `limit` unanswered requests are too many."""
+        reasons = WAITS_FOR_SCHEDULER if connection.queue.is_waiting else 0
+        if unanswered >= limit and self._counted(connection.session) >= limit:
+            reasons |= TOO_MANY_REQUESTS
+        if self.room.held > 0 and self.room.must_pause(connection.id):
+            reasons |= OVER_MEMORY_SHARE
+        return reasons
 
-    def _pause(self, conn: ConnId, connection: _Connection) -> None:
-        """Stop reading from a connection, and keep the bytes that its session has left."""
-        if not connection.is_paused:
-            connection.is_paused = True
-            self._effects.append(Pause(conn))
-        frames = connection.session.frames
-        connection.undecoded, frames.rest = frames.rest, None
+    def _counted(self, session: Session) -> int:
+        """Return how many of a connection's requests count against `unanswered_max`."""
+        return session.unanswered - min(session.open_produces, self.limits.produces_max)
 
-    def _give_back(self, conn: ConnId, connection: _Connection) -> None:
-        """Return a connection's undecoded bytes to the driver, which delivers them again after a Resume."""
-        if connection.undecoded is not None:
-            self._effects.append(Unread(conn, connection.undecoded))
-            connection.undecoded = None
+    # ---- requests that wait for the scheduler or for earlier requests --------------------------------
 
-    def _schedule(self, conn: ConnId, connection: _Connection) -> None:
+    def _schedule(self, connection: Connection) -> None:
         queue = connection.queue
         queue.is_waiting = True
-        has_backlog = connection.undecoded is not None or connection.session.frames.rest is not None
-        queue.account.enqueue(bind(self._serve_queue, conn), STEP_NS if has_backlog else queue.expected_ns)
+        has_bytes = connection.undecoded is not None or connection.session.frames.rest is not None
+        step = bind(self._serve_queue, connection.id)
+        queue.account.enqueue(step, STEP_NS if has_bytes else queue.expected_ns)
 
     def _serve_queue(self, conn: ConnId, _node_time: Now) -> None:
         """Take a connection's step at the scheduler."""
         connection = self._connections.get(conn)
         if connection is None:
             return
-        self._serve_input(conn, connection, self._now)
+        self._serve_input(connection, self._now)
         if connection.has_input:
-            self._schedule(conn, connection)
+            self._schedule(connection)
         else:
             connection.queue.is_waiting = False
-            self._sendable[conn] = connection  # `drain` resumes it
+            self._sendable[conn] = connection  # `drain` reviews its pause reasons
 
-    def _serve_input(self, conn: ConnId, connection: _Connection, now: Now) -> None:
+    def _serve_input(self, connection: Connection, now: Now) -> None:
         """Start some of a connection's waiting requests, after decoding more if none is left."""
         if connection.is_muted or connection.is_closing or connection.blocked_bytes:
-            self._give_back(conn, connection)
+            connection.return_undecoded(self._effects)
         if connection.undecoded is not None and not connection.queue.needs_step:
             data, connection.undecoded = connection.undecoded, None
-            self._take(
-                conn,
-                connection,
-                data,
-                self.limits.unanswered_max - self._counted(connection.session),
-                now,
+            self._decode(
+                connection, data, self.limits.unanswered_max - self._counted(connection.session), now
             )
         connection.queue.serve(now)
 
-    def _gather(self, conn: ConnId, connection: _Connection, now: Now) -> None:
+    def _start_released(self, now: Now) -> None:
+        """Start the requests that the last turn's responses released."""
+        released, self._released = self._released, []
+        for request in released:
+            connection = self._connections.get(request.conn)
+            if connection is not None and not connection.is_closing:
+                connection.queue.add(request, now)
+                if connection.queue.needs_step:
+                    self._schedule(connection)
+
+    # ---- the memory of requests ----------------------------------------------------------------------
+
+    def _uncharged_bytes(self, connection: Connection) -> int:
+        """Return the memory of a connection's incomplete frame, unless the pool counts it already."""
+        return 0 if connection.id in self.room.under_way else connection.session.frames.held_bytes
+
+    def _charge_memory(self, connection: Connection, count: int, size_bytes: int) -> None:
+        """Charge the newest requests of a connection, which were made of at most `size_bytes`."""
+        session = connection.session
+        cost = count * REQUEST_OVERHEAD_BYTES + size_bytes - len(session.frames.rest or b"")
+        self.room.received(connection.id, session.count, cost)
+        connection.queue.account.request_bytes += cost
+
+    def _continue_frame(self, connection: Connection, now: Now) -> None:
         """Ask the driver to receive more of an incomplete frame straight into its buffer, which saves a copy.
 
         A large frame is first charged to the memory pool, and its connection is paused if the pool refuses it more.
         """
-        frames, room = connection.session.frames, self.room
+        conn, frames, room = connection.id, connection.session.frames, self.room
         is_large = frames.is_large
         if is_large:
             if conn in room.waiting:
@@ -521,8 +484,7 @@ class Server(Generic[W]):
             account = connection.queue.account
             account.request_bytes = room.held_by(conn)
             if not room.admits(conn, frames.missing, is_node=self.scheduler.is_of_cluster(account)):
-                # The refusal has put the connection into `room.waiting`, from where `_resume_waiting` continues.
-                self._effects.append(Pause(conn))
+                connection.change_pause_reasons(self._effects, add=NO_ROOM_FOR_REQUEST)
                 self._effects += self._complaints.of(
                     connection.peer, "no room for its request", now.mono, setting="queued.max.request.bytes"
                 )
@@ -534,34 +496,24 @@ class Server(Generic[W]):
             if is_large:
                 room.took(conn, frames.held_bytes)  # `wanted` may have enlarged the buffer
 
-    def _gathered(self, conn: ConnId, connection: _Connection, requests: Sequence[object]) -> None:
+    def _frame_completed(self, connection: Connection, requests: Sequence[object]) -> None:
         """Account for a frame that arrived in parts and is now complete: the first of `requests`, if any."""
         # `count` is the sequence number of the last of `requests`, so count back to the first.
         sequence_number = connection.session.count - max(0, len(requests) - 1)
-        # `ended` returns whether the connection was waiting for memory, which a complete frame no longer needs.
-        if self.room.ended(conn, sequence_number) and not (connection.is_paused or connection.is_muted):
-            self._effects.append(Resume(conn))
+        self.room.ended(connection.id, sequence_number)
+        if connection.pause_reasons:
+            connection.change_pause_reasons(self._effects, remove=NO_ROOM_FOR_REQUEST)
 
-    def _resume_waiting(self) -> None:
-        """Resume the connections that waited for memory, as far as it is available."""
+    def _admit_waiting_frames(self) -> None:
+        """Continue the large frames that waited for memory, as far as it is available."""
         while (conn := self.room.next()) is not None:
             connection = self._connections[conn]
-            if connection.is_closing:
-                continue
-            connection.active = self._now.mono
-            self._gather(conn, connection, self._now)
-            if not (connection.is_paused or connection.is_muted):
-                self._effects.append(Resume(conn))
+            if not connection.is_closing:
+                connection.active = self._now.mono
+                self._continue_frame(connection, self._now)
+                connection.change_pause_reasons(self._effects, remove=NO_ROOM_FOR_REQUEST)
 
-    def _start_released(self, now: Now) -> None:
-        """Start the requests that the last turn's responses released."""
-        released, self._released = self._released, []
-        for request in released:
-            connection = self._connections.get(request.conn)
-            if connection is not None and not connection.is_closing:
-                connection.queue.add(request, now)
-                if connection.queue.needs_step:
-                    self._schedule(request.conn, connection)
+    # ---- from replies to bytes -----------------------------------------------------------------------
 
     @hot
     def _answer(self, reply: Reply) -> None:
@@ -573,10 +525,11 @@ class Server(Generic[W]):
             released = session.answer(reply.correlation, reply.body)
         except LocalProtocolError as error:
             # A bug of this broker. The client gets an error in place of its answer, or else loses its connection.
-            self._note("error", "answer cannot be said", conn=reply.conn, reason=str(error))
+            fields: dict[str, object] = {"conn": reply.conn, "reason": str(error)}
+            self._effects.append(Note("error", "answer cannot be said", fields))
             refusal = session.error_for(reply.correlation)
             if refusal is None:
-                self._close(reply.conn, connection, f"answer cannot be said: {error}")
+                self._close(connection, f"answer cannot be said: {error}")
                 return
             released = session.answer(reply.correlation, refusal)
         if released:
@@ -597,71 +550,55 @@ class Server(Generic[W]):
                 self._released += released
             self._sendable[conn] = connection
 
-    def _resume(self, conn: ConnId, connection: _Connection) -> None:
-        if connection.queue.is_waiting or self.room.must_pause(conn):
-            return
-        if self._counted(connection.session) <= self.limits.unanswered_max // 2:
-            connection.is_paused = False
+    @hot
+    def _send_answers(self, connection: Connection) -> None:
+        """Send the responses that may leave, release the memory of their requests, and review the backlog."""
+        conn, session = connection.id, connection.session
+        pieces = session.drain()
+        if pieces:
+            self._effects.append(Send(conn, pieces))
+        if self.room.whole and conn in self.room.whole:
+            # All but the newest `unanswered` requests count as answered.
+            self.room.answered(conn, session.count - session.unanswered)
+            connection.queue.account.request_bytes = self.room.held_by(conn)
+        if connection.pause_reasons & BACKLOG:
+            self._review_backlog(connection)
+
+    def _review_backlog(self, connection: Connection) -> None:
+        """End the `BACKLOG` reasons that no longer apply. Reading resumes at half the limit of unanswered requests."""
+        limit = self.limits.unanswered_max // 2 + 1
+        reasons = self._backlog_reasons(connection, connection.session.unanswered, limit)
+        if not reasons:
             connection.active = self._now.mono  # the wait was not the client's
-            if conn not in self.room.waiting and not connection.is_muted:
-                self._effects.append(Resume(conn))
+        connection.change_pause_reasons(self._effects, remove=BACKLOG, add=reasons)
 
-    def _mute(self, mute: Mute) -> None:
-        connection = self._connections.get(mute.conn)
-        if connection is None or connection.is_closing:
-            return
-        connection.is_muted = mute.is_muted
-        connection.active = self._now.mono
-        if mute.is_muted:
-            self._effects.append(Pause(mute.conn))
-        elif not connection.is_paused and mute.conn not in self.room.waiting:
-            self._effects.append(Resume(mute.conn))
+    # ---- closing -------------------------------------------------------------------------------------
 
-    def _violated(self, conn: ConnId, connection: _Connection, error: RemoteProtocolError, now: Now) -> None:
-        self._effects += self._complaints.of(
-            connection.peer, "protocol violation", now.mono, reason=str(error)
-        )
-        self._close(conn, connection, f"protocol violation: {error}")
-
-    def _close(self, conn: ConnId, connection: _Connection, reason: str) -> None:
-        connection.is_closing = True
-        self._effects.append(Close(conn, reason))
-
-    def _tick_connections(self, now: Now) -> None:
-        """Close the connections that are idle, and those that hold memory without progress while others wait for
-        it.
-        """
+    def _sweep(self, now: Now) -> None:
+        """Close the connections that are idle, and those that make no progress with memory that others need."""
         silent_since = now.mono - self.limits.idle_ms_max * MS
         stalled_since = now.mono - STALLED_MS * MS if self.room.waiting else silent_since
         for conn, connection in self._connections.items():
-            session = connection.session
-            is_waiting_for_us = session.unanswered > 0 and not (
-                session.frames.is_mid_frame or connection.is_muted
-            )
-            if is_waiting_for_us or connection.is_closing or conn in self.room.waiting:
+            session, reasons, is_muted = connection.session, connection.pause_reasons, connection.is_muted
+            # The open requests of a muted connection neither keep it open nor keep memory from others.
+            awaits_answer = session.unanswered > 0 and not (session.frames.is_mid_frame or is_muted)
+            if awaits_answer or connection.is_closing or reasons & NO_ROOM_FOR_REQUEST:
                 continue
-            is_muted = connection.is_muted
             blocks_memory = conn in self.room.under_way or (is_muted and conn in self.room.whole)
-            is_clients_delay = is_muted or not connection.is_paused
+            is_clients_delay = is_muted or not reasons
             if connection.active <= silent_since:
-                self._close(conn, connection, "idle for connections.max.idle.ms")
+                self._close(connection, "idle for connections.max.idle.ms")
             elif connection.active <= stalled_since and blocks_memory and is_clients_delay:
-                self._give_up(conn, connection, "its request stands still while others wait for room", now)
+                self._give_up(connection, "its request stands still while others wait for room", now)
         if not self.scheduler.has_response_memory:
             self._close_stalled_readers(now)
         self._sweep_at = self._next_sweep(now) if self._connections else None
 
     def _close_stalled_readers(self, now: Now) -> None:
-        for conn, connection in self._connections.items():
+        for connection in self._connections.values():
             is_stalled = connection.blocked_bytes > 0 and connection.read_at <= now.mono - STALLED_MS * MS
             if is_stalled and not connection.is_closing:
-                self._give_up(
-                    conn, connection, "it does not read its responses, whose memory others need", now
-                )
-
-    def _give_up(self, conn: ConnId, connection: _Connection, reason: str, now: Now) -> None:
-        self._effects += self._complaints.of(connection.peer, "connection given up", now.mono, reason=reason)
-        self._close(conn, connection, reason)
+                self._give_up(connection, "it does not read its responses, whose memory others need", now)
 
     def _sweep_soon(self, now: Now) -> None:
         """Bring the next idle check forward, if memory has become scarce."""
@@ -677,9 +614,16 @@ class Server(Generic[W]):
             limit_ms = min(limit_ms, STALLED_MS)
         return MonoNs(now.mono + max(1, limit_ms // 10) * MS)
 
-    def _note(self, level: str, name: str, **fields: object) -> None:
-        self._effects.append(Note(level, name, fields))
+    def _violated(self, connection: Connection, error: RemoteProtocolError, now: Now) -> None:
+        self._effects += self._complaints.of(
+            connection.peer, "protocol violation", now.mono, reason=str(error)
+        )
+        self._close(connection, f"protocol violation: {error}")
 
+    def _give_up(self, connection: Connection, reason: str, now: Now) -> None:
+        self._effects += self._complaints.of(connection.peer, "connection given up", now.mono, reason=reason)
+        self._close(connection, reason)
 
-def _ip(peer: str) -> str:
-    return peer.rpartition(":")[0]
+    def _close(self, connection: Connection, reason: str) -> None:
+        connection.is_closing = True
+        self._effects.append(Close(connection.id, reason))

@@ -93,6 +93,7 @@ from rafka.net.native.session import NativeSession
 from rafka.net.native.shared_batches import SharedBatches
 from rafka.net.native.topic_journal import TopicJournal
 from rafka.sim.random_streams import RandomStream
+from rafka.sim.snapshots.connections import renew_connections
 from rafka.sim.snapshots.converter import RENAMES, AddedFields, Converter
 from rafka.sim.snapshots.copiers import split_copiers
 from rafka.sim.snapshots.fetches import connect_fetches, renew_fetches
@@ -224,6 +225,7 @@ def _add_new_parts(converter: Converter, node: Node) -> None:
     """Add the parts that the releases lacked, and that depend on other objects: policies, supervision and checks."""
     node.services.supervise()
     connect_scheduler(converter, node)
+    renew_connections(converter)
     connect_quorum(node)
     restore_boot_stage(converter, node)
     renew_produces(converter, node)

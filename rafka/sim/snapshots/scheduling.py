@@ -5,8 +5,8 @@ from rafka.core.node.node import Node
 from rafka.core.node.script_pool import ScriptPool
 from rafka.core.scheduler import UNLIMITED
 from rafka.core.sweep import Sweep
+from rafka.net.connection import Connection
 from rafka.net.request_queue import RequestQueue
-from rafka.net.server import _Connection
 from rafka.sim.snapshots.converter import Converter
 
 
@@ -16,7 +16,7 @@ def connect_scheduler(converter: Converter, node: Node) -> None:
     scheduler.budget_ns = UNLIMITED
     account = scheduler.task("migrated")
     for new in converter.objects.values():
-        if isinstance(new, _Connection):
+        if isinstance(new, Connection):
             new.queue = RequestQueue(node, account, may_delay=False)
         elif isinstance(new, DelayedFetch):
             new.account = account
