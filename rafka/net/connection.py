@@ -72,10 +72,10 @@ class Connection:
         return self.queue.needs_step or self.undecoded is not None
 
     def change_pause_reasons(self, effects: list[Effect], add: int = 0, remove: int = 0) -> None:
-        """Remove and add pause reasons, and tell the driver to stop or to resume reading."""
+        """Remove and add pause reasons, and tell the driver when the first one begins or the last one ends."""
         before = self.pause_reasons
         self.pause_reasons = before & ~remove | add
-        if add and not (add & BACKLOG and before & BACKLOG):
+        if add and not before:
             effects.append(Pause(self.id))
         elif before and not self.pause_reasons:
             effects.append(Resume(self.id))

@@ -13,7 +13,7 @@ from rafka.core.api.init_producer_id_request import InitProducerIdRequest
 from rafka.core.api.init_producer_id_response import InitProducerIdResponse
 from rafka.core.api.list_groups_request import ListGroupsRequest
 from rafka.core.api.list_groups_response import ListedGroup, ListGroupsResponse
-from rafka.core.effects import Close, Effect, Fill, Note, Pause, Reply, Resume, Send, Sync, Unread
+from rafka.core.effects import Close, Effect, Fill, Mute, Note, Pause, Reply, Resume, Send, Sync, Unread
 from rafka.core.events import Connected, Disconnected, Event, Filled, Received, Requested, Synced
 from rafka.core.message import decode
 from rafka.core.time_units import MS
@@ -343,3 +343,14 @@ def test_no_bytes_make_it_raise(pieces: list[tuple[ConnId, bytes]]) -> None:
             continue
         filling.update({e.conn: e.buffer for e in effects if isinstance(e, Fill)})
     assert all(request.conn in (ONE, TWO) for request in node.requests)
+
+
+def test_a_connection_is_paused_once_for_several_reasons_and_resumed_after_the_last() -> None:
+    s, node = server(unanswered_max=2)
+    assert turn(s, connect(ONE), ask(ONE, 2)) == [Pause(ONE)]
+    node.effects.append(Mute(ONE, is_muted=True))
+    assert turn(s) == []
+    answer(node, ONE, 1)
+    assert [type(effect) for effect in turn(s)] == [Send]
+    node.effects.append(Mute(ONE, is_muted=False))
+    assert turn(s) == [Resume(ONE)]
