@@ -37,7 +37,7 @@ _PREFIX: Final = "rafka_"
 """A release is imported as the package with this prefix and its commit."""
 _TOP_LEVEL: Final = {
     "__init__.py": b"",
-    "speedups.py": b"MODULE = None\ndef has_c_twin(function): return function",
+    "speedups.py": b"MODULE = None\nhot = has_c_twin = lambda definition: definition",
 }
 """Replaces the modules that would load today's compiled code, so that a release runs its own Python."""
 _OWN_MODULE: Final = re.compile(rb'(from |import_module\(f")rafka\b')
