@@ -124,17 +124,18 @@ def _check_rebuilt_state(log: Log, ledger: Ledger) -> None:
 def _remembers(cached: Sequence[BatchMetadata], in_log: Sequence[BatchMetadata], *, fsync: bool) -> bool:
     """Return whether a producer's cached batches match its batches in the log. A snapshot can know of more.
 
-    Compaction keeps the headers of the cached batches only. Without fsync, a power loss can then remove the last
-    batches, so that the cache again includes batches that compaction has dropped.
+    Compaction keeps the headers of the cached batches only. A crash can then remove the last batches, so that the
+    cache again includes older ones that compaction has dropped. Without fsync, the lost batches may have been
+    acknowledged, and any but the last cached batch may be missing.
     """
     if not in_log:  # only a marker
         return True
-    if fsync:
-        return in_log == cached[-len(in_log) :]
     # Element 2 of a batch is its base offset.
     still_cached = (
         [batch for batch in in_log if batch[2] >= cached[0][2]] if len(cached) == BATCHES_KEPT else in_log
     )
+    if fsync:
+        return bool(still_cached) and tuple(still_cached) == tuple(cached[-len(still_cached) :])
     return cached[-1] == in_log[-1] and set(still_cached) <= set(cached)
 
 

@@ -25,16 +25,18 @@ def batch_at(offset):
 @pytest.mark.parametrize(
     ("fsync", "stored_offsets", "is_violation"),
     [
-        pytest.param(False, (0, 2, 4), False, id="compaction and a power loss"),
-        pytest.param(True, (0, 2, 4), True, id="no power loss can explain it"),
-        pytest.param(False, (0, 2, 4, 5), True, id="the last batch is forgotten"),
+        pytest.param(False, (1, 3, 5), False, id="compaction and a power loss"),
+        pytest.param(True, (1, 3, 5), True, id="no power loss can explain it"),
+        pytest.param(True, (0, 2, 3, 4, 5), False, id="compaction and the loss of an unsynced batch"),
+        pytest.param(True, (0,), True, id="all cached batches are missing"),
+        pytest.param(False, (1, 3, 5, 6), True, id="the last batch is forgotten"),
     ],
 )
-def test_a_producers_state_may_include_compacted_batches_only_without_fsync(
+def test_a_producers_state_may_include_compacted_batches_only_as_a_crash_explains(
     fsync, stored_offsets, is_violation
 ):
     producers = Producers()
-    for offset in range(5):
+    for offset in range(6):
         producers.update(Header(batch_at(offset)), offset, 0)
     content = b"".join(map(batch_at, stored_offsets))
     segment = SimpleNamespace(file="t-0/00000000000000000000.log", size_bytes=len(content))
