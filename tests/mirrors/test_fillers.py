@@ -11,7 +11,7 @@ from rafka.core.api.fetch_request import FetchPartition, FetchRequest, FetchTopi
 from rafka.core.api.fetch_response import FetchResponse
 from rafka.core.node.mirrors.copier import PartitionCopier
 from rafka.core.record.batch import split
-from tests.core.node.erasure.test_fillers import consume
+from tests.core.node.datapath.strict_clients import consume
 from tests.erasure.test_mirrors import is_done
 from tests.mirrors.pair import sites
 from tests.mirrors.test_failover import SEVEN

@@ -108,6 +108,8 @@ def _store(log: LogState, segment: Segment, view: memoryview, header: Header, of
     index_interval_bytes = log.config.index_interval_bytes
     position = segment.add(last_offset, size_bytes, header.max_timestamp, index_interval_bytes)
     log.tail.add(offset, position)
+    if header.is_filler:
+        segment.note_filler(position, size_bytes)
     # After a batch larger than the index interval, the next batch is indexed too. Within such a range a read finds
     # its batch from the index alone.
     if size_bytes > index_interval_bytes and segment.positions and segment.positions[-1] == position:

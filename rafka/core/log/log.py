@@ -80,6 +80,7 @@ class Log(LogState):
     reaches = offsets.reaches
     needs_load = offsets.needs_load
     may_have_fillers = offsets.may_have_fillers
+    without_fillers = offsets.without_fillers
     aborted_in = offsets.aborted_in
     verify = verification.verify
     verified_lookup = verification.verified_lookup

@@ -15,6 +15,7 @@ Source: Kafka's `LogSegment`.
 from array import array
 from bisect import bisect_left, bisect_right
 
+from rafka.core.log.fillers import FillerRuns
 from rafka.core.log.formats.chain import CHAIN, TIMES_VALIDATED, ChainLink, chained, chained_all
 from rafka.core.log.formats.index import INDEX, OFFSET_ENTRY_BYTES, TIME_ENTRY_BYTES, TIME_INDEX
 from rafka.core.log.formats.producer_snapshot import SNAPSHOT
@@ -72,6 +73,7 @@ class Segment:
         "coarse",
         "dense",
         "file",
+        "fillers",
         "first_entry",
         "first_link",
         "first_time",
@@ -156,6 +158,8 @@ class Segment:
         """The *dense* ranges, in which every batch has an index entry, as positions: start, end, start, end and so
         on.
         """
+        self.fillers: FillerRuns | None = None
+        """None until a filler has been met in the segment."""
         self.is_probed = False
         """Whether a lookup has compared batch headers with the timestamps of their records."""
         self.spans: list[tuple[int, int, int]] | None = None
@@ -269,10 +273,18 @@ class Segment:
                 del dense[-2:]
             dense.extend((position, self.size_bytes))
 
+    def note_filler(self, position: int, size_bytes: int) -> None:
+        """Record that the batch at a position is a filler."""
+        if self.fillers is None:
+            self.fillers = FillerRuns()
+        self.fillers.add(position, position + size_bytes)
+
     def add_stored(self, header: Header, batch: Buffer, interval_bytes: int) -> int:
         """Index and chain a batch that was read from disk, and return its position."""
         if header.lacks_max_timestamp:
             self.distrust_times()
+        if header.is_filler:
+            self.note_filler(self.size_bytes, header.size_bytes)
         self.add_to_chain(batch)
         return self.add(header.last_offset, header.size_bytes, header.max_timestamp, interval_bytes)
 
@@ -347,6 +359,8 @@ class Segment:
         self.check_ends = ()
         self.size_bytes = position
         self.dense = None
+        if self.fillers is not None:
+            self.fillers.truncate(position)
         if self.spans:
             self.spans = [span for span in self.spans if span[1] <= position]
         if position == 0:

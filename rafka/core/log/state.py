@@ -393,6 +393,7 @@ class LogState:
         """Return the offset up to which the batches survive any crash."""
         return max(self.head.segment_synced_offset(), self.head.journalled_offset)
 
+    @hot
     def segment_of(self, offset: int) -> Segment:
         """Return the segment that holds `offset`."""
         newest = self.segments[-1]

@@ -159,6 +159,13 @@ class Header:
         return self.attributes & CONTROL != 0
 
     @property
+    @hot
+    def is_filler(self) -> bool:
+        """Whether it takes up offsets, but has nothing for a consumer (`log/erasure/consumer_view.py`)."""
+        return not self.count or self.resets_producers
+
+    @property
+    @hot
     def resets_producers(self) -> bool:
         """Whether it is the marker at which a log forgets all producers (`PRODUCER_RESET` of `marker.py`)."""
         return self.producer_id < 0 and self.attributes & (CONTROL | TRANSACTIONAL) == CONTROL | TRANSACTIONAL

@@ -6,10 +6,12 @@ Each is either a script that speaks the protocol directly or a user of rafka.cli
 """
 
 from collections.abc import Callable
+from functools import partial
 from typing import TypeAlias
 
 from rafka.core.types import Uuid
 from rafka.sim.clients.admin import RecordDeleter, ScriptedAdmin
+from rafka.sim.clients.broker_route import RoutedClients
 from rafka.sim.clients.compaction import CompactedTopic, KeyedProducer, KeyedReader
 from rafka.sim.clients.consumer import ScriptedConsumer
 from rafka.sim.clients.deliveries import GroupDeliveries
@@ -26,6 +28,7 @@ from rafka.sim.clients.producer import ScriptedProducer
 from rafka.sim.clients.reassignments import Reassigner
 from rafka.sim.clients.scripted_client import SimClient, WorkloadScript
 from rafka.sim.clients.shared_state import SharedState
+from rafka.sim.clients.strict_reader import read_strictly
 from rafka.sim.clients.topic_recreation import TopicRecreator
 from rafka.sim.random_streams import RandomStream
 from rafka.sim.world.world import World
@@ -80,6 +83,8 @@ class ClientWorkload:
                 "keyed-reader",
                 lambda incarnation, stream: KeyedReader(incarnation, keyed, shared, stream, world).client,
             )
+            strict_reader = {"strict-reader": partial(read_strictly, keyed)}
+            self.factories |= RoutedClients(world, chance).factories(strict_reader, self._timeout_ms)
 
     def _is_of_library(self, role: str) -> bool:
         return self._chance.fork(f"library {role}").happens(self._shared.knobs.library_share)

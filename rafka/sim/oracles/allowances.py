@@ -119,7 +119,7 @@ FAILED_REQUEST: Final = _define(
 CORRUPT_BATCH: Final = _define(
     "corrupt-batch",
     "A client may get an error, or a batch with a wrong checksum, from a partition that has a corrupt file.",
-    "LB1 LB2 LO3",
+    "CO4 LB1 LB2 LO3",
     is_temporary=True,
 )
 MOVED_CLOCK: Final = _define(

@@ -27,6 +27,7 @@ _COUNTERS: Final = {
     "CO1": "compacted: acknowledged",
     "CO2": "compacted: read to the end",
     "CO3": "compacted: read to the end",
+    "CO4": "compacted: strict responses",
     "GR1": "assignments",
     "GR3": "commits fetched",
     "GR4": "commits fetched",
@@ -102,7 +103,7 @@ def _general_promises(outcome: Outcome) -> Iterator[str]:
     if knobs["library_share"]:
         yield from ("LB1", "LB2")
     if knobs["compacts"]:
-        yield from ("CO1", "CO2", "CO3")
+        yield from ("CO1", "CO2", "CO3", "CO4")
     if knobs["groups"]:
         yield from ("GR1", "GR3")
         if knobs["library_share"]:

@@ -9,6 +9,7 @@ PROMISES = {
     "CO1": "Compaction never moves a record to another offset",
     "CO2": "Compaction keeps the newest record of each key, except for expired tombstones",
     "CO3": "A key that a tombstone has deleted does not come back",
+    "CO4": "A consumer gets no empty batches that would stop KafkaJS or kafka-go",
     "GR1": "A partition has one owner in each generation of a group, and generations survive a restart",
     "GR3": "An acknowledged offset commit is never lost, and only the current generation can commit",
     "GR4": "Committed offsets do not expire while their group has members",

@@ -156,7 +156,7 @@ ADDED: AddedFields = {
     StartedScript: lambda: {"on_done": None},  # it was delivered or cancelled
     SliceLoad: lambda: {"view": None},
     SaslLogin: lambda: {"_guard": None},
-    Segment: lambda: {"dense": None, "is_probed": False, "spans": None},
+    Segment: lambda: {"dense": None, "fillers": None, "is_probed": False, "spans": None},
     Traffic: lambda: {"store_reads": 0},
 }
 """Values of new fields that must be set before the translation, or that differ from the constructor's."""

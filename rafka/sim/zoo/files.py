@@ -14,15 +14,16 @@ from rafka.core.effects import Sync, SyncDir
 from rafka.core.errors import CorruptRecord
 from rafka.core.log import log_start
 from rafka.core.log.compaction import cleaner, record_filter, swap
+from rafka.core.log.fillers import FillerRuns
 from rafka.core.log.formats import checkpoint
 from rafka.core.log.head import Head
 from rafka.core.log.log import Log
-from rafka.core.log.read import index_loader
+from rafka.core.log.read import index_loader, segment_reader
 from rafka.core.log.recovery import loader, recovery_point
 from rafka.core.log.retention import expired
 from rafka.core.node.log_manager import LogManager
 from rafka.core.types import Now
-from rafka.sim.zoo.registry import Plant, family, without
+from rafka.sim.zoo.registry import NO_OTHER_CLIENTS, Plant, family, without
 
 BUGS, bug = family("files")
 
@@ -367,3 +368,32 @@ def _forgets_cleaning(plant: Plant) -> None:
         original(manager)
 
     plant.patch(LogManager, "end", end)
+
+
+# ---- empty batches ---------------------------------------------------------------------------------------
+
+BUSY_CLEANER = {**NO_OTHER_CLIENTS, "compacts": True, "cleaner_backoff_ms": 100, "think_ms": 20}
+
+
+@bug("S23", "here", "consumers get the empty batches that compaction keeps", "CO4", **BUSY_CLEANER)
+def _shows_empty_batches(plant: Plant) -> None:
+    plant.replace_result(FillerRuns, "around", lambda _slices, _runs, piece: [piece])
+
+
+@bug(
+    "S24",
+    "here",
+    "after a restart, consumers get the empty batches of older segments",
+    "CO4",
+    faults=("proc.shutdown",),
+    **BUSY_CLEANER,
+)
+def _check_overlooks_empty_batches(plant: Plant) -> None:
+    def check_batches(original: Any, *args: Any, **options: Any) -> Any:
+        checked = yield from original(*args, **options)
+        if checked.fillers:
+            plant.hit()
+            checked.fillers.clear()
+        return checked
+
+    plant.patch(segment_reader, "check_batches", check_batches)

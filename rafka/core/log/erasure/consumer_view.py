@@ -1,16 +1,17 @@
-"""Leaves out of a consumer's fetch the batches that only Rafka's own features make.
+"""Leaves fillers out of batches that were read into memory for a consumer's fetch.
 
-A filler is a batch that takes up offsets but has no record for a consumer: a batch that an erasure has emptied, or
-the marker with which a failover resets the producers (`PRODUCER_RESET`). Replicas and mirrors need fillers, because
-they carry producer state and leader epochs. Several clients cannot read them:
+A filler is a batch that takes up offsets but has no record for a consumer: a batch that compaction or an erasure has
+emptied, or the marker with which a failover resets the producers (`PRODUCER_RESET`). Replicas and mirrors need fillers,
+because they carry producer state and leader epochs. Several clients cannot read them:
 
     kafka-go 0.4       panics at two empty batches in a row, and returns markers as records
     kafka-python 2.0   raises at a response that has only empty batches, and returns markers as records
     KafkaJS 2.2        never gets past a response that has only empty batches
     librdkafka         passes empty batches, but does not commit their offsets
 
-So a consumer sees a gap in the offsets where fillers are, as in a compacted topic. If a response would then have no
-batch at all, it gets one marker that moves the consumer past the gap (`_gap_marker`).
+So a consumer sees a gap in the offsets where fillers are. If a response would then have no batch at all, it gets one
+marker that moves the consumer past the gap (`_gap_marker`). Most responses need none of this, because their slices
+can be cut around the fillers (`log/fillers.py`).
 """
 
 from collections.abc import Iterator
@@ -70,7 +71,7 @@ class ConsumerView:
     def _sift(self, loaded: Buffer, bytes_max: int) -> CpuSteps[None]:
         """Add the batches that are not fillers to the response, as long as they fit."""
         for batch, header in _batches_in(loaded):
-            is_filler = not header.count or header.resets_producers
+            is_filler = header.is_filler
             # A batch whose remaining records all lie before the fetch offset has nothing for this consumer either.
             if not is_filler and header.base_offset < self.fetch_offset:
                 is_filler = (yield from self._last_record_offset(batch, header)) < self.fetch_offset
@@ -95,7 +96,7 @@ class ConsumerView:
         plain = bytearray()
         for batch, header in following:
             # The response's list of aborted transactions does not cover these batches.
-            needs_abort_list = header.is_transactional and header.count and not header.resets_producers
+            needs_abort_list = header.is_transactional and not header.is_filler
             if needs_abort_list or header.last_offset >= self.end_offset:
                 break
             plain += batch

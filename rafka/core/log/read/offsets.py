@@ -18,14 +18,6 @@ from rafka.core.script import Script
 from rafka.core.types import FileSlice, Now, Piece
 from rafka.speedups import hot
 
-READS_FILLERS_FROM = 12
-"""The first version of Fetch whose known clients can all skip transaction markers and empty batches."""
-HANDOVER_OFFSETS = 1_000
-"""How far into a leader epoch the marker can be with which a mirror's failover resets the producers.
-
-Only transaction markers come before it.
-"""
-
 
 def find(log: LogState, offset: int) -> BatchLocation | None:
     """Locate the batch that holds `offset` without a read; None: use `lookup`, which also checks old batches."""
@@ -159,37 +151,26 @@ def needs_load(log: LogState, offset: int) -> bool:
 
 
 @hot
-def may_have_fillers(log: LogState, offset: int, fetch_version: int) -> bool:
-    """Return whether the local batches from `offset` on may include fillers, which a consumer must not get.
+def may_have_fillers(log: LogState, offset: int) -> bool:
+    """Return whether a slice that begins at `offset` must pass `without_fillers` before a consumer gets it.
 
-    A filler is a batch that an erasure has emptied, or the marker with which a mirror's failover resets the
-    producers (`erasure/consumer_view.py`). Their offsets are not stored, so this is an estimate on the safe side.
+    Call it after the slice was found, because the lookup finds the fillers (`fillers.py`).
     """
-    if log.config.erasures is not None and offset < covered_offset(log):
+    if log.config.erasures is not None or log.is_damaged or log.removals.offset >= log.head.log_end_offset:
         return True
-    if log.config.cleanup_compact and _may_end_with_empty_batch(log, offset):
-        return True
-    if fetch_version >= READS_FILLERS_FROM:
-        return False
-    if log.config.is_mirrored:
-        return True
-    # A restore drops a topic's mirror settings, so only the log can tell that it has been through a failover: it
-    # has had a transactional batch, but knows no transaction. A log with transactions shows markers in any case.
-    transactions = log.transactions
-    if transactions is None or transactions.open or transactions.coordinator_epochs:
-        return False
-    return offset < log.epochs.start_of(log.epochs.latest, log.log_end_offset) + HANDOVER_OFFSETS
+    return log.segment_of(offset).fillers is not None
 
 
-def _may_end_with_empty_batch(log: LogState, offset: int) -> bool:
-    """Return whether a read from `offset` reaches the log's last batch, and compaction may have emptied that batch.
-
-    Kafka never compacts a log's last batch, and some clients cannot get past an empty one.
-    """
-    end_offset = log.log_end_offset
-    if log.removals.offset < end_offset or not log.segments:
-        return False
-    return log.segment_before(end_offset).base_offset <= offset < end_offset
+def without_fillers(log: LogState, offset: int, piece: FileSlice) -> list[FileSlice] | None:
+    """Return the parts of a slice for `offset` that a consumer gets; None if a `ConsumerView` must make them."""
+    # An erasure empties batches as they are read. In a damaged log, the check that finds fillers may have failed.
+    if (log.config.erasures is not None and offset < covered_offset(log)) or log.is_damaged:
+        return None
+    # Kafka never compacts a log's last batch. Here it may have lost its last records, and must then be trimmed.
+    if log.removals.offset >= log.log_end_offset and reaches(log, piece, log.log_end_offset):
+        return None
+    fillers = log.segment_of(offset).fillers
+    return [piece] if fillers is None else fillers.around(piece)
 
 
 @hot

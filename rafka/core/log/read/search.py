@@ -177,15 +177,18 @@ def _check_between(
     """Check and count the batches between two positions, each of which is given with the chain there."""
     end_position, end_chain = end
     try:
-        chain, batch_count = yield from segment_reader.chain_after(
+        checked = yield from segment_reader.check_batches(
             log, segment, start, end_position, is_direct=is_direct
         )
-        index_loader.require_chain(chain, end_chain, start[0])
+        index_loader.require_chain(checked.chain, end_chain, start[0])
     except CorruptRecord as error:
         fields = {"file": segment.file, "position": error.position, "reason": error.reason}
         log.out.note_distinct("error", "corrupt batches", **fields)
         raise
-    return batch_count
+    # Only the chain shows that the batches belong here. A wrong position would hide records from consumers.
+    for position, size_bytes in checked.fillers:
+        segment.note_filler(position, size_bytes)
+    return checked.count
 
 
 def readable_end(log: LogState, segment: Segment, position: int) -> Script[int]:

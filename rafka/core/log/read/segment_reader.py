@@ -13,6 +13,7 @@ from rafka.core.log.segment import CHECK_BYTES, Segment
 from rafka.core.log.state import LogState
 from rafka.core.record.batch import HEADER_BYTES, Batch, Header, check, size_at
 from rafka.core.script import Script
+from rafka.core.shape import field, mutable
 from rafka.core.types import File
 from rafka.core.work_costs import CHECKED_BATCH_NS, READ_BYTES_A_NS, VISITED_BATCH_NS
 from rafka.speedups import hot
@@ -97,38 +98,55 @@ def each_batch(
         position += used
 
 
-def chain_after(
+@mutable
+class CheckedBatches:
+    """What a check of consecutive batches has found."""
+
+    chain: int
+    """The value of the chain after the last batch."""
+    count: int = 0
+    fillers: list[tuple[int, int]] = field(factory=list)
+    """The position and the size of each filler."""
+
+
+def check_batches(
     log: LogState, segment: Segment, start: tuple[int, int], end: int, *, is_direct: bool
-) -> Script[tuple[int, int]]:
-    """Check the batches from a position, given with the chain there, to `end`. Return the chain and their count."""
+) -> Script[CheckedBatches]:
+    """Check the CRCs of the batches from a position, given with the chain there, to `end`."""
     position, chain = start
-    batch_count = 0
+    checked = CheckedBatches(chain)
     while position < end:
         data = yield from _read_batches(log, segment, position, end, is_direct=is_direct)
         try:
-            prefixes, used = _check_all(data, end - position)
+            prefixes, used = _check_all(data, position, end, checked.fillers)
         except CorruptRecord as error:
             raise CorruptRecord(position + error.position, error.reason) from None
-        chain = chained_all(chain, prefixes)
+        checked.chain = chained_all(checked.chain, prefixes)
+        checked.count += len(prefixes)
         position += used
-        batch_count += len(prefixes)
         log.out.scheduler.script_ns += len(prefixes) * CHECKED_BATCH_NS
         log.traffic.work_ns += len(prefixes) * CHECKED_BATCH_NS + used // READ_BYTES_A_NS
         log.traffic.checked_bytes += used
-    return chain, batch_count
+    return checked
 
 
 @hot
-def _check_all(data: memoryview, range_bytes: int) -> tuple[list[bytes], int]:
-    """Check the whole batches in `data`. Return the part of each that the chain covers, and their total size."""
+def _check_all(
+    data: memoryview, position: int, end: int, fillers: list[tuple[int, int]]
+) -> tuple[list[bytes], int]:
+    """Check the whole batches in `data`, which was read at `position` of a range that ends at `end`.
+
+    Return the part of each batch that the chain covers, and their total size. Fillers are added to `fillers`.
+    """
     prefixes: list[bytes] = []
     used = 0
-    size = _size_of_whole(data, used, range_bytes)
+    size = _size_of_whole(data, used, end - position)
     while size:
-        check(data, used)
+        if check(data, used).is_filler:
+            fillers.append((position + used, size))
         prefixes.append(bytes(data[used : used + PREFIX_BYTES]))
         used += size
-        size = _size_of_whole(data, used, range_bytes)
+        size = _size_of_whole(data, used, end - position)
     return prefixes, used
 
 

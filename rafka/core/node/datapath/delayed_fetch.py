@@ -41,6 +41,8 @@ NEWEST_WORK = 9
 """The work of taking a log's newest batches, in units of the work of looking at a partition that has none."""
 SLOW_WORK = 29
 """The work of any other read, or of an error."""
+SLICE_WORK = 3
+"""The work of sending one more slice of a partition."""
 
 
 @hot
@@ -81,8 +83,8 @@ class DelayedFetch:
         self.hides_fillers = False
         """Whether fillers must be left out of the response.
 
-        A filler is a batch that only Rafka makes and that some clients cannot read: one that an erasure has
-        emptied, or the marker with which a mirror's failover resets the producers (`log/erasure/consumer_view.py`).
+        A filler is a batch that some clients cannot read: one that compaction or an erasure has emptied, or the
+        marker with which a mirror's failover resets the producers (`log/erasure/consumer_view.py`).
         """
         self.seeks_replica = False
         """Whether the client names its rack, and the broker may recommend a replica there."""

@@ -2,7 +2,7 @@
 
 Records normally go from the segment file to the socket without a copy. They must be loaded if the log says so
 (`needs_load`: it is encrypted, tiered or damaged), and for a session of Rafka's native text protocol, which turns
-batches into lines. They are also loaded to leave out batches that consumers cannot read (`may_have_fillers`).
+batches into lines. They are also loaded if cutting the slices cannot hide the fillers in them (`without_fillers`).
 
 A native session that follows a log's end gets the last write from memory, in the turn of its commit. A follower
 gets the batches of a damaged log as they are stored.

@@ -4,7 +4,7 @@ Records are never read here: a response holds slices, which are byte ranges of s
 newest batches are in memory. For older ones a lookup reads batch headers from the nearest index entry, if the
 response has room for them (`lookups.py`). Sessions of the native text protocol, and consumers of encrypted or
 erased logs, need the bytes in memory (`loaded_replies.py`). `remote_reads.py` serves the records that are only in
-the object store.
+the object store. Kafka's clients get no fillers, which are batches without records (`log/fillers.py`).
 
 A follower's fetch (replica_id >= 0) reports its log end offset. The leader records that once, at the first attempt,
 and only if the follower's log is a prefix of its own. Followers read up to the written offset, and consumers up to
@@ -17,7 +17,7 @@ Sources: KIP-73, KIP-320, KIP-392, KIP-595; Kafka's `ReplicaManager.readFromLog`
 """
 
 from collections.abc import Callable
-from typing import TYPE_CHECKING
+from typing import TYPE_CHECKING, cast
 
 from rafka.core.api.fetch_request import FetchPartition
 from rafka.core.api.fetch_response import PartitionData
@@ -25,7 +25,14 @@ from rafka.core.errors import ErrorCode
 from rafka.core.log.segment import BatchLocation
 from rafka.core.machine import Outbox
 from rafka.core.metadata.image import Image
-from rafka.core.node.datapath.delayed_fetch import NEWEST_WORK, SLOW_WORK, DelayedFetch, FetchAttempt, Lookup
+from rafka.core.node.datapath.delayed_fetch import (
+    NEWEST_WORK,
+    SLICE_WORK,
+    SLOW_WORK,
+    DelayedFetch,
+    FetchAttempt,
+    Lookup,
+)
 from rafka.core.node.datapath.fetch_results import (
     READ_COMMITTED,
     aborted_transactions,
@@ -123,15 +130,32 @@ class PartitionReader:
                 return data
         if offset >= end_offset:
             return data
-        if (
-            fetch.is_native
-            or log.needs_load(offset)
-            or (fetch.hides_fillers and log.may_have_fillers(offset, fetch.version))
-        ):
-            # The bytes must be converted or filtered. Fillers are batches without records that some clients cannot
-            # read.
+        if fetch.is_native or log.needs_load(offset):
             return self._add_loaded_records(fetch, entry, partition, data, end_offset, attempt)
-        return self._add_records(fetch, entry, partition, data, end_offset, attempt.limit_bytes, attempt)
+        data = self._add_records(fetch, entry, partition, data, end_offset, attempt.limit_bytes, attempt)
+        if fetch.hides_fillers and data.records and log.may_have_fillers(offset):
+            return self._leave_out_fillers(fetch, entry, partition, data, end_offset, attempt)
+        return data
+
+    def _leave_out_fillers(
+        self,
+        fetch: DelayedFetch,
+        entry: SessionEntry,
+        partition: Partition,
+        data: PartitionData,
+        end_offset: int,
+        attempt: FetchAttempt,
+    ) -> PartitionData:
+        """Cut the fillers out of a partition's slice. If that is not enough, have the records loaded instead."""
+        pieces = _slices_without_fillers(partition, entry, data)
+        if pieces is None:
+            data.records = b""
+            return self._add_loaded_records(fetch, entry, partition, data, end_offset, attempt)
+        if pieces != data.records:
+            data.records = [*pieces]
+            attempt.work += len(pieces) * SLICE_WORK
+            attempt.is_urgent = True  # waiting for min_bytes would not make up for what was cut out
+        return data
 
     def _refuse_consumer(
         self,
@@ -260,9 +284,8 @@ class PartitionReader:
         limit_bytes = min(attempt.limit_bytes, LOADED_BYTES_MAX)
         data = self._add_records(fetch, entry, partition, data, end_offset, limit_bytes, attempt)
         if size_bytes := records_size(data):
-            offset = entry.wanted.fetch_offset
-            if fetch.hides_fillers and partition.log.may_have_fillers(offset, fetch.version):
-                attempt.load_without_fillers(partition, data, offset, fetch.version)
+            if fetch.hides_fillers and _slices_without_fillers(partition, entry, data) != data.records:
+                attempt.load_without_fillers(partition, data, entry.wanted.fetch_offset, fetch.version)
             else:
                 attempt.load(partition, data)
             attempt.is_urgent = attempt.is_urgent or attempt.size_bytes + size_bytes >= limit_bytes
@@ -297,6 +320,14 @@ class PartitionReader:
             if log.transactions is not None and data.aborted_transactions is not None:
                 data.aborted_transactions = aborted_transactions(log, wanted.fetch_offset, piece, end_offset)
         return data
+
+
+def _slices_without_fillers(
+    partition: Partition, entry: SessionEntry, data: PartitionData
+) -> list[FileSlice] | None:
+    """Return the result of `Log.without_fillers` for the one slice in `data`."""
+    (piece,) = cast("list[FileSlice]", data.records)
+    return partition.log.without_fillers(entry.wanted.fetch_offset, piece)
 
 
 def _read_from_store(

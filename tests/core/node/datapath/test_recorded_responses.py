@@ -3,14 +3,20 @@
 import pytest
 
 from rafka.core.config.combinations import TopicKind
-from tests.core.node.datapath.recorded.script import SCENARIOS, SEEDS, digest_of, recorded_digests, transcript
+from tests.core.node.datapath.recorded.script import (
+    SCENARIOS,
+    SEEDS,
+    comparable_transcript,
+    digest_of,
+    recorded_digests,
+)
 
 QUICK = ["one-tenant-1", "one-acls-1", "three-plain-1"]
 
 
 def assert_as_recorded(name):
     hint = f"`python -m tests.core.node.datapath.recorded diff {name}` shows the difference"
-    assert digest_of(transcript(name)) == recorded_digests()[name], hint
+    assert digest_of(comparable_transcript(name)) == recorded_digests()[name], hint
 
 
 @pytest.mark.parametrize("name", QUICK)

@@ -4,72 +4,18 @@ from random import Random
 
 import pytest
 
-from rafka.core.api.api_versions_request import ApiVersionsRequest
-from rafka.core.api.fetch_request import FetchPartition, FetchRequest, FetchTopic
 from rafka.core.log.erasure.eraser import Eraser
 from rafka.core.log.log import Log
 from rafka.core.record.batch import split
-from rafka.core.record.builder import Record, build_batch, records_of
+from rafka.core.record.builder import Record, build_batch
 from rafka.core.record.marker import ProducerIdAndEpoch, TransactionMarker, build_marker
-from rafka.net.compression import Compression
-from tests.core.node.datapath.test_fetch import rows
+from tests.core.node.datapath.strict_clients import CLIENTS, MIRROR, fetch, read
 from tests.core.node.encryption.test_encrypted_topics import write
 from tests.core.node.erasure.test_erasure import ADA, BOB, broker, erase, settle
 from tests.core.node.share.sharing import results
 from tests.core.node.share.test_share_consumers import Queue
 from tests.core.node.tiering.test_forks import fork
 from tests.core.node.tiering.tiered import CHECK_MS, Tiered, time_of
-
-CLIENTS = {
-    "kafka-python": (4, ""),
-    "kafka-go": (10, ""),
-    "kafkajs": (11, ""),
-    "librdkafka": (16, "librdkafka"),
-}
-"""The version of Fetch that each client uses, and the software that it names."""
-MIRROR = (17, "")
-
-
-def fetch(world, client, offset, topic="t", limit=1 << 20, **fields):
-    """Return the batches of one response."""
-    version, software = client
-    connection = world.connect()
-    if software:
-        connection.ask(ApiVersionsRequest(client_software_name=software, client_software_version="1"))
-    wanted = FetchTopic(partitions=[FetchPartition(fetch_offset=offset, partition_max_bytes=limit)])
-    if version >= 13:
-        wanted.topic_id = world.node.image.topics[topic].topic_id
-    else:
-        wanted.topic = topic
-    request = FetchRequest(topics=[wanted], max_wait_ms=50, min_bytes=1, **fields)
-    (partition,) = rows(connection.ask(request, version, wait_ms=50))
-    assert not partition.error_code
-    return split(memoryview(bytes(partition.records))) if partition.records else []
-
-
-def consume(fetch_at, version, end, position=0):
-    """Read to `end` as the most easily confused client of a Fetch version would. Return the delivered offsets."""
-    delivered, committed = [], position
-    while position < end:
-        batches = fetch_at(position)
-        assert batches, f"stuck at {position}"
-        for batch, header in batches:
-            assert header.count, f"an empty batch at {header.base_offset}"
-            offsets = [
-                record.offset for record in records_of(batch, Compression()) if record.offset >= position
-            ]
-            if not header.is_control or version < 11:
-                delivered += offsets
-            committed = offsets[-1] + 1 if offsets else committed
-            assert header.last_offset >= position
-            position = header.last_offset + 1
-    assert position == end
-    assert version < 11 or committed == end, "librdkafka commits the offset after the last record or marker"
-    return delivered
-
-
-def read(world, client, end, position=0, **options):
-    return consume(lambda offset: fetch(world, client, offset, **options), client[0], end, position)
 
 
 @pytest.fixture(params=["rewritten", pytest.param("not rewritten", marks=pytest.mark.pure)])

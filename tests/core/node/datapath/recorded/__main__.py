@@ -13,7 +13,14 @@ from itertools import zip_longest
 from pathlib import Path
 from tempfile import TemporaryDirectory
 
-from tests.core.node.datapath.recorded.script import DIGESTS, SCENARIOS, SEEDS, digest_of, transcript
+from tests.core.node.datapath.recorded.script import (
+    DIGESTS,
+    SCENARIOS,
+    SEEDS,
+    comparable_transcript,
+    digest_of,
+    transcript,
+)
 
 CONTEXT_LINES = 12
 
@@ -34,7 +41,7 @@ def released_transcripts(names):
 
 def first_difference(name, released):
     """Return the first line that differs, after the lines before it; None if all are equal."""
-    for number, (old, new) in enumerate(zip_longest(released, transcript(name))):
+    for number, (old, new) in enumerate(zip_longest(released, comparable_transcript(name))):
         if old != new:
             return "\n".join([f"== {name}", *released[:number][-CONTEXT_LINES:], f"- {old}", f"+ {new}"])
     return None

@@ -7,6 +7,7 @@ this directory must also run with the sources of 0.3.0.
 from hashlib import sha256
 from pathlib import Path
 from random import Random
+from unittest.mock import patch
 
 from rafka.core.api.delete_records_request import (
     DeleteRecordsPartition,
@@ -51,6 +52,12 @@ def text_of(content):
     if isinstance(content, bytes | bytearray | memoryview):
         return f"{len(content)}:{sha256(content).hexdigest()[:8]}"
     return repr(content)
+
+
+def comparable_transcript(name):
+    """Return this checkout's transcript, with the empty batches that 0.3.0 showed and that are now hidden."""
+    with patch("rafka.core.log.fillers.FillerRuns.around", lambda _, piece: [piece]):
+        return list(transcript(name))
 
 
 def transcript(name):
