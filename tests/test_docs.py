@@ -296,6 +296,16 @@ def test_the_architecture_page_names_files_that_exist():
     ] == []
 
 
+def test_each_package_has_the_role_that_the_architecture_page_gives_it():
+    rows = re.findall(r"(?m)^\| ([a-z]+) \| (`.*?`) \|", (ROOT / "ARCHITECTURE.md").read_text("utf-8"))
+    listed = {package: [role] for role, packages in rows for package in re.findall(r"\w+", packages)}
+    stated = {
+        path.parent.name: re.findall(r"(?m)^Role: (\w+)\.$", path.read_text("utf-8"))
+        for path in (ROOT / "rafka").glob("*/__init__.py")
+    }
+    assert stated == listed
+
+
 def test_every_page_is_listed():
     listed = {path for index in (INDEX, ROOT / "docs/decisions/README.md") for path, _ in links(index)}
     assert set(PAGES) - listed == {ROOT / "README.md", INDEX}, (

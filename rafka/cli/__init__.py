@@ -1,4 +1,7 @@
-"""The command line."""
+"""The command line.
+
+Role: administration.
+"""
 
 from rafka.cli.imports import without_collections
 

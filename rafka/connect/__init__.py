@@ -9,6 +9,8 @@ where the worker (`worker/`) drives the connector (`connectors/`):
   source connector -> transforms -> topic                                one task
   topic -> transforms -> sink connector, or another topic                one task
   source connector -> transforms -> link topic -> sink connector         two tasks
+
+Role: processing.
 """
 
 from rafka.connect.connector import ConnectorContext, SinkConnector, SourceConnector

@@ -1,1 +1,4 @@
-"""Records, times, sizes and addresses as people write and read them, for the command line and the web."""
+"""Records, times, sizes and addresses as people write and read them, for the command line and the web.
+
+Role: broker.
+"""

@@ -1,1 +1,4 @@
-"""Metrics and health pages of a running node, in the formats that Prometheus reads. Pure."""
+"""Metrics and health pages of a running node, in the formats that Prometheus reads. Pure.
+
+Role: broker.
+"""

@@ -1,4 +1,7 @@
-"""Formats of keys and values, for streams, connectors and SQL. The names below are imported on first use."""
+"""Formats of keys and values, for streams, connectors and SQL. The names below are imported on first use.
+
+Role: clients.
+"""
 
 from typing import TYPE_CHECKING
 

@@ -1,1 +1,4 @@
-"""Service level objectives: a probe that measures a cluster from outside, and reports on its measurements."""
+"""Service level objectives: a probe that measures a cluster from outside, and reports on its measurements.
+
+Role: administration.
+"""

@@ -1,1 +1,4 @@
-"""SQL over records. They are spooled to files, whose columns are inferred, and DuckDB answers the query."""
+"""SQL over records. They are spooled to files, whose columns are inferred, and DuckDB answers the query.
+
+Role: processing.
+"""

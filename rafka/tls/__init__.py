@@ -1,1 +1,4 @@
-"""Key stores, TLS contexts and a development authority, for brokers and clients alike."""
+"""Key stores, TLS contexts and a development authority, for brokers and clients alike.
+
+Role: broker.
+"""

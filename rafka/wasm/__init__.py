@@ -13,4 +13,6 @@ of Redpanda's interface. A "stride" is a group of records that a module processe
 Versions 1 to 3 of the interface work. A batch's producer id and epochs are always -1, and sleeping returns at once. A
 topic's record gets the same random bytes in every attempt, and so does the module's start-up code. Registering a
 schema is not part of the transform's transaction.
+
+Role: processing.
 """
