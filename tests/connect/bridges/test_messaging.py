@@ -734,7 +734,7 @@ class TestRabbit(SystemTests):
             channel.send(texts)
             return len(texts)
 
-        monkeypatch.setattr("rafka.connect.connectors.messaging.rabbitmq.ANCHOR_S", 0.5)
+        monkeypatch.setattr("rafka.connect.connectors.messaging.rabbitmq.stream_cursor.ANCHOR_S", 0.5)
         found = check_source_replaced(RabbitSource, channel.reading, fill("abc"), lambda: fill(new))
         assert b"".join(one.value for one in found) == new.encode()
 
