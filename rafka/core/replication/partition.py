@@ -280,6 +280,10 @@ class Partition:
 
     # ---- fencing -----------------------------------------------------------------------------------
 
+    def has_led_at(self, time_ns: int) -> bool:
+        """Return whether this replica leads, and no other can have led it at a monotonic time."""
+        return self.following is None and (self.leading is None or self.leading.proven_ns > time_ns)
+
     @hot
     def epoch_refusal(self, epoch: int) -> ErrorCode | None:
         """Check a request's leader epoch (-1: not given) against the current one. Source: KIP-320."""

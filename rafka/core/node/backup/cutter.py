@@ -150,7 +150,11 @@ class Cutter:
                 response.reason = "a commit does not end: see `rafka txn list`"
             response.commits = self._count()
         else:
-            waiting.unproven = [entry for entry in waiting.unproven if not _has_led(*entry, waiting.since)]
+            waiting.unproven = [
+                (partition, epoch)
+                for partition, epoch in waiting.unproven
+                if partition.leader_epoch != epoch or not partition.has_led_at(waiting.since)
+            ]
             if waiting.unproven:
                 if waited_ns < PROOF_NS:
                     for partition, _ in waiting.unproven:
@@ -214,10 +218,3 @@ def _request_proof(partition: Partition, since_ns: int, now: Now) -> None:
     store_commits = partition.stored
     if store_commits is not None and store_commits.doubted_ns <= since_ns:
         store_commits.doubt(now)
-
-
-def _has_led(partition: Partition, leader_epoch: int, time_ns: int) -> bool:
-    """Return whether no other broker can have led a partition up to a time."""
-    leading = partition.leading
-    is_leader = partition.following is None and partition.leader_epoch == leader_epoch
-    return is_leader and (leading is None or leading.proven_ns > time_ns)

@@ -133,7 +133,7 @@ class StableOffsetReads:
         """Serve or refuse a request, unless it must wait longer. Return whether it has ended."""
         is_replaced = not all(map(self._leads, request.partitions))
         if not is_replaced and all(
-            self._has_led_at(partition, request.arrived_ns) for partition in request.partitions
+            self._is_proven(partition, request.arrived_ns) for partition in request.partitions
         ):
             self.serve(request.event, request.client, now)
         elif is_replaced or now.mono >= request.arrived_ns + WAIT_NS_MAX:
@@ -148,13 +148,12 @@ class StableOffsetReads:
         topic = image.topic_by_id(partition.topic_id)
         return topic is not None and topic.partitions[partition.index].leader == image.node_id
 
-    def _has_led_at(self, partition: Partition, time_ns: MonoNs) -> bool:
+    def _is_proven(self, partition: Partition, time_ns: MonoNs) -> bool:
         """Whether the followers, or the controller in their place, show that this broker still led at a time."""
-        leading = partition.leading
-        if leading is None:
-            return partition.following is None  # this broker now has the only replica
-        if leading.proven_ns > time_ns:
+        if partition.has_led_at(time_ns):
             return True
+        if (leading := partition.leading) is None:
+            return False
         unfenced = [copy for copy in leading.copies.values() if copy.node_id in leading.brokers.alive]
         is_followed = not unfenced or any(copy.proven_ns > time_ns for copy in unfenced)
         return is_followed and self._caught_up_ns > time_ns
