@@ -5,6 +5,7 @@ encoded and decoded in worker processes (`in_worker`).
 """
 
 import ssl
+from abc import ABC, abstractmethod
 from base64 import b64encode
 from collections.abc import Iterable
 from contextlib import suppress
@@ -55,7 +56,7 @@ class DecodedRecord(NamedTuple):
 
 @attrs.frozen(eq=False)
 class SchemaValue:
-    """A key or value that is yet to be serialized: the arguments of `RegistryClient.encode`."""
+    """A key or value that is yet to be serialized: the arguments of `AbstractRegistry.encode`."""
 
     value: Any
     schema_id: int | UUID
@@ -77,74 +78,15 @@ def schema_path(schema_id: int | UUID, subject: str, below: str = "", **query: s
     return f"/schemas/ids/{schema_id}{below}?{urlencode(query, quote_via=quote)}".removesuffix("?")
 
 
-class RegistryClient:
-    """An asynchronous schema registry client, for use in `async with`. Its methods raise RegistryError.
+class AbstractRegistry(ABC):
+    """Looks schemas up, and converts keys and values with them, by `request`. Its methods raise RegistryError."""
 
-    `url` may contain `user:password@`; `token` is a bearer token to send instead. Without `tls`, the system's
-    certificates are trusted.
-    """
+    context: str
+    """The context of subjects that name none."""
 
-    def __init__(self, url: str, *, token: str = "", tls: ssl.SSLContext | None = None) -> None:
-        try:
-            parsed = httpx2.URL(url)
-        except httpx2.InvalidURL:
-            parsed = httpx2.URL()
-        if (
-            parsed.scheme not in ("http", "https")
-            or not parsed.host
-            or parsed.query
-            or parsed.fragment
-            or "@" in parsed.path
-        ):
-            raise RafkaError(
-                "a registry's URL is http[s]://[user:password@]host[:port], with the login percent-encoded"
-            )
-        if not (token.isascii() and token.isprintable()) or " " in token:
-            raise RafkaError("the registry's token has spaces, line ends or characters outside ASCII")
-        self.url = str(parsed.copy_with(userinfo=b"")).rstrip("/")
-        """The registry's URL without the login."""
-        *_, folder, last = ["", *parsed.raw_path.decode().rstrip("/").split("/")]
-        self.context = context_named(unquote(last)) if folder == "contexts" else DEFAULT_CONTEXT
-        """The context of subjects that name none. A URL selects one by ending in /contexts/NAME."""
-        basic = b64encode(f"{parsed.username}:{parsed.password}".encode()).decode()
-        self._authorization = f"Bearer {token}" if token else f"Basic {basic}" if parsed.userinfo else ""
-        trust = tls or default_context_for(self.url)
-        self._http = httpx2.AsyncClient(verify=trust, timeout=TIMEOUT_S, trust_env=False)
-        self._answers: ExpiringCache[bytes | RegistryError] = ExpiringCache()
-
-    async def __aenter__(self) -> Self:
-        return self
-
-    async def __aexit__(self, *_: object) -> None:
-        await self._http.aclose()
-
-    @property
-    def has_login(self) -> bool:
-        return bool(self._authorization)
-
-    def authorized_by(self, authorization: str) -> Self:
-        """Return a client on the same connections that sends another Authorization header."""
-        other = copy(self)
-        other._authorization = authorization  # noqa: SLF001 – of this class
-        return other
-
+    @abstractmethod
     async def request(self, method: str, path: str, json: object = None, *, keep_s: float = 0) -> Any:
         """Send a request and return the response's JSON. The same request reuses the answer for `keep_s` seconds."""
-        body = b"" if json is None else dump_json(json)
-        key = self._authorization, method, path, body
-        if not keep_s or (answer := self._answers.get(key)) is None:
-            try:
-                answer = await self._send(method, path, body)
-                self._answers.put(key, answer, len(body) + len(answer), keep_s)
-            except RegistryError as error:
-                answer = copy(error)  # without the traceback
-                self._answers.put(key, answer, len(body), min(keep_s, RECENT_S))
-        if isinstance(answer, RegistryError):
-            raise copy(answer)
-        try:
-            return load_json(answer)
-        except ValueError:
-            raise self._failure("does not answer with JSON") from None
 
     async def get(self, path: str) -> Any:
         return await self.request("GET", path)
@@ -230,6 +172,74 @@ class RegistryClient:
             for name in dict.fromkeys(names):
                 sources[name] = await self.source(*name)
         return {index: sources[name] for index, name in enumerate(names) if name in sources}
+
+
+class RegistryClient(AbstractRegistry):
+    """An asynchronous schema registry client, for use in `async with`. Its methods raise RegistryError.
+
+    `url` may contain `user:password@`, and selects a context by ending in /contexts/NAME. `token` is a bearer token to
+    send instead of that login. Without `tls`, the system's certificates are trusted.
+    """
+
+    def __init__(self, url: str, *, token: str = "", tls: ssl.SSLContext | None = None) -> None:
+        try:
+            parsed = httpx2.URL(url)
+        except httpx2.InvalidURL:
+            parsed = httpx2.URL()
+        if (
+            parsed.scheme not in ("http", "https")
+            or not parsed.host
+            or parsed.query
+            or parsed.fragment
+            or "@" in parsed.path
+        ):
+            raise RafkaError(
+                "a registry's URL is http[s]://[user:password@]host[:port], with the login percent-encoded"
+            )
+        if not (token.isascii() and token.isprintable()) or " " in token:
+            raise RafkaError("the registry's token has spaces, line ends or characters outside ASCII")
+        self.url = str(parsed.copy_with(userinfo=b"")).rstrip("/")
+        """The registry's URL without the login."""
+        *_, folder, last = ["", *parsed.raw_path.decode().rstrip("/").split("/")]
+        self.context = context_named(unquote(last)) if folder == "contexts" else DEFAULT_CONTEXT
+        basic = b64encode(f"{parsed.username}:{parsed.password}".encode()).decode()
+        self._authorization = f"Bearer {token}" if token else f"Basic {basic}" if parsed.userinfo else ""
+        trust = tls or default_context_for(self.url)
+        self._http = httpx2.AsyncClient(verify=trust, timeout=TIMEOUT_S, trust_env=False)
+        self._answers: ExpiringCache[bytes | RegistryError] = ExpiringCache()
+
+    async def __aenter__(self) -> Self:
+        return self
+
+    async def __aexit__(self, *_: object) -> None:
+        await self._http.aclose()
+
+    @property
+    def has_login(self) -> bool:
+        return bool(self._authorization)
+
+    def authorized_by(self, authorization: str) -> Self:
+        """Return a client on the same connections that sends another Authorization header."""
+        other = copy(self)
+        other._authorization = authorization  # noqa: SLF001 – of this class
+        return other
+
+    async def request(self, method: str, path: str, json: object = None, *, keep_s: float = 0) -> Any:
+        body = b"" if json is None else dump_json(json)
+        key = self._authorization, method, path, body
+        if not keep_s or (answer := self._answers.get(key)) is None:
+            try:
+                answer = await self._send(method, path, body)
+                self._answers.put(key, answer, len(body) + len(answer), keep_s)
+            except RegistryError as error:
+                answer = copy(error)  # without the traceback
+                self._answers.put(key, answer, len(body), min(keep_s, RECENT_S))
+        if isinstance(answer, RegistryError):
+            raise copy(answer)
+        try:
+            return load_json(answer)
+        except ValueError:
+            raise self._failure("does not answer with JSON") from None
 
     async def _send(self, method: str, path: str, body: bytes) -> bytes:
         headers = {

@@ -23,7 +23,7 @@ from rafka.web.console.sessions import ConsoleAdmin, ConsoleSession, SessionStor
 from rafka.web.console.settings import ConsoleSettings
 
 if TYPE_CHECKING:
-    from rafka.schemas.client import RegistryClient
+    from rafka.schemas.client import AbstractRegistry
 
 T = TypeVar("T")
 SortKeys = Mapping[str, Callable[[T], Any]]
@@ -220,16 +220,16 @@ class PageRequest:
         return metadata
 
     @property
-    def registry(self) -> "RegistryClient":
+    def registry(self) -> "AbstractRegistry":
         """The registry, for the conversion of records."""
         return self._registry(is_guarded=self.settings.has_subject_acls)
 
     @property
-    def guarded_registry(self) -> "RegistryClient":
+    def guarded_registry(self) -> "AbstractRegistry":
         """The registry, limited by the user's rights even if it is open to all. Pages that show schemas use this."""
         return self._registry(is_guarded=True)
 
-    def _registry(self, *, is_guarded: bool) -> "RegistryClient":
+    def _registry(self, *, is_guarded: bool) -> "AbstractRegistry":
         """Return the registry client for this user.
 
         The user's own credentials go to the registry if the console forwards logins. Otherwise the console uses its

@@ -19,15 +19,26 @@ from rafka.web.json_api import short
 from rafka.web.rights import CallerRights, Grant
 
 
+def segments_of(path: str) -> list[str]:
+    """Return the segments of a request's path, without its query."""
+    return path.partition("?")[0].split("/")[1:]
+
+
 def operation_of(method: str, path: str) -> AclOperation | None:
     """Return the right on a subject that a request needs; None if no such right is enough."""
-    parts = path.partition("?")[0].split("/")[1:]
-    # A POST to /subjects/NAME only looks a schema up.
-    if method == "GET" or parts[0] == "compatibility" or (method == "POST" and len(parts) == 2):
-        return AclOperation.READ
-    if parts[0] == "subjects":
-        return AclOperation.WRITE if method == "POST" else AclOperation.DELETE
-    return AclOperation.ALTER_CONFIGS if parts[0] == "config" and len(parts) == 2 else None
+    match method, segments_of(path):
+        case ("GET", _) | (_, ["compatibility", *_]):
+            return AclOperation.READ
+        case "POST", [_, _]:  # a POST to /subjects/NAME only looks a schema up
+            return AclOperation.READ
+        case "POST", ["subjects", *_]:
+            return AclOperation.WRITE
+        case _, ["subjects", *_]:
+            return AclOperation.DELETE
+        case _, ["config", _]:
+            return AclOperation.ALTER_CONFIGS
+        case _:
+            return None
 
 
 def _is_stored_form(subject: str) -> bool:

@@ -3,8 +3,7 @@
 Describe and DescribeConfigs on the cluster allow reading every subject, and Describe and Alter allow changes. Without
 subject ACLs, the console's schema pages accept only these rights on the cluster.
 
-A "context" is a namespace of subjects, and a "qualified" subject includes its context. `by_subject` says whether ACLs
-on single subjects apply. `keep_s` and RECENT_S are the seconds for which an answer may be reused.
+A "context" is a namespace of subjects, and a "qualified" subject includes its context.
 """
 
 from collections.abc import Collection
@@ -14,24 +13,23 @@ from uuid import UUID
 
 from rafka.core.record.schema_id import SCHEMAS_TOPIC
 from rafka.core.security.acl.model import AclOperation
-from rafka.schemas.client import RECENT_S, RegistryClient, schema_path
+from rafka.schemas.client import RECENT_S, AbstractRegistry, RegistryClient, schema_path
 from rafka.schemas.errors import RegistryCode, RegistryError
 from rafka.schemas.source import SchemaSource
 from rafka.schemas.subjects import context_of, in_context, qualified
-from rafka.web.registry.access import SubjectAccess, operation_of
+from rafka.web.registry.access import SubjectAccess, operation_of, segments_of
 from rafka.web.rights import CallerRights
 
 
-class LentRegistry(RegistryClient):
-    """A registry client that uses the server's login, but only for requests that one caller's ACLs allow.
+class LentRegistry(AbstractRegistry):
+    """Passes those requests on to the server's own client that one caller's ACLs allow.
 
-    `own` is the server's client. `topic` is the topic that the caller is reading or writing, if any. A caller who
-    may read or write it may also read its key and value subjects.
+    `topic` is the topic that the caller is reading or writing, if any. A caller who may read or write it may also
+    read its key and value subjects. `by_subject` says whether ACLs on single subjects apply.
     """
 
     def __init__(self, own: RegistryClient, rights: CallerRights, topic: str, *, by_subject: bool) -> None:
-        # Share the server's connections, caches and settings, instead of calling the base class's constructor.
-        vars(self).update(vars(own))
+        self.context = own.context
         self._own = own
         self._rights = rights
         self._topic = topic
@@ -39,24 +37,24 @@ class LentRegistry(RegistryClient):
 
     async def request(self, method: str, path: str, json: object = None, *, keep_s: float = 0) -> Any:
         """Make a request about one subject, or list the subjects, or the uses of an id, that the caller may read."""
-        operation = operation_of(method, path)
-        parts = path.partition("?")[0].split("/")[1:]
-        if (method, path) == ("GET", "/subjects"):
-            # With no subjects, this only refuses a caller who is in a tenant.
-            await self._allowed(AclOperation.READ, ())
-            return sorted(await self._allowed(AclOperation.READ, await self._own.get(path)))
-        if method == "GET" and parts[:2] == ["schemas", "ids"] and parts[3:] == ["versions"]:
-            await self._allowed(AclOperation.READ, ())
-            uses = await self._own.request(method, path, keep_s=keep_s)
-            allowed = await self._allowed(AclOperation.READ, _subjects_in(uses))
-            return [use for use in uses if use["subject"] in allowed]
-        if parts[:2] == ["compatibility", "subjects"]:
-            del parts[0]
-        names_subject = len(parts) >= 2 and parts[0] in ("subjects", "config")
-        wants_bare_schema = parts[4:] == ["schema"]
-        if operation is None or not names_subject or wants_bare_schema:
+        match method, segments_of(path):
+            case "GET", ["subjects"] if "?" not in path:
+                await self._refuse_tenants()
+                return sorted(await self._allowed(AclOperation.READ, await self._own.get(path)))
+            case "GET", ["schemas", "ids", _, "versions"]:
+                await self._refuse_tenants()
+                uses = await self._own.request(method, path, keep_s=keep_s)
+                allowed = await self._allowed(AclOperation.READ, _subjects_in(uses))
+                return [use for use in uses if use["subject"] in allowed]
+            case _:
+                return await self._for_one_subject(method, path, json, keep_s)
+
+    async def _for_one_subject(self, method: str, path: str, json: object, keep_s: float) -> Any:
+        """Make a request if the caller has the right that it needs on the subject in its path."""
+        operation, named_subject = operation_of(method, path), _subject_in(segments_of(path))
+        if operation is None or named_subject is None:
             raise self._access.refusal(None)
-        subject = self._qualified(unquote(parts[1]))
+        subject = self._qualified(named_subject)
         if await self._allowed(operation, [subject]):
             return await self._about(subject, method, path, json, keep_s)
         if operation is AclOperation.WRITE and await self._allowed(AclOperation.READ, [subject]):
@@ -118,14 +116,30 @@ class LentRegistry(RegistryClient):
 
     async def _may_use_all(self, operation: AclOperation) -> bool:
         """Whether the caller's rights on the cluster or on the schemas topic cover every subject."""
+        await self._refuse_tenants()
+        on_cluster = AclOperation.DESCRIBE_CONFIGS if operation is AclOperation.READ else AclOperation.ALTER
+        grant = await self._rights.on_cluster(RECENT_S)
+        return grant.allows(on_cluster) or await self._access.covers_all(operation)
+
+    async def _refuse_tenants(self) -> None:
         if await self._rights.is_in_tenant():
             why = (
                 "This server's registry is not your tenant's: its operator can start it with --forward-login."
             )
             raise RegistryError(RegistryCode.FORBIDDEN, why)
-        on_cluster = AclOperation.DESCRIBE_CONFIGS if operation is AclOperation.READ else AclOperation.ALTER
-        grant = await self._rights.on_cluster(RECENT_S)
-        return grant.allows(on_cluster) or await self._access.covers_all(operation)
+
+
+def _subject_in(segments: list[str]) -> str | None:
+    """Return the subject of a request whose answer can be checked against the rights on that subject."""
+    match segments:
+        case ["compatibility", "subjects", *rest]:
+            return _subject_in(["subjects", *rest])
+        case [_, _, _, _, "schema"]:
+            return None  # a bare schema does not tell in which context the registry has found it
+        case ["subjects" | "config", subject, *_]:
+            return unquote(subject)
+        case _:
+            return None
 
 
 def _subjects_in(entries: object) -> set[str]:

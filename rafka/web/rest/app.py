@@ -12,7 +12,7 @@ from starlette.types import ASGIApp
 
 from rafka.client.errors import ClientError
 from rafka.formats.http_error import HttpError
-from rafka.schemas.client import RegistryClient
+from rafka.schemas.client import AbstractRegistry, RegistryClient
 from rafka.web.clients import Caller, CallerPool, ClusterAccess
 from rafka.web.json_api import CallerRoute, http_error, json_app, json_response
 from rafka.web.registry.lending import LentRegistry
@@ -52,7 +52,7 @@ def rest_app(
     async def answer(route: RestRoute, request: Request, caller: Caller) -> ASGIApp:
         if route.query and (unknown := request.query_params.keys() - route.query.keys()):
             raise HttpError(400, f"There is no parameter {min(unknown)}: use {', '.join(route.query)}.")
-        schemas = registry
+        schemas: AbstractRegistry | None = registry
         if registry is not None and forwards_login and "authorization" in request.headers:
             schemas = registry.authorized_by(request.headers["authorization"])
         elif registry is not None and caller.login is not None and (registry.has_login or has_subject_acls):

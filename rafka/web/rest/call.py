@@ -16,7 +16,7 @@ from rafka.core.message import Message
 from rafka.core.security.acl.model import AclOperation
 from rafka.formats.http_error import HttpError
 from rafka.formats.json_fields import JsonObject
-from rafka.schemas.client import RECENT_S, RegistryClient
+from rafka.schemas.client import RECENT_S, AbstractRegistry
 from rafka.web.clients import Caller
 from rafka.web.json_api import integer
 
@@ -30,12 +30,12 @@ class RestCall:
 
     request: Request
     caller: Caller
-    registry: RegistryClient | None
+    registry: AbstractRegistry | None
     metadata: MetadataResponse
     """The metadata of the brokers, and of the topic that the path names."""
 
     @classmethod
-    async def begin(cls, request: Request, caller: Caller, registry: RegistryClient | None) -> "RestCall":
+    async def begin(cls, request: Request, caller: Caller, registry: AbstractRegistry | None) -> "RestCall":
         """Fetch the metadata with the caller's own client, and check the cluster and the topic in the path.
 
         The broker checks the caller's login when that client connects, so a wrong login makes the fetch fail.

@@ -15,7 +15,7 @@ from rafka.core.record.schema_id import PREFIX_BYTES
 from rafka.formats.http_error import HttpError
 from rafka.formats.json_fields import JsonObject, json_object, optional, required
 from rafka.formats.strict_json import dump_json, load_json
-from rafka.schemas.client import RECENT_S, DecodedRecord, RegistryClient, SchemaValue, subject_path
+from rafka.schemas.client import RECENT_S, AbstractRegistry, DecodedRecord, SchemaValue, subject_path
 from rafka.schemas.errors import RegistryError
 from rafka.schemas.source import AVRO, JSON, PROTOBUF
 from rafka.schemas.wire import SchemaData
@@ -79,7 +79,7 @@ async def read_payload(
 
 
 async def _with_schema(
-    registry: RegistryClient, subject: str, payload: JsonObject, kind: str
+    registry: AbstractRegistry, subject: str, payload: JsonObject, kind: str
 ) -> tuple[SchemaValue, JsonObject]:
     """Find or register the schema that a payload names, and return what `read_payload` returns.
 
@@ -137,7 +137,7 @@ async def payload_json(
     data: bytes | None,
     wanted: str,
     item: SchemaData | None,
-    registry: RegistryClient | None,
+    registry: AbstractRegistry | None,
     batch: dict[SchemaData, DecodedRecord],
     *,
     has_bare_unions: bool = False,
