@@ -87,6 +87,13 @@ def product(first: int, second: int) -> int:
 
 
 @hot
+def doubled_often(number: int) -> int:
+    for _ in range(130):
+        number += number
+    return number
+
+
+@hot
 def left_shift(number: int, count: int) -> int:
     return number << min(count, 200)
 
@@ -224,6 +231,17 @@ def list_slice(numbers: list[int], bound: int) -> object:
     head = numbers[:bound]
     del numbers[bound:]
     return head, numbers
+
+
+@hot
+def list_slice_between(numbers: list[int], start: int, end: int) -> object:
+    """The difference of the bounds may not fit 64 bits."""
+    return numbers[start:end]
+
+
+@hot
+def slice_that_assigns_its_bound(data: bytes, numbers: list[int], start: int) -> object:
+    return bytes(data[start : (start := start + 2)]), numbers[start : (start := start - 1) + 2]
 
 
 # Structs

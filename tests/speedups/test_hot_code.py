@@ -1,6 +1,5 @@
-"""Rafka's hot code keeps the rules that the translator cannot check, and patches of it take effect."""
+"""The translator accepts Rafka's hot code, and patches of it take effect."""
 
-import re
 import subprocess
 import sys
 from unittest import mock
@@ -11,56 +10,14 @@ from rafka import speedups
 from rafka.core.record import scan
 from rafka.core.types import Now
 from rafka.sim.zoo.registry import Bug, planted
-from tests.speedups.trees import python, small_tree
-from tools.source_tree import ROOT, module_name
+from tests.speedups.trees import python
+from tools.source_tree import ROOT
 from tools.speedups.library import translate
-from tools.speedups.sources import Class, Package
 
 
-def direct_calls(root) -> dict[str, set[str]]:
-    """Return the C names of the hot functions that each hot function calls directly."""
-    calls = {}
-    for definition in re.split(r"\n(?=cdef )", translate(root).cython):
-        head, _, body = definition.partition("\n")
-        if name := re.search(r" (rafka_\w+)\(", head):
-            calls[name[1]] = set(re.findall(r"\b(rafka_\w+)\(", body))
-    return calls
-
-
-def ancestors(cls: Class):
-    for node in cls.node.bases:
-        base = cls.module.resolve(node) or cls.module.resolve(
-            getattr(node, "value", node)
-        )  # Server[Protocol]
-        if isinstance(base, Class):
-            yield base
-            yield from ancestors(base)
-
-
-def bypassed_overrides(root) -> list[str]:
-    """Return the methods that compiled code would skip, because it calls the version of a base class directly."""
-    called, package = set().union(*direct_calls(root).values()), Package(root)
-    files = [file for file in root.glob("rafka/**/*.py") if re.search(rb"class \w+\(", file.read_bytes())]
-    modules = [package.module(module_name(ROOT / file.relative_to(root))) for file in files]
-    return [
-        f"{cls.node.name}.{name}"
-        for module in modules
-        for cls in module.names.values()
-        if isinstance(cls, Class)
-        for base in ancestors(cls)
-        for name in cls.members
-        if base.is_hot and (method := base.method(name)) and method.c_name in called
-    ]
-
-
-def test_no_subclass_overrides_a_method_that_hot_code_calls_directly():
-    assert bypassed_overrides(ROOT) == []
-
-
-def test_such_an_override_is_found(tmp_path):
-    code = (ROOT / "tests/speedups/sample.py").read_text("utf-8")
-    small_tree(tmp_path, f"{code}\nclass Frozen(Interpreted[int]):\n    def add(self): ...\n")
-    assert set(bypassed_overrides(tmp_path)) == {"Frozen.add"}
+def test_all_hot_code_is_accepted():
+    """A checkout is not built again for a new subclass, in a module without hot code, that the build would refuse."""
+    assert translate(ROOT).cython
 
 
 def scan_nothing() -> int:

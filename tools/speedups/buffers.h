@@ -1,15 +1,5 @@
 /* Checked access to bytes, memoryviews and arrays, without temporary objects. */
 
-INLINE int pin(PyObject *data, Py_buffer *view) { return PyObject_GetBuffer(data, view, PyBUF_SIMPLE); }
-
-INLINE int pinned_byte(Py_buffer *view, wide index) {
-    if (__builtin_expect((unsigned __int128)index >= (size_t)view->len, 0)) {
-        if (index >= 0 || index < -view->len) return fail(PyExc_IndexError, "index out of range");
-        index += view->len;
-    }
-    return ((unsigned char *)view->buf)[(size_t)index];
-}
-
 /* The buffer of a live, contiguous memoryview with such items; NULL for any other object. */
 INLINE Py_buffer *view_of(PyObject *data, char format, int size) {
     if (!PyMemoryView_Check(data)) return NULL;
@@ -147,10 +137,12 @@ OUTLINE wide number_at(PyObject *numbers, wide index) {
         return word;
     }
     Py_buffer *view = plain_view(numbers);
-    if (view) return pinned_byte(view, index);
+    if (view && (unsigned __int128)index < (size_t)view->len) return ((unsigned char *)view->buf)[(size_t)index];
     if (index != (Py_ssize_t)index) return fail(PyExc_IndexError, "index out of range");
     if (PyBytes_CheckExact(numbers) && (size_t)index < (size_t)Py_SIZE(numbers))
         return (unsigned char)PyBytes_AS_STRING(numbers)[(size_t)index];
+    if (PyByteArray_CheckExact(numbers) && (size_t)index < (size_t)Py_SIZE(numbers))
+        return (unsigned char)PyByteArray_AS_STRING(numbers)[(size_t)index];
     if (index < 0) { /* a memoryview would add its length a second time */
         Py_ssize_t length = PySequence_Size(numbers);
         if (length < 0) return -1;
@@ -161,6 +153,18 @@ OUTLINE wide number_at(PyObject *numbers, wide index) {
     wide number = unbox(item);
     Py_DECREF(item);
     return number;
+}
+
+/* Holds the address of a buffer that consists of plain bytes, and cannot change its size. Any other counts as empty. */
+INLINE int pin(PyObject *data, Py_buffer *view) {
+    if (PyBytes_CheckExact(data) || plain_view(data)) return PyObject_GetBuffer(data, view, PyBUF_SIMPLE);
+    *view = (Py_buffer){0};
+    return 0;
+}
+
+INLINE wide pinned_item(PyObject *data, Py_buffer *view, wide index) {
+    if (USUALLY((unsigned __int128)index < (size_t)view->len)) return ((unsigned char *)view->buf)[(size_t)index];
+    return number_at(data, index);
 }
 
 OUTLINE int starts_with(PyObject *data, PyObject *word, wide position) {

@@ -27,10 +27,16 @@ from tools.speedups.inference import (
     annotated,
     assigned_names,
 )
-from tools.speedups.sources import Class, Function, UnsupportedSource
+from tools.speedups.order import Effect, effect_of, operands_of, order_matters, overtaken
+from tools.speedups.sources import Class, Function, UnsupportedSource, is_constant_name
 
 _CHECKED_OPERATIONS = {ast.Mult: "multiply", ast.LShift: "shift_left", ast.RShift: "shift_right"}
 _ORDERINGS = (ast.Eq, ast.NotEq, ast.Lt, ast.LtE, ast.Gt, ast.GtE)
+_WIDE_BITS = 96
+"""The limit of an integer's size, as in `integers.h`."""
+_KNOWN_FUNCTIONS = {"bool", "bytes", "isinstance", "len", "list", "max", "memoryview", "min", "sorted"}
+_KNOWN_FUNCTIONS |= {"enumerate", "range", "reversed"}
+"""The built-in functions that the translation recognises by their names."""
 
 
 @dataclass
@@ -66,7 +72,9 @@ class Expressions:
         self.pinned: set[str] = set()
         """The buffers whose address is held for the whole call."""
         self._read_early: set[ast.expr] = set()
-        """The operands with a field that a later operand may change. Cython would read such a field last."""
+        """The operands whose value must be copied, because a later operand may change it (`order.py`)."""
+        self._intermediate: set[ast.expr] = set()
+        """The integers that are not stored anywhere. They may exceed the limit, since one expression adds few bits."""
 
     def unsupported(self, node: ast.AST, what: str) -> UnsupportedSource:
         return UnsupportedSource(
@@ -93,45 +101,52 @@ class Expressions:
                     self.scope.types[name] = narrower
             case ast.BoolOp(ast.And(), parts):
                 for part in parts:
+                    self.widen(part)
                     self.narrow(part)
 
+    def widen(self, node: ast.AST) -> None:
+        """Give the variables that a piece of code assigns their declared types again."""
+        self.scope.types |= {
+            name: self.declared[name] for name in assigned_names(node) & self.declared.keys()
+        }
+
     def text(self, node: ast.expr) -> str:
-        self._note_early_reads(node)
+        is_stepwise = isinstance(node, ast.BoolOp | ast.IfExp | ast.NamedExpr | ast.JoinedStr)
+        is_target = isinstance(node, ast.Tuple) and isinstance(node.ctx, ast.Store)
+        if not (is_stepwise or is_target):  # Cython finishes each part of those before it begins the next
+            self.keep_order(operands_of(node))
         text = self._plain_text(node)
         if node not in self._read_early:
             return text
+        # Cython keeps the result of `or`, and that of a call, in a temporary variable.
         kind = self.scope.type_of(node)
         if kind in (INT, BOOL):
-            self.declared[f"0{kind.name}"] = kind  # no Python variable has such a name
-            return f"(v_0{kind.name} := {text})"
-        return f"(<{kind.c_type}>held({text}))" if self._has_c_type(node) else text
+            return f"(<{kind.c_type}>{text} or <{kind.c_type}>0)"
+        return f"(<{kind.c_type}>held({text}))" if self._has_c_type(node) else f"held({text})"
 
-    def _note_early_reads(self, node: ast.expr) -> None:
-        if not isinstance(node, ast.BinOp | ast.Compare | ast.Call | ast.Tuple | ast.List | ast.Subscript):
-            return
-        if isinstance(node, ast.Call):
-            operands = [*node.args, *(argument.value for argument in node.keywords)]
-        else:
-            operands = [part for part in ast.iter_child_nodes(node) if isinstance(part, ast.expr)]
-        for index, operand in enumerate(operands):
-            later = operands[index + 1 :]
-            if isinstance(getattr(operand, "ctx", None), ast.Store) or not any(map(_may_change_state, later)):
-                continue
-            if self._reads_field(operand) or any(map(assigned_names, later)):
-                self._read_early.add(operand)
+    def keep_order(self, operands: list[ast.expr]) -> None:
+        """Note that Python evaluates some expressions in this order. They must not have been translated yet."""
+        self._read_early.update(overtaken(self.scope, operands))
 
-    def _reads_field(self, node: ast.expr) -> bool:
-        attributes = (part for part in ast.walk(node) if isinstance(part, ast.Attribute))
-        return any(self.scope.type_of(attribute.value).is_hot for attribute in attributes)
+    def discarded(self, node: ast.expr) -> str:
+        """Like `text`, for an expression whose value is not used."""
+        if not isinstance(node, ast.Call):
+            return self.text(node)
+        self.keep_order(operands_of(node))
+        return self._call(node)
 
     def _plain_text(self, node: ast.expr) -> str:
         if (number := self.scope.integer(node)) is not None:
+            if number.bit_length() > _WIDE_BITS:
+                raise self.unsupported(node, f"a constant of more than {_WIDE_BITS} bits")
             return literal(number)
         match node:
             case ast.Name(name):
                 return self._name(node, name)
             case ast.Attribute(receiver, name):
                 return self._attribute(receiver, name)
+            case ast.Call() if self.scope.type_of(node) == NONE:
+                return f"(None if {self._call(node)} else None)"  # the C function returns 0
             case ast.Call():
                 return self._call(node)
             case ast.Subscript(container, index):
@@ -159,6 +174,8 @@ class Expressions:
                 return f"format({self.boxed(value)})"
             case ast.Starred(value):
                 return f"*{self.text(value)}"
+            case ast.Dict(keys) if None in keys:
+                raise self.unsupported(node, "`**`")
             case ast.Constant() | ast.Tuple() | ast.List() | ast.Dict() | ast.UnaryOp():
                 return _unparsed(self._with_translated_parts(node))
         raise self.unsupported(node, f"this {type(node).__name__}")
@@ -173,11 +190,15 @@ class Expressions:
     def boxed(self, node: ast.expr) -> str:
         return f"(<object>{self.text(node)})"
 
+    def opaque(self, node: ast.expr) -> str:
+        """Like `text`, but Cython does not get a written-out list or tuple, which it would take apart."""
+        return f"held({self.text(node)})" if isinstance(node, ast.List | ast.Tuple) else self.text(node)
+
     def condition(self, node: ast.expr) -> str:
         """Like `text`, for a value of which only the truth counts."""
         if isinstance(node, ast.BoolOp):
             return _unparsed(ast.BoolOp(node.op, [ast.Name(self.condition(part)) for part in node.values]))
-        return f"({self.typed(node)} != 0)" if self.scope.type_of(node) == INT else self.text(node)
+        return f"({self.typed(node)} != 0)" if self.scope.type_of(node) == INT else self.opaque(node)
 
     def _with_translated_parts(self, node: ast.expr) -> ast.expr:
         result = copy.copy(node)
@@ -205,7 +226,7 @@ class Expressions:
             return cls.c_name
         if name not in module.names and hasattr(builtins, name):
             return name
-        if name.lstrip("_")[:1].isupper():
+        if is_constant_name(name) and name not in module.changing_names:
             number = self.needs.constants.setdefault((module.name, name), len(self.needs.constants))
             return f"constant_of({module.c_name}, {name!r}, &constant_caches[{number}])"
         return f"global_of({module.c_name}, {name!r})"
@@ -224,11 +245,19 @@ class Expressions:
         if isinstance(index, ast.Slice):
             if kind == BUFFER and isinstance(node.ctx, ast.Load) and (bounds := self._bounds(index)):
                 return f"buffer_slice({self.text(container)}, {bounds})"
-            start, stop, step = map(self._bound, (index.lower, index.upper, index.step))
-            return f"{self.typed(container)}[{start}:{stop}{':' if step else ''}{step}]"
+            if kind.name in ("list", "buffer") and self._has_integer_bounds(index):
+                return f"{self.typed(container)}[{self._bound(index.lower)}:{self._bound(index.upper)}]"
+            # Cython would convert the bounds to C integers, so that large ones failed or changed.
+            bounds = ", ".join(
+                self.boxed(part) if part else "None" for part in (index.lower, index.upper, index.step)
+            )
+            return f"{self.boxed(container)}[held(slice({bounds}))]"
+        if isinstance(container, ast.Tuple | ast.List):
+            return f"{self.opaque(container)}[{self.boxed(index)}]"
         if isinstance(node.ctx, ast.Load) and self.scope.type_of(index) == INT:
+            self._intermediate.add(index)
             if isinstance(container, ast.Name) and container.id in self.pinned:
-                return f"pinned_byte(&pin_{container.id}, {self.text(index)})"
+                return f"pinned_item(v_{container.id}, &pin_{container.id}, {self.text(index)})"
             if kind in (BUFFER, ARRAY):
                 return f"number_at({self.text(container)}, {self.text(index)})"
         if kind.name in ("list", "tuple", "sequence"):
@@ -238,13 +267,16 @@ class Expressions:
     def _bound(self, node: ast.expr | None) -> str:
         if node is None:
             return ""
-        return f"clamped({self.text(node)})" if self.scope.type_of(node) == INT else self.boxed(node)
+        self._intermediate.add(node)
+        return f"clamped({self.text(node)})"
+
+    def _has_integer_bounds(self, index: ast.Slice) -> bool:
+        """Return whether a slice has no step, and each of its bounds is absent or an integer."""
+        return not index.step and all(self.scope.type_of(bound) == INT for bound in operands_of(index))
 
     def _bounds(self, index: ast.Slice) -> str | None:
         """Return the start and the stop of a slice as arguments, if they are integers and there is no step."""
-        if index.step or any(
-            bound and self.scope.type_of(bound) != INT for bound in (index.lower, index.upper)
-        ):
+        if not self._has_integer_bounds(index):
             return None
         return f"{self._bound(index.lower) or 0}, {self._bound(index.upper) or 'PY_SSIZE_T_MAX'}"
 
@@ -265,17 +297,74 @@ class Expressions:
             return f"concatenate({self.text(left)}, {self.text(right)})"
         if self.scope.type_of(node) != INT:
             return _unparsed(ast.BinOp(ast.Name(self.boxed(left)), sign, ast.Name(self.boxed(right))))
+        if type(sign) not in _CHECKED_OPERATIONS:
+            self._intermediate |= {left, right}
         first, second = self.typed(left), self.typed(right)
         if function := _CHECKED_OPERATIONS.get(type(sign)):
             return f"{function}({first}, {second})"
-        return _unparsed(ast.BinOp(ast.Name(first), sign, ast.Name(second)))
+        text = _unparsed(ast.BinOp(ast.Name(first), sign, ast.Name(second)))
+        return f"limited{text}" if node not in self._intermediate and self._may_double(node) else text
+
+    def _may_double(self, node: ast.expr) -> bool:
+        """Return whether an integer may be twice as large as all that it is computed from, as even `(n + 1) | n` is."""
+        if not isinstance(node, ast.BinOp) or type(node.op) in _CHECKED_OPERATIONS:
+            return False
+        if (
+            isinstance(node.op, ast.FloorDiv | ast.Mod)
+            or self._is_small(node.left)
+            or self._is_small(node.right)
+        ):
+            return self._may_double(node.left) or self._may_double(node.right)
+        return True
+
+    def _is_small(self, node: ast.expr) -> bool:
+        """Return whether an integer is known to have at most 64 bits."""
+        if (number := self.scope.integer(node)) is not None:
+            return number.bit_length() <= 64
+        match node:
+            case ast.Call(ast.Name("len")):
+                return True
+            case ast.Subscript(container):
+                return self.scope.type_of(container) in (BUFFER, ARRAY)
+        return self.scope.type_of(node) == BOOL
 
     def _comparison(self, node: ast.Compare) -> str:
         operands = [node.left, *node.comparators]
-        is_ordering = all(isinstance(sign, _ORDERINGS) for sign in node.ops)
-        is_numeric = is_ordering and all(self.scope.type_of(operand) == INT for operand in operands)
-        left, *others = map(ast.Name, map(self.typed if is_numeric else self.text, operands))
+        kinds = [self.scope.type_of(operand) for operand in operands]
+        if (
+            any(isinstance(sign, ast.Is | ast.IsNot) for sign in node.ops)
+            and INT in kinds
+            and NONE not in kinds
+        ):
+            raise self.unsupported(node, "a number that is compared with `is`")
+        if all(isinstance(sign, _ORDERINGS) for sign in node.ops) and set(kinds) == {INT}:
+            self._intermediate.update(operands)
+            texts = list(map(self.typed, operands))
+        elif self._is_choice_of_numbers(node):
+            texts = list(map(self.text, operands))
+        else:
+            # Cython would compare a C integer with a float or a character as C does.
+            has_literal = any(
+                isinstance(part, ast.Constant) and type(part.value) in (float, str, bytes)
+                for part in ast.walk(node)
+            )
+            texts = [
+                self.boxed(operand) if kind in (INT, BOOL) and has_literal else self.opaque(operand)
+                for operand, kind in zip(operands, kinds, strict=True)
+            ]
+        left, *others = map(ast.Name, texts)
         return _unparsed(ast.Compare(left, node.ops, list(others)))
+
+    def _is_choice_of_numbers(self, node: ast.Compare) -> bool:
+        """Return whether `number in (first, second)` may become comparisons, which stop at the first match."""
+        match node:
+            case ast.Compare(left, [ast.In() | ast.NotIn()], [ast.Tuple(choices) as display]):
+                return (
+                    all(self.scope.type_of(operand) == INT for operand in (left, *choices))
+                    and effect_of(self.scope, display) == Effect.NOTHING
+                    and not order_matters(self.scope, [left, *choices])
+                )
+        return False
 
     def _choice(self, node: ast.IfExp) -> str:
         test = self.condition(node.test)
@@ -285,10 +374,13 @@ class Expressions:
         self.narrow(node.test)
         first = operand(node.body)
         self.scope.types |= types_before
+        self.widen(node)
         return f"({first} if {test} else {second})"
 
     def _comprehension(self, item: ast.expr, loop: ast.comprehension) -> str:
         """Translate a list comprehension. Its variables are its own, and are Python objects."""
+        if any(map(assigned_names, [item, *loop.ifs])):
+            raise self.unsupported(item, "`:=` or another comprehension in a comprehension")
         items, item_type = self.typed(loop.iter), self.scope.type_of(loop.iter).item
         outer_types, outer_declared = dict(self.scope.types), self.declared
         self.declared = {}
@@ -300,6 +392,7 @@ class Expressions:
         return text
 
     def _call(self, call: ast.Call) -> str:
+        self._check_call(call)
         is_starred = any(isinstance(argument, ast.Starred) for argument in call.args)
         if not is_starred and (text := self._direct_call(call) or self._built_in_call(call)):
             return text
@@ -308,11 +401,29 @@ class Expressions:
             *(f"{named.arg}={self.text(named.value)}" for named in call.keywords),
         ]
         match call.func:
+            case ast.Attribute(receiver, "extend") if len(call.args) == 1 and not is_starred:
+                callee, arguments = f"{self.typed(receiver)}.extend", [f"held({arguments[0]})"]
+            case ast.Attribute(
+                receiver, "insert"
+            ):  # Cython would convert the index before it evaluates the item
+                callee = f"{self.boxed(receiver)}.insert"
             case ast.Attribute(receiver, name) if self.scope.type_of(receiver).name in ("list", "dict"):
                 callee = f"{self.typed(receiver)}.{name}"
+            case ast.Name(name) if hasattr(builtins, name) and order_matters(
+                self.scope, operands_of(call)[1:]
+            ):
+                callee = f"held({self.text(call.func)})"  # Cython then does not know the function
             case _:
                 callee = self.text(call.func)
         return f"{callee}({', '.join(arguments)})"
+
+    def _check_call(self, call: ast.Call) -> None:
+        if any(named.arg is None for named in call.keywords):
+            raise self.unsupported(call, "`**`")
+        match call.func:
+            case ast.Name(name) if name in _KNOWN_FUNCTIONS:
+                if name in self.scope.local_names or name in self.scope.module.names:
+                    raise self.unsupported(call, f"another function with the name of the built-in `{name}`")
 
     def _direct_call(self, call: ast.Call) -> str | None:
         """Translate the call of a hot function, method or class."""
@@ -333,9 +444,11 @@ class Expressions:
         texts = [*receivers, *map(self.text, call.args)]
         named = {argument.arg: self.text(argument.value) for argument in call.keywords}
         in_order = [parameter.arg for parameter in callee.parameters if parameter.arg in named]
-        if list(named) != in_order and any(_may_change_state(argument.value) for argument in call.keywords):
+        if list(named) != in_order and order_matters(
+            self.scope, [argument.value for argument in call.keywords]
+        ):
             raise self.unsupported(
-                call, "calls in keyword arguments that are not in the order of the parameters"
+                call, "keyword arguments with effects that are not in the order of the parameters"
             )
         at_definition = Expressions(Scope(callee.module), self.needs)
         texts += [
@@ -354,20 +467,17 @@ class Expressions:
                 return f"{layout.c_name(method)}({', '.join([*map(self.text, call.args), *position])})"
         type_of = self.scope.type_of
         match call.func, call.args:
-            case ast.Name("cast"), [_, value]:
-                return self.text(value)
-            case function, [value] if self.scope.is_global(function) and self.scope.module.is_new_type(
-                function
-            ):
+            case function, [*_, value] if self.scope.is_conversion(function):
                 return self.text(value)
             case ast.Name("min" | "max" as name), [first, second] if type_of(call) == INT:
                 return f"{name}imum({self.text(first)}, {self.text(second)})"
             case ast.Name("isinstance"), [value, cls]:
                 return self._instance_test(value, cls)
-            case ast.Name("bytes"), [ast.Subscript(data, ast.Slice() as index)] if type_of(
+            case ast.Name("bytes"), [ast.Subscript(data, ast.Slice() as index) as part] if type_of(
                 data
-            ) == BUFFER and (bounds := self._bounds(index)):
-                return f"copied_slice({self.text(data)}, {bounds})"
+            ) == BUFFER and self._has_integer_bounds(index):
+                self.keep_order(operands_of(part))
+                return f"copied_slice({self.text(data)}, {self._bounds(index)})"
             case ast.Attribute(numbers, "append"), [number] if (type_of(numbers), type_of(number)) == (
                 ARRAY,
                 INT,
@@ -381,6 +491,8 @@ class Expressions:
             case ast.Name("bool"), [value]:
                 return f"(True if {self.condition(value)} else False)"
             case ast.Name("range"), bounds:
+                if order_matters(self.scope, bounds) or any(type_of(bound) != INT for bound in bounds):
+                    return f"held(range)({', '.join(map(self.boxed, bounds))})"
                 return f"range({', '.join(map(self.text if len(bounds) == 3 else self.typed, bounds))})"
             case ast.Attribute(ast.Name("object"), "__new__"), [cls]:
                 return f"blank_instance({self.text(cls)})"
@@ -393,13 +505,6 @@ class Expressions:
             case ast.Attribute(number, "bit_length"), [] if type_of(number) == INT:
                 return f"bit_length({self.text(number)})"
         return None
-
-
-def _may_change_state(node: ast.expr) -> bool:
-    return any(
-        isinstance(part, ast.NamedExpr) or (isinstance(part, ast.Call) and ast.unparse(part.func) != "len")
-        for part in ast.walk(node)
-    )
 
 
 def _unparsed(node: ast.expr) -> str:

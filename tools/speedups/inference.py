@@ -153,6 +153,11 @@ class Scope:
                 return layout.size
         return self.module.integer(node) if self.is_global(node) else None
 
+    def is_conversion(self, function: ast.expr) -> bool:
+        """Return whether a function is `cast` or a NewType, which only return their last argument."""
+        is_cast = isinstance(function, ast.Name) and function.id == "cast"
+        return self.is_global(function) and (is_cast or self.module.is_new_type(function))
+
     def method(self, receiver: ast.expr, name: str) -> Function | None:
         cls = self.type_of(receiver).cls
         return cls and cls.method(name)
@@ -282,11 +287,12 @@ def _variable_type(variable: Variable) -> Type:
     return Scope(variable.module).type_of(variable.value)
 
 
-def assigned_names(tree: ast.AST) -> set[str]:
+@cache
+def assigned_names(tree: ast.AST) -> frozenset[str]:
     """Return the variables that are assigned anywhere within a node."""
     names = set()
     for node in ast.walk(tree):
         match node:
             case ast.Name(name, ast.Store()) | ast.ExceptHandler(name=str(name)):
                 names.add(name)
-    return names
+    return frozenset(names)

@@ -1,16 +1,21 @@
 /* Python's integers as C integers. */
 
 /* The C type of `int`. Any 64-bit number from the wire or from a setting fits, even in nanoseconds, so that compiled
- * code computes what Python does. Conversions, products and shifts are limited to WIDE_BITS. A sum could therefore
- * overflow only after billions of additions of numbers that large, and needs no check. */
+ * code computes what Python does. Conversions, products and shifts are limited to WIDE_BITS, and so are the sums and
+ * bitwise operations of two numbers of unknown size. Any other operation adds at most about 2^64, and would have to be
+ * repeated 2^60 times before it overflowed. */
 typedef __int128 wide;
 #define WIDE_BITS 96
 
-INLINE int fits(wide number) { return number >> WIDE_BITS == number >> 127; }
+INLINE int fits(wide number) { return !(((uint64_t)(number >> WIDE_BITS) + 1) >> 1); }
 INLINE wide overflow(void) { return fail(PyExc_OverflowError, "an integer is too large for compiled code"); }
+INLINE wide limited(wide number) { return USUALLY(fits(number)) ? number : overflow(); }
 INLINE wide minimum(wide first, wide second) { return second < first ? second : first; }
 INLINE wide maximum(wide first, wide second) { return second > first ? second : first; }
-OUTLINE Py_ssize_t clamped(wide index) { return maximum(minimum(index, PY_SSIZE_T_MAX), -PY_SSIZE_T_MAX); }
+
+/* The bound of a slice. No sequence is this long, and the difference of two bounds, which Cython takes, still fits. */
+#define BOUND_MAX (PY_SSIZE_T_MAX / 4)
+OUTLINE Py_ssize_t clamped(wide index) { return maximum(minimum(index, BOUND_MAX), -BOUND_MAX); }
 
 INLINE wide bit_length(wide number) {
     unsigned __int128 size = number < 0 ? -number : number;
@@ -51,8 +56,7 @@ OUTLINE wide unbox_huge(PyObject *number) {
     Py_XDECREF(count);
     Py_XDECREF(high_half);
     if (high == -1 && PyErr_Occurred()) return -1;
-    wide result = (wide)((unsigned __int128)high << 64 | PyLong_AsUnsignedLongLongMask(number));
-    return fits(result) ? result : overflow();
+    return limited((wide)((unsigned __int128)high << 64 | PyLong_AsUnsignedLongLongMask(number)));
 }
 
 OUTLINE wide unbox(PyObject *number) {

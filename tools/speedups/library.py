@@ -5,13 +5,12 @@ interpreter. `rafka/speedups.py` puts its classes and functions in place of the 
 """
 
 import ast
-import re
 from dataclasses import dataclass
-from graphlib import CycleError, TopologicalSorter
 from pathlib import Path
 
+from tools.speedups.direct_calls import callees_of, refuse_overrides, refuse_recursion
 from tools.speedups.expressions import Needs
-from tools.speedups.functions import FunctionTranslator, Line, parameter_list
+from tools.speedups.functions import FunctionTranslator, parameter_list
 from tools.speedups.inference import NONE, field_type, result_type
 from tools.speedups.sources import Class, Function, Package, UnsupportedSource
 
@@ -45,6 +44,7 @@ class Library:
     """The Cython module for a package."""
 
     def __init__(self, package: Package) -> None:
+        self._root = package.root
         self._modules = package.hot_modules()
         definitions = [definition for module in self._modules for definition in module.names.values()]
         self._classes = sorted(
@@ -77,7 +77,15 @@ class Library:
             bodies[missing[0]] = FunctionTranslator(missing[0], needs).lines()
         self._add("cdef enum:", *(module.c_name for module in self._modules))
         self._add(f"cdef PyObject *constant_caches[{len(needs.constants) + 1}]")
-        _refuse_recursion(bodies)
+        callees = callees_of(bodies)
+        refuse_recursion(callees)
+        called = set().union(*callees.values())
+        methods = {
+            (function.owner, function.node.name)
+            for function in bodies
+            if function.owner and function.c_name in called
+        }
+        refuse_overrides(self._root, methods | needs.fields)
         for cls in self._classes:
             self._add_class(cls)
         for layout, method in needs.struct_methods:
@@ -154,18 +162,6 @@ class Library:
             f"{declaration}[] = {{\n" + "".join(f"    {{{row}}},\n" for row in [*table, "0"]) + "};\n"
             for declaration, table in rows.items()
         )
-
-
-def _refuse_recursion(bodies: dict[Function, list[Line]]) -> None:
-    """Raise if hot functions call each other in a cycle: nothing would stop them before the stack overflows."""
-    callees = {
-        function.c_name: {name for text, _ in lines[1:] for name in re.findall(r"(\w+)\(", text)}
-        for function, lines in bodies.items()
-    }
-    try:
-        TopologicalSorter(callees).prepare()
-    except CycleError as error:
-        raise UnsupportedSource(f"hot code cannot have recursion: {', '.join(error.args[1][1:])}") from None
 
 
 def _depth(cls: Class) -> int:

@@ -13,6 +13,7 @@ import struct
 cdef extern from "support.h":
     ctypedef long long wide  # Cython needs only the kind of an external type, and not its size
 
+    wide limited(wide) except? -1
     wide multiply(wide, wide) except? -1
     wide shift_left(wide, wide) except? -1
     wide shift_right(wide, wide) except? -1
@@ -24,7 +25,7 @@ cdef extern from "support.h":
 
     int pin(object, Py_buffer *) except -1
     void unpin "PyBuffer_Release"(Py_buffer *)
-    int pinned_byte(Py_buffer *, wide) except -1
+    wide pinned_item(object, Py_buffer *, wide) except? -1
     void keep_array_samples(object, object)
     wide number_at(object, wide) except? -1
     object append_number(object, wide)
