@@ -101,7 +101,7 @@ class EngineDriver(ThreadDriver):
         with self.lock:
             now = self.now()
             self._engine.end_work(now, now.mono - began)
-            self._has_worked = True
+            self._has_worked = self._needs_turn = True
 
     def _deputize(self) -> None:
         """Run the deputy thread: drive the engine for as long as one piece of work blocks the driver thread."""
