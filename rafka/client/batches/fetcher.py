@@ -51,6 +51,8 @@ class BatchFetcher(Generic[R]):
         self._timeout_ms = timeout_ms
         self._queries: dict[int, list[tuple[R, EpochQuery]]] = {}
         self._fetches: dict[int, tuple[dict[TopicPartition, R], list[FetchPosition]]] = {}
+        self._full_readers: dict[int, list[R]] = {}
+        """The readers that were full at the last `fetch`, by leader."""
 
     def fetch(
         self, readers: Iterable[R], limits: FetchLimits, now: Now, brief_wait_ms: int | None = None
@@ -62,22 +64,26 @@ class BatchFetcher(Generic[R]):
         gets a fetch with this wait instead.
         """
         readers_by_leader: dict[int, list[R]] = {}
-        full_leaders: set[int] = set()
+        self._full_readers = {}
         for reader in self._validated(readers, now):
             if reader.is_paused or reader.retry_at > now.mono:
                 continue
             leader = self._cluster.topology.leader(*reader.place)
             if self._is_full(reader):
-                full_leaders.add(leader)
+                self._full_readers.setdefault(leader, []).append(reader)
             elif leader < 0:
                 self._retry(reader, now)
             elif leader not in self._fetches:
                 readers_by_leader.setdefault(leader, []).append(reader)
         for node, node_readers in readers_by_leader.items():
-            if node not in full_leaders:
+            if node not in self._full_readers:
                 self._fetch_from(node, node_readers, limits, now)
             elif brief_wait_ms is not None:
                 self._fetch_from(node, node_readers, limits._replace(wait_ms=brief_wait_ms), now)
+
+    def has_new_room(self) -> bool:
+        """Return whether a leader that had full readers at the last `fetch` has none now."""
+        return any(not any(map(self._is_full, readers)) for readers in self._full_readers.values())
 
     def answered(self, call: InFlightRequest, now: Now) -> None:
         """Handle a response, or its loss."""

@@ -8,32 +8,14 @@ from hypothesis import HealthCheck, given, settings
 from hypothesis import strategies as st
 
 from rafka.client.consumer import partition
-from rafka.client.consumer.machine import ConsumerMachine
 from rafka.client.errors import BrokerError, ClientError, NoOffset
 from rafka.client.offsets import TopicPartition
-from rafka.client.settings import EARLIEST, LATEST, ClientSettings, ConsumerSettings
+from rafka.client.settings import EARLIEST, LATEST
 from rafka.core.errors import ConfigError, ErrorCode
-from rafka.core.record.builder import Record, build_batch
-from rafka.net.compression import Compression
-from tests.client.model import MS, Cluster, Luck, Net, refuse
+from tests.client.machines import reading, write
+from tests.client.model import MS, Cluster, Luck, refuse
 
 T0, T1 = TopicPartition("t", 0), TopicPartition("t", 1)
-
-
-def reading(cluster, fate=lambda api: "ok", luck=None, **options):
-    options = {"auto_offset_reset": "earliest", **options}
-    machine = ConsumerMachine(
-        ClientSettings("node1:9092", request_timeout_ms=700),
-        ConsumerSettings(**options),
-        luck or Luck(),
-        Compression(),
-    )
-    return machine, Net(machine, cluster, fate)
-
-
-def write(cluster, place, *values, **how):
-    batch = build_batch([Record(None, value) for value in values], timestamp=1, **how)
-    assert cluster.logs[place].append(bytes(batch), 1 << 20)[0] == 0
 
 
 def poll(net, count):

@@ -1,0 +1,78 @@
+"""A producer's or consumer's machine on a cluster in memory, and interruptions of calls to it."""
+
+import gc
+import sys
+from contextlib import contextmanager
+from itertools import count
+
+from rafka import speedups
+from rafka.client.consumer.machine import ConsumerMachine
+from rafka.client.producer.machine import ProducerMachine
+from rafka.client.settings import ClientSettings, ConsumerSettings, ProducerSettings
+from rafka.core.record.builder import Record, build_batch
+from rafka.net.compression import Compression
+from tests.client.model import Luck, Net
+
+
+def produced(cluster, **options):
+    return producer_on(cluster, Luck(), **options)
+
+
+def producer_on(cluster, luck, fate=lambda api: "ok", **options):
+    general = {
+        name: options.pop(name) for name in ("request_timeout_ms", "backoff_max_ms") if name in options
+    }
+    machine = ProducerMachine(
+        ClientSettings("node1:9092", **general), ProducerSettings(**options), luck, Compression()
+    )
+    return machine, Net(machine, cluster, fate)
+
+
+def requests(cluster, api="Produce"):
+    return [request for _, name, request in cluster.asked if name == api]
+
+
+def reading(cluster, fate=lambda api: "ok", luck=None, **options):
+    options = {"auto_offset_reset": "earliest", **options}
+    machine = ConsumerMachine(
+        ClientSettings("node1:9092", request_timeout_ms=700),
+        ConsumerSettings(**options),
+        luck or Luck(),
+        Compression(),
+    )
+    return machine, Net(machine, cluster, fate)
+
+
+def write(cluster, place, *values, **how):
+    batch = build_batch([Record(None, value) for value in values], timestamp=1, **how)
+    assert cluster.logs[place].append(bytes(batch), 1 << 20)[0] == 0
+
+
+@contextmanager
+def profiled(function):
+    """Report each call and return to a function, without those of a garbage collection."""
+    before = sys.getprofile()
+    gc.disable()
+    sys.setprofile(function)
+    try:
+        yield
+    finally:
+        sys.setprofile(before)
+        gc.enable()
+
+
+def is_interrupted(action, at):
+    """Raise KeyboardInterrupt at an action's n-th call or return from C, which is where Python handles signals."""
+    points = count()
+
+    def interrupt(frame, event, _arg):
+        is_ours = frame.f_globals.get("__name__", "").startswith("rafka.")
+        if is_ours and event in ("call", "c_return") and next(points) == at:
+            raise KeyboardInterrupt
+
+    try:
+        with speedups.interpreted(), profiled(interrupt):  # a signal cannot interrupt compiled code
+            action()
+    except KeyboardInterrupt:
+        return True
+    return False
