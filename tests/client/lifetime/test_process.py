@@ -138,3 +138,40 @@ def test_the_exit_transmits_records_that_need_no_acknowledgement(live, own, run_
     """
     assert run_app(program).stderr == ""
     until(lambda: len(values(live, own)) == 100)
+
+
+def test_a_child_joins_no_batch_and_continues_no_poll_of_its_parent(live, own, run_app):
+    program = """
+        from rafka import speedups
+        from rafka.client.consumer import cursor
+        speedups.interpret(is_wanted=True)
+        cursor.LIFETIME_NS = 1 << 60
+        producer = client.Producer(KAFKA, linger_ms=100_000)
+        producer.send_batch(TOPIC, ["a", "b", "c"], partition=0)
+        consumer = client.Consumer(KAFKA, TOPIC, auto_offset_reset="earliest")
+        next(consumer)
+        producer.enqueue(TOPIC, "parent", partition=0)
+        if os.fork():
+            os.wait()
+        else:
+            producer.enqueue(TOPIC, "child", partition=0)
+            try:
+                next(consumer)
+            except client.ClientError as error:
+                print(error)
+    """
+    result = run_app(program)
+    assert "cannot be used after a fork" in result.stdout, result.stderr
+    assert values(live, own) == ["a", "b", "c", "child", "parent"]
+
+
+def test_the_process_id_follows_a_fork_that_skips_pythons_hooks(run_app):
+    program = """
+        import ctypes
+        from rafka.client.drivers.process_id import process_id
+        assert process_id() == os.getpid()
+        if ctypes.PyDLL(None).fork() == 0:
+            os._exit(process_id() != os.getpid())
+        print(os.wait()[1], process_id() == os.getpid())
+    """
+    assert run_app(program).stdout == "0 True\n"

@@ -8,34 +8,14 @@ from hypothesis import strategies as st
 
 from rafka.client.errors import BrokerError, BufferFull, Closed, Fenced, TimedOut
 from rafka.client.partitioner import partition_of
-from rafka.client.producer.machine import ProducerMachine
-from rafka.client.settings import ClientSettings, ProducerSettings
 from rafka.core.errors import ConfigError, ErrorCode
 from rafka.core.record.batch import Header
-from rafka.net.compression import Compression
-from tests.client.model import Cluster, Luck, Net, refuse
-
-
-def produced(cluster, **options):
-    return producer_on(cluster, Luck(), **options)
-
-
-def producer_on(cluster, luck, fate=lambda api: "ok", **options):
-    general = {
-        name: options.pop(name) for name in ("request_timeout_ms", "backoff_max_ms") if name in options
-    }
-    machine = ProducerMachine(
-        ClientSettings("node1:9092", **general), ProducerSettings(**options), luck, Compression()
-    )
-    return machine, Net(machine, cluster, fate)
+from tests.client.machines import produced, producer_on, requests
+from tests.client.model import Cluster, Luck, refuse
 
 
 def send(net, topic, *values, **how):
     return [net.machine.send(topic, value, net.now, **how) for value in values]
-
-
-def requests(cluster, api="Produce"):
-    return [request for _, name, request in cluster.asked if name == api]
 
 
 def headers(cluster):
