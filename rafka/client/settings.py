@@ -64,7 +64,7 @@ class ProducerSettings:
     enable_idempotence: bool = True
     """Write each record once and in order, despite retries. Needs `acks="all"`."""
     linger_ms: int = 5
-    """How long a batch waits for more records."""
+    """The longest time that a batch waits for more records."""
     batch_size: int = 64 << 10
     """The uncompressed size in bytes at which a batch is sent without waiting for `linger_ms`."""
     compression_type: str = "none"

@@ -742,3 +742,33 @@ def test_whatever_is_lost_each_record_is_written_once_and_in_order(steps, seed, 
     assert not any(queue.sequenced for queue in machine._queues.values())
     net.result(machine.close())
     assert machine.is_closed
+
+
+def partitions_by_request(cluster):
+    return [
+        [part.index for topic in request.topic_data for part in topic.partition_data]
+        for request in requests(cluster)
+    ]
+
+
+def test_a_batch_whose_linger_has_ended_takes_the_others_for_its_leader_along():
+    cluster = Cluster({"t": 4}, nodes=(1, 2))
+    cluster.logs["t", 1].leader = 2
+    _, net = produced(cluster, linger_ms=100)
+    net.result(*send(net, "t", b"first", partition=3))
+    for partition in (0, 1, 2):
+        send(net, "t", b"v", partition=partition)
+        net.run(40)
+    assert partitions_by_request(cluster) == [[3], [0, 2]]
+    net.run(40)
+    assert partitions_by_request(cluster) == [[3], [0, 2], [1]]
+
+
+def test_a_full_batch_leaves_the_others_lingering():
+    cluster = Cluster({"t": 2})
+    _, net = produced(cluster, linger_ms=100, batch_size=100)
+    net.result(*send(net, "t", b"first", partition=0))
+    send(net, "t", b"small", partition=0)
+    send(net, "t", bytes(100), partition=1)
+    net.run(50)
+    assert partitions_by_request(cluster) == [[0], [1]]
