@@ -47,6 +47,9 @@ MARKS_BY_PREFIX = {
 UNDIVIDED_FILES = ("tests/journey/test_journey.py", "tests/jvm/differential/test_acls.py")
 """The long tests of each of these files belong to one share, because they have one costly fixture."""
 
+COMPILED_CLIENT_TESTS = "tests/client/consumer/test_iteration.py tests/client/producer/test_open_batches.py"
+"""The tests of the client's hot code, which run on both builds and on every Python."""
+
 NEEDS_PEERS = {"jvm", "matrix", "install", "browser", "prometheus", "services"}
 NOT_ORDINARY = {"long", "sdk", "engines", *NEEDS_PEERS}
 
@@ -162,7 +165,7 @@ SUITES = {
         "ci",
         without("pure", "slow", *NOT_ORDINARY),
         "--brief",
-        paths="tests/core/record tests/core/replication tests/clients/test_restart.py",
+        paths=f"tests/core/record tests/core/replication tests/clients/test_restart.py {COMPILED_CLIENT_TESTS}",
         builds=("pure",),
         simulations=(f"{seeds(4)} --time 1000 --fresh", f"{seeds(2)} --nodes 3 --time 1000 --fresh"),
     ),
@@ -174,7 +177,7 @@ SUITES = {
         "ci",
         without("slow", *NOT_ORDINARY),
         "--brief",
-        paths="tests/package/test_interpreter.py tests/core tests/net tests/testing",
+        paths="tests/package/test_interpreter.py tests/core tests/net tests/testing " + COMPILED_CLIENT_TESTS,
     ),
     # The release check adds this suite on the newest Python, because the other parts use most of the standard
     # library. The ignored tests belong to the suite `python`, test the checkout's own tools, or start released

@@ -45,6 +45,7 @@ def test_the_fuzzers_and_the_simulator_find_no_memory_error(sanitized, tmp_path)
         ("codecs", 1000),
         ("sessions", 1000),
         ("fuzzers", 100),
+        ("library_clients", 4),
         ("simulations", 4, "default", 1),
         ("simulations", 2, "default", 3),
     ]:

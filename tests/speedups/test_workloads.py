@@ -46,3 +46,8 @@ def test_valid_and_damaged_requests_are_treated_alike(workload, kinds):
 )
 def test_a_seed_has_the_same_trace_hash_on_both_builds(profile, nodes, seeds):
     assert len(common_outcomes("simulations", seeds, profile, nodes)) == seeds
+
+
+def test_the_library_clients_behave_alike_on_both_builds():
+    outcomes = common_outcomes("library_clients", 4)
+    assert {"library: added to an open batch", "library: read without a whole poll"} <= outcomes

@@ -121,6 +121,27 @@ def simulations(rng: Random, profile: str, nodes: str) -> Iterator[object]:
     yield outcome.trace_hash
 
 
+def library_clients(rng: Random) -> Iterator[object]:
+    """Simulate a cluster whose producers, readers and group members all use `rafka.client`."""
+    from attrs import evolve
+
+    from rafka.sim.profile import profile_of
+    from rafka.sim.run import run
+
+    knobs = {
+        "library_share": 1.0,
+        "producers": 2,
+        "readers": 2,
+        "groups": 1,
+        "members": 2,
+        "batch_records": 10,
+    }
+    outcome = run(rng.getrandbits(16), evolve(profile_of("default"), knobs=knobs), time_ms=700)
+    assert outcome.is_ok, outcome.violation
+    yield outcome.trace_hash
+    yield from (name for name, count in outcome.checked.items() if count and name.startswith("library:"))
+
+
 if __name__ == "__main__":
     name, seeds, *options = sys.argv[1:]
     result = [list(globals()[name](Random(seed), *options)) for seed in range(int(seeds))]

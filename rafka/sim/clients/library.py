@@ -195,14 +195,14 @@ class LibraryProducer:
         topic_metadata = machine.cluster.topology.topics.get(topic.name)
         uses_partitioner = topic_metadata is not None and not topic_metadata.error and not must_go_there
         value = shared.value(self.name)
+        content, now = value.encode() + b"\0" + padding, self.client.now
+        chosen = None if uses_partitioner else partition
         try:
-            delivery = machine.send(
-                topic.name,
-                value.encode() + b"\0" + padding,
-                self.client.now,
-                key=key,
-                partition=None if uses_partitioner else partition,
-            )
+            delivery = machine.open_batches.add(topic.name, content, key, (), chosen, None, now)
+            if delivery is None:
+                delivery = machine.send(topic.name, content, now, key=key, partition=chosen)
+            else:
+                shared.ledger.count("library: added to an open batch")
         except BufferFull as full:
             shared.ledger.count("library: waits for room")
             return full.size_bytes
@@ -285,6 +285,9 @@ class LibraryReader:
         )
         self.client = LibraryClient(name, self.machine, self.user, world, chance)
         self.positions: dict[TopicPartition, int] = {}
+        self._iteration_chance = chance.fork("iteration")
+        self._iterates = self._iteration_chance.happens(0.4)
+        """Whether the client takes its records one at a time, as `for record in consumer` does."""
 
     def user(self) -> User:
         """Read until the run is over, and then to the end."""
@@ -342,14 +345,27 @@ class LibraryReader:
             self._note_polled(by_partition)
 
     def _polled(self) -> list[ConsumerRecord]:
+        records: list[ConsumerRecord] = []
         try:
-            return self.machine.poll(self.client.now)
+            if self._iterates:
+                self._iterate(records)
+            else:
+                records = self.machine.poll(self.client.now)
         except ClientError as error:
             ledger = self.shared.ledger
             ledger.count(f"library: poll raises {type(error).__name__}")
             if not any(ledger.may_be_corrupt(str(partition)) for partition in self.positions):
                 raise Violation("LB2", f"{self.name}: {error}") from error
-            return []
+        return records
+
+    def _iterate(self, records: list[ConsumerRecord]) -> None:
+        """Add some records to a list. The next call may continue the same poll, after whatever happens meanwhile."""
+        machine, now = self.machine, self.client.now
+        first = machine.next_record(now)
+        records += machine.poll_first(now) if first is None else [first]
+        while self._iteration_chance.happens(0.95) and (record := machine.next_record(now)) is not None:
+            records.append(record)
+            self.shared.ledger.count("library: read without a whole poll")
 
     def _take(self, place: TopicPartition, records: list[ConsumerRecord]) -> None:
         """Check the polled records of one partition against the ledger."""

@@ -43,7 +43,9 @@ def test_every_library_client_works_under_faults() -> None:
     for what in (
         "library: acknowledged",
         "library: sent with acks=0",
+        "library: added to an open batch",
         "library: read",
+        "library: read without a whole poll",
         "library: assigned",
         "library: commits",
         "library: administration",
