@@ -273,8 +273,6 @@ class FetchContext:
     is_follower: bool = False
     on_change: Callable[[Ticket], None] | None = None
     """If set, it is called when an idle entry wakes during the present wait."""
-    is_woken: bool = False
-    """Whether a partition has ended the present wait, so that further changes need not."""
 
     @hot
     def _shared(self) -> FetchSession | None:
@@ -345,7 +343,6 @@ class FetchContext:
         """End the wait in all partitions."""
         for entry in self.own:
             entry.leave()
-        self.is_woken = False
         self.on_change = None
         self.ticket = Ticket(0)
 

@@ -19,7 +19,7 @@ from rafka.core.log.log import Log
 from rafka.core.log.producer_table import BATCHES_KEPT, BatchMetadata
 from rafka.core.log.producers import Producers
 from rafka.core.log.segment import base_offset_of
-from rafka.core.node.datapath.delayed_fetch import DelayedFetch
+from rafka.core.node.datapath.delayed_fetch import DelayedFetch, FetchState
 from rafka.core.node.node import Node
 from rafka.core.record.batch import HEADER_BYTES, Header
 from rafka.core.replication.fetch_context import SessionEntry
@@ -180,7 +180,7 @@ def check_readers(node: Node, partition: Partition) -> None:
         is_from_follower = fetch.replica_id >= 0
         if is_from_follower or all(reader.fetch is not fetch.context for reader in readers):
             continue  # only the consumers of this partition are checked
-        if node.fetches.is_marked(fetch.ticket):
+        if fetch.state in (FetchState.MARKED, FetchState.POSTPONED):
             continue  # it is queued for a retry, and one turn retries only a limited number of fetches
         if fetch.doubted_ns is not None and any(
             _is_ahead(node, session_entry) for session_entry in fetch.context.entries()

@@ -2,8 +2,9 @@
 
 from typing import Any
 
-from rafka.core.node.datapath.delayed_fetch import DelayedFetch
+from rafka.core.node.datapath.delayed_fetch import DelayedFetch, FetchState
 from rafka.core.node.datapath.fetch import FetchHandler
+from rafka.core.node.datapath.fetch_entries import find_partition
 from rafka.core.replication.fetch_context import FetchSession, SessionEntry
 from rafka.core.replication.partition import Partition
 from rafka.sim.snapshots.converter import Converter
@@ -37,9 +38,24 @@ def connect_fetches(converter: Converter, handler: FetchHandler) -> None:
     for new in converter.objects.values():
         if isinstance(new, DelayedFetch):
             new.seeks_replica = handler.nearest is not None and bool(new.request.rack_id)
+            new.state = _state_of(new, handler)
+    handler._marked = {ticket: None for ticket in handler._marked if handler.purgatory.find(ticket)}
     _renew_readers(converter, handler)
     for fetch, attempt in handler._divided.items():
         attempt.limit_bytes = min(max(fetch.request.max_bytes, 0), handler.bytes_max)
+
+
+def _state_of(fetch: DelayedFetch, handler: FetchHandler) -> FetchState:
+    """Derive the state of a fetch from the tables that have it."""
+    if fetch not in handler._of_conn.get(fetch.conn, ()):
+        return FetchState.ENDED
+    if fetch in handler._divided:
+        return FetchState.DIVIDED
+    if not fetch.ticket:
+        return FetchState.LOOKING_UP
+    if fetch.ticket in handler._wide.tickets():
+        return FetchState.PACED
+    return FetchState.MARKED if fetch.ticket in handler._marked else FetchState.PARKED
 
 
 def _renew_readers(converter: Converter, handler: FetchHandler) -> None:
@@ -53,7 +69,7 @@ def _renew_readers(converter: Converter, handler: FetchHandler) -> None:
             new.woken = list(new.partitions.values())
             for entry in new.woken:
                 entry.is_listed = True
-                handler._look_up(entry, None)
+                find_partition(handler.partitions, entry, None)
         elif isinstance(new, DelayedFetch) and new.ticket:
             for entry in new.context.own:
                 if (partition := handler.partitions.by_key(*entry.key)) is not None:

@@ -506,7 +506,7 @@ def _bind_timeouts(node: Node) -> None:
     """Pair each parked request with the method that handles its timeout."""
     methods: dict[type, Any] = {
         DelayedDeleteRecords: node.queries._deletions._timed_out,
-        DelayedFetch: node.fetches._timed_out,
+        DelayedFetch: node.fetches._end_wait,
     }
     parked: dict[Any, Any] = node.purgatory._parked
     for ticket, request in parked.items():

@@ -93,6 +93,7 @@ class CheckedBroker(Server[KafkaProtocol]):
         if self._must_count or self._effects or self._sendable or is_periodic_check:
             self._must_count = False
             super().check()
+            self.core.fetches.check()
         if self._touched:
             touched, self._touched = self._touched, {}
             if self.core.startup.stage not in (Stage.OPENING, Stage.RECOVERING):

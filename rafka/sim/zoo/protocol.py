@@ -203,7 +203,7 @@ def _starves(plant: Plant) -> None:
                     row.data.records, row.size_bytes = b"", 0
             taken.size_bytes = 0
 
-    plant.patch(FetchHandler, "_take", take)
+    plant.patch(FetchHandler, "_read_step", take)
 
 
 @bug(

@@ -6,6 +6,7 @@ slices (byte ranges of segment files) still exist. But an outdated result must n
 fetch session skip the partition.
 """
 
+from enum import Enum, auto
 from typing import TYPE_CHECKING
 
 from rafka.core.api.fetch_request import FetchPartition, FetchRequest
@@ -45,6 +46,27 @@ SLICE_WORK = 3
 """The work of sending one more slice of a partition."""
 
 
+class FetchState(Enum):
+    """What a fetch is doing or waiting for. `fetch.py` lists the transitions."""
+
+    READING = auto()
+    """An attempt is running. No fetch stays in this state between two events."""
+    PARKED = auto()
+    """It waits for a change in one of its partitions."""
+    MARKED = auto()
+    """It waits for the end of this turn, to be read again."""
+    POSTPONED = auto()
+    """It waits at the scheduler, to be read again."""
+    PACED = auto()
+    """It waits in the queue of the fetches that have many partitions and no session."""
+    DIVIDED = auto()
+    """It waits for the turn that continues its attempt."""
+    LOOKING_UP = auto()
+    """It waits for searches on disk."""
+    ENDED = auto()
+    """It has been answered, or its connection has closed."""
+
+
 @hot
 class DelayedFetch:
     """A Fetch request that has not been answered yet."""
@@ -63,6 +85,7 @@ class DelayedFetch:
         "replica_id",
         "request",
         "seeks_replica",
+        "state",
         "ticket",
         "until_ns",
         "uses_ids",
@@ -73,6 +96,7 @@ class DelayedFetch:
     def __init__(
         self, event: Requested, request: FetchRequest, context: FetchContext, until_ns: int, account: Account
     ) -> None:
+        self.state = FetchState.READING
         self.account = account
         self.conn: ConnId = event.conn
         self.correlation = event.correlation
@@ -89,8 +113,8 @@ class DelayedFetch:
         self.seeks_replica = False
         """Whether the client names its rack, and the broker may recommend a replica there."""
         self.request = request
-        state = request.replica_state
-        self.replica_id = state.replica_id if self.version >= REPLICA_STATE_FROM else request.replica_id
+        replica = request.replica_state
+        self.replica_id = replica.replica_id if self.version >= REPLICA_STATE_FROM else request.replica_id
         """The follower's id; negative for a consumer."""
         self.context = context
         context.is_follower = self.replica_id >= 0
@@ -105,7 +129,7 @@ class DelayedFetch:
         self.missing: dict[SessionKey, None] | None = None
         """The partitions that were missing or denied on arrival; None before the first attempt."""
         self.ticket = Ticket(0)
-        """Non-zero while the fetch is parked."""
+        """Non-zero while the fetch is in the purgatory."""
 
     @hot
     def identify(self, client: ClientIdentity) -> None:

@@ -39,6 +39,10 @@ class WideFetchQueue:
         """Forget a fetch that is no longer parked, if it is in the queue."""
         self._waiting.pop(ticket, None)
 
+    def tickets(self) -> set[Ticket]:
+        """Return the tickets of the queued fetches."""
+        return set(self._waiting)
+
     def pause(self, now: Now) -> None:
         """Begin the pause that follows a read."""
         self.is_paused, self._read_at = True, now.mono
