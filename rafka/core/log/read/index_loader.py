@@ -117,12 +117,15 @@ def _rebuild(log: LogState, segment: Segment) -> Script[None]:
     log.out.note("warning", "indexes made anew", file=segment.file)
     rebuilt = Segment(log.directory, segment.base_offset, segment.start)
     next_offset = segment.base_offset
+    fillers: list[tuple[int, int]] = []
 
     def take(header: Header, batch: memoryview) -> None:
         nonlocal next_offset
         if rebuilt.is_link_due():
             rebuilt.link(next_offset)
-        rebuilt.add_stored(header, batch, log.config.index_interval_bytes)
+        position = rebuilt.add_stored(header, batch, log.config.index_interval_bytes)
+        if header.is_filler:
+            fillers.append((position, header.size_bytes))
         next_offset = header.last_offset + 1
 
     yield from segment_reader.each_batch(log, segment, 0, link.position, take)
@@ -139,6 +142,8 @@ def _rebuild(log: LogState, segment: Segment) -> Script[None]:
     rebuilt.link(link.end_offset)
     # `checked` has one bit for the range before each link. All of them have just been read and checked.
     segment.checked = (1 << len(rebuilt.link_positions)) - 1
+    for position, size_bytes in fillers:
+        segment.note_filler(position, size_bytes)
     _renumber(log, segment, rebuilt)
     segment.restore_links((rebuilt.link_positions, rebuilt.link_offsets, rebuilt.link_chains))
     segment.restore_offsets((rebuilt.offsets, rebuilt.positions))

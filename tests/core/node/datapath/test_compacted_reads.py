@@ -116,9 +116,18 @@ def lose_all_but_the_segments(world):
     world.restart()
 
 
+def damage_the_indexes(world):
+    configure(world, cleanup_policy="delete")
+    world.restart()
+    for name, file in world.disk.files.items():
+        if "t-0/" in name and name.endswith(".index") and file.data:
+            file.data[0] ^= 1
+
+
 @pytest.mark.parametrize("seed", range(2))
 @pytest.mark.parametrize(
-    "meanwhile", [World.run, World.restart, stop_compacting_and_restart, lose_all_but_the_segments]
+    "meanwhile",
+    [World.run, World.restart, stop_compacting_and_restart, lose_all_but_the_segments, damage_the_indexes],
 )
 def test_every_client_gets_all_records_and_no_empty_batch(seed, meanwhile):
     world = compacted(seed)
