@@ -157,11 +157,16 @@ def produce(brokers: Brokers, name: str, connections: int, values=SMALL, partiti
     return partial(produced, brokers, [request] * connections)
 
 
-def fetch(brokers: Brokers, name: str):
-    """Read one batch after the other, in the version of `make bench`."""
+def fetch(brokers: Brokers, name: str, later_batches: int = 0):
+    """Read one batch after the other, in the version of `make bench`.
+
+    With enough `later_batches`, the log must use its index, because it knows the positions of only the newest batches.
+    """
     topic_id, offsets = brokers.create(name, 1), iter(range(0, 1 << 30, len(KIB_16)))
     for _ in range(3 * ROUNDS):
         produced(brokers, [produce_request(topic_id, [0], KIB_16)])
+    for _ in range(later_batches):
+        produced(brokers, [produce_request(topic_id, [0], SMALL)])
 
     def one_round() -> int:
         wanted = FetchPartition(fetch_offset=next(offsets), partition_max_bytes=16 << 10)
@@ -291,6 +296,7 @@ LOADS = {
     "produce-16k": (1, partial(produce, connections=4, values=KIB_16)),
     "fsync-32": (1, partial(produce, connections=32, config={"flush.messages": "1"})),
     "fetch-16k": (1, fetch),
+    "fetch-16k-behind": (1, partial(fetch, later_batches=2048)),
     "end-to-end": (1, end_to_end),
     "fetch-200": (1, partial(many_partitions, is_fetch=True)),
     "list-offsets-200": (1, partial(many_partitions, is_fetch=False)),

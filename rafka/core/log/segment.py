@@ -44,6 +44,7 @@ _NO_CHAINS = array("Q")
 """Segments share these until they get an entry, so an empty array is replaced instead of appended to."""
 
 
+@hot
 @value
 class BatchLocation:
     """Where one whole batch lies in a segment file: the result of a lookup by offset."""
@@ -316,6 +317,7 @@ class Segment:
         self.trusted_from = max(self.trusted_from, min(position, self.size_bytes))
         self.checked = 0
 
+    @hot
     def trusted_end(self, position: int) -> int:
         """Return how far the batches from `position` on were recently written or checked; 0 if the first was not."""
         if position >= self.trusted_from:
@@ -323,7 +325,7 @@ class Segment:
         if self.first_link:
             return 0
         index = bisect_right(self.link_positions, position)
-        later_ranges = self.checked >> index
+        later_ranges: BitSet = self.checked >> index
         # Adding 1 carries through the lowest run of set bits, so the result has as many bits as that run.
         checked_count = (later_ranges & ~(later_ranges + 1)).bit_length()
         return self.link_positions[index + checked_count - 1] if checked_count else 0
@@ -457,6 +459,7 @@ class Segment:
         """Return whether `near` can do better than the beginning of the file."""
         return self.is_searchable or bool(self.offsets and self.offsets[0] <= offset - self.base_offset)
 
+    @hot
     def locate(self, offset: int, generation: int) -> BatchLocation | None:
         """Return the location of the batch that holds `offset`, if it is trusted and the index has it and both its
         neighbours.

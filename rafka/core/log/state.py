@@ -401,6 +401,7 @@ class LogState:
             return newest
         return self.segments[bisect_right(self.segments, offset, key=_BASE_OFFSET) - 1]
 
+    @hot
     def segment_before(self, end_offset: int) -> Segment:
         """Return the segment that holds the last offset below `end_offset`."""
         return self.segment_of(end_offset - 1)

@@ -19,6 +19,7 @@ from rafka.core.types import FileSlice, Now, Piece
 from rafka.speedups import hot
 
 
+@hot
 def find(log: LogState, offset: int) -> BatchLocation | None:
     """Locate the batch that holds `offset` without a read; None: use `lookup`, which also checks old batches."""
     if not log.log_start_offset <= offset < log.written_offset:
@@ -75,11 +76,13 @@ def lookup_once(log: LogState, offset: int) -> Script[BatchLocation | ErrorCode]
     return BatchLocation(segment.file, position, header.size_bytes, header.base_offset, log.generation, limit)
 
 
+@hot
 def is_current(log: LogState, location: BatchLocation) -> bool:
     """Return whether a location from an earlier turn is still valid."""
     return location.generation == log.generation
 
 
+@hot
 def slices(
     log: LogState, location: BatchLocation, max_bytes: int, end_offset: int, *, at_least_one: bool
 ) -> list[FileSlice]:
@@ -197,6 +200,7 @@ def covered_offset(log: LogState) -> int:
     return log.epochs.start_of(epoch, log.log_end_offset)
 
 
+@hot
 def reaches(log: LogState, piece: FileSlice, end_offset: int) -> bool:
     """Return whether a result of `slices` reaches `end_offset`. If it does not, more data is available."""
     end_offset = min(end_offset, log.written_offset)
@@ -217,6 +221,7 @@ def aborted_in(log: LogState, offset: int, piece: FileSlice, end_offset: int) ->
     return log.transactions.aborted.overlapping(offset, min(end, end_offset))
 
 
+@hot
 def _end_position(log: LogState, location: BatchLocation, end_offset: int) -> int:
     """Return where `end_offset` lies in location's file, or the file's end if that comes first."""
     if end_offset == log.written_offset and location.base_offset >= log.segments[-1].base_offset:

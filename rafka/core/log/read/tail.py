@@ -33,6 +33,8 @@ class Tail:
     def find(self, offset: int) -> int:
         """Return the index of the batch that holds `offset`, or -1 when it is older than all."""
         last = len(self.offsets) - 1
+        if last < 0 or offset < self.offsets[0]:
+            return -1
         # A bisection would visit memory that is in no cache.
         if last >= NEAR_BATCHES and offset >= self.offsets[last - NEAR_BATCHES]:
             while self.offsets[last] > offset:

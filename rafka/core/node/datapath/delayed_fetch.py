@@ -7,7 +7,7 @@ fetch session skip the partition.
 """
 
 from enum import Enum, auto
-from typing import TYPE_CHECKING
+from typing import TYPE_CHECKING, Final
 
 from rafka.core.api.fetch_request import FetchPartition, FetchRequest
 from rafka.core.api.fetch_response import PartitionData
@@ -67,6 +67,17 @@ class FetchState(Enum):
     """It has been answered, or its connection has closed."""
 
 
+# Looking a member up in its Enum takes hundreds of instructions, so the fetch path uses these names.
+READING: Final = FetchState.READING
+PARKED: Final = FetchState.PARKED
+MARKED: Final = FetchState.MARKED
+POSTPONED: Final = FetchState.POSTPONED
+PACED: Final = FetchState.PACED
+DIVIDED: Final = FetchState.DIVIDED
+LOOKING_UP: Final = FetchState.LOOKING_UP
+ENDED: Final = FetchState.ENDED
+
+
 @hot
 class DelayedFetch:
     """A Fetch request that has not been answered yet."""
@@ -96,7 +107,7 @@ class DelayedFetch:
     def __init__(
         self, event: Requested, request: FetchRequest, context: FetchContext, until_ns: int, account: Account
     ) -> None:
-        self.state = FetchState.READING
+        self.state: FetchState = READING
         self.account = account
         self.conn: ConnId = event.conn
         self.correlation = event.correlation

@@ -39,8 +39,16 @@ from rafka.core.events import Requested
 from rafka.core.machine import Outbox, bind
 from rafka.core.node.datapath.awaited_followers import SOON_NS, AwaitedFollowers
 from rafka.core.node.datapath.delayed_fetch import (
+    DIVIDED,
+    ENDED,
     IDS_FROM,
+    LOOKING_UP,
+    MARKED,
     NEWEST_WORK,
+    PACED,
+    PARKED,
+    POSTPONED,
+    READING,
     DelayedFetch,
     FetchAttempt,
     FetchState,
@@ -71,7 +79,7 @@ WORK_A_STEP = 3000
 """The most work that one fetch does in one step: the newest batches of 300 partitions, or older ones of 100."""
 WIDE_PARTITIONS = 100
 """A consumer's fetch without a session is paced if it has more partitions than this."""
-_STATES_IN_PURGATORY = (FetchState.PARKED, FetchState.MARKED, FetchState.POSTPONED, FetchState.PACED)
+_STATES_IN_PURGATORY = (PARKED, MARKED, POSTPONED, PACED)
 
 
 @hot
@@ -132,14 +140,14 @@ class FetchHandler:
         waiting = [fetch for fetches in self._of_conn.values() for fetch in fetches]
         in_purgatory = {request for request in self.purgatory.all() if isinstance(request, DelayedFetch)}
         assert in_purgatory == {fetch for fetch in waiting if fetch.state in _STATES_IN_PURGATORY}
-        assert self._divided.keys() == {fetch for fetch in waiting if fetch.state is FetchState.DIVIDED}
-        assert self._marked.keys() == {fetch.ticket for fetch in waiting if fetch.state is FetchState.MARKED}
-        assert self._wide.tickets() == {fetch.ticket for fetch in waiting if fetch.state is FetchState.PACED}
+        assert self._divided.keys() == {fetch for fetch in waiting if fetch.state is DIVIDED}
+        assert self._marked.keys() == {fetch.ticket for fetch in waiting if fetch.state is MARKED}
+        assert self._wide.tickets() == {fetch.ticket for fetch in waiting if fetch.state is PACED}
         for fetch in waiting:
-            assert fetch.state not in (FetchState.READING, FetchState.ENDED)
+            assert fetch.state not in (READING, ENDED)
             assert fetch.context.ticket == fetch.ticket
             assert bool(fetch.ticket) == (fetch in in_purgatory)
-            assert bool(fetch.pending_lookups) == (fetch.state is FetchState.LOOKING_UP)
+            assert bool(fetch.pending_lookups) == (fetch.state is LOOKING_UP)
 
     # ---- reading -----------------------------------------------------------------------------------
 
@@ -168,13 +176,13 @@ class FetchHandler:
     @hot
     def _attempt(self, fetch: DelayedFetch, now: Now) -> None:
         """Begin an attempt to read the partitions of a fetch that has no ticket."""
-        fetch.state = FetchState.READING
+        fetch.state = READING
         context = fetch.context
         is_wide = not context.session_id and fetch.replica_id < 0 and len(context.own) > WIDE_PARTITIONS
         if is_wide and not self._wide.is_paused:
             self._wide.pause(now)
         elif is_wide and now.mono < fetch.until_ns:
-            self._park(fetch, FetchState.PACED, fetch.until_ns - now.mono, now)
+            self._park(fetch, PACED, fetch.until_ns - now.mono, now)
             self._wide.add(fetch.ticket)
             return
         denied = None if self.access is None else fetch.denied_topics(self.access, now)
@@ -198,15 +206,15 @@ class FetchHandler:
     def _divide(self, fetch: DelayedFetch, attempt: FetchAttempt) -> None:
         """Have an attempt continued in a later turn."""
         attempt.is_divided = True
-        self._suspend(fetch, FetchState.DIVIDED)
+        self._suspend(fetch, DIVIDED)
         self._divided[fetch] = attempt
         self.out.soon(fetch.account, bind(self._step, fetch))
 
     def _step(self, fetch: DelayedFetch, now: Now) -> None:
         """Continue a divided attempt. Building the response takes a turn of its own."""
-        if fetch.state is not FetchState.DIVIDED:
+        if fetch.state is not DIVIDED:
             return  # its connection has closed, or `answer_all` has not waited for this step
-        fetch.state = FetchState.READING
+        fetch.state = READING
         attempt = self._divided.pop(fetch)
         attempt.at = now
         if attempt.position < len(attempt.entries):
@@ -229,7 +237,7 @@ class FetchHandler:
         # Even a fetch that is due gets one round of lookups, or partitions with new records would starve the others.
         needs_lookups = bool(attempt.lookups) and not (is_due and fetch.places)
         if needs_lookups and self._reader.lookups.start(fetch, attempt.lookups, now):
-            self._suspend(fetch, FetchState.LOOKING_UP)
+            self._suspend(fetch, LOOKING_UP)
         elif attempt.is_doubtful and now.mono < fetch.until_ns:
             # One of the errors must wait for proof that this broker still leads (`DelayedFetch.beyond_end`).
             self._wait(fetch, attempt, now)
@@ -260,7 +268,7 @@ class FetchHandler:
                 self.idle_followers.set_wait(fetch, now, is_first=attempt.is_first)
             self._awaited_followers.shorten_wait(fetch, now)
         wait_ns = SOON_NS if attempt.is_doubtful else fetch.until_ns - now.mono
-        self._park(fetch, FetchState.PARKED, wait_ns, now)
+        self._park(fetch, PARKED, wait_ns, now)
         for row in attempt.rows:
             if row.partition is not None:
                 fetch.context.wait_in(row.entry, row.partition)
@@ -279,9 +287,9 @@ class FetchHandler:
     def _unpark(self, fetch: DelayedFetch) -> None:
         """Take a fetch out of the purgatory, and out of every table that has its ticket."""
         self.purgatory.finish(fetch.ticket)
-        if fetch.state is FetchState.MARKED:
+        if fetch.state is MARKED:
             del self._marked[fetch.ticket]
-        elif fetch.state is FetchState.PACED:
+        elif fetch.state is PACED:
             self._wide.remove(fetch.ticket)
         if fetch.context.on_change is not None:
             self.idle_followers.unparked(fetch)
@@ -341,8 +349,8 @@ class FetchHandler:
     def _mark(self, ticket: Ticket) -> None:
         """Have a parked fetch read again at the end of the turn, so that one attempt sees all the turn's changes."""
         fetch = self.purgatory.find(ticket)
-        if isinstance(fetch, DelayedFetch) and fetch.state is FetchState.PARKED:
-            fetch.state = FetchState.MARKED
+        if isinstance(fetch, DelayedFetch) and fetch.state is PARKED:
+            fetch.state = MARKED
             self._marked[ticket] = None
 
     @hot
@@ -358,7 +366,7 @@ class FetchHandler:
     def _postpone(self, ticket: Ticket) -> None:
         fetch = self.purgatory.find(ticket)
         if isinstance(fetch, DelayedFetch):
-            fetch.state = FetchState.POSTPONED
+            fetch.state = POSTPONED
             del self._marked[ticket]
             fetch.account.enqueue(bind(self._retry, ticket))
 
@@ -388,7 +396,7 @@ class FetchHandler:
 
     @hot
     def _end(self, fetch: DelayedFetch) -> None:
-        fetch.state = FetchState.ENDED
+        fetch.state = ENDED
         fetch.context.end()
         fetches = self._of_conn.get(fetch.conn)
         if fetches is not None:
@@ -401,7 +409,7 @@ class FetchHandler:
         self.repeats.disconnected(conn, reason)
         self._reader.lookups.disconnected(conn)
         for fetch in list(self._of_conn.get(conn, ())):
-            if fetch.state is FetchState.DIVIDED:
+            if fetch.state is DIVIDED:
                 del self._divided[fetch]
             elif fetch.state in _STATES_IN_PURGATORY:
                 self._unpark(fetch)

@@ -339,6 +339,7 @@ def _read_from_store(
     return read_remote(fetch, partition, wanted, min(attempt.limit_bytes, LOADED_BYTES_MAX), attempt)
 
 
+@hot
 def _locate_slice(
     fetch: DelayedFetch,
     entry: SessionEntry,
@@ -350,7 +351,8 @@ def _locate_slice(
     """Find the records of a reader that is behind. The result is None if they have no room, or need a lookup first."""
     log, wanted = partition.log, entry.wanted
     # Batches that were not written or checked recently need a lookup, which checks them for corruption.
-    log.review_trust(attempt.at)
+    if attempt.at.mono >= log.trust_review_at:  # saves a call for each read
+        log.review_trust(attempt.at)
     location_in_memory = None if wanted.verify else log.find(wanted.fetch_offset)
     location = location_in_memory or _looked_up(fetch, entry.key, partition)
     if location is None:
@@ -371,6 +373,7 @@ def _locate_slice(
     return pieces[0]
 
 
+@hot
 def _looked_up(
     fetch: DelayedFetch, key: SessionKey, partition: Partition
 ) -> BatchLocation | ErrorCode | None:
