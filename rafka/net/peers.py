@@ -39,6 +39,7 @@ from collections.abc import Hashable
 
 from rafka.core.api.api_versions_request import ApiVersionsRequest
 from rafka.core.api.api_versions_response import ApiVersionsResponse
+from rafka.core.api.fetch_request import FetchRequest
 from rafka.core.backoff import Backoff, with_jitter
 from rafka.core.config.quorum import UCX
 from rafka.core.effects import Ask, Close, Dial, Effect, Fill, ForeignLogin, Note, Send, Upgrade
@@ -60,6 +61,8 @@ SWEEP = "sweep"
 """The key of the alarm for the periodic search for idle lanes."""
 JOIN_BYTES = 64 << 10
 """The requests of one turn are joined into one buffer up to this size."""
+FETCH_RESPONSE_BYTES_MAX = (1 << 31) - 1
+"""The largest frame of the protocol. The first batch of a Fetch comes whole, so no fetch size bounds the response."""
 BUSY_LANES = tuple(channel.lane for channel in BUSY_CHANNELS)
 TAGGED_VERSION = 3
 """The first version of ApiVersions with tagged fields. Every release of Rafka and Kafka since 2.4 serves it."""
@@ -77,6 +80,7 @@ class PeerLimits:
     in_flight_max: int = 100
     """Below the number at which a server pauses a connection (`server.py`), so that requests queue at the sender."""
     response_bytes_max: int = RESPONSE_BYTES_MAX
+    """The largest response on a connection that has not carried a Fetch."""
     setup_ms_max: int = 10_000
     """socket.connection.setup.timeout.ms, for connecting and ApiVersions together."""
     idle_ms_max: int = 540_000
@@ -398,6 +402,8 @@ class Peers:
             except LocalProtocolError as error:
                 self._unanswered(ask, f"{_label(lane)}: {error}")
                 continue
+            if isinstance(ask.request, FetchRequest):
+                lane.session.frames.limit(FETCH_RESPONSE_BYTES_MAX, "")
             lane.in_flight.append(ask)
             lane.unsent.append(data)
             self._sendable[lane.conn] = lane

@@ -8,6 +8,7 @@ from hypothesis import strategies as st
 from rafka.core.api import response_header_version
 from rafka.core.api.api_versions_response import ApiVersion, ApiVersionsResponse
 from rafka.core.api.fetch_request import FetchRequest
+from rafka.core.api.fetch_response import FetchableTopicResponse, FetchResponse, PartitionData
 from rafka.core.api.list_groups_request import ListGroupsRequest
 from rafka.core.api.list_groups_response import ListGroupsResponse
 from rafka.core.effects import Ask, Close, Dial, Fill, Note, Send
@@ -241,6 +242,18 @@ def test_an_answer_that_cannot_be_ends_its_connection_and_no_other(data, why):
     assert why in lost.reason
     desk.receive(-2, answer(1, groups()))
     assert desk.taken() == [Answered(other, 5, groups())]
+
+
+def test_a_fetch_gets_a_batch_that_exceeds_its_own_sizes_and_the_limit_of_other_responses():
+    desk = Desk(response_bytes_max=4096)
+    desk.ask(request=FetchRequest(max_bytes=1000))
+    desk.turn()
+    served = [ApiVersion(api_key=FetchRequest.API_KEY, min_version=17, max_version=17)]
+    desk.receive(-1, answer(0, ApiVersionsResponse(api_keys=served), VERSIONS, 0))
+    topic = FetchableTopicResponse(partitions=[PartitionData(records=bytes(5000))])
+    assert desk.receive(-1, answer(1, FetchResponse(responses=[topic]), FetchRequest.API_KEY, 17)) == []
+    (answered,) = desk.taken()
+    assert len(answered.body.responses[0].partitions[0].records) == 5000
 
 
 def test_answers_before_a_violation_count():
