@@ -34,6 +34,7 @@ ROWS: dict[str, Callable[[Testbed], list[Figure]]] = {
     "search": old_reads.search,
     "flood": floods.flood,
     "flood-control": floods.flood_beside_control,
+    "one-application": floods.one_application,
     "logins": floods.logins,
     "cluster": floods.cluster,
     "memory-follower": partial(memory.paused_follower, connections=60),
@@ -53,7 +54,7 @@ def arguments() -> argparse.Namespace:
     parser.add_argument(
         "--seconds",
         type=float,
-        help="of the flood rows (300), cluster (60) and the memory rows (8, which is also their most)",
+        help="of the flood rows (300), one-application and cluster (60), and the memory rows (8, also their most)",
     )
     parser.add_argument(
         "--warmup", type=float, default=30, help="seconds of load for Kafka before a flood (30)"

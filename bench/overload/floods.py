@@ -13,6 +13,7 @@ from rafka.tls.authority import init_directory
 
 TOPIC = "flooded"
 CONNECTIONS = 100
+APPLICATION_CONNECTIONS = 200
 UNLIMITED_RATE = 10**9
 QUIET_RATE = 100
 TLS_CLIENTS = 100
@@ -40,6 +41,18 @@ def flood(testbed: Testbed) -> list[Figure]:
         *quiet_figures(quiet, 50),
         Figure("peak memory, MiB", testbed.peak_mib()),
     ]
+
+
+def one_application(testbed: Testbed) -> list[Figure]:
+    """Time a quiet producer beside one application that sends as fast as it can through many connections."""
+    testbed.start()
+    _prepare(testbed)
+    with (
+        testbed.running("quiet", rate=QUIET_RATE) as quiet,
+        _flooding(testbed, APPLICATION_CONNECTIONS) as flooded,
+    ):
+        time.sleep(testbed.args.seconds or 60)
+    return [*_flood_figures(flooded), *quiet_figures(quiet, 50)]
 
 
 def flood_beside_control(testbed: Testbed) -> list[Figure]:

@@ -228,7 +228,11 @@ class Scheduler:
             if account.steps:  # they may have been cancelled
                 step = next(iter(account.steps))
                 del account.steps[step]
+                account_ns, class_ns = account.spent_ns, work_class.spent_ns
                 yield step
+                if account.work_class is not work_class:
+                    elsewhere_ns = (account.spent_ns - account_ns) - (work_class.spent_ns - class_ns)
+                    _move_usage(max(elsewhere_ns, 0), account.work_class, work_class)
             # Both return to their queues only now, with the usage that the step has added.
             account.is_queued = work_class.is_queued = False
             if account.steps:
@@ -237,3 +241,13 @@ class Scheduler:
                 self._add_class(work_class)
         self.is_crowded = bool(self._waiting)
         self.crowded_turns += self.is_crowded
+
+
+def _move_usage(work_ns: int, charged: WorkClass, served: WorkClass) -> None:
+    """Count a step against the class whose turn it has taken, although its account has meanwhile joined another.
+
+    A connection's first request makes it a client. If the clients paid for that step, many new connections in a row
+    would get all turns as logins, while the established clients wait.
+    """
+    charged.usage -= work_ns * _WEIGHT_MAX // charged.weight
+    served.usage += work_ns * _WEIGHT_MAX // served.weight

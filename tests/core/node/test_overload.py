@@ -67,6 +67,22 @@ def test_a_quiet_client_overtakes_a_flood_that_has_only_just_begun(topic):
     assert end_offset(topic) < 300
 
 
+def test_the_first_requests_of_200_new_connections_do_not_hold_up_an_established_client(topic):
+    topic.write(b"creates the files")
+    data = frames(topic, 100)
+    for flooder in [topic.world.connect() for _ in range(200)]:
+        flooder.raw(data)
+    longest_wait = 0  # in requests of the flood
+    for count in range(1, 6):
+        before = end_offset(topic)
+        topic.writer.send(producing(topic.id, batch(b"quiet"), index=1))
+        while not topic.writer.answers():
+            topic.world.turn()
+        assert end_offset(topic, 1) == count
+        longest_wait = max(longest_wait, end_offset(topic) - before)
+    assert longest_wait < 1000
+
+
 def test_acknowledgements_leave_before_further_requests_start(topic):
     topic.write(b"creates the files")
     flooders = [topic.world.connect() for _ in range(10)]
