@@ -60,7 +60,7 @@ class Account:
     unbilled_ns: int = 0
     """The work that its request quota has yet to charge, because the size of a request does not predict it."""
     request_bytes: int = 0
-    """The memory that its unanswered requests count for (`net/memory_pool.py`)."""
+    """The memory that its requests count for, without the batches that are appended (`net/memory_pool.py`)."""
     response_bytes: int = 0
     """The memory of its responses that are being loaded, or that its client has not read."""
     old_reads: "Account | None" = None
@@ -141,6 +141,15 @@ class Scheduler:
         self.response_bytes = 0
         """The memory in the responses of all accounts."""
         self.response_bytes_max = UNLIMITED
+        self.batch_bytes = 0
+        """The memory in batches that the node holds, and that no connection is charged for (`net/memory_pool.py`).
+
+        Each queue in which a batch can wait adds what it takes and subtracts what it drops: the writes of a log, the
+        journal, the repeats that are to be compared, and the produces of closed connections. The write-behind buffers
+        and the bundle of diskless partitions have fixed budgets of their own, and take nothing beyond those.
+        """
+        self.released_bytes: dict[ConnId, int] = {}
+        """By connection, the request bytes that this turn has appended or refused. The server empties it."""
 
         self.quorum = WorkClass("quorum", _WEIGHT_MAX)
         self.replication = WorkClass("replication", 8)

@@ -5,8 +5,9 @@ A connection is read while it has no *pause reason*. `server.py` decides when ea
     reason                 begins when                                    ends when
     TOO_MANY_REQUESTS      `unanswered_max` requests are unanswered       half of them are answered
     WAITS_FOR_SCHEDULER    its requests do not fit into the turn          all its input has been started
-    OVER_MEMORY_SHARE      memory is scarce, and it holds too much        it holds less, or memory is free again
+    OVER_MEMORY_SHARE      memory is scarce, and it holds too much        it holds less, or memory is plentiful
     NO_ROOM_FOR_REQUEST    the pool refuses its large request more        the pool admits the request
+    WAITS_FOR_DISK         it produces while the disk is behind           the disk has caught up
     MUTED                  the node finds the client over its quota       the node says so
 
 The first three are the `BACKLOG` reasons: the connection has sent more than the server has dealt with. They are
@@ -35,7 +36,8 @@ TOO_MANY_REQUESTS: Final = 1
 WAITS_FOR_SCHEDULER: Final = 2
 OVER_MEMORY_SHARE: Final = 4
 NO_ROOM_FOR_REQUEST: Final = 8
-MUTED: Final = 16
+WAITS_FOR_DISK: Final = 16
+MUTED: Final = 32
 BACKLOG: Final = TOO_MANY_REQUESTS | WAITS_FOR_SCHEDULER | OVER_MEMORY_SHARE
 
 

@@ -72,6 +72,11 @@ class Frames:
         return len(self._body) if self._body is not None else 0
 
     @property
+    def received_bytes(self) -> int:
+        """Bytes of the incomplete frame that have arrived."""
+        return self._have
+
+    @property
     def missing(self) -> int:
         """Bytes of the incomplete frame that have not arrived."""
         return self._frame_bytes - self._have

@@ -36,6 +36,7 @@ from rafka.net.connection import (
     NO_ROOM_FOR_REQUEST,
     OVER_MEMORY_SHARE,
     TOO_MANY_REQUESTS,
+    WAITS_FOR_DISK,
     WAITS_FOR_SCHEDULER,
     Connection,
 )
@@ -126,6 +127,8 @@ class Server(Generic[W]):
     _complaints: ClientWarnings = field(factory=ClientWarnings)
     _sendable: dict[ConnId, Connection] = field(factory=dict)
     """The connections that have made progress in this turn: they may have answers to send, and may be read again."""
+    _waiting_for_disk: dict[ConnId, Connection] = field(factory=dict)
+    """The connections with the pause reason WAITS_FOR_DISK."""
     _released: list[ClientRequest] = field(factory=list)
     """Requests that `request_order.py` held back, and that start in the next turn."""
     _sweep_at: MonoNs | None = None
@@ -197,10 +200,15 @@ class Server(Generic[W]):
                 self._counts.dynamic = effect  # type: ignore[assignment]  # a Limit
         if self.peers is not None and self.peers.has_effects:
             self._effects += self.peers.drain()
+        self.room.node_holds(self.scheduler.batch_bytes)
+        if self.scheduler.released_bytes:
+            self._review_producers()
         for connection in self._sendable.values():
             if not connection.is_closing:
                 self._send_answers(connection)
         self._sendable.clear()
+        if self._waiting_for_disk and not self.room.is_disk_behind:
+            self._resume_producers()
         if self.room.waiting:
             self._admit_waiting_frames()
         effects, self._effects = self._effects, []
@@ -236,6 +244,7 @@ class Server(Generic[W]):
             if not connection.is_closing:
                 reasons = connection.pause_reasons
                 assert bool(reasons & NO_ROOM_FOR_REQUEST) == (conn in self.room.waiting)
+                assert bool(reasons & WAITS_FOR_DISK) == (conn in self._waiting_for_disk)
                 assert connection.session.frames.rest is None
                 assert connection.undecoded is None or reasons & WAITS_FOR_SCHEDULER
         if self.peers is not None:
@@ -277,6 +286,7 @@ class Server(Generic[W]):
             self._serve_input(connection, now)
         del self._connections[event.conn]
         self._sendable.pop(event.conn, None)
+        self._waiting_for_disk.pop(event.conn, None)
         self._counts.change(connection.peer, -1)
         self.room.left(event.conn)
         connection.queue.account.hold_responses(-connection.blocked_bytes)
@@ -359,7 +369,7 @@ class Server(Generic[W]):
             self._of_peer(event, now)
             return
         connection.session.now = now.mono
-        size_bytes = self._uncharged_bytes(connection)
+        size_bytes = self._uncharged_bytes(connection) + len(connection.session.frames.lent or b"")
         try:
             requests = connection.session.filled()
         except RemoteProtocolError as error:
@@ -407,7 +417,7 @@ class Server(Generic[W]):
         reasons = WAITS_FOR_SCHEDULER if connection.queue.is_waiting else 0
         if unanswered >= limit and self._counted(connection.session) >= limit:
             reasons |= TOO_MANY_REQUESTS
-        if self.room.held > 0 and self.room.must_pause(connection.id):
+        if self.room.must_pause(connection.id):
             reasons |= OVER_MEMORY_SHARE
         return reasons
 
@@ -460,15 +470,52 @@ class Server(Generic[W]):
     # ---- the memory of requests ----------------------------------------------------------------------
 
     def _uncharged_bytes(self, connection: Connection) -> int:
-        """Return the memory of a connection's incomplete frame, unless the pool counts it already."""
-        return 0 if connection.id in self.room.under_way else connection.session.frames.held_bytes
+        """Return the received bytes of a connection's incomplete frame, less what the pool has charged for it."""
+        return connection.session.frames.received_bytes - self.room.under_way.get(connection.id, 0)
 
     def _charge_memory(self, connection: Connection, count: int, size_bytes: int) -> None:
-        """Charge the newest requests of a connection, which were made of at most `size_bytes`."""
+        """Charge the newest requests of a connection: `size_bytes`, without what is undecoded or begins a frame."""
         session = connection.session
-        cost = count * REQUEST_OVERHEAD_BYTES + size_bytes - len(session.frames.rest or b"")
-        self.room.received(connection.id, session.count, cost)
-        connection.queue.account.request_bytes += cost
+        size_bytes -= len(session.frames.rest or b"") + session.frames.received_bytes
+        self.room.received(connection.id, session.count, count, max(size_bytes, 0))
+        connection.queue.account.request_bytes = self.room.held_by(connection.id)
+
+    @hot
+    def _review_producers(self) -> None:
+        """Release the batches that this turn has appended or refused, and pause their senders if the disk is behind."""
+        room, released_bytes = self.room, self.scheduler.released_bytes
+        if room.whole:
+            for conn, size_bytes in released_bytes.items():
+                if conn in room.whole and not self._connections[conn].session.keeps_records:
+                    room.appended(conn, size_bytes)
+                    self._sendable[conn] = self._connections[conn]
+        if room.is_disk_behind:
+            for conn in released_bytes:
+                if conn in self._connections:
+                    self._wait_for_disk(self._connections[conn])
+        released_bytes.clear()
+
+    def _wait_for_disk(self, connection: Connection) -> None:
+        self._waiting_for_disk[connection.id] = connection
+        connection.change_pause_reasons(self._effects, add=WAITS_FOR_DISK)
+        self._warn_of_memory(connection, "producer waits for the disk", self._now)
+
+    def _resume_producers(self) -> None:
+        for connection in self._waiting_for_disk.values():
+            connection.active = self._now.mono  # the wait was not the client's
+            connection.change_pause_reasons(self._effects, remove=WAITS_FOR_DISK)
+        self._waiting_for_disk.clear()
+
+    def _warn_of_memory(self, connection: Connection, name: str, now: Now) -> None:
+        """Log that a connection waits for memory, and what holds the most."""
+        holder = None if self.room.is_disk_behind else self.room.largest_holder()
+        self._effects += self._complaints.of(
+            connection.peer,
+            name,
+            now.mono,
+            setting="queued.max.request.bytes",
+            held_by="disk writes" if holder is None else self._connections[holder].peer.rpartition(":")[0],
+        )
 
     def _continue_frame(self, connection: Connection, now: Now) -> None:
         """Ask the driver to receive more of an incomplete frame straight into its buffer, which saves a copy.
@@ -485,9 +532,7 @@ class Server(Generic[W]):
             account.request_bytes = room.held_by(conn)
             if not room.admits(conn, frames.missing, is_node=self.scheduler.is_of_cluster(account)):
                 connection.change_pause_reasons(self._effects, add=NO_ROOM_FOR_REQUEST)
-                self._effects += self._complaints.of(
-                    connection.peer, "no room for its request", now.mono, setting="queued.max.request.bytes"
-                )
+                self._warn_of_memory(connection, "no room for its request", now)
                 self._sweep_soon(now)
                 return
         buffer = frames.wanted()  # None if lending would not pay, or the driver has the buffer already
@@ -582,7 +627,7 @@ class Server(Generic[W]):
             session, reasons, is_muted = connection.session, connection.pause_reasons, connection.is_muted
             # The open requests of a muted connection neither keep it open nor keep memory from others.
             awaits_answer = session.unanswered > 0 and not (session.frames.is_mid_frame or is_muted)
-            if awaits_answer or connection.is_closing or reasons & NO_ROOM_FOR_REQUEST:
+            if awaits_answer or connection.is_closing or reasons & (NO_ROOM_FOR_REQUEST | WAITS_FOR_DISK):
                 continue
             blocks_memory = conn in self.room.under_way or (is_muted and conn in self.room.whole)
             is_clients_delay = is_muted or not reasons

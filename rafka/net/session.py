@@ -37,6 +37,10 @@ class ReceiveBuffer(Protocol):
         """The memory that the request holds."""
 
     @property
+    def received_bytes(self) -> int:
+        """The number of bytes that have arrived."""
+
+    @property
     def missing(self) -> int:
         """The number of bytes that have not arrived."""
 
@@ -72,6 +76,10 @@ class Session(Protocol):
     @property
     def may_delay_requests(self) -> bool:
         """Whether its requests may wait for the scheduler. If not, the session bounds the work of one receive."""
+
+    @property
+    def keeps_records(self) -> bool:
+        """Whether it needs the records of a produce until the response, so that their append frees no memory."""
 
     @property
     def frames(self) -> ReceiveBuffer:

@@ -111,7 +111,7 @@ CROWDED_TURNS = Metric(
 REQUEST_MEMORY = Metric(
     "rafka_request_memory_bytes",
     GAUGE,
-    "Memory in unanswered requests that counts against `queued.max.request.bytes`.",
+    "Memory in requests, and in batches that wait for the disk, that counts against `queued.max.request.bytes`.",
 )
 RESPONSE_MEMORY = Metric(
     "rafka_response_memory_bytes",

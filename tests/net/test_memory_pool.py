@@ -208,9 +208,40 @@ def test_pipelined_small_requests_count_and_a_quiet_client_is_still_read(size: i
 
 def test_a_nearly_full_pool_stops_only_those_that_hold_the_most_and_a_full_one_admits_nodes() -> None:
     pool = MemoryPool(1000)
-    pool.received(1, 1, 700)
-    pool.received(2, 1, 100)
+    pool.received(1, 1, 0, 700)
+    pool.received(2, 1, 0, 100)
     assert [pool.must_pause(conn) for conn in (1, 2, 3)] == [True, False, False]
-    pool.received(2, 2, 200)
+    pool.received(2, 2, 0, 200)
     assert [pool.must_pause(conn) for conn in (1, 2, 3)] == [True, True, False]
     assert (pool.admits(3, 10), pool.admits(4, 10, is_node=True)) == (False, True)
+
+
+def test_appended_requests_cost_only_their_overhead_and_let_the_next_one_exceed_the_limit() -> None:
+    b = broker([request(FRAME_MAX)] * 4)
+    for done in (1, 2, 3, 4):
+        read_all(b)
+        assert len(b.node.requests) == done
+        b.server.scheduler.released_bytes[b.node.requests[-1].conn] = FRAME_MAX
+    b.turn()
+    assert b.server.room.held < 8 * KIB
+
+
+def test_no_request_exceeds_the_limit_while_the_disk_is_behind_and_the_log_names_that_cause() -> None:
+    b = broker([request(FRAME_MAX)] * 2)
+    b.server.scheduler.batch_bytes = ROOM
+    b.turn()
+    read_all(b)
+    b.ms += 2 * STALLED_MS
+    read_all(b)
+    assert (b.node.requests, b.closed) == ([], [])
+    assert {note.fields["held_by"] for note in b.notes} == {"disk writes"}
+    b.server.scheduler.batch_bytes = 0
+    read_all(b)
+    assert len(b.node.requests) == 1
+
+
+def test_a_request_is_charged_for_its_own_bytes_however_the_receives_divide_them() -> None:
+    b = broker([request(100 * KIB) * 5 + request(30 * KIB) * 20], room=100 * ROOM)
+    read_all(b)
+    assert len(b.node.requests) == 25
+    assert 1100 <= b.server.room.held // KIB <= 1100 + 26

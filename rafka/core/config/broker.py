@@ -202,9 +202,10 @@ BROKER_SETTINGS: dict[str, Setting] = table(
         "queued.max.request.bytes",
         ConfigType.LONG,
         "268435456",
-        "The memory that the unanswered requests of all connections may take together. When this memory is "
-        "used up, further requests wait. -1 means no limit. If it is not set, a container lowers it to a quarter of "
-        "its memory limit, but not below socket.request.max.bytes. Responses may take half as much.",
+        "The memory that the requests of all connections may take together. A produced batch counts until it is on "
+        "the local disk. When this memory is used up, further requests wait. -1 means no limit. If it is not set, a "
+        "container lowers it to a quarter of its memory limit, but not below socket.request.max.bytes. "
+        "Responses may take half as much.",
     ),
     Setting(
         "max.connections",

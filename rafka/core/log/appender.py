@@ -15,6 +15,7 @@ from collections.abc import Sequence
 
 from rafka.core.log import roll, writer
 from rafka.core.log.head import PendingWrite
+from rafka.core.log.journal.queue import BATCH_OVERHEAD_BYTES
 from rafka.core.log.segment import Segment
 from rafka.core.log.state import LogState
 from rafka.core.record.batch import CODEC_MASK, ENCRYPTED, TRANSACTIONAL, Batch, Header, place
@@ -142,7 +143,10 @@ def _queue_write(log: LogState, segment: Segment, position: int, view: memoryvie
         write.end_offset = end_offset
         write.chain = chain
     else:
-        queue.append(PendingWrite(segment, position, [view], size_bytes, end_offset, chain))
+        write = PendingWrite(segment, position, [view], size_bytes, end_offset, chain)
+        queue.append(write)
+    write.memory_bytes += size_bytes + BATCH_OVERHEAD_BYTES
+    log.out.scheduler.batch_bytes += size_bytes + BATCH_OVERHEAD_BYTES
 
 
 def _begin_epoch(log: LogState, epoch: int, offset: int) -> None:

@@ -59,6 +59,7 @@ def _roll_back(log: LogState, now: Now) -> None:
     end = head.written_offset
     log.rewind(end)
     log.retry_at = now.mono + RETRY_NS
+    log.drop_pending_batches()
     head.queue.clear()
     log.producers.roll_back(end)
     recovery_point.discard_above(log, end)

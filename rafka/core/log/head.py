@@ -31,6 +31,8 @@ class PendingWrite:
     """Identifies the Write while it is in flight."""
     is_journalled: bool = False
     """Whether the journal is to make this write durable, in place of a Sync of the segment."""
+    memory_bytes: int = 0
+    """What it has added to `Scheduler.batch_bytes`."""
 
 
 @value

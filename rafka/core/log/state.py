@@ -500,6 +500,13 @@ class LogState:
         """Refuse appends for good."""
         self.failed = ErrorCode.KAFKA_STORAGE_ERROR
         self.is_offline = True
+        self.drop_pending_batches()
+
+    def drop_pending_batches(self) -> None:
+        """Free the memory of the queued and the issued writes, none of which is going to count as written."""
+        for write in (*self.head.queue, *self.head.in_flight):
+            self.out.scheduler.batch_bytes -= write.memory_bytes
+            write.buffers, write.memory_bytes = [], 0
 
     def wait_for_space(self) -> None:
         """Go offline as a log that cannot be opened, but ask in `out.moved` to be recovered again later."""

@@ -23,7 +23,7 @@ from rafka.core.events import DiskEvent, Failed, Synced, Written
 from rafka.core.log import disk_errors
 from rafka.core.log.directory import make
 from rafka.core.log.head import KeptWrite, PendingWrite
-from rafka.core.log.journal.queue import WRITE_BYTES_MAX, FrameEntry, JournalQueue
+from rafka.core.log.journal.queue import BATCH_OVERHEAD_BYTES, WRITE_BYTES_MAX, FrameEntry, JournalQueue
 from rafka.core.log.read.trust import review_trust
 from rafka.core.log.recovery import recovery_point
 from rafka.core.log.segment import Segment
@@ -83,6 +83,7 @@ def write_behind(log: LogState, segment: Segment, position: int, batch: bytes, n
         entry.batches.append(batch)
         entry.size_bytes += size_bytes
         entry.end_offset = head.log_end_offset
+        _charge(log, entry, size_bytes)
     else:
         _add_entry(
             log,
@@ -99,8 +100,16 @@ def _add_entry(log: LogState, journal: JournalQueue[LogState], entry: FrameEntry
     """Queue an entry for the journal's next frame."""
     log.head.journal_entry = entry
     journal.entries.append(entry)
+    _charge(log, entry, entry.size_bytes)
     if log.head.journal_file_number != journal.file_number:  # otherwise the open file holds the log already
         journal.held.setdefault(log.directory, entry.segment.base_offset)
+
+
+@hot
+def _charge(log: LogState, entry: FrameEntry[LogState], size_bytes: int) -> None:
+    """Count the memory of a batch that a journal entry has got."""
+    entry.memory_bytes += size_bytes + BATCH_OVERHEAD_BYTES
+    log.out.scheduler.batch_bytes += size_bytes + BATCH_OVERHEAD_BYTES
 
 
 @hot
@@ -157,6 +166,17 @@ def _write(log: LogState, now: Now) -> None:
         write.token = log.out.token(log)
         head.in_flight.append(write)
         log.out.effects.append(Write(write.segment.file, write.position, write.buffers, write.token))
+    if queue:
+        _copy_waiting_batches(queue)
+
+
+def _copy_waiting_batches(queue: list[PendingWrite]) -> None:
+    """Replace the views that wait at a barrier with copies: a small view would keep a whole receive buffer alive."""
+    for write in reversed(queue):
+        for index in reversed(range(len(write.buffers))):
+            if isinstance(write.buffers[index], bytes):
+                return  # an earlier turn has copied the rest
+            write.buffers[index] = bytes(write.buffers[index])
 
 
 @hot
@@ -242,7 +262,9 @@ def _mark_written(log: LogState, write: PendingWrite) -> None:
     head.written_chain = write.chain
     log.failed = head.kept_write = None
     log.producers.mark_written(write.end_offset)
+    log.out.scheduler.batch_bytes -= write.memory_bytes
     if write.is_journalled and log.journal is not None:
+        write.buffers = [b"".join(write.buffers)]
         _add_entry(
             log,
             log.journal,

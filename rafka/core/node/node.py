@@ -386,7 +386,7 @@ class Node:
         self.router.disconnected(conn)
         if self.router.bulk is not None:
             self.router.bulk.disconnected(conn, now)
-        self.produces.backlog.disconnected(conn)
+        self.produces.disconnected(conn)
         self.fetches.disconnected(conn, reason)
         if reason.startswith(SLICE_FAILED):
             for send_hook in self.hooks.on_send_failed:

@@ -240,6 +240,12 @@ class KafkaSession:
         return True
 
     @property
+    @hot
+    def keeps_records(self) -> bool:
+        """See `Session`."""
+        return False
+
+    @property
     def count(self) -> int:
         """How many requests it has handed on so far: the `correlation` of the last one."""
         return self._count

@@ -85,6 +85,11 @@ class CommandReader:
         return self._bytes - self.missing
 
     @property
+    def received_bytes(self) -> int:
+        """The bytes of the incomplete command that have arrived."""
+        return self.held_bytes
+
+    @property
     def is_large(self) -> bool:
         """Whether the incomplete command counts against queued.max.request.bytes."""
         return self._bytes > START_BYTES

@@ -77,6 +77,11 @@ class NativeSession:
         return False
 
     @property
+    def keeps_records(self) -> bool:
+        """Always: the answer to an APPEND has a record's hash, and a repeat is compared with the log afterwards."""
+        return True
+
+    @property
     def count(self) -> int:
         """See `Session`."""
         return self._connection.commands

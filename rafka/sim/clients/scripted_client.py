@@ -10,7 +10,7 @@
             ...
 
 A client connects at its first request, sends ApiVersions, and uses the newest version that both sides support. A
-killed client never resumes.
+killed client never resumes. A Produce with acks=0 has no response, so its list needs another request that has one.
 """
 
 from collections.abc import Callable, Generator
@@ -201,7 +201,7 @@ class ScriptedClient:
             self._world.at(self._world.time_ns, self._resume, None)
         else:
             assert isinstance(step, list)
-            self._asked, self._awaited = step, len(step)
+            self._asked, self._awaited = step, sum(map(_wants_answer, step))
             if self._timeout_ns:
                 self._due = self._world.time_ns + self._timeout_ns
                 if not self._is_timed:
@@ -249,7 +249,8 @@ class ScriptedClient:
             self._dial(None)
         elif self._connection.is_ready:
             send = self._connection.send
-            self.wire.send(b"".join([send(request, version=self.version) for request in self._asked]))
+            frames = [send(one, version=self.version, wants_answer=_wants_answer(one)) for one in self._asked]
+            self.wire.send(b"".join(frames))
 
     def _dial(self, _: None) -> None:
         if self.wire is not None or not self._awaited or self.is_done:
@@ -260,3 +261,7 @@ class ScriptedClient:
             return
         self._connection = ClientSession(self.name)
         self.wire.send(self._connection.greet())
+
+
+def _wants_answer(request: Message) -> bool:
+    return getattr(request, "acks", None) != 0

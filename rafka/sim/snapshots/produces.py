@@ -131,6 +131,7 @@ class _ProducesInFlight:
             elif isinstance(new, PendingRepeat):
                 _, waiter = self._converter.convert(old.fields["on_verdict"])
                 new.on_verdict = self._successors[id(waiter)][0].conclude
+                new.__attrs_post_init__()  # charges its batch
             elif isinstance(new, OffsetWaiters):
                 new._queue = [
                     (offset, successor)

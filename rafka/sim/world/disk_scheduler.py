@@ -106,6 +106,11 @@ class DiskScheduler:
         """Whether an operation waits for the end of a hang."""
         return bool(self._held)
 
+    @property
+    def unperformed(self) -> list[DiskEffect]:
+        """The effects that have not been performed yet. A real driver keeps their buffers alive."""
+        return [operation.effect for operation in self._unperformed]
+
     def hang(self, how: Hang) -> None:
         """Hold operations back from now on, until `heal`."""
         self._hang = how

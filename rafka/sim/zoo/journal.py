@@ -119,6 +119,7 @@ def _acks_write_behind(plant: Plant) -> None:
         original(log, *batch)
         plant.hit()
         log.journal.entries.remove(log.head.journal_entry)
+        log.out.scheduler.batch_bytes -= log.head.journal_entry.memory_bytes
         log.head.journal_entry = None
         writer.on_journalled(log, log.written_offset)
 

@@ -24,7 +24,7 @@ def flood(seed, nodes=1, time_ms=100):
 def test_a_flooded_broker_keeps_its_budgets_and_serves_every_class(nodes, seed, time_ms):
     outcome = flood(seed, nodes, time_ms)
     assert outcome.violation == ""
-    assert {"OV1", "OV2", "OV3", "OV4"} <= outcome.checked.keys()
+    assert {"OV1", "OV2", "OV3", "OV4", "OV5", "OV6"} <= outcome.checked.keys()
 
 
 @pytest.mark.parametrize(("nodes", "promise"), [(1, "OV1"), (1, "OV2"), (1, "OV3"), (3, "OV4")])

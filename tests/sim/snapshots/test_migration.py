@@ -20,6 +20,7 @@ from rafka.core.node.datapath import partition_reader
 from rafka.core.node.datapath.fetch import FetchHandler
 from rafka.core.node.datapath.lookups import LookupScheduler
 from rafka.core.node.free_space import FreeSpaceGuard
+from rafka.core.node.validation.repeats import PendingRepeat
 from rafka.core.recording.digest import digests
 from rafka.core.recording.format import RecordingError
 from rafka.core.recording.frozen import SnapshotUnpickler, freeze
@@ -86,6 +87,10 @@ def registers(effect):
     return isinstance(effect, Send) and any(
         b"streams.version" in bytes(one) for one in effect.pieces if not isinstance(one, FileSlice)
     )
+
+
+def wait_for_commit(repeat):
+    repeat.partition.acks.wait(repeat.partition.log.log_end_offset, repeat)
 
 
 def look_up_as_released(monkeypatch):
@@ -193,6 +198,8 @@ def test_a_replay_continues_with_the_recorded_effects_but_for_deliberate_changes
     # It trusted the batches that it had written for as long as it ran.
     monkeypatch.setattr(Segment, "distrust_before", lambda *_: None)
     look_up_as_released(monkeypatch)
+    # It compared a repeat with the stored batch only once that was committed.
+    monkeypatch.setattr(PendingRepeat, "compare_before_commit", wait_for_commit)
     # Its nodes were not in the middle of an upgrade.
     monkeypatch.setattr(releases, "_oldest", lambda *_, **__: RELEASE)
     monkeypatch.setattr(Server, "_answer", watch_answer)

@@ -45,6 +45,8 @@ PAUSE_NS: Final = 3_000_000_000
 """How long the journal stays empty after a failure or a full disk."""
 RETRY_NS: Final = 500_000_000
 """The wait after a failure to create, reuse or remove a file."""
+FRAME_BYTES: Final = 16 << 20
+"""A frame takes no further entry beyond this size. It is a copy, which would double the memory of a long queue."""
 SYNCS_AT_ONCE: Final = 4
 """How many segments a checkpoint usually syncs at the same time.
 
@@ -120,7 +122,7 @@ class Journal:
         self._is_working = False
         """Whether a script is creating or removing a file."""
         self._purges_next_frame = False
-        """Whether writes were queued at the last `purge`, so that the file which receives them must be purged too."""
+        """Whether writes were queued at the last `purge`, so that each file which receives them must be purged."""
         self._paused_until = 0
         self._retry_at = 0
         self._frame: list[FrameEntry[LogState]] = []
@@ -167,7 +169,7 @@ class Journal:
         if queue.is_disk_full:
             queue.is_disk_full = False
             self._pause(now)
-        if queue.entries and self._frame_file is None:
+        while queue.entries and self._frame_file is None:
             self._write_frame(now)
         if (self._spare is None or self._needs_checkpoint_now()) and self.is_active and not self._is_working:
             self._maintain(now)
@@ -185,12 +187,12 @@ class Journal:
     @hot
     def _write_frame(self, now: Now) -> None:
         queue, file, out = self.queue, self._open, self.out
-        entries, queue.entries = queue.entries, []
-        for entry in entries:
-            log: LogState = entry.log
-            log.head.journal_entry = None
-        is_purged, self._purges_next_frame = self._purges_next_frame, False
+        entries = self._take_entries()
+        is_purged = self._purges_next_frame
+        if not queue.entries:
+            self._purges_next_frame = False
         if file is None or not queue.is_open:
+            self._release_memory(entries)
             self._give_back(entries, now)
             return
         self._count_writes(len(entries), now)
@@ -202,7 +204,8 @@ class Journal:
             parts.append(ENTRY.pack(entry.position, entry.size_bytes, len(path)))
             parts.append(path)
             parts += entry.batches
-            log = entry.log
+            entry.batches = []
+            log: LogState = entry.log
             if log.head.journal_file_number != queue.file_number:
                 self._add_log(file, entry)
         buffers = frame(file.id, parts)
@@ -213,6 +216,21 @@ class Journal:
             out.alarms.set(self._expire, MonoNs(now.mono + AGE_NS))
         file.size_bytes += len(buffers[0]) + len(buffers[1])
         queue.is_open = file.size_bytes < 2 * self.file_bytes
+
+    @hot
+    def _take_entries(self) -> list[FrameEntry[LogState]]:
+        """Remove and return the entries for one frame, which are usually all."""
+        queue = self.queue
+        entries, queue.entries = queue.entries, []
+        size_bytes = 0
+        for count, entry in enumerate(entries):
+            if size_bytes >= FRAME_BYTES:
+                queue.entries = entries[count:]
+                return entries[:count]
+            size_bytes += entry.memory_bytes
+            log: LogState = entry.log
+            log.head.journal_entry = None
+        return entries
 
     def _add_log(self, file: JournalFile, entry: FrameEntry[LogState]) -> None:
         """Note a log's first entry in the open file."""
@@ -237,6 +255,8 @@ class Journal:
     def completed(self, event: DiskEvent, now: Now) -> None:
         """Handle the answer to a frame's Write or Sync. The frame is durable if both have succeeded."""
         self._unanswered -= 1
+        if self._unanswered:  # whichever answer comes first, the driver has let go of the frame
+            self._release_memory(self._frame)
         if isinstance(event, Failed):
             assert self._frame_file is not None
             self._frame_file.is_sealed = True
@@ -248,6 +268,11 @@ class Journal:
             for entry in self._frame:
                 writer.on_journalled(entry.log, entry.end_offset)
             self._frame, self._frame_file = [], None
+
+    @hot
+    def _release_memory(self, entries: list[FrameEntry[LogState]]) -> None:
+        for entry in entries:
+            self.out.scheduler.batch_bytes -= entry.memory_bytes
 
     def _give_back(self, entries: list[FrameEntry[LogState]], now: Now) -> None:
         """Let the logs sync these writes in their own segments, because the journal cannot."""

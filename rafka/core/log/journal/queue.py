@@ -16,6 +16,8 @@ L = TypeVar("L")
 """The type of a log. It is a parameter because the log's module imports this one."""
 WRITE_BYTES_MAX: Final = 64 << 10
 """A larger write is synced in its segment: a second copy would cost more than that sync."""
+BATCH_OVERHEAD_BYTES: Final = 256
+"""The memory of the objects that stand for a batch in a queue."""
 
 
 @hot
@@ -27,10 +29,13 @@ class FrameEntry(Generic[L]):
     segment: Segment
     position: int
     batches: list[Buffer]
+    """Copies, because a view would keep a whole receive buffer alive. Empty once they are in a frame."""
     size_bytes: int
     end_offset: int
     appended_at: int = -1
     """The time of the turn in which the batches were written behind. Later ones of that turn join them."""
+    memory_bytes: int = 0
+    """What it has added to `Scheduler.batch_bytes`."""
 
 
 @hot

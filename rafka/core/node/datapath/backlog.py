@@ -200,6 +200,12 @@ class Backlog:
         has_room = len(kept) <= CLOSED_MAX and size_bytes <= CLOSED_BYTES_MAX
         return has_room and any(produce.head.acks == 0 for produce in queue.requests)
 
+    def parts_of(self, conn: ConnId) -> list[PartitionAppend]:
+        """Return the parts of a connection's requests that have not left the backlog."""
+        queue = self.queues.get(conn)
+        produces = () if queue is None else queue.requests
+        return [part for produce in produces for part in produce.parts[produce.served :]]
+
     def clear(self) -> list[DelayedProduce]:
         """Remove and return all requests, for a shutdown."""
         produces = [produce for queue in self.queues.values() for produce in queue.requests]

@@ -158,17 +158,21 @@ class BatchAppender:
         from rafka.core.node.validation.repeats import PendingRepeat, RepeatChecker
 
         log, acks = partition.log, part.request.head.acks
+        needs_only_disk = acks == 1 and partition.policy.commits_by_replication
+        acknowledged_end = log.durable_offset if needs_only_disk else partition.high_watermark
+        last_offset = part.base_offset + batch[1].last_offset_delta
+        part.begin_wait()
         waiter: CommitWaiter = part
         # Only senders inside the node have options. Some of them compare a repeat with the original themselves.
         if part.options is None or not part.options.compares_repeats:
             self._checker = self._checker or RepeatChecker(log.out, self.partitions, self.codecs)
-            waiter = PendingRepeat(
+            waiter = repeat = PendingRepeat(
                 self._checker, partition, partition.leader_epoch, batch, part.base_offset, part.conclude
             )
-        needs_only_disk = acks == 1 and partition.policy.commits_by_replication
-        acknowledged_end = log.durable_offset if needs_only_disk else partition.high_watermark
-        part.begin_wait()
-        if part.base_offset + batch[1].last_offset_delta >= acknowledged_end:
+            if acknowledged_end <= last_offset < log.durable_offset:
+                repeat.compare_before_commit()
+                return
+        if last_offset >= acknowledged_end:
             partition.lines[acks].wait(log.log_end_offset, waiter)
         else:
             waiter.committed(now)

@@ -18,7 +18,7 @@ Sources: KIP-98; Kafka's `ReplicaManager.appendRecords`.
 
 from collections import Counter
 from collections.abc import Callable, Sequence
-from typing import TYPE_CHECKING
+from typing import TYPE_CHECKING, Final
 
 from rafka.core.client_identity import ClientIdentity
 from rafka.core.errors import ErrorCode
@@ -54,6 +54,9 @@ if TYPE_CHECKING:
     from rafka.core.node.security.authorization.stage import AuthorizationStage
     from rafka.core.node.validation.schema_check import SchemaCheck
 
+PART_OVERHEAD_BYTES: Final = 256
+"""The memory of the objects that stand for one part. They stay until the response, unlike the part's batch."""
+
 
 @hot
 @mutable(repr=False)
@@ -81,6 +84,10 @@ class ProduceHandler:
     backlog: Backlog = field(init=False)
     appender: BatchAppender = field(init=False)
     waiters: ProduceWaiters = field(init=False)
+    _verifying: dict[Portion, None] = field(factory=dict)
+    """The portions that wait for a transaction coordinator."""
+    _left_behind: dict[ConnId, int] = field(factory=dict)
+    """By closed connection, the bytes of its batches that are still to be appended. The node is charged for them."""
 
     def __attrs_post_init__(self) -> None:
         validator = Validator(self.partitions, self.codecs, self.schema_check)
@@ -173,6 +180,7 @@ class ProduceHandler:
         if transactional_id is None or self._is_in_open_transaction(transactional_id, portion.parts):
             self.serve(portion, now)
         else:
+            self._verifying[portion] = None
             self.serve_transactional(self, portion, now)
 
     @hot
@@ -188,12 +196,40 @@ class ProduceHandler:
     @hot
     def serve(self, portion: Portion, now: Now) -> None:
         """Append validated batches. After a request's last ones, answer it or make it wait."""
+        produce = portion.produce
+        self._release(portion)
         for part in portion.parts:
             self.appender.append(part, now)
-        produce = portion.produce
         produce.unappended -= len(portion.parts)
         if not produce.unappended:
             self.waiters.wait(produce, now)
+
+    @hot
+    def _release(self, portion: Portion) -> None:
+        """End the charge for batches that are about to be appended or refused. A log charges what it takes."""
+        conn, scheduler = portion.produce.conn, self.out.scheduler
+        size_bytes = _size_of(portion.parts)
+        if self._verifying:
+            self._verifying.pop(portion, None)
+        if self._left_behind and conn in self._left_behind:
+            scheduler.batch_bytes -= size_bytes
+            self._left_behind[conn] -= size_bytes
+            if not self._left_behind[conn]:
+                del self._left_behind[conn]
+        else:
+            freed_bytes = max(size_bytes - len(portion.parts) * PART_OVERHEAD_BYTES, 0)
+            scheduler.released_bytes[conn] = scheduler.released_bytes.get(conn, 0) + freed_bytes
+
+    def disconnected(self, conn: ConnId) -> None:
+        """Drop the requests of a closed connection, and take over the charge for those that are served all the same."""
+        self.backlog.disconnected(conn)
+        size_bytes = _size_of(self.backlog.parts_of(conn))
+        size_bytes += sum(
+            _size_of(portion.parts) for portion in self._verifying if portion.produce.conn == conn
+        )
+        if size_bytes:
+            self._left_behind[conn] = size_bytes
+            self.out.scheduler.batch_bytes += size_bytes
 
     def leadership_proven(self, partition: Partition, now: Now) -> None:
         """Send the sequence errors that waited for proof that this broker still leads the partition."""
@@ -220,3 +256,13 @@ class ProduceHandler:
                     part.header = None
                     part.rejection = NOT_LEADER
                 self.serve(rest, now)
+
+
+@hot
+def _size_of(parts: list[PartitionAppend]) -> int:
+    """Return the size of the batches of parts that are not appended yet."""
+    size_bytes = 0
+    for part in parts:
+        if part.records is not None:
+            size_bytes += len(part.records)
+    return size_bytes

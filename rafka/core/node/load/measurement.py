@@ -75,6 +75,10 @@ class LoadMeasurement:
         """Count the tasks, and return what `end_one` must be called with."""
         for name, account in self.node.out.scheduler.tasks.items():
             self.table_of(OPERATOR).add("task", name, self._count(account, connections=0))
+        if batch_bytes := self.node.out.scheduler.batch_bytes:
+            use = ResourceUse(0, batch_bytes)
+            self.table_of(OPERATOR).add("task", "disk writes", use)
+            use.add_to(self.table_of(OPERATOR).total)
         return self._measurables()
 
     def end_one(self, measurable: Measurable) -> None:

@@ -68,18 +68,20 @@ class RepeatChecker:
         self._pool = ScriptPool(out, READS_AT_ONCE)
 
     def start(self, repeat: "PendingRepeat") -> None:
-        """Read the committed batch that a repeat stands for, and pass on the verdict."""
-        self._pool.add(self._verdict(repeat), repeat.on_verdict)
+        """Read the durable batch that a repeat stands for, and give the repeat its verdict."""
+        self._pool.add(self._verdict(repeat), repeat.compared)
+
+    def is_deposed(self, repeat: "PendingRepeat") -> bool:
+        """Return whether the leadership in which a repeat arrived has ended."""
+        partition = repeat.partition
+        is_gone = self._partitions.of_log(partition.log) is None
+        return is_gone or partition.following is not None or partition.leader_epoch != repeat.leader_epoch
 
     def _verdict(self, repeat: "PendingRepeat") -> Script[BatchRejection | None]:
-        partition = repeat.partition
-
-        def is_deposed() -> bool:
-            is_gone = self._partitions.of_log(partition.log) is None
-            return is_gone or partition.following is not None or partition.leader_epoch != repeat.leader_epoch
-
-        verdict = yield from until(is_deposed, self._compare(partition.log, repeat.base_offset, repeat.sent))
-        return _DEPOSED if is_deposed() else verdict
+        assert repeat.sent is not None
+        comparison = self._compare(repeat.partition.log, repeat.base_offset, repeat.sent)
+        verdict = yield from until(lambda: self.is_deposed(repeat), comparison)
+        return _DEPOSED if self.is_deposed(repeat) else verdict
 
     def _compare(self, log: Log, base_offset: int, sent: Batch) -> Script[BatchRejection | None]:
         """Read the stored batch, and return None if the sent batch is a retry of it, or else the rejection."""
@@ -99,22 +101,59 @@ class RepeatChecker:
 
 @mutable(repr=False)
 class PendingRepeat:
-    """A repeat that waits until the stored batch at `base_offset` is committed, and is then compared with it."""
+    """A repeat that gets its result once the stored batch at `base_offset` is committed and compared with it."""
 
     checker: RepeatChecker
     partition: Partition
     leader_epoch: int
-    sent: Batch
+    sent: Batch | None
+    """None after the comparison. Until then the node is charged for its memory."""
     base_offset: int
     on_verdict: Callable[[BatchRejection | None, Now], None]
+    _is_compared_first: bool = False
+    _verdict: BatchRejection | None = None
 
-    def committed(self, _now: Now, /) -> None:
-        """Compare the batches, now that the stored one is committed."""
+    def __attrs_post_init__(self) -> None:
+        assert self.sent is not None
+        self.partition.log.out.scheduler.batch_bytes += len(self.sent[0])
+
+    def compare_before_commit(self) -> None:
+        """Compare now, and then wait. Otherwise each retry would keep its batch for as long as a follower stalls."""
+        self._is_compared_first = True
         self.checker.start(self)
+
+    def committed(self, now: Now, /) -> None:
+        """Continue, now that the stored batch is committed."""
+        if self.sent is None:
+            self.on_verdict(self._verdict, now)
+        else:
+            self.checker.start(self)
+
+    def compared(self, verdict: BatchRejection | None, now: Now) -> None:
+        """Pass the verdict on, or keep it until the stored batch is committed."""
+        self._drop_batch()
+        partition = self.partition
+        if not self._is_compared_first:
+            self.on_verdict(verdict, now)
+        elif self.checker.is_deposed(self):
+            self.on_verdict(_DEPOSED, now)
+        elif self.base_offset < partition.high_watermark:
+            self.on_verdict(verdict, now)
+        elif partition.log.is_offline:
+            self.on_verdict(_UNREADABLE, now)
+        else:
+            self._verdict = verdict
+            partition.acks.wait_with_the_last(partition.log.log_end_offset, self)
 
     def lost(self, code: ErrorCode, now: Now, /) -> None:
         """Refuse the repeat with the error by which the stored batch was lost."""
+        self._drop_batch()
         self.on_verdict(BatchRejection(code, ""), now)
+
+    def _drop_batch(self) -> None:
+        if self.sent is not None:
+            self.partition.log.out.scheduler.batch_bytes -= len(self.sent[0])
+            self.sent = None
 
 
 def same_records(stored: Batch, sent: Batch, codecs: Codecs, bounds: Bounds) -> CpuSteps[bool]:

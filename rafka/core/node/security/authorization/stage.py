@@ -41,7 +41,7 @@ from rafka.core.plain_produce import PRODUCE, PlainProduce
 from rafka.core.security.acl.authorizer import Authorizer
 from rafka.core.security.acl.decision import AccessDecision, DefaultRule
 from rafka.core.security.acl.model import CLUSTER_NAME
-from rafka.core.shape import mutable
+from rafka.core.shape import evolve, mutable
 from rafka.core.time_units import MS
 from rafka.core.types import ConnId, MonoNs, Now, request_id
 
@@ -184,6 +184,8 @@ class AuthorizationStage:
         if key == PRODUCE:
             self.records.remember(request.conn, access.granted, access.now)
             self._count(access.withheld)
+            if access.withheld:  # the filter waits for the response, and must not keep the batches
+                access.request = evolve(request, body=type(request.body)())
         elif key in HOLD_APIS:
             warn_of_fork_holds(access, body, self._stages.out)
         if rule.after or access.withheld or key in _WAITING_READS:
