@@ -69,14 +69,16 @@ def test_a_quiet_client_overtakes_a_flood_that_has_only_just_begun(topic):
 
 def test_the_first_requests_of_200_new_connections_do_not_hold_up_an_established_client(topic):
     topic.write(b"creates the files")
+    quiet = topic.world.connect()
+    quiet.ask(producing(topic.id, batch(b"quiet"), index=1))
     data = frames(topic, 100)
     for flooder in [topic.world.connect() for _ in range(200)]:
         flooder.raw(data)
     longest_wait = 0  # in requests of the flood
-    for count in range(1, 6):
+    for count in range(2, 7):
         before = end_offset(topic)
-        topic.writer.send(producing(topic.id, batch(b"quiet"), index=1))
-        while not topic.writer.answers():
+        quiet.send(producing(topic.id, batch(b"quiet"), index=1))
+        while not quiet.answers():
             topic.world.turn()
         assert end_offset(topic, 1) == count
         longest_wait = max(longest_wait, end_offset(topic) - before)
