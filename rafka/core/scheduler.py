@@ -150,6 +150,8 @@ class Scheduler:
         """
         self.released_bytes: dict[ConnId, int] = {}
         """By connection, the request bytes that this turn has appended or refused. The server empties it."""
+        self.reports_releases = False
+        """Whether the server needs `released_bytes`. A node with few and small requests is spared that work."""
 
         self.quorum = WorkClass("quorum", _WEIGHT_MAX)
         self.replication = WorkClass("replication", 8)

@@ -188,7 +188,7 @@ class MemoryPool:
     @hot
     def is_scarce(self) -> bool:
         """Whether three quarters of the pool are used."""
-        return self.bytes_max > 0 and 4 * self.held >= 3 * self.bytes_max
+        return self.bytes_max > 0 and self.held >= self.bytes_max - (self.bytes_max >> 2)
 
     @property
     @hot

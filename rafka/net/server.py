@@ -211,6 +211,7 @@ class Server(Generic[W]):
             self._resume_producers()
         if self.room.waiting:
             self._admit_waiting_frames()
+        self.scheduler.reports_releases = bool(self.room.whole) or self.room.is_scarce
         effects, self._effects = self._effects, []
         return effects
 
@@ -388,6 +389,9 @@ class Server(Generic[W]):
         if self._released:
             self._start_released(now)  # held requests start before new ones
         session, queue = connection.session, connection.queue
+        unanswered = session.unanswered
+        if requests and unanswered * (size_bytes + REQUEST_OVERHEAD_BYTES) > FREE_BYTES:
+            self._charge_memory(connection, len(requests), size_bytes)
         for request in requests:
             # The session keeps a request that must wait for an earlier one, and returns it later for `_released`.
             if session.admission.admits(request):
@@ -397,9 +401,6 @@ class Server(Generic[W]):
             session.work_ns = 0
         if queue.needs_step and not queue.is_waiting:
             self._schedule(connection)
-        unanswered = session.unanswered
-        if requests and unanswered * (size_bytes + REQUEST_OVERHEAD_BYTES) > FREE_BYTES:
-            self._charge_memory(connection, len(requests), size_bytes)
         if session.frames.is_mid_frame:
             self._continue_frame(connection, now)
         reasons = self._backlog_reasons(connection, unanswered, self.limits.unanswered_max)
@@ -417,7 +418,7 @@ class Server(Generic[W]):
         reasons = WAITS_FOR_SCHEDULER if connection.queue.is_waiting else 0
         if unanswered >= limit and self._counted(connection.session) >= limit:
             reasons |= TOO_MANY_REQUESTS
-        if self.room.must_pause(connection.id):
+        if self.room.whole and self.room.must_pause(connection.id):
             reasons |= OVER_MEMORY_SHARE
         return reasons
 
@@ -478,6 +479,7 @@ class Server(Generic[W]):
         session = connection.session
         size_bytes -= len(session.frames.rest or b"") + session.frames.received_bytes
         self.room.received(connection.id, session.count, count, max(size_bytes, 0))
+        self.scheduler.reports_releases = True
         connection.queue.account.request_bytes = self.room.held_by(connection.id)
 
     @hot
@@ -546,6 +548,8 @@ class Server(Generic[W]):
         # `count` is the sequence number of the last of `requests`, so count back to the first.
         sequence_number = connection.session.count - max(0, len(requests) - 1)
         self.room.ended(connection.id, sequence_number)
+        if connection.id in self.room.whole:
+            self.scheduler.reports_releases = True
         if connection.pause_reasons:
             connection.change_pause_reasons(self._effects, remove=NO_ROOM_FOR_REQUEST)
 

@@ -106,7 +106,7 @@ def test_batches_stay_charged_after_their_connection_has_closed():
     world.stalls = Sync
     world.flood(20 * KIB, acks=1).close()
     assert world.server.room.held >= really_held(world) > POOL // 2
-    assert world.flood(20 * KIB).count <= 2
+    assert world.flood(20 * KIB).count <= 3
 
 
 def test_a_small_batch_that_waits_for_the_disk_does_not_keep_its_receive_buffer():

@@ -197,7 +197,10 @@ class ProduceHandler:
     def serve(self, portion: Portion, now: Now) -> None:
         """Append validated batches. After a request's last ones, answer it or make it wait."""
         produce = portion.produce
-        self._release(portion)
+        if self._verifying:
+            self._verifying.pop(portion, None)
+        if self.out.scheduler.reports_releases or self._left_behind:
+            self._release(portion)
         for part in portion.parts:
             self.appender.append(part, now)
         produce.unappended -= len(portion.parts)
@@ -209,8 +212,6 @@ class ProduceHandler:
         """End the charge for batches that are about to be appended or refused. A log charges what it takes."""
         conn, scheduler = portion.produce.conn, self.out.scheduler
         size_bytes = _size_of(portion.parts)
-        if self._verifying:
-            self._verifying.pop(portion, None)
         if self._left_behind and conn in self._left_behind:
             scheduler.batch_bytes -= size_bytes
             self._left_behind[conn] -= size_bytes
