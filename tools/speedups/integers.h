@@ -7,11 +7,19 @@
 typedef __int128 wide;
 #define WIDE_BITS 96
 
-INLINE int fits(wide number) { return !(((uint64_t)(number >> WIDE_BITS) + 1) >> 1); }
+INLINE int fits(wide number) { return (uint32_t)((uint32_t)(number >> WIDE_BITS) + 1) <= 1; }
 INLINE wide overflow(void) { return fail(PyExc_OverflowError, "an integer is too large for compiled code"); }
-INLINE wide limited(wide number) { return USUALLY(fits(number)) ? number : overflow(); }
 INLINE wide minimum(wide first, wide second) { return second < first ? second : first; }
 INLINE wide maximum(wide first, wide second) { return second > first ? second : first; }
+
+/* The result of `limited` after an error. No number that fits has this value, so the caller's test costs nothing. */
+#define OVERFLOWED ((wide)((unsigned __int128)1 << 127))
+
+INLINE wide limited(wide number) {
+    if (!USUALLY(fits(number))) return overflow(), OVERFLOWED;
+    if (number == OVERFLOWED) __builtin_unreachable();
+    return number;
+}
 
 /* The bound of a slice. No sequence is this long, and the difference of two bounds, which Cython takes, still fits. */
 #define BOUND_MAX (PY_SSIZE_T_MAX / 4)
@@ -56,7 +64,8 @@ OUTLINE wide unbox_huge(PyObject *number) {
     Py_XDECREF(count);
     Py_XDECREF(high_half);
     if (high == -1 && PyErr_Occurred()) return -1;
-    return limited((wide)((unsigned __int128)high << 64 | PyLong_AsUnsignedLongLongMask(number)));
+    wide result = (wide)((unsigned __int128)high << 64 | PyLong_AsUnsignedLongLongMask(number));
+    return fits(result) ? result : overflow();
 }
 
 OUTLINE wide unbox(PyObject *number) {

@@ -13,7 +13,8 @@ import struct
 cdef extern from "support.h":
     ctypedef long long wide  # Cython needs only the kind of an external type, and not its size
 
-    wide limited(wide) except? -1
+    const wide OVERFLOWED
+    wide limited(wide) except OVERFLOWED
     wide multiply(wide, wide) except? -1
     wide shift_left(wide, wide) except? -1
     wide shift_right(wide, wide) except? -1
