@@ -173,7 +173,8 @@ class TrioDriver(EventLoopDriver):
         if pending.is_done:
             await trio.lowlevel.checkpoint()
         else:
-            pending.waiter = pending.waiter or trio.Event()
+            if pending.waiter is None:  # trio's events have no truth value
+                pending.waiter = trio.Event()
             with trio.move_on_after(float("inf") if timeout_s is None else timeout_s):
                 await cast("trio.Event", pending.waiter).wait()
         return pending.is_done

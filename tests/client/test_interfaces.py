@@ -6,9 +6,10 @@ from importlib import import_module
 
 import confluent_kafka
 import pytest
+import trio
 
 import rafka.testing
-from rafka.client import asynchronous, blocking
+from rafka.client import asynchronous, blocking, on_trio
 from rafka.client.consumer.callbacks import Assigned, Lost, Revoked
 from rafka.client.errors import BrokerError, ClientError, Closed, CommitFailed, NoOffset, TimedOut
 from rafka.client.offsets import TopicPartition
@@ -200,6 +201,21 @@ def test_a_broker_that_is_restarted_is_found_again_by_all(interface, b):
     values, offsets = interface.run(steps)
     assert values == [b"before", b"meanwhile", b"after"]
     assert offsets == {TopicPartition("one", 0): 3}
+
+
+def test_a_trio_task_can_wait_again_after_a_cancellation(b):
+    async def steps():
+        async with on_trio.Producer(b.bootstrap) as producer:
+            await producer.send("one", b"before")
+            delivery = await producer.enqueue("one", b"awaited twice")
+            with trio.CancelScope() as scope:
+                scope.cancel()
+                await producer.confirmed(delivery)
+            assert scope.cancelled_caught
+            await producer.confirmed(delivery)
+            return delivery.offset
+
+    assert trio.run(steps) == 1
 
 
 async def settled(consumers, sizes):
