@@ -177,7 +177,8 @@ SUITES = {
         "ci",
         without("slow", *NOT_ORDINARY),
         "--brief",
-        paths="tests/package/test_interpreter.py tests/core tests/net tests/testing " + COMPILED_CLIENT_TESTS,
+        paths="tests/package/test_interpreter.py tests/client/lifetime/test_clauses.py "
+        "tests/core tests/net tests/testing " + COMPILED_CLIENT_TESTS,
     ),
     # The release check adds this suite on the newest Python, because the other parts use most of the standard
     # library. The ignored tests belong to the suite `python`, test the checkout's own tools, or start released

@@ -7,7 +7,7 @@ import os
 from typing import Final
 
 from rafka.core.errors import RafkaError
-from rafka.core.metadata.features import RELEASE, RELEASE_0_2, RELEASE_COMMITS, release_text
+from rafka.core.metadata.features import RELEASE, RELEASE_0_2, RELEASE_0_3, RELEASE_COMMITS, release_text
 
 VARIABLE: Final = "RAFKA_COMPATIBILITY"
 
@@ -32,6 +32,11 @@ def behaves_like_0_1() -> bool:
 def behaves_like_0_2() -> bool:
     """Whether the user has selected the behavior of release 0.2.0 or an earlier one. Raises RafkaError."""
     return (selected_release() or RELEASE) <= RELEASE_0_2
+
+
+def behaves_like_0_3() -> bool:
+    """Whether the user has selected the behavior of release 0.3.0 or an earlier one. Raises RafkaError."""
+    return (selected_release() or RELEASE) <= RELEASE_0_3
 
 
 def selected_broker_defaults() -> dict[str, str]:

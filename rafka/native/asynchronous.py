@@ -307,9 +307,12 @@ class Reader(Generic[R]):
         """Stop reading. A second call does nothing.
 
         The last poll does not count as processed if this is called during an exception or a cancellation, or
-        after a loop over the poll's records has ended early.
+        after a loop over the poll's records has ended early. A member of a group then logs a warning.
         """
-        await self._close(is_clean=not self._progress.is_interrupted())
+        holds_back = self._progress.should_hold_back()
+        if holds_back and not self._is_closed and self._reader.would_store_taken:
+            self._calls.driver.log.warning(self._progress.warning("store"))
+        await self._close(is_clean=not holds_back)
 
     async def _close(self, *, is_clean: bool) -> None:
         was_closed, self._is_closed = self._is_closed, True

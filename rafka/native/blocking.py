@@ -324,9 +324,16 @@ class Reader(Generic[R]):
         """Stop reading. A second call does nothing.
 
         The last poll does not count as processed if this is called during an exception, in a signal handler, or
-        after a loop over the poll's records has ended early.
+        after a loop over the poll's records has ended early. A member of a group then logs a warning.
         """
-        self._close(is_clean=not self._progress.is_interrupted())
+        holds_back = self._progress.should_hold_back()
+        is_open = not self._is_closed and self._pid == os.getpid()
+        warns = holds_back and is_open and self._reader.would_store_taken
+        try:
+            self._close(is_clean=not holds_back)
+        finally:
+            if warns:
+                self._calls.driver.log.warning(self._progress.warning("store"))
 
     def _close(self, *, is_clean: bool) -> None:
         was_closed, self._is_closed = self._is_closed, True

@@ -175,6 +175,10 @@ class ShareConsumerMachine(ClientMachine):
         self._inbox.fail(result, record, kind, NOT_LOCKED)
         return result
 
+    def count_unaccepted(self) -> int:
+        """Return the number of records that implicit mode would accept at the next poll."""
+        return len(self._given) if self._is_implicit and not self.is_closed else 0
+
     def _accept_implicitly(self, now: Now) -> None:
         if not self._is_implicit:
             return

@@ -85,6 +85,11 @@ class GroupConsumer:
         task = self._scheduler.start(self._store_now(), self._router.context.settings.operation_timeout_ms)
         return self._enlist(task)
 
+    @property
+    def would_store_taken(self) -> bool:
+        """Whether a clean close would store positions that an unclean one does not."""
+        return self._auto_store and bool(self._taken)
+
     def close(self, *, is_clean: bool) -> Pending[None]:
         """Leave the group, after storing the processed positions if that is automatic.
 

@@ -39,6 +39,11 @@ class TopicSubscriber:
         """Return up to `limit` records. Raises the error that has ended the reading."""
         return self.inbox.take(limit, self.positions)
 
+    @property
+    def would_store_taken(self) -> bool:
+        """Always False: only the member of a consumer group stores positions when it closes."""
+        return False
+
     def close(self, *, is_clean: bool) -> Pending[None]:
         """Stop reading."""
         del is_clean

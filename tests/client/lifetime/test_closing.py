@@ -2,6 +2,7 @@
 
 import asyncio
 import pickle
+import re
 import signal
 import sys
 from contextlib import closing, contextmanager, suppress
@@ -29,6 +30,11 @@ def committed(live, name):
     partition = TopicPartition(name, 0)
     with Consumer(live.bootstrap, group_id=name) as consumer:
         return consumer.committed([partition]).get(partition, 0)
+
+
+def held_back(caplog):
+    """Return the number of records and the remedy in each warning of `close()`."""
+    return re.findall(r"close\(\) did not count (\d+) record.* call (\w+)\(\) before close", caplog.text)
 
 
 def first_poll(consumer):
@@ -71,6 +77,15 @@ def finishes_before_an_unrelated_error(consumer):
         consumer.close()
 
 
+def finishes_and_exits_in_an_except_clause(consumer):
+    with suppress(SystemExit), closing(consumer):
+        try:
+            process_all(consumer)
+            raise KeyError
+        except KeyError:
+            sys.exit(0)
+
+
 def finishes_in_a_generator(consumer):
     def records():
         with closing(consumer):
@@ -90,6 +105,19 @@ def fails_after_collecting(consumer):
         except KeyError:
             pass
         finally:
+            consumer.close()
+
+
+def fails_and_closes_after_other_cleanup(consumer):
+    with suppress(ConnectionError):
+        try:
+            process_all(consumer)
+            raise ConnectionError
+        finally:
+            try:  # noqa: SIM105
+                int("closing something else fails")
+            except ValueError:
+                pass
             consumer.close()
 
 
@@ -143,9 +171,11 @@ PROGRAMS = pytest.mark.parametrize(
         (finishes, 10),
         (finishes_in_an_except_clause, 10),
         (finishes_and_exits, 10),
+        (finishes_and_exits_in_an_except_clause, 10),
         (finishes_before_an_unrelated_error, 10),
         (finishes_in_a_generator, 10),
         (fails_after_collecting, 0),
+        (fails_and_closes_after_other_cleanup, 0),
         (fails_in_the_last_record, 0),
         (exits_at_a_signal, 0),
         (fails, 0),
@@ -157,7 +187,7 @@ PROGRAMS = pytest.mark.parametrize(
 
 @PROGRAMS
 @pytest.mark.parametrize("is_automatic", [True, False])
-def test_a_consumer_commits_only_finished_work(live, jobs, program, done, is_automatic):
+def test_a_consumer_commits_only_finished_work(live, jobs, caplog, program, done, is_automatic):
     revoked = []
 
     def on_revoke(consumer, partitions):
@@ -168,32 +198,71 @@ def test_a_consumer_commits_only_finished_work(live, jobs, program, done, is_aut
     options = {"auto_offset_reset": "earliest", "enable_auto_commit": is_automatic}
     program(Consumer(live.bootstrap, jobs, group_id=jobs, on_revoke=on_revoke, **options))
     assert (committed(live, jobs), len(revoked)) == (done, 2)
+    assert held_back(caplog) == ([] if done else [("10", "commit")])
 
 
-def test_an_interrupted_consumer_keeps_its_own_commit(live, jobs):
+def test_an_interrupted_consumer_keeps_its_own_commit(live, jobs, caplog):
     consumer = Consumer(live.bootstrap, jobs, group_id=jobs, auto_offset_reset="earliest")
     consumer.commit(next(iter(first_poll(consumer))))
     consumer.close()
-    assert committed(live, jobs) == 1
+    consumer.close()
+    assert (committed(live, jobs), held_back(caplog)) == (1, [("9", "commit")])
+
+
+def test_the_warning_counts_the_records_of_batches(live, jobs, caplog):
+    consumer = Consumer(live.bootstrap, jobs, group_id=jobs, auto_offset_reset="earliest")
+    with suppress(ConnectionError), closing(consumer):
+        until(lambda: consumer.poll_batches(1))
+        raise ConnectionError
+    assert held_back(caplog) == [("10", "commit")]
+
+
+@pytest.mark.parametrize("case", ["committed", "manual", "no group"])
+def test_there_is_no_warning_if_closing_has_nothing_to_commit(live, jobs, caplog, case):
+    options = {} if case == "no group" else {"group_id": jobs, "enable_auto_commit": case != "manual"}
+    consumer = Consumer(live.bootstrap, jobs, auto_offset_reset="earliest", **options)
+    assert any(first_poll(consumer))
+    if case == "committed":
+        consumer.commit()
+    consumer.close()
+    assert (committed(live, jobs), held_back(caplog)) == (10 if case == "committed" else 0, [])
+
+
+@pytest.mark.parametrize(("release", "done"), [("0.2.0", 10), ("0.3.0", 10), ("0.4.0", 0), ("mistyped", 0)])
+@pytest.mark.parametrize("is_native", [False, True])
+def test_an_earlier_release_commits_after_a_failure(
+    live, jobs, caplog, monkeypatch, release, done, is_native
+):
+    with native.Client(live.native) as client:
+        if is_native:
+            consumer = client.join(jobs, jobs)
+        else:
+            consumer = Consumer(live.bootstrap, jobs, group_id=jobs, auto_offset_reset="earliest")
+        with monkeypatch.context() as patcher:
+            patcher.setenv("RAFKA_COMPATIBILITY", release)
+            fails(consumer)
+    assert (committed(live, jobs), len(held_back(caplog))) == (done, 0 if done else 1)
 
 
 @PROGRAMS
-def test_a_share_consumer_accepts_only_finished_work(live, jobs, program, done):
+def test_a_share_consumer_accepts_only_finished_work(live, jobs, caplog, program, done):
     program(ShareConsumer(live.bootstrap, jobs, group_id=jobs, fetch_max_wait_ms=20))
+    assert held_back(caplog) == ([] if done else [("10", "commit")])
     live.produce(jobs, "last", partition=0)
     with ShareConsumer(live.bootstrap, jobs, group_id=jobs, fetch_max_wait_ms=20) as successor:
         assert sorted(record.offset for record in take(successor, 11 - done)) == list(range(done, 11))
 
 
 @PROGRAMS
-def test_a_native_member_stores_only_finished_work(live, jobs, program, done):
+def test_a_native_member_stores_only_finished_work(live, jobs, caplog, program, done):
     with native.Client(live.native) as client:
         program(client.join(jobs, jobs))
     assert committed(live, jobs) == done
+    assert [remedy for _, remedy in held_back(caplog)] == ([] if done else ["store"])
 
 
 @pytest.mark.parametrize("module", [aio, on_trio])
-def test_an_asynchronous_native_member_stores_no_failed_work(live, jobs, module):
+def test_an_asynchronous_native_member_stores_no_failed_work(live, jobs, caplog, module):
     async def work():
         async with module.Client(live.native) as client:
             member = client.join(jobs, jobs)
@@ -205,7 +274,7 @@ def test_an_asynchronous_native_member_stores_no_failed_work(live, jobs, module)
 
     with pytest.raises(ConnectionError):
         asyncio.run(work()) if module is aio else trio.run(work)
-    assert committed(live, jobs) == 0
+    assert (committed(live, jobs), len(held_back(caplog))) == (0, 1)
 
 
 def test_an_exit_handler_commits_nothing_after_an_uncaught_exception(live, jobs, run_app):
