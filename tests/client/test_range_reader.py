@@ -4,9 +4,13 @@ from types import SimpleNamespace
 
 import pytest
 
+from rafka.cli.network.scripts import explained_errors
 from rafka.client.batches.ranges import LOG_END, AtDeleted, AtOpenTransaction, RangeReader, RecordsLost
+from rafka.client.mirrors.procedure import MirrorSide, drive
+from rafka.client.mirrors.verify import verify
 from rafka.client.offsets import READ_COMMITTED, READ_UNCOMMITTED, TopicPartition
 from rafka.core.api.api_versions_response import ApiVersionsResponse
+from rafka.core.api.fetch_request import FetchRequest
 from rafka.core.api.fetch_response import FetchableTopicResponse, FetchResponse, PartitionData
 from rafka.core.api.list_offsets_response import (
     ListOffsetsPartitionResponse,
@@ -196,3 +200,47 @@ def test_a_gap_at_the_end_of_the_log_is_no_loss():
     with pytest.raises(StopIteration) as finished:
         script.send(ApiVersionsResponse())
     assert (finished.value.value, reader.offset, reader.is_done) == ([], 6, True)
+
+
+def test_a_read_to_the_end_of_the_log_does_not_ask_again_whether_the_log_has_grown():
+    reader = new_reader(range(6, LOG_END), STOP, FAIL)
+    script = reader.fetch(TOPOLOGY)
+    next(script)
+    with pytest.raises(StopIteration):
+        script.send(fetched(b"", 6))
+    assert reader.is_done
+
+
+def test_the_verification_of_a_mirror_starts_again_if_retention_overtakes_it():
+    east, west = sites(1, 1)
+    east.admin("create_topic", "t")
+    for value in (b"a", b"b", b"c"):
+        east.write("t", value)
+    west.follow(east)
+    west.has("t", 3)
+    has_trimmed = False
+
+    def visit(step):
+        nonlocal has_trimmed
+        site = east if step.side is MirrorSide.SOURCE else west
+
+        def trimming_at_first_fetch(topology):
+            script, reply = step.script(topology), None
+            while True:
+                try:
+                    request = script.send(reply)
+                except StopIteration as end:
+                    return end.value
+                if not has_trimmed and isinstance(getattr(request, "request", None), FetchRequest):
+                    return FetchRequest
+                reply = yield request
+
+        with explained_errors():  # the command line's driver passes on only the text of an error
+            if (result := site.script(trimming_at_first_fetch)) is not FetchRequest:
+                return result
+            has_trimmed = True
+            east.admin("delete_records", {PARTITION: 2})
+            return site.script(step.script)
+
+    (comparison,) = drive(verify("m", [], CODECS), visit, lambda pause: west.world.pass_time(pause.ms))
+    assert (has_trimmed, comparison.start, comparison.end, comparison.difference) == (True, 2, 3, "")

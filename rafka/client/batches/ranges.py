@@ -131,6 +131,8 @@ class RangeReader:
             return [batch for batch in batches if batch.header.base_offset < self.offsets.stop]
         if data is not None and self.offset < (end_of_gap := visible_end(data, self._isolation)):
             self.skip_to(end_of_gap)
+        elif data is not None and self.offset >= data.high_watermark and self.offsets.stop == LOG_END:
+            self._has_stopped = True
         else:
             was_open = data is not None and self.offset < data.high_watermark
             yield from self._handle_empty_fetch(topology, was_open=was_open)
@@ -140,9 +142,7 @@ class RangeReader:
         # A new leader's fetch response may have a high watermark that is behind. ListOffsets fails instead (KIP-207).
         start = yield from listed_offset(topology, self.partition, EARLIEST)
         end = yield from listed_offset(topology, self.partition, LATEST)
-        if self.offsets.stop == LOG_END and self.offset == end:
-            self._has_stopped = True
-        elif not start <= self.offset < end:
+        if not start <= self.offset < end:
             self._pass_deleted(start if start > self.offset else self.offsets.stop)
         elif not was_open:
             raise Unanswered(f"{self.partition}: the leader does not show the offset {self.offset} yet")

@@ -11,6 +11,7 @@ from typing import Final, NamedTuple, TypeAlias
 from zlib import crc32
 
 from rafka.client.batches.ranges import LOG_END, AtDeleted, AtOpenTransaction, RangeReader
+from rafka.client.network.discovery import fetch_metadata
 from rafka.client.network.topology import Topology
 from rafka.client.offsets import EARLIEST, READ_COMMITTED, TopicPartition
 from rafka.client.partitioner import partition_of
@@ -77,6 +78,7 @@ def infer_growth(topology: Topology, topic: str, count: int) -> Steps[bool | Non
 
 def are_oldest_rows_in_place(topology: Topology, topic: str, count: int) -> Steps[bool]:
     """Whether one default partitioner fits the oldest rows of all partitions."""
+    yield from fetch_metadata([topic], topology)
     candidates = list(PARTITIONERS)
     for index in range(count):
         keys = yield from _oldest_keys(topology, TopicPartition(topic, index))

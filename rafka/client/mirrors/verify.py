@@ -30,7 +30,9 @@ from rafka.client.mirrors.procedure import (
 )
 from rafka.client.mirrors.status import MirrorStatus, MirrorTopicStatus, describe_mirrors
 from rafka.client.network.discovery import fetch_metadata
+from rafka.client.network.topology import Topology
 from rafka.client.offsets import EARLIEST, LATEST, READ_COMMITTED, READ_UNCOMMITTED, TopicPartition
+from rafka.client.script import Steps
 from rafka.core.config.remote.mirror import TOPIC_PREFIX
 from rafka.core.config.setting import INT64_MAX
 from rafka.core.config.topic import MIRROR_SOURCE, MIRROR_STATE, MIRRORING, STOPPED
@@ -66,6 +68,10 @@ class _LogBounds(NamedTuple):
     stable_end: int
 
 
+class _Outrun(Exception):
+    """Retention has deleted the offset that was to be read."""
+
+
 class _BatchCursor:
     """Reads the committed batches of one partition at one cluster in order, up to the offset `end`."""
 
@@ -90,14 +96,20 @@ class _BatchCursor:
     def peek(self) -> MirrorProcedure[FetchedBatch | None]:
         reader = self._reader
         while not self._batches and reader.offset < reader.offsets.stop:
-            if reader.is_done:
-                raise RecordsLost(
-                    f"{reader.partition} has been truncated: its last stable offset has gone back"
-                )
-            self._batches += yield from at(self._side, reader.fetch)
+            batches = None if reader.is_done else (yield from at(self._side, self._fetch))
+            if batches is None:  # or the log was truncated, so that its last stable offset has gone back
+                raise _Outrun
+            self._batches += batches
             if self._batches:
                 self.offset = self._batches[-1].header.last_offset + 1
         return self._batches[0] if self._batches else None
+
+    def _fetch(self, topology: Topology) -> Steps[list[FetchedBatch] | None]:
+        """Return None if records were lost. A driver need not keep the class of a visit's error."""
+        try:
+            return (yield from self._reader.fetch(topology))
+        except RecordsLost:
+            return None
 
     def skip(self) -> None:
         self._batches.popleft()
@@ -129,7 +141,7 @@ def verify(name: str, topics: Sequence[str], codecs: Codecs) -> MirrorProcedure[
             try:
                 comparisons += yield from _compare_topic(topic, source, codecs, failovers)
                 break
-            except RecordsLost:  # retention has overtaken the comparison
+            except _Outrun:
                 continue
     if status.state == STOPPED and not topics:
         comparisons += yield from _topics_left_behind(status)
@@ -316,7 +328,7 @@ def _unconfirmed(
     )
     try:
         return (yield from _compacted(*cursors, stable, codecs))[0]
-    except RecordsLost:
+    except _Outrun:
         return start
 
 
