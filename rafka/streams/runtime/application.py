@@ -70,6 +70,8 @@ class Application:
         """The URL at which the instance answers queries, once it is started with `http`."""
         self.topic_roles = TopicRoles()
         """The runner of views sets this before `start`."""
+        self.earlier_failure = ""
+        """Why the runner of views has started the instance again. The lineage shows it until this is emptied."""
         self._state_dir = state_dir
         self._resources_used = topology.resources
         self._settings = settings_from(
@@ -192,7 +194,8 @@ class Application:
 
     def _lineage_records(self) -> dict[str, ProgramRecord]:
         engine, _, _ = self._parts()
-        return {self._plan.application: application_record(self._plan, self.status(), engine.failure)}
+        record = application_record(self._plan, self.status(), engine.failure, self.earlier_failure)
+        return {self._plan.application: record}
 
     def _parts(self) -> tuple[StreamsEngine, EngineDriver, QueryRouter]:
         if self._started is None:

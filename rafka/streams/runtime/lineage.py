@@ -6,15 +6,16 @@ from rafka.streams.runtime.status import InstanceStatus
 
 
 def application_record(
-    plan: TopologyPlan, status: InstanceStatus, failure: BaseException | None
+    plan: TopologyPlan, status: InstanceStatus, failure: BaseException | None, earlier_failure: str = ""
 ) -> ProgramRecord:
     """Return an application's record. `failure` is the error that has stopped the instance, if any."""
     state: str = status.state
+    recurring_failure = status.recurring_failure or ("" if state == "stopped" else earlier_failure)
     if failure is not None:
         state = "failed"
     elif status.trouble:
         state = "waiting"
-    elif status.recurring_failure:
+    elif recurring_failure:
         state = "restarting"
     elif state == "waiting":  # nothing is wrong, the instance is joining its group
         state = "starting"
@@ -38,5 +39,5 @@ def application_record(
         outputs=tuple(sorted(outputs)),
         internal=tuple(sorted(internal)),
         dead_letters=tuple(sorted(dead_letters)),
-        error=(status.trouble or status.recurring_failure) if failure is None else str(failure),
+        error=(status.trouble or recurring_failure) if failure is None else str(failure),
     )
