@@ -23,13 +23,14 @@ from rafka.cli.terminal.text import printable
 from rafka.client.protections import unencrypted_text
 from rafka.client.reports.coverage import hidden_parts, unencrypted_copies
 from rafka.client.reports.health import ClusterHealth, cluster_health
-from rafka.client.reports.lineage.graph import MIRROR, LineageGraph
+from rafka.client.reports.lineage.graph import MIRROR, LineageGraph, LineageNode
 from rafka.client.reports.lineage.survey import LineageDetail
 from rafka.client.reports.lineage.text import divergence_text, trouble_text
 from rafka.client.reports.probes.service import ServiceFaults
 from rafka.client.reports.problems import caveats, notices, problems, summary
 from rafka.client.reports.replication import BELOW_MIN, BELOW_MIN_RACKS, LEADERLESS, UNDER_REPLICATED
 from rafka.core.errors import RafkaError
+from rafka.formats.timestamps import iso
 
 UNHEALTHY = 1
 ANSWER_S = 10.0
@@ -80,6 +81,7 @@ def health(
     code is 1. Nothing is written. Checks for which the user lacks permissions are listed, and do not count as
     problems. Pipelines, views, transforms, applications and mirrors that have stopped or are stuck are named, but
     count only with --programs. Those that may have diverged from their input count only with --strict.
+    --programs also says when each result last passed `rafka compare`.
     """
     report, graph = _poll_until_healthy(bootstrap, wait_s, counts_programs=counts_programs)
     warnings = list(starmap(unencrypted_text, unencrypted_copies(graph).items()))
@@ -96,11 +98,16 @@ def health(
     is_healthy = report.is_healthy and not opt_in_troubles
     troubles = [*problems(report), *opt_in_troubles]
     named = [part for part in graph.parts() if part.needs_attention]
+    results = [part for part in graph.parts() if counts_programs and part.is_comparable]
     if as_json:
         programs = {"programs": list(map(attrs.asdict, named))} if named else {}
         dropped = {"dead_letters": graph.warnings} if graph.warnings else {}
         warned = {"warnings": warnings} if warnings else {}
-        show_json(as_data(report, troubles) | {"healthy": is_healthy} | programs | dropped | warned)
+        times = [{"program": part.title, "passed_ms": part.passed_ms} for part in results]
+        compared = {"comparisons": times} if times else {}
+        show_json(
+            as_data(report, troubles) | {"healthy": is_healthy} | programs | dropped | warned | compared
+        )
     else:
         lines = [*(troubles or [summary(report)]), *notices(report)]
         if not counts_programs:
@@ -110,6 +117,7 @@ def health(
             ]
         if not is_strict:
             lines += map(printable, _divergence_lines(graph))
+        lines += [printable(_comparison_line(part)) for part in results]
         lines += [printable(f"warning: {warning}") for warning in (*graph.warnings, *warnings)]
         click.echo("\n".join(lines))
     ctx.exit(0 if is_healthy else UNHEALTHY)
@@ -168,6 +176,12 @@ def _divergence_lines(graph: LineageGraph) -> list[str]:
     origins = [part.id for part in graph.parts() if part.divergences]
     nodes = graph.downstream_in_order(origins)
     return [divergence_text(node) for node in nodes if node.is_part and node.is_diverged]
+
+
+def _comparison_line(part: LineageNode) -> str:
+    if part.passed_ms:
+        return f"{part.title} last passed a comparison at {iso(part.passed_ms)}"
+    return f"{part.title} has never passed a comparison: see `rafka compare`"
 
 
 def as_data(found: ClusterHealth, troubles: list[str]) -> dict[str, object]:

@@ -22,6 +22,7 @@ REBUILD_REQUESTS: Final = Capability("requests for a rebuild among the positions
 UNFINISHED_VIEWS: Final = Capability("records of unfinished statements in the catalogue of views", 400)
 TOMBSTONE_REPORTS: Final = Capability("lineage records that say whether a sink applies tombstones", 400)
 CONTINUITY_RECORDS: Final = Capability("the records by which programs notice that they have diverged", 400)
+COMPARISON_TIMES: Final = Capability("the time at which a program's result last passed a comparison", 500)
 
 
 def is_understood(capability: Capability, versions: ApiVersionsResponse) -> bool:

@@ -58,14 +58,14 @@ class Shop(ExitStack):
             self._producer.enqueue(topic, value, key=b'{"id":%d}' % row_id)
         self._producer.flush()
 
-    def pipeline(self, name, source, sink):
+    def pipeline(self, name, source, sink, *more_lines):
         """Write a pipeline's file, register it as its supervisor would, and return its tasks. A text is a topic."""
         lines = []
         for section, end in (("source", source), ("sink", sink)):
             settings = {"type": "topic", "topic": end} if isinstance(end, str) else end
             lines += [f"{section}.{setting} = {json.dumps(value)}" for setting, value in settings.items()]
         path = self.folder / f"{name}.toml"
-        path.write_text("\n".join(lines))
+        path.write_text("\n".join([*lines, *more_lines]))
         tasks = load_pipeline(path).tasks
         internal = () if tasks[0].reads else (f"connect-{name}-offsets",)
         for topic in internal:
@@ -77,6 +77,7 @@ class Shop(ExitStack):
             inputs=tasks[0].reads.topic if tasks[0].reads else (),
             outputs=(tasks[-1].writes.topic,) if tasks[-1].writes else (),
             internal=internal,
+            source="" if tasks[0].reads else system_name(tasks[0]),
             sink="" if tasks[-1].writes else system_name(tasks[-1]),
             reported_ms=session.wall_ms() + 600_000,  # it does not report again
         )
@@ -108,6 +109,7 @@ class Shop(ExitStack):
         *lines, self.totals = map(json.loads, result.stdout.splitlines())
         assert result.returncode == (3 if lines else 0)
         self.warnings = result.stderr
+        self.reasons = [line["reason"] for line in lines if "reason" in line]
         return sorted((line["difference"], *line["key"].values(), *line["columns"]) for line in lines)
 
     def diverged(self):

@@ -5,6 +5,7 @@ import pytest
 from rafka.client import TopicPartition
 from rafka.connect.connectors.mysql.snapshots import MysqlSnapshots
 from rafka.connect.connectors.postgres.snapshots import TableSnapshots
+from rafka.connect.errors import FatalError
 from tests.connect.mysql.server import mysql_process
 from tests.connect.postgres.server import postgres_server
 from tests.connect.services import MARKS, wait_until
@@ -84,6 +85,56 @@ def test_rows_changed_by_hand_are_found_and_corrected_under_a_busy_sink(shop, da
     wait_until(lambda: database.run(f"SELECT 1 FROM {table} WHERE id = 30"), "the sink to go on")
 
 
+def test_a_rejected_row_is_named_until_a_rebuild_can_write_it(shop, database):
+    table = unique()
+    database.run(f"CREATE TABLE {table}_shops (id INT PRIMARY KEY); INSERT INTO {table}_shops VALUES (1)")
+    is_sqlite = database.access["type"] == "sqlite"
+    ending = ") STRICT" if is_sqlite else f", FOREIGN KEY (shop) REFERENCES {table}_shops (id))"
+    database.run(f"CREATE TABLE {table} (id INT PRIMARY KEY, shop INT, n INT CHECK (n > 0){ending}")
+    if is_sqlite:  # the sink's connection checks no foreign keys
+        database.run(f"CREATE UNIQUE INDEX {table}_once ON {table} (shop) WHERE shop = 2")
+    shop.topic("items")
+    shop.write("items", {number: {"shop": 1, "n": 1} for number in range(1, 7)})
+    shop.write("items", {1: {"shop": 1, "n": -1}, 2: {"shop": 1, "n": "many"}, 3: {"shop": 1, "n": "few"}})
+    shop.write("items", {3: {"shop": 1, "n": 3}, 7: {"shop": 1, "n": -1}, 4: {"shop": 2, "n": 1}})
+    shop.write("items", {5: {"shop": 2, "n": 1}})
+    (task,) = shop.pipeline(table, "items", database.access | {"table": table}, 'dead_letters = "letters"')
+    drain(shop.broker, task)
+    refused = [("changed", number, "shop") for number in ((5,) if is_sqlite else (4, 5))]
+    unfit = ("changed", 2, "n") if is_sqlite else ("changed", 2)  # only SQLite's copy takes text as a number
+    rejected = [("changed", 1, "n"), unfit, *refused, ("missing", 7)]
+    assert shop.differences(table) == rejected
+    assert shop.reasons == ["rejected, see its dead letter"] * len(rejected)
+
+    database.run(f"DELETE FROM {table} WHERE id = 6")
+    database.run(f"DROP INDEX {table}_once" if is_sqlite else f"INSERT INTO {table}_shops VALUES (2)")
+    output = shop.rebuild(table, code=3).stdout
+    assert "still different" in output
+    assert f'changed  {table} {{"id": 1}} in n: rejected, see its dead letter' in output
+    rows = [(1, 1, 1), (2, 1, 1), (3, 1, 3), (4, 2, 1), (5, 2, 1), (6, 1, 1)]
+    assert list(database.run(f"SELECT * FROM {table} ORDER BY id")) == rows
+    assert shop.diverged() == [table]
+
+    shop.write("items", {1: None, 2: {"shop": 1, "n": 2}, 7: None})
+    assert "compared: 5 rows, no differences" in shop.rebuild(table).stdout
+    assert shop.diverged() == []
+
+
+def test_two_rows_that_swap_a_unique_value_get_advice_and_no_success(shop, database):
+    table = unique()
+    database.run(f"CREATE TABLE {table} (id INT PRIMARY KEY, seat INT UNIQUE)")
+    shop.topic("seats")
+    shop.write("seats", {1: {"seat": 1}, 2: {"seat": 2}})
+    (task,) = shop.pipeline(table, "seats", database.access | {"table": table})
+    drain(shop.broker, task)
+    shop.write("seats", {1: {"seat": 2}, 2: {"seat": 1}})
+    result = shop.command("compare", shop.folder / f"{table}.toml", "--wait", "1ms", code=3)
+    assert "nothing could be compared" in result.stdout
+    with pytest.raises(FatalError, match="second unique index"):
+        drain(shop.broker, task)
+    assert "second unique index" in shop.rebuild(table, code=3).stdout
+
+
 def test_a_table_without_a_key_gets_each_record_once(shop, database):
     table = unique()
     shop.topic("events", policy="delete")
@@ -92,9 +143,9 @@ def test_a_table_without_a_key_gets_each_record_once(shop, database):
     (task,) = shop.pipeline("log", "events", database.access | {"table": table, "mode": "insert"})
     drain(shop.broker, task)
     shop.write("events", {3: {"100%": "c", "added": 1}})
-    assert shop.differences("log") == []
+    assert shop.differences("log", "--wait", "1ms") == []
     database.run(f"DELETE FROM {table} WHERE id = 1")
-    assert [difference[:2] for difference in shop.differences("log")] == [("missing", "a")]
+    assert [difference[:2] for difference in shop.differences("log", "--wait", "1ms")] == [("missing", "a")]
     shop.rebuild("log")
     assert drain(shop.broker, task).written == 0
     assert list(shop.admin.group_offsets("connect-log").values()) == [5]

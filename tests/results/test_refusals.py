@@ -60,10 +60,10 @@ def test_each_rejected_record_has_one_dead_letter_and_no_row(shop):
     shop.write("items", {4: {"n": -1}})
     shop.broker.produce("items", "early")
     sink(shop, 'dead_letters = "letters"')
-    assert (shop.differences("report"), shop.totals["is_conclusive"]) == ([], True)
+    assert (shop.differences("report"), shop.totals["is_conclusive"]) == ([("missing", 4)], True)
     shop.broker.produce("items", "late")
     for _ in range(2):
-        shop.rebuild("report")
+        shop.rebuild("report", code=3)
     letters = sorted(letter.value for letter in committed(shop.broker, "letters"))
     assert (letters, shop.report.rows("items")) == ([b"early", b"late", b'{"id": 4, "n": -1}'], ROWS)
 

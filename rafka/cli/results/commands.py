@@ -3,7 +3,6 @@
 import json
 from collections.abc import Iterator, Sequence
 from contextlib import contextmanager
-from itertools import count
 from pathlib import Path
 from typing import TYPE_CHECKING, Final
 
@@ -21,12 +20,13 @@ from rafka.core.errors import RafkaError
 from rafka.formats.units import counted
 
 if TYPE_CHECKING:
+    from rafka.operations.results.compare import ResultComparer
     from rafka.operations.results.model import ComparisonOutcome, ResultOpener, RowDifference
     from rafka.operations.session import ClusterSession
     from rafka.sql.records import SchemaReaders
 
 NOT_EQUAL: Final = 3
-"""The exit code if a result differs from its input, or has not been rebuilt."""
+"""The exit code if a result differs from its input, could not be shown to equal it, or has not been rebuilt."""
 with_pipelines = click.option(
     "--pipelines",
     multiple=True,
@@ -72,6 +72,16 @@ def _opened(
         raise RafkaError(str(error)) from error
 
 
+def _schemas(registry_url: str | None, registry_ca: str | None) -> "SchemaReaders | None":
+    from rafka.cli.sql.command import schema_readers
+    from rafka.hosting.extras import missing_extra
+
+    try:
+        return schema_readers(registry_url, registry_ca, ())
+    except ModuleNotFoundError as error:
+        raise RafkaError(missing_extra(error, "sql", "schemas")) from error
+
+
 def _warn(text: str) -> None:
     click.echo(printable(f"warning: {text}"), err=True)
 
@@ -79,9 +89,18 @@ def _warn(text: str) -> None:
 @click.command(
     cls=Command,
     short_help="Compare a view, a sink or a captured topic with its input.",
-    examples=["rafka compare revenue", "rafka compare report.toml --limit 0 --json"],
+    examples=[
+        "rafka compare revenue",
+        "rafka compare report.toml --limit 0 --json",
+        "rafka compare report --chain",
+    ],
 )
 @click.argument("name")
+@click.option(
+    "--chain",
+    is_flag=True,
+    help="Also compare the programs before and after NAME, and say where the rows first differ.",
+)
 @with_pipelines
 @click.option(
     "--limit",
@@ -101,9 +120,10 @@ def _warn(text: str) -> None:
 )
 @with_registry
 @with_broker
-def compare(
+def compare(  # noqa: PLR0913
     *,
     name: str,
+    chain: bool,
     pipelines: Sequence[Path],
     limit: int,
     wait_ms: int,
@@ -116,57 +136,106 @@ def compare(
 
     NAME is a view, a pipeline, a pipeline's file, or a captured topic. A view is compared with its query, the tables of
     a SQL sink with its topics, and captured topics with the database. If keys differ, the program is marked as
-    diverged, and the exit code is 3.
+    diverged, and the exit code is 3. It is also 3 if nothing could be compared.
     """
-    from rafka.cli.sql.command import schema_readers
-    from rafka.hosting.extras import missing_extra
-    from rafka.operations.results.compare import compare_result
+    from rafka.operations.results.compare import ResultComparer, compare_result
 
-    try:
-        schemas = schema_readers(registry_url, registry_ca, ())
-    except ModuleNotFoundError as error:
-        raise RafkaError(missing_extra(error, "sql", "schemas")) from error
-    numbers = count(1)
-
-    def show(difference: "RowDifference") -> None:
-        if limit and next(numbers) > limit:
-            return
-        kind, table, key, columns = difference
-        if as_json:
-            show_json({"difference": kind, "table": table, "key": json.loads(key), "columns": columns})
-        else:
-            click.echo(
-                printable(f"{kind:8} {table} {key}" + (f" in {', '.join(columns)}" if columns else ""))
-            )
-
+    printer = _ComparisonPrinter(limit, as_json=as_json)
+    schemas = _schemas(registry_url, registry_ca)
     with _opened(name, pipelines, bootstrap, schemas) as (session, program, open_result):
-        outcome = compare_result(session, program, open_result, show, wait_ms, ProgressLine)
-    for warning in outcome.warnings:
-        _warn(warning)
-    _show_totals(outcome, as_json=as_json)
-    if 0 < limit < outcome.differing:
-        click.echo(f"only {counted(limit, 'key')} printed: --limit 0 prints all", err=True)
-    if outcome.differing:
-        if outcome.is_conclusive:
-            click.echo(printable(f"`rafka rebuild {name}` corrects the result"), err=True)
+        comparer = ResultComparer(session, open_result, printer.show_difference, wait_ms, ProgressLine)
+        if chain:
+            is_equal = _compare_chain(comparer, program, printer, as_json=as_json)
+        else:
+            outcome = compare_result(comparer, program)
+            printer.show_outcome(outcome)
+            _advise(name, outcome)
+            is_equal = outcome.is_equal
+    if not is_equal:
         click.get_current_context().exit(NOT_EQUAL)
 
 
-def _show_totals(outcome: "ComparisonOutcome", *, as_json: bool) -> None:
-    from rafka.operations.results.model import DifferenceKind
+class _ComparisonPrinter:
+    """Prints the differences of each program up to a limit, and then its totals."""
 
-    counts = {kind.value: outcome.counts[kind] for kind in DifferenceKind}
+    def __init__(self, limit: int, *, as_json: bool) -> None:
+        self._limit = limit
+        self._as_json = as_json
+        self._count = 0
+
+    def show_difference(self, difference: "RowDifference") -> None:
+        self._count += 1
+        if 0 < self._limit < self._count:
+            return
+        if self._as_json:
+            show_json(_difference_data(difference))
+        else:
+            click.echo(printable(str(difference)))
+
+    def show_outcome(self, outcome: "ComparisonOutcome") -> None:
+        from rafka.operations.results.model import DifferenceKind
+
+        for warning in outcome.warnings:
+            _warn(warning)
+        if self._as_json:
+            counts = {kind.value: outcome.counts[kind] for kind in DifferenceKind}
+            verdict = {"is_conclusive": outcome.is_conclusive, "has_passed": outcome.has_passed}
+            show_json({"program": outcome.title, "rows": outcome.rows, **counts, **verdict})
+        else:
+            click.echo(printable(f"{outcome.title}: {outcome.totals_text()}"))
+        if 0 < self._limit < self._count:
+            click.echo(f"only {counted(self._limit, 'key')} printed: --limit 0 prints all", err=True)
+        self._count = 0
+
+
+def _difference_data(difference: "RowDifference") -> dict[str, object]:
+    kind, table, key, columns, reason = difference
+    explanation = {"reason": reason} if reason else {}
+    return {"difference": kind, "table": table, "key": json.loads(key), "columns": columns, **explanation}
+
+
+def _advise(name: str, outcome: "ComparisonOutcome") -> None:
+    if outcome.is_wrong:
+        condition = "once you have removed the reasons above, " if outcome.explained else ""
+        click.echo(printable(f"{condition}`rafka rebuild {name}` corrects the result"), err=True)
+
+
+def _compare_chain(
+    comparer: "ResultComparer", name: str, printer: _ComparisonPrinter, *, as_json: bool
+) -> bool:
+    """Print the comparison of each program and a summary. Return whether the chain has passed."""
+    from rafka.operations.results.compare import compare_chain
+
+    links = []
+    for link in compare_chain(comparer, name):
+        links.append(link)
+        if link.outcome:
+            printer.show_outcome(link.outcome)
+        elif as_json:
+            show_json({"program": link.program.title, "not_compared": link.obstacle})
+        else:
+            click.echo(printable(f"{link.program.title}: not compared: {link.obstacle}"))
+    first = [link.program.title for link in links if link.is_first_difference]
+    unchecked = [link.program.title for link in links if link.is_unchecked]
+    passed = [link.program.title for link in links if link.outcome and link.outcome.has_passed]
+    has_passed = bool(passed) and not first and not unchecked
     if as_json:
-        show_json(
-            {"program": outcome.title, "rows": outcome.rows, **counts, "is_conclusive": outcome.is_conclusive}
+        show_json({"has_passed": has_passed, "first_different": first, "unchecked": unchecked})
+    elif first:
+        click.echo(printable(f"the rows first differ at {', '.join(first)}"))
+    elif unchecked:
+        click.echo(
+            printable(f"the chain has not passed: {', '.join(unchecked)} could not be compared in full")
         )
-        return
-    unsettled = counts.pop(DifferenceKind.UNSETTLED)
-    differences = ", ".join(f"{number:,} {kind}" for kind, number in counts.items() if number)
-    text = f"{outcome.title}: {counted(outcome.rows, 'row')}, {differences or 'no differences'}"
-    if unsettled:
-        text += f"; {counted(unsettled, 'key')} with changes in progress not compared"
-    click.echo(printable(text))
+    else:
+        click.echo(
+            f"{len(passed)} of {counted(len(links), 'program')} compared"
+            + (", no differences" if passed else "")
+        )
+    for link in links:
+        if link.outcome and link.is_first_difference:
+            _advise(link.program.name, link.outcome)
+    return has_passed
 
 
 @click.command(
@@ -201,6 +270,7 @@ def _show_totals(outcome: "ComparisonOutcome", *, as_json: bool) -> None:
     callback=read_duration,
     help="How long to wait for sources, views and applications to process their input again.",
 )
+@with_registry
 @with_broker
 def rebuild(  # noqa: PLR0913
     *,
@@ -211,6 +281,8 @@ def rebuild(  # noqa: PLR0913
     dry_run: bool,
     allow_loss: bool,
     wait_ms: int,
+    registry_url: str | None,
+    registry_ca: str | None,
     bootstrap: str,
     as_json: bool,
 ) -> None:
@@ -218,23 +290,34 @@ def rebuild(  # noqa: PLR0913
 
     NAME is a view, a pipeline, a pipeline's file, a captured topic, or a stream application. Rows that the input does
     not give are deleted, and readers keep the old result meanwhile. Views and pipelines keep running. An application
-    must be stopped, and this command runs its functions again. The exit code is 3 if a result has not been rebuilt.
+    must be stopped, and this command runs its functions again. Each result is then compared with its input. The exit
+    code is 3 if a result has not been rebuilt, or still differs.
     """
     from rafka.operations.results.rebuild import RebuildChoices, rebuild_result
 
     if pairs and not applications:
         raise click.UsageError("--set needs --application")
     choices = RebuildChoices(dry_run, allow_loss, wait_ms)
-    with _opened(name, pipelines, bootstrap, applications=applications, pairs=pairs) as (
+    schemas = None
+    try:
+        schemas = _schemas(registry_url, registry_ca)
+    except RafkaError as error:  # only the comparison of a view needs them
+        _warn(str(error))
+    with _opened(name, pipelines, bootstrap, schemas, applications=applications, pairs=pairs) as (
         session,
         program,
         open_result,
     ):
         outcome = rebuild_result(session, program, open_result, choices, ProgressLine, _warn)
-    for title, state, detail in outcome.steps:
+    for title, state, detail, comparison, differences in outcome.steps:
         if as_json:
-            show_json({"program": title, "state": state, "detail": detail})
-        else:
-            click.echo(printable(f"{title}: {state}: {detail}"))
+            compared = {"comparison": comparison, "differences": list(map(_difference_data, differences))}
+            show_json(
+                {"program": title, "state": state, "detail": detail, **(compared if comparison else {})}
+            )
+            continue
+        click.echo(printable(f"{title}: {state}: {detail}" + (f"; {comparison}" if comparison else "")))
+        for difference in differences:
+            click.echo(printable(f"  {difference}"))
     if not outcome.is_complete:
         click.get_current_context().exit(NOT_EQUAL)

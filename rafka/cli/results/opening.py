@@ -18,7 +18,7 @@ from rafka.formats.settings.toml import read_toml
 from rafka.hosting.extras import missing_extra
 from rafka.net.compression import Compression
 from rafka.operations.erasure.programs import group_of
-from rafka.operations.results.model import DerivedResult, ResultOpener, UnsupportedResult
+from rafka.operations.results.model import DerivedResult, MissingDefinition, ResultOpener, UnsupportedResult
 from rafka.operations.results.programs import named_program, with_dependents, writers_of
 from rafka.operations.session import ClusterSession
 
@@ -119,7 +119,7 @@ def _view_result(
             catalog.session = session
             derived_topics = [topic for topic in view.source_topics if writers_of(graph, topic)]
             return ViewResult(catalog, view, schemas, derived_topics)
-    raise UnsupportedResult("its definition is in no catalog that you may read")
+    raise MissingDefinition("its definition is in no catalog that you may read")
 
 
 def _find_pipeline(pipelines: Iterable[ConnectPipeline | Path], name: str) -> ConnectPipeline:
@@ -137,7 +137,7 @@ def _find_pipeline(pipelines: Iterable[ConnectPipeline | Path], name: str) -> Co
             )
         if matches:
             return load_pipeline(matches[0])
-    raise UnsupportedResult("its file was not found: give the file or its folder with --pipelines")
+    raise MissingDefinition("its file was not found: give the file or its folder with --pipelines")
 
 
 def _declared_name(path: Path) -> object:

@@ -65,8 +65,7 @@ def broken_views(topology: Topology, views: Collection[ViewDefinition]) -> Steps
     topics = sorted({topic for view in views for topic in view.topic_ids})
     histories = (yield from look_up_histories(topology, topics)) if topics else {}
     return {
-        view.application: f"the topic {topic} was deleted and created again: drop the query, and create it again,"
-        f" or run `rafka rebuild {view.name}`"
+        view.application: f"the topic {topic} was deleted and created again: run `rafka rebuild {view.name}`"
         for view in views
         for topic, recorded_id in view.topic_ids.items()
         if topic in histories and recorded_id not in histories[topic].identities(bytes.hex)

@@ -6,9 +6,12 @@ format. A rebuild is done by the running worker (`worker/rebuilds.py`).
 
 import marshal
 from collections.abc import Collection, Iterator
+from contextlib import suppress
 from functools import partial
 from secrets import token_hex
 from typing import Any
+
+import attrs
 
 from rafka.client.capabilities import REBUILD_REQUESTS, may_store
 from rafka.client.offsets import TopicPartition
@@ -19,8 +22,15 @@ from rafka.connect.connector import ConnectorContext
 from rafka.connect.errors import RejectedRecord
 from rafka.connect.older_releases import capture_defaults
 from rafka.connect.pipeline.topics import TopicDecoder, TopicSourceSettings
-from rafka.connect.records import EncodedRecord, RecordOrigin, SourcePositions, from_json, to_json
-from rafka.connect.results.connectors import opened_connector
+from rafka.connect.records import (
+    ConnectRecord,
+    EncodedRecord,
+    RecordOrigin,
+    SourcePositions,
+    from_json,
+    to_json,
+)
+from rafka.connect.results.connectors import opened_connector, plain_transforms, runs_user_code
 from rafka.connect.typed.embedded import has_schema
 from rafka.connect.worker.kafka import POSITIONS_TOPIC, stored_positions
 from rafka.connect.worker.position_records import PositionRecords
@@ -30,7 +40,13 @@ from rafka.core.errors import RafkaError
 from rafka.core.security.acl.model import AclOperation
 from rafka.formats.units import counted
 from rafka.operations.progress import OperationProgress, ProgressFactory
-from rafka.operations.results.model import ComparisonOutcome, DifferenceKind, UnsupportedResult
+from rafka.operations.results.model import (
+    FILTERED,
+    ComparisonOutcome,
+    DifferenceKind,
+    RowDifference,
+    UnsupportedResult,
+)
 from rafka.operations.results.programs import output_topics, writers_of
 from rafka.operations.results.reading import committed_batches, stored_ranges
 from rafka.operations.results.rows import DecodedRow, RowComparison, compare_rows, key_text
@@ -53,7 +69,7 @@ class _CapturedRows:
         self._has_envelopes = getattr(task.settings, "format", "") == "debezium"
 
     @staticmethod
-    def encode(table: str, key: bytes | None, value: bytes) -> bytes:
+    def encode(table: str, key: bytes | None, value: bytes | None) -> bytes:
         return marshal.dumps((table, key, value), 2)  # later versions spell equal values in several ways
 
     def decode(self, row: bytes) -> DecodedRow:
@@ -71,6 +87,9 @@ class _CapturedRows:
         # A record from before a column was added lacks the field that the table has as null.
         fields = {name: cell for name, cell in fields.items() if cell is not None}
         return DecodedRow(table, key_text(fields if key is None else key), fields)
+
+    def key_of(self, table: str, key: bytes | None) -> str:
+        return self.decode(self.encode(table, key, None)).key
 
     def is_same(self, column: str, expected: Any, actual: Any) -> bool:
         del column
@@ -205,9 +224,17 @@ class CaptureResult:
                 outcome.doubt(f"{partition.topic} no longer has its oldest records")
 
     def explain_differences(self, outcome: ComparisonOutcome) -> None:
-        """Note the settings that may have caused the differences on purpose."""
+        """Note the settings that may have caused the differences on purpose, and add the rejected rows."""
         settings = self._task.settings
+        outcome.runs_user_code |= runs_user_code(self._task)
+        for table, key in sorted(outcome.rejected_keys):
+            outcome.add(RowDifference(DifferenceKind.MISSING, table, key))
         if outcome.counts[DifferenceKind.EXTRA]:
+            filters = {getattr(transform, "old_rows", "") for transform in plain_transforms(self._task)}
+            if "keep" in filters:
+                outcome.doubt('with old_rows = "keep", the rows that no longer match a filter stay')
+            if None in filters:
+                outcome.warn(f"an extra row may be one that {FILTERED}")
             for reason in (*self._keeps_gone_rows(), *self._other_writers()):
                 outcome.doubt(reason)
         if outcome.counts[DifferenceKind.CHANGED] and getattr(settings, "toast", "read") != "read":
@@ -220,7 +247,8 @@ class CaptureResult:
         task = self._task
         encode = task.encoder()
         encode.adds_table_headers = False
-        rejected = 0
+        outcome.rejected_keys.clear()
+        example = ""
         with opened_connector(task, self._cluster, is_dry_run=True) as source:
             source.open({})
             self.streams = [] if task.transforms else list(source.table_keys())
@@ -233,8 +261,9 @@ class CaptureResult:
                             if task.transforms
                             else [encode(record)]
                         )
-                    except RejectedRecord:
-                        rejected += 1
+                    except RejectedRecord as error:
+                        outcome.rejected_keys.add(self._identity(record))
+                        example = task.scrub(str(error))
                 yield records
             includes_scan = source.progress_check()
 
@@ -244,8 +273,18 @@ class CaptureResult:
             is_running = not self._program.is_troubled and self._program.state != "finished"
             if not (limit.wait_for(has_caught_up) if is_running else has_caught_up()):
                 outcome.doubt(f"{self._program.title} may not have read the database's latest changes")
-        if rejected:
-            outcome.warn(f"the pipeline rejects {counted(rejected, 'row')} of its tables")
+        if example:
+            rows = counted(len(outcome.rejected_keys), "row")
+            outcome.warn(f"the pipeline rejects {rows} of its tables, such as one because {example}")
+
+    def _identity(self, record: ConnectRecord) -> tuple[str, str]:
+        """Return the topic and the key that a rejected row would have, as far as its tombstone shows them."""
+        task = self._task
+        if record.key is not None and not task.is_linked:
+            with suppress(RejectedRecord):
+                for topic, key, *_ in map(task.encoder(), task.transformed(attrs.evolve(record, value=None))):
+                    return topic, _CapturedRows(task).key_of(topic, key)
+        return record.topic, key_text(record.key)
 
     def _read_sides(
         self,

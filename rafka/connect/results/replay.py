@@ -1,8 +1,13 @@
-"""Replays the topics of a SQL sink from their beginning into temporary copies of its tables."""
+"""Replays the topics of a SQL sink from their beginning into temporary copies of its tables.
+
+A record that the sink rejects or filters out leaves a `KeyMark` in the copy. Otherwise the copy would keep the key's
+older row, as the table does, and the two would agree.
+"""
 
 import heapq
 from collections import defaultdict
 from collections.abc import Iterable, Iterator, Mapping
+from contextlib import suppress
 from operator import attrgetter
 from typing import Final, NamedTuple
 
@@ -12,16 +17,18 @@ from rafka.client.batches.ranges import FETCH_BYTES
 from rafka.client.continuity.partitioners import are_oldest_rows_in_place
 from rafka.client.offsets import TopicPartition
 from rafka.connect.connectors.sql.database import OFFSETS_TABLE, SqlDatabase
-from rafka.connect.connectors.sql.rows import TableWriter
+from rafka.connect.connectors.sql.rows import RowChange, TableWriter
 from rafka.connect.connectors.sql.sink import UpsertSink
-from rafka.connect.connectors.sql.staging import StagedTable
+from rafka.connect.connectors.sql.staging import KeyMark, StagedTable
 from rafka.connect.connectors.sql.statements import apply_changes, plan_changes
 from rafka.connect.errors import FatalError, RejectedRecord
 from rafka.connect.pipeline.topics import PLACEHOLDER, TopicDecoder
+from rafka.connect.pipeline.transforms import deleting_old_rows
 from rafka.connect.records import ConnectRecord, EncodedRecord, RecordOrigin, SinkBatch
 from rafka.connect.results.letters import SinkLetters
 from rafka.connect.results.replay_order import ReplayOrder
 from rafka.connect.worker.task import ConnectTask
+from rafka.core.shape import evolve
 from rafka.formats.table_header import MOVED_HEADER
 from rafka.operations.progress import OperationProgress
 from rafka.operations.results.reading import CommittedReader, stored_ranges
@@ -40,6 +47,8 @@ class ReplayRejection(NamedTuple):
     reason: str
     has_letter: bool
     """Whether the running sink has rejected the record too."""
+    is_unmarked_row: bool
+    """Whether the record is a row, but has no key by which the staged table could note its rejection."""
 
     def __str__(self) -> str:
         return f"offset {self.offset} of {self.partition}: {self.reason}"
@@ -62,7 +71,14 @@ class SinkReplay:
         database: SqlDatabase,
         ranges: Mapping[TopicPartition, range],
         progress: OperationProgress,
+        *,
+        is_rebuild: bool = False,
     ) -> None:
+        self._is_rebuild = is_rebuild
+        deleting = list(map(deleting_old_rows, task.transforms))
+        # A rebuild writes what the sink writes, and so keeps the rows that a filter keeps.
+        finds_old_rows = not is_rebuild and deleting != list(task.transforms)
+        self._deleting_task = attrs.evolve(task, transforms=deleting) if finds_old_rows else None
         self._session = session
         self._ranges = ranges
         self._task = task
@@ -83,6 +99,12 @@ class SinkReplay:
         """Why the sink cannot write the last record of a key. An offset stands in for a missing key."""
         self._batch_rejections: dict[int, str] = {}
         """The same for the present batch, by the `id` of each record as it was read."""
+        self._batch_marks: dict[int, KeyMark] = {}
+        """By the `id` of the decoded records that only name a key."""
+        self._batch_lettered: set[int] = set()
+        """The `id` of each record, as it was read, that equals a dead letter."""
+        self._unmarked_rows: set[int] = set()
+        """Likewise for `ReplayRejection.is_unmarked_row`."""
         self.missing_tables: set[str] = set()
         self._are_pending = False
         self._letters = SinkLetters(session, task)
@@ -101,7 +123,10 @@ class SinkReplay:
         for records_by_table in self._batches(ends):
             if written is not None:
                 self._evolve(records_by_table, written)
-            self._database.execute("BEGIN")
+            if self._is_rebuild and self._batch_lettered:
+                self._database.begin()  # `_try_lettered` needs the lock for writing
+            else:
+                self._database.execute("BEGIN")
             self._write(records_by_table)
             self._database.execute("COMMIT")
 
@@ -209,9 +234,15 @@ class SinkReplay:
     def _batch(self, polled: list[RecordOrigin]) -> Iterator[dict[str, list[ConnectRecord]]]:
         """Yield the decoded records by table. When they are written, forget the rejections that they supersede."""
         self._batch_rejections.clear()
+        self._batch_marks = {}
+        self._batch_lettered = self._letters.lettered(polled)
+        self._unmarked_rows.clear()
         records_by_topic = defaultdict(list)
         has_one_table = PLACEHOLDER not in self._settings.table
-        for record in self._decoded(self._letters.without_refused(polled)):
+        decoded = self._decoded(polled)
+        if self._are_pending:
+            self._mark(decoded, KeyMark.PENDING)
+        for record in decoded:
             records_by_topic["" if has_one_table else record.topic or self._task.pipeline].append(record)
         yield {self._table_name(topic): records for topic, records in records_by_topic.items()}
         self._progress.advance(len(polled))
@@ -220,13 +251,20 @@ class SinkReplay:
 
     def _update_rejections(self, polled: list[RecordOrigin]) -> None:
         for record in polled:
-            identity = (record.topic, record.partition, record.offset if record.key is None else record.key)
+            key = None if self._settings.mode == "insert" else record.key
+            identity = (record.topic, record.partition, record.offset if key is None else key)
             supersedes_rejection = self.rejections.pop(identity, None) is not None
             reason = self._batch_rejections.get(id(record))
             # The tombstone of a row that could not be written has nothing to delete.
             if reason and not (record.value is None and supersedes_rejection):
                 partition = TopicPartition(record.topic, record.partition)
-                rejection = ReplayRejection(partition, record.offset, reason, self._letters.has(record))
+                rejection = ReplayRejection(
+                    partition,
+                    record.offset,
+                    reason,
+                    self._letters.has(record),
+                    id(record) in self._unmarked_rows,
+                )
                 self.rejections[identity] = rejection
                 is_unwritten = partition in self._written and record.offset >= self._written[partition]
                 if is_unwritten and self._task.dead_letters and not rejection.has_letter:
@@ -237,7 +275,15 @@ class SinkReplay:
             )
 
     def _reject(self, record: ConnectRecord, reason: str) -> None:
-        self._batch_rejections[id(record.origin)] = reason
+        if id(record) not in self._batch_marks:
+            self._batch_rejections[id(record.origin)] = reason
+            if record.value is not None:
+                self._mark([record], KeyMark.REJECTED)
+                self._unmarked_rows.add(id(record.origin))
+
+    def _mark(self, records: list[ConnectRecord], mark: KeyMark) -> list[ConnectRecord]:
+        self._batch_marks |= dict.fromkeys(map(id, records), mark)
+        return records
 
     def _decoded(self, polled: list[RecordOrigin]) -> list[ConnectRecord]:
         decode = self._decode
@@ -250,10 +296,31 @@ class SinkReplay:
         records = []
         for consumed in polled:
             try:
-                records += self._task.transformed(decode(consumed))
+                decoded = decode(consumed)
+                records += self._task.transformed(decoded) or self._filtered_keys(decoded)
             except RejectedRecord as error:
                 self._batch_rejections[id(consumed)] = str(error)
+                records += self._rejected_keys(consumed)
         return records
+
+    def _filtered_keys(self, record: ConnectRecord) -> list[ConnectRecord]:
+        """Return the tombstones that a dropped record would become if the filters deleted old rows."""
+        if self._deleting_task:
+            with suppress(RejectedRecord):
+                return self._mark(self._deleting_task.transformed(record), KeyMark.FILTERED)
+        return []
+
+    def _rejected_keys(self, consumed: RecordOrigin) -> list[ConnectRecord]:
+        """Return tombstones that name the rows of a record which could not be decoded or transformed."""
+        if consumed.value is None:
+            return []
+        with suppress(RejectedRecord):
+            self._decode(consumed)
+            self._unmarked_rows.add(id(consumed))
+        with suppress(RejectedRecord):
+            tombstone = attrs.evolve(self._decode(evolve(consumed, value=None)), origin=consumed)
+            return self._mark(self._task.transformed(tombstone), KeyMark.REJECTED)
+        return []
 
     def _evolve(
         self, records_by_table: Mapping[str, list[ConnectRecord]], written: Mapping[TopicPartition, int]
@@ -267,7 +334,10 @@ class SinkReplay:
             if self._database.is_table_name(name) and self._database.describe(name) is None:
                 self._created.add(name)
             new_records = [
-                record for record in records if name in self._created or is_unwritten(record.origin)
+                record
+                for record in records
+                if (name in self._created or is_unwritten(record.origin))
+                and id(record) not in self._batch_marks
             ]
             plan_changes(
                 self._database,
@@ -284,13 +354,7 @@ class SinkReplay:
                     self._reject(record, f"{name[:80]!r} cannot be the name of its table")
                 continue
             writer = TableWriter(database, self._settings, name)
-            changes = []
-            for record in records:
-                try:
-                    if change := writer.change(record, writer.fields(record)):
-                        changes.append(change)
-                except RejectedRecord as error:
-                    self._reject(record, str(error))
+            changes = self._changes(writer, records)
             if not changes:
                 has_rows = any(record.value is not None for record in records)
                 if has_rows and not self._are_pending and database.describe(name) is None:
@@ -303,8 +367,50 @@ class SinkReplay:
                     database, name, action.shape, action.key
                 )
             staged.follow(action.shape)
-            redirected = staged.redirected(changes, are_pending=self._are_pending)
-            apply_changes(database, redirected, SinkBatch(records, {}, self._reject))
+            batch = SinkBatch(records, {}, self._reject)
+            mark_count = len(self._batch_marks)
+            if self._is_rebuild and self._batch_lettered:
+                self._try_lettered(changes, batch)
+            apply_changes(
+                database, staged.redirected(changes, self._batch_marks, self._batch_lettered), batch
+            )
+            if len(self._batch_marks) > mark_count and staged.key:
+                # Upserts can be repeated, and this puts the new marks in their places among the other changes.
+                changes = self._changes(writer, records)
+                apply_changes(
+                    database, staged.redirected(changes, self._batch_marks, self._batch_lettered), batch
+                )
+
+    def _changes(self, writer: TableWriter, records: list[ConnectRecord]) -> list[RowChange]:
+        """Return the records' changes. That of a record with a mark has only the key, as a deletion does."""
+        marks = self._batch_marks
+        changes = []
+        for record in records:
+            change = None
+            if id(record) not in marks:
+                try:
+                    change = writer.change(record, writer.fields(record))
+                except RejectedRecord as error:
+                    self._reject(record, str(error))
+            if marks and id(record) in marks:
+                with suppress(RejectedRecord):
+                    if change := writer.change(attrs.evolve(record, value=None), writer.fields(record)):
+                        change = (*change[:3], record)
+                        self._unmarked_rows.discard(id(record.origin))
+            if change:
+                changes.append(change)
+        return changes
+
+    def _try_lettered(self, changes: list[RowChange], batch: SinkBatch) -> None:
+        """Reject the rows with dead letters that the table still refuses. Its copy has no constraints."""
+        lettered = [
+            change
+            for change in changes
+            if id(change[3].origin) in self._batch_lettered and not change[0].is_deletion
+        ]
+        self._database.execute("SAVEPOINT rafka_trial")
+        apply_changes(self._database, lettered, batch)
+        self._database.execute("ROLLBACK TO SAVEPOINT rafka_trial")
 
 
 def _records_of(reader: CommittedReader, end: int, *, expects_moves: bool = True) -> Iterator[RecordOrigin]:

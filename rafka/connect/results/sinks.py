@@ -5,7 +5,8 @@ exactly which records the tables should reflect, however busy the sink is. A reb
 does, so that the two never write at the same time.
 """
 
-from collections.abc import Collection, Iterator, Mapping
+import json
+from collections.abc import Callable, Collection, Iterator, Mapping
 from contextlib import contextmanager, suppress
 
 from rafka.client.errors import NotAuthorized
@@ -19,11 +20,12 @@ from rafka.connect.connector import ConnectorContext
 from rafka.connect.connectors.sql.chunks import parents_first
 from rafka.connect.connectors.sql.database import OFFSETS_TABLE, SqlDatabase
 from rafka.connect.connectors.sql.sink import UpsertSink, stored_pipelines
-from rafka.connect.connectors.sql.staging import PENDING, StagedTable
+from rafka.connect.connectors.sql.staging import KeyMark, StagedTable
+from rafka.connect.connectors.sql.statements import refusal_text
 from rafka.connect.pipeline.topics import PLACEHOLDER
 from rafka.connect.positions import RECREATED_PHRASE, SinkOffset, topic_tag
 from rafka.connect.results.captures import CaptureResult
-from rafka.connect.results.connectors import opened_connector
+from rafka.connect.results.connectors import opened_connector, runs_user_code
 from rafka.connect.results.replay import SinkReplay
 from rafka.connect.worker.kafka import write_dead_letters
 from rafka.connect.worker.task import ConnectTask
@@ -32,11 +34,19 @@ from rafka.core.types import REMOVAL_OFFSET
 from rafka.formats.units import counted
 from rafka.operations.progress import ProgressFactory
 from rafka.operations.results.inputs import note_inputs, replaced_inputs, unfilled_views
-from rafka.operations.results.model import ComparisonOutcome, DifferenceKind, MissingInput
+from rafka.operations.results.model import (
+    REJECTED,
+    ComparisonOutcome,
+    DifferenceKind,
+    MissingInput,
+    RowDifference,
+)
 from rafka.operations.results.moved_keys import has_misplaced_rows, moved_keys_text
 from rafka.operations.results.programs import writers_of
-from rafka.operations.results.reading import stored_ranges
+from rafka.operations.results.reading import committed_batches, stored_ranges
 from rafka.operations.session import ClusterSession, WaitLimit
+
+_FAILING_STATES = ("failed", "stuck", "waiting", "restarting")
 
 
 class SinkResult:
@@ -222,13 +232,13 @@ class SinkResult:
     # ---- comparing -------------------------------------------------------------------------------------
 
     def compare(self, outcome: ComparisonOutcome, limit: WaitLimit, progress: ProgressFactory) -> None:
-        del limit
         for loss in self.losses((), ()):
             outcome.doubt(loss)
         ranges = stored_ranges(self._session, self._reads.topic)
         with self._connection(is_dry_run=True) as (sink, database):
             with progress("replayed") as display:
                 replay = SinkReplay(self._session, self._task, database, ranges, display)
+                self._await_sink(lambda: self._written(sink, database, replay), ranges, outcome, limit)
                 # The second round catches up with the sink, so that the snapshot is short.
                 for _ in range(2):
                     replay.stage(self._written(sink, database, replay))
@@ -248,6 +258,7 @@ class SinkResult:
         with self._connection(is_dry_run=True) as (sink, database):
             with progress("read from the database:") as display:
                 replay = SinkReplay(self._session, self._task, database, ranges, display)
+                self._await_sink(lambda: self._written(sink, database, replay), ranges, outcome, limit)
                 for partition, offset in self._written(sink, database, replay).items():
                     replay.readers[partition].offset = max(offset, ranges[partition].start)
                 for records in capture.scan(outcome, limit):
@@ -267,6 +278,34 @@ class SinkResult:
                         f"{table.name} has no key, so it also has old rows, and may lack the newest"
                     )
 
+    def _await_sink(
+        self,
+        read_written: Callable[[], Mapping[TopicPartition, int]],
+        ranges: Mapping[TopicPartition, range],
+        outcome: ComparisonOutcome,
+        limit: WaitLimit,
+    ) -> None:
+        """Let a running sink write the records in `ranges`, and note it if the sink stays behind."""
+
+        def is_behind() -> bool:
+            unwritten = {
+                partition: range(max(offset, ranges[partition].start), ranges[partition].stop)
+                for partition, offset in read_written().items()
+            }
+            return any(any(committed_batches(self._session, *unread)) for unread in unwritten.items())
+
+        limit.wait_for(lambda: not is_behind() or not self._is_running())
+        if is_behind():
+            outcome.omissions.append("the records that the sink has yet to write")
+            outcome.is_stuck = self._program.state in _FAILING_STATES
+
+    def _is_running(self) -> bool:
+        if self._program.is_troubled or self._program.state == "finished":
+            return False
+        with suppress(RafkaError):  # the group may be missing or hidden
+            return bool(self._session.admin.describe_group(f"connect-{self._task.pipeline}").members)
+        return False
+
     def _compare_staged(
         self, replay: SinkReplay, tables: list[StagedTable], outcome: ComparisonOutcome
     ) -> None:
@@ -274,6 +313,12 @@ class SinkResult:
             raise RafkaError(f"there is no table {min(replay.missing_tables)}: `rafka rebuild` creates it")
         for table in tables:
             _compare_table(table, outcome)
+        for rejection in replay.rejections.values():
+            if rejection.is_unmarked_row:
+                topic, index = rejection.partition
+                position = json.dumps({"partition": index, "offset": rejection.offset})
+                outcome.add(RowDifference(DifferenceKind.MISSING, topic, position, reason=REJECTED))
+        outcome.runs_user_code |= runs_user_code(self._task)
         if replay.rejections:
             outcome.warnings.append(self._rejection_text(replay))
 
@@ -313,7 +358,7 @@ class SinkResult:
         ranges = stored_ranges(self._session, self._reads.topic)
         with self._connection(is_dry_run=False) as (sink, database), progress("replayed") as display:
             sink.open()
-            replay = SinkReplay(self._session, self._task, database, ranges, display)
+            replay = SinkReplay(self._session, self._task, database, ranges, display, is_rebuild=True)
             written = self._written(sink, database, replay)
             # The second round catches up with the topics, so that the sink is locked out only briefly.
             for _ in range(2):
@@ -360,8 +405,11 @@ def _table_setting(graph: LineageGraph, pipeline: LineageNode) -> str:
 
 def _compare_table(table: StagedTable, outcome: ComparisonOutcome) -> None:
     counts = table.row_counts()
-    outcome.counts[DifferenceKind.UNSETTLED] += counts.pop(PENDING, 0)
+    outcome.counts[DifferenceKind.UNSETTLED] += counts.pop(KeyMark.PENDING, 0)
+    counts.pop(KeyMark.FILTERED, 0)
     outcome.rows += sum(counts.values())
+    outcome.compared_rows = outcome.rows
+    counts.pop(KeyMark.REJECTED, 0)
     for difference in table.differences():
         outcome.add(difference)
     if counts and (columns := table.columns_outside(list(counts))):
@@ -385,12 +433,22 @@ def _correct_tables(database: SqlDatabase, tables: list[StagedTable]) -> str:
     ordered = [by_name[name] for name in parents_first(parents)]
     # Deletions free unique values, so they come first, unless other rows may still refer to the deleted ones.
     referenced = [table for table in reversed(ordered) if table.key and table.shape.is_referenced]
-    deleted = sum(table.delete_extra() for table in ordered if table not in referenced)
+
+    def perform(correct: Callable[[StagedTable], int], table: StagedTable) -> int:
+        try:
+            return correct(table)
+        except Exception as error:
+            if not (refusal := database.refusal(error)):
+                raise
+            reason = refusal_text(table.name, refusal, is_upsert=bool(table.key))
+            raise RafkaError(f"nothing was changed, because a row cannot be corrected: {reason}") from None
+
+    deleted = sum(perform(StagedTable.delete_extra, table) for table in ordered if table not in referenced)
     updated = inserted = 0
     for table in ordered:
-        updated += table.update_changed()
-        inserted += table.insert_missing()
-    deleted += sum(table.delete_extra() for table in referenced)
+        updated += perform(StagedTable.update_changed, table)
+        inserted += perform(StagedTable.insert_missing, table)
+    deleted += sum(perform(StagedTable.delete_extra, table) for table in referenced)
     return f"{counted(inserted, 'row')} inserted, {updated:,} updated, {deleted:,} deleted"
 
 

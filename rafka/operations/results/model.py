@@ -4,18 +4,27 @@ from collections import Counter
 from collections.abc import Callable, Collection
 from contextlib import AbstractContextManager, nullcontext
 from enum import StrEnum
-from typing import NamedTuple, Protocol
+from typing import Final, NamedTuple, Protocol
 
 import attrs
 
 from rafka.client.reports.lineage.graph import LineageGraph, LineageNode
 from rafka.core.errors import RafkaError
+from rafka.formats.units import counted
 from rafka.operations.progress import OperationProgress, ProgressFactory
 from rafka.operations.session import WaitLimit
+
+REJECTED: Final = "rejected, see its dead letter"
+FILTERED: Final = 'no longer matches a filter, which needs old_rows = "delete" or "keep"'
+"""The explanations of a differing row."""
 
 
 class UnsupportedResult(RafkaError):
     """A program whose result cannot be compared or rebuilt. The message says what to do instead."""
+
+
+class MissingDefinition(UnsupportedResult):
+    """A result that could be compared or rebuilt if the command had its pipeline's file, or its query."""
 
 
 class MissingInput(RafkaError):
@@ -47,6 +56,13 @@ class RowDifference(NamedTuple):
     """The key as JSON. A row without a key is identified by all its values."""
     columns: tuple[str, ...] = ()
     """For a changed row, the columns that differ."""
+    reason: str = ""
+    """Why the program has not written the row, if that is known. A rebuild alone may not correct such a row."""
+
+    def __str__(self) -> str:
+        columns = f" in {', '.join(self.columns)}" if self.columns else ""
+        reason = f": {self.reason}" if self.reason else ""
+        return f"{self.kind:8} {self.table} {self.key}{columns}{reason}"
 
 
 @attrs.define
@@ -55,20 +71,73 @@ class ComparisonOutcome:
 
     on_difference: Callable[[RowDifference], None]
     title: str
+    started_ms: int = 0
     rows: int = 0
     """The number of rows that the input gives."""
+    compared_rows: int = 0
+    """The number of those rows that were not changing."""
     counts: Counter[DifferenceKind] = attrs.Factory(Counter)
+    explained: int = 0
+    """The number of differences that have a reason."""
+    rejected_keys: set[tuple[str, str]] = attrs.Factory(set)
+    """The table and the key of each row that a source rejects, until its difference is added."""
+    omissions: list[str] = attrs.Factory(list)
+    """A phrase for each part of the input that was left out, apart from the keys that were changing."""
     warnings: list[str] = attrs.Factory(list)
     is_conclusive: bool = True
     """False if the differences may have a harmless reason, which a warning names."""
+    is_stuck: bool = False
+    """Whether the program is failing, so that it will not write what was left out."""
+    runs_user_code: bool = False
+    """Whether the rows have passed through code that may give another result each time."""
 
     @property
     def differing(self) -> int:
         return self.counts.total() - self.counts[DifferenceKind.UNSETTLED]
 
+    @property
+    def is_wrong(self) -> bool:
+        """Whether there are differences, and no harmless reason for them."""
+        return bool(self.differing) and self.is_conclusive
+
+    @property
+    def has_compared_nothing(self) -> bool:
+        has_left_out = self.counts[DifferenceKind.UNSETTLED] or self.omissions
+        return bool(has_left_out and not self.compared_rows and not self.differing)
+
+    @property
+    def is_equal(self) -> bool:
+        """Whether the result equals the input that its program has processed."""
+        return not (self.differing or self.has_compared_nothing or self.is_stuck)
+
+    @property
+    def has_passed(self) -> bool:
+        """Whether the result equals its whole input, apart from changes during the comparison."""
+        return self.is_equal and not self.omissions
+
+    def totals_text(self) -> str:
+        """Return a phrase such as "20 rows, 1 extra"."""
+        counts = {kind: self.counts[kind] for kind in DifferenceKind}
+        unsettled = counts.pop(DifferenceKind.UNSETTLED)
+        differences = ", ".join(f"{number:,} {kind}" for kind, number in counts.items() if number)
+        text = f"{counted(self.rows, 'row')}, {differences or 'no differences'}"
+        if self.has_compared_nothing:
+            text = "nothing could be compared"
+        elif self.is_stuck and not differences:
+            text = "it is failing, and has not written all its input"
+        changing = [f"{counted(unsettled, 'key')} with changes in progress"] if unsettled else []
+        return "; ".join([text, *(f"{part} not compared" for part in (*changing, *self.omissions))])
+
     def add(self, difference: RowDifference) -> None:
+        if (identity := (difference.table, difference.key)) in self.rejected_keys:
+            self.rejected_keys.remove(identity)
+            self.rows += 1
+            has_old_row = difference.kind is DifferenceKind.EXTRA
+            kind = DifferenceKind.CHANGED if has_old_row else difference.kind
+            difference = difference._replace(kind=kind, reason=REJECTED)
         self.counts[difference.kind] += 1
         if difference.kind is not DifferenceKind.UNSETTLED:
+            self.explained += bool(difference.reason)
             self.on_difference(difference)
 
     def doubt(self, reason: str) -> None:

@@ -39,6 +39,8 @@ def named_program(graph: LineageGraph, name: str) -> LineageNode:
     if len(matches) > 1:
         choices = " or ".join(f"{program.id} for {program.title}" for program in matches)
         raise RafkaError(f"{name} stands for several programs: give {choices}")
+    if not matches and graph.failures:
+        raise RafkaError(f"{name} could not be looked up: {failures_text(graph)}")
     if not matches:
         similar = get_close_matches(name, [program.name for program in programs], 1)
         hint = f"did you mean {similar[0]}?" if similar else "`rafka lineage` lists those that have run"
@@ -46,6 +48,13 @@ def named_program(graph: LineageGraph, name: str) -> LineageNode:
             f"no view, pipeline or application has the name {name}, or writes such a topic: {hint}"
         )
     return matches[0]
+
+
+def failures_text(graph: LineageGraph) -> str:
+    """Return why the lineage may lack programs, or "" if all its look-ups have succeeded."""
+    return "; ".join(
+        f"the {subject} could not be checked: {reason}" for subject, reason in graph.failures.items()
+    )
 
 
 def writers_of(graph: LineageGraph, topic: str) -> list[LineageNode]:
@@ -75,3 +84,16 @@ def with_dependents(graph: LineageGraph, program: LineageNode) -> list[LineageNo
 
     flow = graph.subgraph(reachable([program.id], fed_by))
     return list(filter(is_program, flow.downstream_in_order([program.id])))
+
+
+def with_feeders(graph: LineageGraph, programs: list[LineageNode]) -> list[LineageNode]:
+    """Return some programs and all that feed them through topics, each after those that feed it."""
+
+    def feeders(node_id: str) -> list[str]:
+        node = graph.nodes[node_id]
+        if node.kind == TOPIC:
+            return [writer.id for writer in writers_of(graph, node.name)]
+        return list(map(topic_node_id, graph.input_topics(node_id)))
+
+    flow = graph.subgraph(reachable([program.id for program in programs], feeders))
+    return list(filter(is_program, flow.downstream_in_order(flow.nodes)))

@@ -1,11 +1,12 @@
 """Rebuilds a derived result, and then the results that depend on it.
 
 All results are checked before the first is changed. An interrupted rebuild can be repeated.
+Each rebuild ends with a comparison, since a program may be unable to write some rows however often it tries.
 """
 
 from collections.abc import Callable
 from enum import StrEnum
-from typing import NamedTuple
+from typing import Final, NamedTuple
 
 import attrs
 
@@ -20,15 +21,28 @@ from rafka.client.reports.lineage.graph import INSERT, VIEW, LineageGraph, Linea
 from rafka.core.errors import RafkaError
 from rafka.operations.erasure.programs import group_of
 from rafka.operations.progress import ProgressFactory
+from rafka.operations.results.compare import ResultComparer, store_verdict
 from rafka.operations.results.model import (
     DerivedResult,
+    DifferenceKind,
     MissingInput,
     ResultOpener,
+    RowDifference,
     UnsupportedResult,
     without_progress,
 )
-from rafka.operations.results.programs import current_lineage, named_program, output_topics, with_dependents
+from rafka.operations.results.programs import (
+    current_lineage,
+    named_program,
+    output_topics,
+    with_dependents,
+)
 from rafka.operations.session import ClusterSession, WaitLimit
+
+DIFFERENCES_MAX: Final = 20
+"""The most differing rows that a step names."""
+CATCH_UP_MS: Final = 60_000
+"""The longest that the final comparison waits for a program to catch up."""
 
 
 class RebuildChoices(NamedTuple):
@@ -44,6 +58,8 @@ class RebuildState(StrEnum):
 
     PLANNED = "planned"
     REBUILT = "rebuilt"
+    DIFFERENT = "still different"
+    """The result was rebuilt, but does not equal its input."""
     PENDING = "pending"
     NOT_DONE = "not done"
 
@@ -54,6 +70,10 @@ class RebuildStep(NamedTuple):
     title: str
     state: RebuildState
     detail: str
+    comparison: str = ""
+    """What the final comparison has found, or why there was none."""
+    differences: tuple[RowDifference, ...] = ()
+    """The first of the rows that still differ."""
 
 
 @attrs.define
@@ -98,6 +118,9 @@ def rebuild_result(
         _mark_dependents(session, graph, [entry.program for entry in checked[1:]])
     outcome = RebuildOutcome()
     limit = WaitLimit(session, choices.wait_ms)
+    comparer = ResultComparer(
+        session, open_result, lambda _: None, min(choices.wait_ms, CATCH_UP_MS), progress
+    )
     unfinished_writers: dict[str, RebuildStep] = {}
     for program, result, planned in checked:
         awaited = [
@@ -112,9 +135,10 @@ def rebuild_result(
         else:
             if program.is_troubled and not result.is_rebuilt_by_command:
                 warn(f"{program.title} has the state {program.state}: its rebuild waits until it runs")
-            step = _rebuild_one(session, program, result, limit, progress, allows_loss=choices.allows_loss)
+            step = _rebuild_one(comparer, program, result, limit, warn, allows_loss=choices.allows_loss)
         outcome.steps.append(step)
-        if step.state is not RebuildState.REBUILT:
+        # A row that stays different must not keep the other rows' repairs from the dependents.
+        if step.state not in (RebuildState.REBUILT, RebuildState.DIFFERENT):
             unfinished_writers |= dict.fromkeys(output_topics(graph, program), step)
     return outcome
 
@@ -173,14 +197,16 @@ def _mark_dependents(session: ClusterSession, graph: LineageGraph, dependents: l
 
 
 def _rebuild_one(
-    session: ClusterSession,
+    comparer: ResultComparer,
     program: LineageNode,
     result: DerivedResult,
     limit: WaitLimit,
-    progress: ProgressFactory,
+    warn: Callable[[str], None],
     *,
     allows_loss: bool,
 ) -> RebuildStep:
+    session = comparer.session
+    progress = comparer.progress
     pending = RebuildStep(
         program.title,
         RebuildState.PENDING,
@@ -194,9 +220,46 @@ def _rebuild_one(
         summary = result.finish_rebuild(limit, progress, allows_loss=allows_loss)
         if summary is None:
             return pending
+        step = _compared(comparer, program, summary, warn)
         # A query's marks belong to its old version, which the runner is deleting.
-        if repaired and program.kind not in (VIEW, INSERT):
+        if repaired and step.state is RebuildState.REBUILT and program.kind not in (VIEW, INSERT):
             session.perform(clear_divergences, group_of(program), repaired)
     except RafkaError as error:
         return RebuildStep(program.title, RebuildState.NOT_DONE, str(error))
-    return RebuildStep(program.title, RebuildState.REBUILT, summary)
+    return step
+
+
+def _compared(
+    comparer: ResultComparer, program: LineageNode, summary: str, warn: Callable[[str], None]
+) -> RebuildStep:
+    """Compare a result that has just been rebuilt, store the verdict, and return the finished step."""
+    differences: list[RowDifference] = []
+
+    def collect(difference: RowDifference) -> None:
+        if len(differences) < DIFFERENCES_MAX:
+            differences.append(difference)
+
+    step = RebuildStep(program.title, RebuildState.REBUILT, summary)
+    try:
+        graph = current_lineage(comparer.session)
+        # A query's new version has another id. The old marks say nothing about the new result.
+        new_id = next((part.id for part in graph.parts() if part.title == program.title), program.id)
+        program = attrs.evolve(
+            named_program(graph, new_id if program.kind in (VIEW, INSERT) else program.id), divergences=()
+        )
+        outcome = comparer._replace(on_difference=collect).compare(graph, program)
+    except RafkaError as error:
+        return step._replace(comparison=f"not compared: {error}")
+    has_all_changed = outcome.counts[DifferenceKind.CHANGED] == outcome.differing == outcome.compared_rows > 0
+    if outcome.runs_user_code and has_all_changed and not outcome.explained:
+        outcome.doubt("all rows differ, so a transform seems to give another result each time")
+    if outcome.explained:  # the rebuild has checked or been allowed whatever else casts doubt
+        outcome.is_conclusive = True
+    store_verdict(comparer.session, graph, program, outcome)
+    if outcome.is_wrong:
+        step = step._replace(state=RebuildState.DIFFERENT, differences=tuple(differences))
+    if outcome.differing:
+        for warning in outcome.warnings:
+            warn(f"{program.title}: {warning}")
+    verb = "compared" if outcome.is_wrong or not outcome.differing else "compared without a verdict"
+    return step._replace(comparison=f"{verb}: {outcome.totals_text()}")

@@ -85,7 +85,8 @@ class RowComparison:
             table, key, _ = self._format.decode(row)
             self._unmatched.add([(json.dumps([table, key]).encode(), row if surplus else None, surplus)])
 
-    def differences(self, progress: OperationProgress) -> Iterator[RowDifference]:
+    def differences(self, progress: OperationProgress) -> Iterator[tuple[RowDifference, bool]]:
+        """Yield each difference, and whether its key has a recent record."""
         for bucket in self._rows.buckets():
             surpluses: dict[bytes, int] = {}
             for row, _, sign in bucket:
@@ -105,11 +106,7 @@ class RowComparison:
                     rows_by_key[key].append((row, surplus))
             for key, rows in rows_by_key.items():
                 if difference := self._difference(key, rows):
-                    yield (
-                        difference._replace(kind=DifferenceKind.UNSETTLED)
-                        if key in recent_keys
-                        else difference
-                    )
+                    yield difference, key in recent_keys
 
     def _difference(self, table_and_key: bytes, rows: list[tuple[bytes, int]]) -> RowDifference | None:
         """Return how the unmatched rows of one key differ, or None if they are only spelled differently."""
@@ -148,19 +145,12 @@ def compare_rows(
             has_suspects = False
             with closing(RowComparison(row_format)) as comparison:
                 was_at_rest = read_sides(comparison)
-                outcome.rows = comparison.expected_count
+                outcome.rows = outcome.compared_rows = comparison.expected_count
                 with progress("compared") as display:
-                    for kind, table, key, columns in comparison.differences(display):
-                        has_suspects |= kind is not DifferenceKind.UNSETTLED
-                        findings.add(
-                            [
-                                (
-                                    json.dumps([table, key]).encode(),
-                                    json.dumps([kind, columns]).encode(),
-                                    number,
-                                )
-                            ]
-                        )
+                    for (kind, table, key, columns, _), is_recent in comparison.differences(display):
+                        has_suspects |= not is_recent
+                        finding = json.dumps([kind, columns, is_recent]).encode()
+                        findings.add([(json.dumps([table, key]).encode(), finding, number)])
             return has_suspects and not was_at_rest
 
         pass_count = 1
@@ -170,10 +160,11 @@ def compare_rows(
         for bucket in findings.buckets():
             settled_passes: Counter[bytes] = Counter()
             for table_and_key, finding, number in bucket:
-                kind, columns = json.loads(finding)
-                settled_passes[table_and_key] += kind != DifferenceKind.UNSETTLED
+                kind, columns, is_recent = json.loads(finding)
+                settled_passes[table_and_key] += not is_recent
                 if number == pass_count:
-                    is_confirmed = settled_passes[table_and_key] == pass_count
+                    if settled_passes[table_and_key] < pass_count:
+                        outcome.compared_rows -= kind != DifferenceKind.EXTRA
+                        kind = DifferenceKind.UNSETTLED
                     table, key = json.loads(table_and_key)
-                    kind = DifferenceKind(kind) if is_confirmed else DifferenceKind.UNSETTLED
-                    outcome.add(RowDifference(kind, table, key, tuple(columns)))
+                    outcome.add(RowDifference(DifferenceKind(kind), table, key, tuple(columns)))

@@ -197,6 +197,8 @@ class ViewResult:
             outcome.doubt(f"{topic} may no longer have all the records that the query has counted")
         read_sides = partial(self._read_sides, outcome, limit, progress)
         compare_rows(_ViewRows(view, self._schemas), read_sides, outcome, progress)
+        if outcome.differing and outcome.omissions and self._schemas is None:
+            outcome.doubt("if the unreadable records have schemas, give --registry")
         if outcome.differing and self._planner.may_depend_on_order:
             outcome.doubt(
                 "the query picks or lists rows in an order that may have ties, so it may have several results"
@@ -262,9 +264,9 @@ class ViewResult:
                     comparison.add_expected(list(map(encoder.value, rows)))
                     display.advance(len(rows))
         if computation.unreadable:
-            outcome.warn(
-                f"the query skips {counted(computation.unreadable, 'unreadable record')}: see {view.failed_topic}"
-            )
+            skipped = counted(computation.unreadable, "unreadable record")
+            outcome.omissions[:] = [skipped]
+            outcome.warn(f"the query skips {skipped}: see {view.failed_topic}")
 
     def _output_records(
         self, partition: TopicPartition, offsets: range, first_recent: int, progress: OperationProgress

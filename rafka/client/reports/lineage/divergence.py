@@ -15,7 +15,7 @@ from typing import Final
 
 import attrs
 
-from rafka.client.capabilities import CONTINUITY_RECORDS, may_store
+from rafka.client.capabilities import COMPARISON_TIMES, CONTINUITY_RECORDS, may_store
 from rafka.client.errors import ClientError
 from rafka.client.network.topology import Topology
 from rafka.client.reports.lineage.record import (
@@ -82,6 +82,8 @@ class ContinuityRecord:
     """The input topics that still had their first records when the program first ran."""
     written: tuple[str, ...] = ()
     """Topics to which the program has committed records. While one of them exists, the program must have positions."""
+    passed_ms: int = 0
+    """The start of the last comparison that has found the result equal to its input, or 0."""
 
     def with_divergences(
         self, found: Iterable[ProgramDivergence], tags: Mapping[str, str]
@@ -113,6 +115,8 @@ class ContinuityRecord:
             "whole_inputs": " ".join(self.whole_inputs[:TAGS_MAX]),
             "written": " ".join(self.written[:TAGS_MAX]),
         }
+        if self.passed_ms:  # a cluster with an unfinalized upgrade must not get a new field
+            fields["passed_ms"] = self.passed_ms
         return json.dumps({PROGRAM_METADATA_KEY: fields}, separators=(",", ":"))
 
     @classmethod
@@ -124,8 +128,19 @@ class ContinuityRecord:
                 ProgramDivergence(str(kind), str(cause), int(since_ms), str(evidence))
                 for kind, cause, since_ms, evidence, *_ in fields["divergences"]
             )
-            lists = (tuple(fields[name].split()) for name in ("known_evidence", "whole_inputs", "written"))
-            return cls(int(fields["revision"]), divergences, *lists)
+            evidence, whole_inputs, written = (
+                tuple(fields[name].split()) for name in ("known_evidence", "whole_inputs", "written")
+            )
+            passed_ms = int(fields.get("passed_ms", 0))
+            is_time = 0 <= passed_ms < 1 << 47
+            return cls(
+                int(fields["revision"]),
+                divergences,
+                evidence,
+                whole_inputs,
+                written,
+                passed_ms if is_time else 0,
+            )
         return cls()
 
 
@@ -190,6 +205,15 @@ def mark_diverged(
     yield from change_continuity(
         topology, group_id, topics, lambda record, tags: record.with_divergences(divergences, tags)
     )
+
+
+def note_passed(topology: Topology, group_id: str, passed_ms: int) -> Steps[None]:
+    """Store that a program's result has passed a comparison. Raises ClientError."""
+    # A program's first start creates the record, and an earlier one would hide from it that it is the first.
+    if (yield from may_store(COMPARISON_TIMES)) and (yield from read_continuity(topology, group_id)).revision:
+        yield from change_continuity(
+            topology, group_id, (), lambda record, _: attrs.evolve(record, passed_ms=passed_ms)
+        )
 
 
 def clear_divergences(topology: Topology, group_id: str, seen: Collection[ProgramDivergence]) -> Steps[None]:

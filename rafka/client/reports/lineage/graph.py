@@ -8,6 +8,7 @@ import attrs
 
 from rafka.client.protections import TopicProtections
 from rafka.client.reports.lineage.divergence import ProgramDivergence
+from rafka.client.reports.lineage.record import PIPELINE
 
 TOPIC, SYSTEM, MIRROR, VIEW, INSERT, GROUP, SHARE_GROUP = (
     "topic",
@@ -58,6 +59,13 @@ class LineageNode:
     """The titles of the programs with divergences whose records reach this node."""
     is_rebuildable: bool = True
     """False for a pipeline whose connectors `rafka rebuild` does not support."""
+    passed_ms: int | None = None
+    """The time at which the program's result last passed a comparison with its input, if it has."""
+
+    @property
+    def is_comparable(self) -> bool:
+        """Whether the part is of a kind that `rafka compare` checks. Only some INSERT queries are."""
+        return self.kind == VIEW or (self.kind == PIPELINE and self.is_rebuildable) or bool(self.passed_ms)
 
     @property
     def is_diverged(self) -> bool:

@@ -119,7 +119,8 @@ def lineage_graph(survey: LineageSurvey, now_ms: int) -> LineageGraph:
     names = names_by_tag(survey.topics.values())
     for group_id, continuity in survey.continuity.items():
         if program := graph.nodes.get(f"program:{group_id}"):
-            graph.add(attrs.evolve(program, divergences=continuity.named_divergences(names)))
+            divergences = continuity.named_divergences(names)
+            graph.add(attrs.evolve(program, divergences=divergences, passed_ms=continuity.passed_ms or None))
     graph.spread_divergences()
     return graph
 

@@ -5,10 +5,12 @@ are rounded and which keys are equal.
 
 A record may have only some of the table's columns, and the others then belong to somebody else or to earlier records.
 Each staged row therefore has the number of its last record's "layout", which is the set of columns that it has written.
-A column is compared if it is in that layout, or has a value from an earlier record.
+A column is compared if it is in that layout, or has a value from an earlier record. In place of a layout, a row
+may have a `KeyMark`, which says why the copy does not know the row's values.
 """
 
-from collections.abc import Iterator, Sequence
+from collections.abc import Container, Iterator, Mapping, Sequence
+from enum import IntEnum
 from secrets import token_hex
 from typing import Any, Final
 
@@ -17,12 +19,27 @@ import attrs
 from rafka.connect.connectors.sql.database import LAYOUT_COLUMN, RowAction, SqlDatabase, TableShape
 from rafka.connect.connectors.sql.rows import RowChange
 from rafka.formats.datatypes import DataType, NativeType
-from rafka.operations.results.model import DifferenceKind, RowDifference, UnsupportedResult
+from rafka.operations.results.model import (
+    FILTERED,
+    REJECTED,
+    DifferenceKind,
+    RowDifference,
+    UnsupportedResult,
+)
 from rafka.operations.results.rows import key_text
 
-PENDING: Final = -1
-"""The layout of a key that has records which the sink has not written yet."""
 _LAYOUT_TYPE: Final = DataType("int32", native=NativeType("postgres", "integer"))
+
+
+class KeyMark(IntEnum):
+    """The negative layout numbers. A correction leaves the table's rows with these keys alone."""
+
+    PENDING = -1
+    """The key has records that the sink has not written yet."""
+    REJECTED = -2
+    """The sink cannot write the key's last record."""
+    FILTERED = -3
+    """A filter drops the key's last record."""
 
 
 class StagedTable:
@@ -52,32 +69,44 @@ class StagedTable:
         self._database.execute(f"INSERT INTO {self._staged} ({kept}) SELECT {kept} FROM {earlier}")
         self._database.execute(f"DELETE FROM {earlier}")
 
-    def redirected(self, changes: Sequence[RowChange], *, are_pending: bool) -> list[RowChange]:
-        """Return changes of the table as changes of the copy. Raises UnsupportedResult."""
-        if are_pending and not self.key:
-            return []
-        actions = dict.fromkeys(change[0] for change in changes)
-        staged_actions = {action: self._staged_action(action, is_pending=are_pending) for action in actions}
+    def redirected(
+        self, changes: Sequence[RowChange], marks: Mapping[int, KeyMark], lettered: Container[int]
+    ) -> list[RowChange]:
+        """Return changes of the table as changes of the copy. Raises UnsupportedResult.
+
+        `marks` are by the `id` of a record. `lettered` has the `id` of the origins that have dead letters.
+        """
+        staged_actions: dict[tuple[RowAction, KeyMark | None, bool], tuple[RowAction, tuple[str, ...]]] = {}
         redirected: list[RowChange] = []
         for action, identity, cells, record in changes:
-            staged_action, layout_cell = staged_actions[action]
+            variant = action, marks.get(id(record)), id(record.origin) in lettered
+            if variant[1] and not self.key:
+                continue
+            if not (staged := staged_actions.get(variant)):
+                staged = staged_actions[variant] = self._staged_action(*variant)
+            staged_action, layout_cell = staged
             redirected.append((staged_action, identity, (*cells, *layout_cell), record))
         return redirected
 
-    def _staged_action(self, action: RowAction, *, is_pending: bool) -> tuple[RowAction, tuple[str, ...]]:
+    def _staged_action(
+        self, action: RowAction, mark: KeyMark | None, has_letter: bool
+    ) -> tuple[RowAction, tuple[str, ...]]:
         """Return an action for the copy, and the cells that each of its rows needs in addition."""
         if action.key != self.key:
             raise UnsupportedResult(f"only some of the records for {self.name} have the table's key")
         types = {name: attrs.evolve(self.shape.columns[name], is_optional=True) for name in self._columns}
         shape = TableShape(types | {LAYOUT_COLUMN: _LAYOUT_TYPE}, self.key)
         action = attrs.evolve(action, table=self._staged_name, shape=shape)
-        if action.is_deletion and not is_pending:
+        if action.is_deletion and not mark:
             return action, ()
-        layout = PENDING if is_pending else self._layouts.setdefault(action.columns, len(self._layouts))
         columns = (*action.columns, LAYOUT_COLUMN)
+        # The layouts of records with dead letters have numbers of their own, by which `differences` explains them.
+        layout = mark or self._layouts.setdefault(
+            columns if has_letter else action.columns, len(self._layouts)
+        )
         return attrs.evolve(
             action, columns=columns, converters=(*action.converters, list), is_deletion=False
-        ), (str(layout),)
+        ), (str(int(layout)),)
 
     # ---- parts of statements, in which `s` is the copy and `t` the table -------------------------------
 
@@ -108,7 +137,8 @@ class StagedTable:
 
     def _is_changed(self) -> str:
         # A list has no depth, unlike a chain of ORs, which SQLite limits.
-        return f"{self._same_key()} AND TRUE IN ({', '.join(map(self._differs, self._compared_columns))})"
+        differs = f"TRUE IN ({', '.join(map(self._differs, self._compared_columns))})"
+        return f"{self._same_key()} AND s.{LAYOUT_COLUMN} >= 0 AND {differs}"
 
     def _is_missing(self) -> str:
         return (
@@ -147,24 +177,36 @@ class StagedTable:
             yield from self._multiset_differences()
             return
         stream = self._database.stream
-        staged_key = self._listed(self.key, "s.")
-        is_written = f"s.{LAYOUT_COLUMN} <> {PENDING}"
-        for row in stream(
-            f"SELECT {staged_key} FROM {self._staged} AS s WHERE {is_written} AND {self._is_missing()}"
-        ):
-            yield RowDifference(DifferenceKind.MISSING, self.name, _key_of(self.key, row))
+        reasons = {number: REJECTED for layout, number in self._layouts.items() if LAYOUT_COLUMN in layout}
+        reasons |= {KeyMark.REJECTED: REJECTED, KeyMark.FILTERED: FILTERED}
+
+        def difference(
+            kind: DifferenceKind, row: Sequence[Any], columns: tuple[str, ...] = ()
+        ) -> RowDifference:
+            reason = reasons.get(row[len(self.key)], "")
+            return RowDifference(kind, self.name, _key_of(self.key, row), columns, reason)
+
+        select = f"SELECT {self._listed([*self.key, LAYOUT_COLUMN], 's.')}"
+        layout = f"s.{self._database.quoted(LAYOUT_COLUMN)}"
+        is_expected = f"{layout} NOT IN ({KeyMark.PENDING:d}, {KeyMark.FILTERED:d})"
+        for row in stream(f"{select} FROM {self._staged} AS s WHERE {is_expected} AND {self._is_missing()}"):
+            yield difference(DifferenceKind.MISSING, row)
         for row in stream(f"SELECT {self._listed(self.key)} {self._extra_rows()}"):
             yield RowDifference(DifferenceKind.EXTRA, self.name, _key_of(self.key, row))
+        tables = f"{self._staged} AS s, {self._database.own_rows(self.name)} AS t"
+        for row in stream(
+            f"{select} FROM {tables} WHERE {layout} < {KeyMark.PENDING:d} AND {self._same_key()}"
+        ):
+            yield difference(
+                DifferenceKind.EXTRA if row[-1] == KeyMark.FILTERED else DifferenceKind.CHANGED, row
+            )
         if columns := self._compared_columns:
-            tables = f"{self._staged} AS s, {self._database.own_rows(self.name)} AS t"
             flags = ", ".join(map(self._differs, columns))
-            for row in stream(
-                f"SELECT {staged_key}, {flags} FROM {tables} WHERE {is_written} AND {self._is_changed()}"
-            ):
-                changed = tuple(
-                    name for name, differs in zip(columns, row[len(self.key) :], strict=True) if differs
+            for row in stream(f"{select}, {flags} FROM {tables} WHERE {self._is_changed()}"):
+                changed = zip(columns, row[-len(columns) :], strict=True)
+                yield difference(
+                    DifferenceKind.CHANGED, row, tuple(name for name, differs in changed if differs)
                 )
-                yield RowDifference(DifferenceKind.CHANGED, self.name, _key_of(self.key, row), changed)
 
     def _multiset_differences(self) -> Iterator[RowDifference]:
         database = self._database

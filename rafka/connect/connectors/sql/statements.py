@@ -23,8 +23,6 @@ from rafka.connect.connectors.sql.rows import RowChange, TableWriter
 from rafka.connect.errors import RejectedRecord
 from rafka.connect.records import SinkBatch
 
-REFUSAL_PHRASE = "refuses it:"
-"""Part of the reason in the dead letter of each record that the database itself has refused."""
 _Round: TypeAlias = dict[RowAction, list[Sequence[Any]]]
 
 
@@ -100,11 +98,22 @@ def _attempt(database: SqlDatabase, changes: Sequence[RowChange], *, updates_fir
         if not refusal:
             raise
         first_action, *_ = changes[0]
-        reason = f"the table {first_action.table} {REFUSAL_PHRASE} {refusal}"
+        reason = refusal_text(first_action.table, refusal, is_upsert=bool(first_action.key))
     if reason:
         database.execute("ROLLBACK TO SAVEPOINT rafka")
     database.execute("RELEASE SAVEPOINT rafka")
     return reason
+
+
+def refusal_text(table: str, refusal: str, *, is_upsert: bool) -> str:
+    """Return the reason why a row is rejected. `refusal` is the database's message."""
+    text = f"the table {table} refuses it: {refusal}"
+    if is_upsert and any(word in refusal.casefold() for word in ("unique", "duplicate")):
+        text += (
+            " (a unique value can reach its new row before it has left the old one: drop the table's second unique"
+            " index, or use a topic with one partition)"
+        )
+    return text
 
 
 def _rounds(changes: Sequence[RowChange]) -> Iterator[_Round]:
