@@ -36,6 +36,7 @@ from rafka.core.effects import Read, Unlink, Write
 from rafka.core.errors import CorruptRecord, RafkaError, StorageError
 from rafka.core.log.compaction.horizon import save_horizon
 from rafka.core.log.compaction.record_filter import OffsetMap, compact, discard, is_past_horizon
+from rafka.core.log.compaction.removals import Rewriter
 from rafka.core.log.compaction.swap import CLEANED, CleaningAborted, has_segments, swap
 from rafka.core.log.compaction.transaction_filter import TransactionFilter
 from rafka.core.log.directory import data_of, ensure
@@ -195,16 +196,14 @@ def clean(
     `found` is the result of `survey`. `map_bytes` limits the size of the `OffsetMap`
     (log.cleaner.dedupe.buffer.size).
     """
-    found.log.erasure.is_rewriting = True
     try:
-        cleaner = _Cleaner(found, OffsetMap(map_bytes), codecs, wall_ms, early=early)
-        return (yield from until(lambda: found.log.is_offline, cleaner.run()))
+        with found.log.erasure.rewritten_by(Rewriter.CLEANER):
+            cleaner = _Cleaner(found, OffsetMap(map_bytes), codecs, wall_ms, early=early)
+            return (yield from until(lambda: found.log.is_offline, cleaner.run()))
     except CleaningAborted:
         return None
     except (CorruptRecord, DecryptionError, StorageError) as error:
         return Uncleanable(error)
-    finally:
-        found.log.erasure.is_rewriting = False
 
 
 def thin_out(log: Log, segment: Segment, thinned: BatchThinner) -> Script[None]:

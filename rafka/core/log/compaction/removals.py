@@ -16,7 +16,9 @@ recovery finds later gaps in the batches that it reads.
 The package `erasure` removes them.
 """
 
-from collections.abc import Callable, Mapping
+from collections.abc import Callable, Iterable, Iterator, Mapping
+from contextlib import contextmanager
+from enum import Enum, auto
 from typing import TYPE_CHECKING, Any, Final
 
 from rafka.core.effects import SyncDir, Unlink
@@ -26,6 +28,7 @@ from rafka.core.log.formats.checkpoint import (
     REMOVED_UP_TO,
     ErasureProgress,
     log_start_text,
+    progress_text,
     replace,
 )
 from rafka.core.record.batch import Header
@@ -151,21 +154,70 @@ class Removals:
         self._saved_offset = offset
 
 
+class Rewriter(Enum):
+    """Who is rewriting a log's segments. The cleaner and the eraser take turns."""
+
+    NOBODY = auto()
+    CLEANER = auto()
+    ERASER = auto()
+
+
 @mutable
 class LogErasure:
-    """How far a log's files are free of erased records, and the state that the eraser shares with other work."""
+    """How far a log's files are free of erased records, and the state that the eraser shares with other work.
+
+    Apart from `codecs`, the fields change only through the methods.
+    """
 
     codecs: Codecs | None = None
     progress: ErasureProgress | None = None
+    """What the checkpoint says; None if there is none, or it is void."""
     has_file: bool = False
     """Whether the checkpoint may exist."""
     truncations: int = 0
-    is_rewriting: bool = False
-    """Whether the cleaner or the eraser is at work. They take turns."""
+    """How often the log was truncated. A pass of the eraser ends when this changes."""
+    rewriter: Rewriter = Rewriter.NOBODY
     wanted_offset: int = 0
     """The batches below it are about to be rewritten. A topic with receipts must store their hashes first."""
     matched: "set[Erasure] | None" = None
     """The erasures of which a record was met since the log was opened."""
+
+    @property
+    def is_rewriting(self) -> bool:
+        """Whether the cleaner or the eraser is at work."""
+        return self.rewriter is not Rewriter.NOBODY
+
+    @contextmanager
+    def rewritten_by(self, rewriter: Rewriter) -> Iterator[None]:
+        """Keep the other rewriter away from the log for as long as the context lasts."""
+        self.rewriter = rewriter
+        try:
+            yield
+        finally:
+            self.rewriter = Rewriter.NOBODY
+
+    def want_hashes(self, offset: int) -> None:
+        """Ask a topic with receipts to save the hashes of the batches below an offset. 0 withdraws that."""
+        self.wanted_offset = offset
+
+    def note_matches(self, erasures: "Iterable[Erasure]") -> None:
+        """Record that records of these erasures were met."""
+        self.matched = self.matched or set()
+        self.matched.update(erasures)
+
+    def load(self, progress: ErasureProgress | None) -> None:
+        """Start from the content of an existing checkpoint."""
+        self.progress, self.has_file = progress, True
+
+    def save(
+        self, directory: File | None, progress: ErasureProgress, attempt: Callable[[], int]
+    ) -> Script[None]:
+        """Record the progress, durably unless the log has no directory yet. Raises StorageError."""
+        if directory is not None:
+            ensure((yield SyncDir(directory)))
+            self.has_file = True
+            yield from replace(File(f"{directory}/{ERASED_UP_TO}"), progress_text(progress), attempt())
+        self.progress = progress
 
     def checked(self, erasures: "Erasures | None") -> ErasureProgress | None:
         """Return the recorded progress if it belongs to this list of erasures, and None otherwise."""

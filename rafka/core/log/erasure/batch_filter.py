@@ -44,8 +44,7 @@ def erased_among(log: LogState, header: Header, keys: Collection[bytes]) -> set[
         return set()
     erased = erasures.erased(keys, *partition_and_epoch)
     if erased:
-        log.erasure.matched = log.erasure.matched or set()
-        log.erasure.matched.update(
+        log.erasure.note_matches(
             erasure for key in erased for erasure in erasures.covering(key, *partition_and_epoch)
         )
     return erased

@@ -18,15 +18,16 @@ from collections.abc import Sequence
 from functools import partial
 from typing import Final
 
-from rafka.core.effects import Read, Rename, Sync, SyncDir, Unlink, Write
+from rafka.core.effects import Read, Rename, Sync, Unlink, Write
 from rafka.core.errors import CorruptRecord, RafkaError, StorageError
 from rafka.core.log import file_deletion, roll, writer
 from rafka.core.log.compaction.cleaner import erasable_offset, thin_out
+from rafka.core.log.compaction.removals import Rewriter
 from rafka.core.log.compaction.swap import CLEANED, DELETED, SWAP, CleaningAborted
 from rafka.core.log.cut_files import CUT
 from rafka.core.log.directory import data_of, ensure, entries_of
 from rafka.core.log.erasure.batch_filter import erased_keys, is_covered, remainder
-from rafka.core.log.formats.checkpoint import ERASED_UP_TO, TEMPORARY, ErasureProgress, progress_text, replace
+from rafka.core.log.formats.checkpoint import TEMPORARY, ErasureProgress
 from rafka.core.log.log import Log
 from rafka.core.log.read import segment_reader
 from rafka.core.log.read.segment_reader import Moved
@@ -95,15 +96,13 @@ class Eraser:
 
     def _guarded(self, step: Script[None]) -> Script[RafkaError | None]:
         """Run a step while the cleaner leaves the log alone, and return its failure."""
-        self.log.erasure.is_rewriting = True
         try:
-            yield from step
+            with self.log.erasure.rewritten_by(Rewriter.ERASER):
+                yield from step
         except (Moved, CleaningAborted):
             return None
         except (CorruptRecord, DecryptionError, ErasureFailure, StorageError) as error:
             return error
-        finally:
-            self.log.erasure.is_rewriting = False
         return None
 
     # ---- scan ----------------------------------------------------------------------------------------
@@ -155,8 +154,7 @@ class Eraser:
                 return "the disk is full or fails"
             roll.roll_now(log)
         end = log.end_of(segment)
-        # This asks a topic with receipts to save the hashes of the records that are about to be rewritten.
-        log.erasure.wanted_offset = log.end_of(last)
+        log.erasure.want_hashes(log.end_of(last))
         if segment.file.endswith(SWAP):
             return f"a failed compaction has left {segment.file}: restart the broker"
         # `is_kept` becomes true once a rolled segment is synced and its indexes are saved.
@@ -193,7 +191,7 @@ class Eraser:
     def _finish(self) -> Script[None]:
         """Clear the directory's other files and save the progress. Raises ErasureFailure if a batch was unreadable."""
         log = self.log
-        log.erasure.wanted_offset = 0
+        log.erasure.want_hashes(0)
         if log.has_directory:
             yield from file_deletion.delete_pending(log)
         for entry in (yield from entries_of(log.directory)) or []:
@@ -259,12 +257,7 @@ class Eraser:
             return
         log.compaction.is_swapping = True
         try:
-            if log.has_directory:
-                ensure((yield SyncDir(log.directory)))
-                log.erasure.has_file = True
-                file = File(f"{log.directory}/{ERASED_UP_TO}")
-                yield from replace(file, progress_text(self.goal), log.attempt())
-            log.erasure.progress = self.goal
+            yield from log.erasure.save(log.directory if log.has_directory else None, self.goal, log.attempt)
         finally:
             log.compaction.is_swapping = False
 

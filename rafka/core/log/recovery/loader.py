@@ -306,7 +306,7 @@ class _LogLoader:
         log = self.log
         if ERASED_UP_TO in sizes:
             text = yield from content(File(f"{log.directory}/{ERASED_UP_TO}"), sizes[ERASED_UP_TO])
-            log.erasure.progress, log.erasure.has_file = progress_in(text), True
+            log.erasure.load(progress_in(text))
             # The file that `_salvage` has written may have records of erased keys, so erasure must start over.
             yield from log.erasure.truncate(log.directory, -1 if log.salvaged else log.log_end_offset)
 
