@@ -28,7 +28,7 @@ from rafka.core.backup.segments import begin_chain, read_extents
 from rafka.core.effects import PutObject
 from rafka.core.log.directory import IDENTITY, topic_id_in
 from rafka.core.log.formats.checkpoint import CLEANED_UP_TO
-from rafka.core.script import Script
+from rafka.core.script import GiveWay, Script
 from rafka.core.store.extents import Extent, Extents
 from rafka.io.storage.object_store import StoreClient
 from rafka.io.storage.script_runner import ReadWriteRunner
@@ -146,7 +146,7 @@ def coordinate(store: Path, cuts: list[Cut], home: bytes) -> None:
         turns.append(time.process_time() - began)
         if effect is None:
             break
-        answer, effect = client.perform(effect), None
+        answer, effect = None if isinstance(effect, GiveWay) else client.perform(effect), None
     print(
         f"after: {usage(os.getpid())}; it took {sum(turns):.1f} s, the longest turn {1000 * max(turns):.0f} ms",
         flush=True,

@@ -224,6 +224,8 @@ class Outbox:
     expiry_clock: ExpiryClock = field(factory=ExpiryClock)
     """The time by which all parts of the node decide what is old enough to delete."""
     scheduler: Scheduler = field(factory=Scheduler)
+    waiting_scripts: dict[WorkStep, Callable[[], bool]] = field(factory=dict)
+    """The scripts that wait for other scripts: the method that continues each, and its condition (`script.py`)."""
 
     def soon(self, account: Account, step: WorkStep) -> None:
         """Submit a step to the scheduler when the alarms next fire, so that other work comes in between."""

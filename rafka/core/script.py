@@ -8,6 +8,9 @@ tick. So the owner is never called from inside `run`. An owner whose next step m
 log, uses `run_inline`.
 
 A script that works through much data has an account at the scheduler, where it waits after each read.
+
+A script can also yield two steps that do no I/O. `GiveWay` lets other work come first, and `WaitUntil` waits for
+another script. A runner that has neither a scheduler nor other scripts leaves them out with `effects_of`.
 """
 
 from collections.abc import Callable, Generator
@@ -18,13 +21,26 @@ from rafka.core.effects import DiskEffect, StoreEffect
 from rafka.core.events import DiskEvent, Loaded
 from rafka.core.machine import Outbox
 from rafka.core.scheduler import Account
-from rafka.core.shape import mutable
-from rafka.core.types import Now, Token
-from rafka.core.work_costs import DISK_READ_NS, READ_BYTES_A_NS
+from rafka.core.shape import mutable, value
+from rafka.core.types import MonoNs, Now, Token
+from rafka.core.work_costs import DISK_READ_NS, LARGE_STEP_NS, READ_BYTES_A_NS
+
+
+@value
+class GiveWay:
+    """A step after which a script goes on when the scheduler has served others. The script has done a large step."""
+
+
+@value
+class WaitUntil:
+    """A step after which a script goes on when a condition holds that only other scripts change."""
+
+    is_met: Callable[[], bool]
+
 
 T = TypeVar("T")
 E = TypeVar("E", bound=DiskEffect | StoreEffect)
-Script: TypeAlias = Generator[DiskEffect | StoreEffect, DiskEvent, T]
+Script: TypeAlias = Generator[DiskEffect | StoreEffect | GiveWay | WaitUntil, DiskEvent, T]
 _FIELDS_OF: Final[dict[Any, Any]] = {}
 """By class of effect: the function that returns its fields up to the token."""
 
@@ -58,24 +74,40 @@ class StartedScript(Generic[T]):
         assert loaded is not None
         self._step(loaded, now)
 
-    def _charge(self, loaded: Loaded) -> None:
+    def _go_on(self, now: Now) -> None:
+        self._step(None, now)
+
+    def _charge(self, work_ns: int) -> Account:
+        """Charge this work and what the script has counted itself, and return the account that has paid."""
         scheduler = self.out.scheduler
-        work_ns = DISK_READ_NS + len(loaded.data) // READ_BYTES_A_NS + scheduler.script_ns
+        work_ns += scheduler.script_ns
         scheduler.script_ns = 0
         account = self.account or scheduler.task("other reads")
         account.spend(work_ns)
         account.unbilled_ns += work_ns
+        return account
 
-    def _step(self, event: DiskEvent, now: Now) -> None:
+    def _wake_waiting(self, now: Now) -> None:
+        """Continue the scripts whose conditions this script has met, in the order in which they began to wait."""
+        waiting = self.out.waiting_scripts
+        for go_on, is_met in list(waiting.items()):
+            # A script that has gone on before this one may have woken it, or may have changed its condition again.
+            if go_on in waiting and is_met():
+                del waiting[go_on]
+                go_on(now)
+
+    def _step(self, event: DiskEvent | None, now: Now) -> None:
         """Send the completion to the script, and pass the result on if the script ends."""
         has_ended = self.advance(event)
         if isinstance(event, Loaded):
-            self._charge(event)
+            self._charge(DISK_READ_NS + len(event.data) // READ_BYTES_A_NS)
         if has_ended:
             if self.is_inline:
                 self.deliver(now)
             else:
                 self.out.moved.append(self)
+        if self.out.waiting_scripts:
+            self._wake_waiting(now)
 
     def deliver(self, now: Now) -> None:
         """Hand the result of the finished script to its owner."""
@@ -90,6 +122,9 @@ class StartedScript(Generic[T]):
         """Stop the script without a result. The pending completion is dropped when it arrives."""
         self.script.close()
         self.finished = True
+        if self.out.waiting_scripts:
+            self.out.waiting_scripts.pop(self._go_on, None)
+            self.out.alarms.set(self._wake_waiting, MonoNs(0))
 
     def advance(self, event: DiskEvent | None) -> bool:
         """Run to the next effect; return True if the script has just ended instead."""
@@ -106,8 +141,34 @@ class StartedScript(Generic[T]):
                 raise
             self.finished = True  # without a result: the owner's work has been abandoned
             return False
-        self.out.effects.append(with_token(effect, self.out.token(self)))
+        if isinstance(effect, GiveWay):
+            self.out.soon(self._charge(LARGE_STEP_NS), self._go_on)
+        elif isinstance(effect, WaitUntil):
+            self.out.waiting_scripts[self._go_on] = effect.is_met
+        else:
+            self.out.effects.append(with_token(effect, self.out.token(self)))
         return False
+
+
+def wait_until(is_met: Callable[[], bool]) -> Script[None]:
+    """Wait for other scripts to meet a condition, unless it holds already. It holds when this returns."""
+    while not is_met():
+        yield WaitUntil(is_met)
+
+
+def effects_of(script: Script[T]) -> Generator[DiskEffect | StoreEffect, DiskEvent, T]:
+    """Return a script without its other steps, for a runner that runs nothing else."""
+    event: Any = None  # sending None starts the script
+    try:
+        while True:
+            try:
+                step = script.send(event)
+            except StopIteration as stop:
+                return cast("T", stop.value)
+            assert not isinstance(step, WaitUntil), "no other script could end the wait"
+            event = None if isinstance(step, GiveWay) else (yield step)
+    finally:
+        script.close()
 
 
 def until(must_stop: Callable[[], bool], script: Script[T], stopped: T | None = None) -> Script[T | None]:

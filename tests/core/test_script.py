@@ -3,7 +3,7 @@
 from rafka.core.effects import Read, Truncate
 from rafka.core.events import Done, Failed, Loaded
 from rafka.core.machine import Outbox
-from rafka.core.script import Script, run, run_inline
+from rafka.core.script import GiveWay, Script, effects_of, run, run_inline, wait_until
 from rafka.core.types import File, MonoNs, Now, Token, WallMs
 
 NOW = Now(MonoNs(0), WallMs(0))
@@ -88,3 +88,46 @@ def test_an_inline_script_without_effects_hands_over_its_result_at_once() -> Non
     out, results = Outbox(), []
     running = run_inline((effect for effect in ()), out, lambda *args: results.append(args), NOW)
     assert (results, out.moved, running.finished) == ([(None, NOW)], [], True)
+
+
+def test_a_script_that_gives_way_does_no_io_and_goes_on_when_the_scheduler_has_room() -> None:
+    def script() -> Script[str]:
+        yield GiveWay()
+        return "done"
+
+    out = Outbox()
+    out.scheduler.budget_ns = 1
+    running = run(script(), out)
+    for alarm in out.alarms.pop_due(NOW.mono):
+        alarm(NOW)
+    assert (running.finished, out.effects) == (False, []), "its step has used up the turn"
+    for step in out.scheduler.due_steps():
+        step(NOW)
+    assert running.result == "done"
+    assert list(effects_of(script())) == []
+
+
+def test_scripts_that_wait_for_a_lock_get_it_in_order_and_without_io() -> None:
+    holders: list[str] = []
+
+    def locked(name: str) -> Script[None]:
+        yield from wait_until(lambda: not holders)
+        holders.append(name)
+        try:
+            yield Read(File(name), 0, 1)
+        finally:
+            holders.remove(name)
+
+    out = Outbox()
+    _, second, third, fourth = (run(locked(name), out) for name in "abcd")
+    (read,) = out.effects
+    out.route(Loaded(read.file, read.token, b""), NOW)
+    assert holders == ["b"]
+    third.cancel()
+    second.cancel()
+    for alarm in out.alarms.pop_due(NOW.mono):
+        alarm(NOW)
+    assert [effect.file for effect in out.effects] == ["a", "b", "d"]
+    out.route(Loaded(File("d"), out.effects[-1].token, b""), NOW)
+    assert fourth.finished
+    assert not out.waiting_scripts

@@ -17,8 +17,7 @@ from rafka.core.backup.names import DATA, POINTS, ROOT, SEGMENTS, PointId, bundl
 from rafka.core.backup.points import read_head
 from rafka.core.backup.reads import DamagedBackup, each_entry
 from rafka.core.backup.segments import TURN_ENTRIES_BYTES, segment_id, segment_ids
-from rafka.core.effects import GetObject
-from rafka.core.script import Script
+from rafka.core.script import GiveWay, Script
 from rafka.core.shape import field, mutable
 
 _ID: Final = Struct(">Q")
@@ -60,9 +59,9 @@ class Inventory:
             else:
                 del self._unread[-1:]
         chain = point.chain
-        yield from _find(chain.folder(POINTS), _point_id, self._points, point, bad_object)
-        yield from _find(chain.folder(DATA), bundle_of, self._bundles, point, bad_object)
-        yield from _find(f"{ROOT}/{chain.source}/{SEGMENTS}", segment_id, self._segments, point, bad_object)
+        yield from _find(chain.folder(POINTS), _point_id, self._points, bad_object)
+        yield from _find(chain.folder(DATA), bundle_of, self._bundles, bad_object)
+        yield from _find(f"{ROOT}/{chain.source}/{SEGMENTS}", segment_id, self._segments, bad_object)
 
     def _add(self, point: PointId) -> Script[PointId | None]:
         """Add the objects of one point, and return its parent."""
@@ -85,12 +84,10 @@ def _point_id(name: str) -> int | None:
     return None if point is None else point.number << 32 | point.nonce
 
 
-def _find(
-    folder: str, id_of: Callable[[str], int | None], named: bytearray, point: PointId, bad_object: str
-) -> Script[None]:
+def _find(folder: str, id_of: Callable[[str], int | None], named: bytearray, bad_object: str) -> Script[None]:
     """Raise DamagedBackup unless the folder has an object for each id that is packed into `named`.
 
-    `id_of` turns an object's name into its id. `point` only provides an object that is known to exist.
+    `id_of` turns an object's name into its id.
     """
     if not named:
         return
@@ -100,8 +97,7 @@ def _find(
     )
     for start in range(0, len(named), TURN_ENTRIES_BYTES):
         if start:
-            # The result is not used. Waiting for it lets the broker serve others during a long check.
-            yield GetObject(point.name, 0, 1)
+            yield GiveWay()
         if any(
             object_id not in listed
             for (object_id,) in _ID.iter_unpack(named[start : start + TURN_ENTRIES_BYTES])

@@ -35,12 +35,12 @@ from rafka.core.backup.reads import (
     read_until,
 )
 from rafka.core.backup.rows import SEGMENT_BYTES, Cut, LogKey, segments_from_last
-from rafka.core.effects import OBJECTS_MAX, GetObject, PutObject
+from rafka.core.effects import OBJECTS_MAX, PutObject
 from rafka.core.events import Entry
 from rafka.core.grouping import grouped
 from rafka.core.record.batch import Batch, patch, split
 from rafka.core.record.crc32c import crc32c
-from rafka.core.script import Script
+from rafka.core.script import GiveWay, Script
 from rafka.core.store.extents import Extent, Extents
 from rafka.core.store.layout import ExtentIndex, index_in
 from rafka.core.types import Buffer
@@ -92,7 +92,7 @@ def read_extents(point: PointId, cuts: Iterable[Cut]) -> Script[ExtentsByLog]:
         for key, partition_pages in pages.items()
         for _ in range(len(partition_pages))
     )
-    yield from _paced(point.name, pages_in_offset_order, lambda key, rows: lists[key].extend(rows))
+    yield from _paced(pages_in_offset_order, lambda key, rows: lists[key].extend(rows))
     return lists
 
 
@@ -108,19 +108,15 @@ def _needed(rows: bytes, lacking: dict[LogKey, tuple[int, int]]) -> Iterator[tup
             yield key, row
 
 
-def _paced(name: str, pages: Iterable[tuple[K, bytes]], take: Callable[[K, bytes], object]) -> Script[None]:
-    """Give `take` each page, without blocking the broker's event loop for long.
-
-    After every TURN_BYTES this reads one byte of the object `name` and ignores the result. The broker serves other
-    requests while the read is under way.
-    """
+def _paced(pages: Iterable[tuple[K, bytes]], take: Callable[[K, bytes], object]) -> Script[None]:
+    """Give `take` each page, and let the broker serve others after every TURN_BYTES."""
     size_bytes = 0
     for key, page in pages:
         take(key, page)
         size_bytes += len(page)
         if size_bytes >= TURN_BYTES:
             size_bytes = 0
-            yield GetObject(name, 0, 1)
+            yield GiveWay()
 
 
 def read_index(extent: Extent) -> Script[ExtentIndex]:
@@ -173,7 +169,7 @@ def store_pin(name: str, lists: Iterable[Extents]) -> Script[None]:
 def _store_list(name: str, pages: Iterable[tuple[object, bytes]]) -> Script[None]:
     """Store a marker or a pin that lists the segments in these pages of extents."""
     packed_ids = bytearray()
-    yield from _paced(name, pages, lambda _, rows: packed_ids.extend(_picked_fields(_LISTED, rows)))
+    yield from _paced(pages, lambda _, rows: packed_ids.extend(_picked_fields(_LISTED, rows)))
     parts: list[Buffer] = [packed_ids, _checksum(packed_ids)] if packed_ids else []
     ensure_stored((yield PutObject(name, parts)))
 
@@ -303,6 +299,6 @@ def _add_listed(marker: Entry, listed: set[int]) -> Script[None]:
     packed_ids = memoryview(data)[:-_CRC_BYTES]
     for start in range(0, len(packed_ids), TURN_ENTRIES_BYTES):
         if start:
-            yield GetObject(marker.name, 0, 1)  # lets the broker serve others, as in `_paced`
+            yield GiveWay()
         entries = _ENTRY.iter_unpack(packed_ids[start : start + TURN_ENTRIES_BYTES])
         listed.update(listed_id for (listed_id,) in entries)

@@ -169,7 +169,7 @@ def _save_start(log: LogState, offset: int) -> Script[None]:
     file = File(f"{log.directory}/{LOG_START}")
     temporary = yield from prepare(file, log_start_text(log.directory, offset), log.attempt())
     while log.start_checkpoint.is_renaming:
-        # A script can wait only for an effect of its own; the result does not matter.
+        # The sync only passes time; its result does not matter.
         yield SyncDir(log.directory)
     if offset <= log.start_checkpoint.offset:
         ensure((yield Unlink(temporary)))

@@ -47,7 +47,7 @@ def release(log: LogState) -> Script[None]:
     """Take the log offline and wait for its file operations, so that the directory can be opened again."""
     _retire(log)
     while log.compaction.is_swapping or log.points.is_saving or log.start_checkpoint.updates:
-        # The sync only passes time: a script can wait for nothing but a disk operation of its own.
+        # The sync only passes time; its result does not matter.
         yield SyncDir(log.directory)
     for segment in log.segments:
         if log.end_of(segment) >= log.written_offset:

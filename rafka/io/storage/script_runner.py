@@ -9,7 +9,7 @@ from typing import TypeVar
 
 from rafka.core.effects import DiskEffect, List, Read, StoreEffect
 from rafka.core.events import DiskEvent, Event, Failed, Listed, Loaded
-from rafka.core.script import Script, with_token
+from rafka.core.script import Script, effects_of, with_token
 from rafka.core.types import Token
 from rafka.io.storage.disk import Disk, DiskOperation, PendingDirectWrite, PendingRead
 from rafka.io.storage.files import OpenFiles
@@ -34,10 +34,11 @@ class ReadOnlyRunner:
 
     def run(self, script: Script[T]) -> T:
         """Run a script and return its result. Its exceptions propagate."""
+        effects = effects_of(script)
         try:
-            effect = next(script)
+            effect = next(effects)
             while True:
-                effect = script.send(self.perform(effect))
+                effect = effects.send(self.perform(effect))
         except StopIteration as stop:
             result: T = stop.value
             return result

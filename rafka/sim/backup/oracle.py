@@ -31,7 +31,7 @@ from rafka.core.node.backup.restore import Restoration, plan_restoration
 from rafka.core.record.batch import split
 from rafka.core.record.builder import Record, records_of
 from rafka.core.record.schema_id import SCHEMAS_TOPIC
-from rafka.core.script import Script
+from rafka.core.script import Script, effects_of
 from rafka.core.store.extents import Extent
 from rafka.core.stored.offset_commit_key import OffsetCommitKey
 from rafka.sim.backup.application import APPLICATION, ExactlyOnceApplication
@@ -90,14 +90,15 @@ def committed_records(files: DiskCopy, directory: str) -> list[Record]:
 
 def perform_at_once(script: Script[T], store: SimStore, disk: SimDisk | None = None) -> T:
     """Run a script of the backup against a store and a disk, without delays or faults. Raises BackupError."""
+    effects = effects_of(script)
     try:
-        effect = next(script)
+        effect = next(effects)
         while True:
             if isinstance(effect, StoreEffect):
-                effect = script.send(store.answer_at_once(effect))
+                effect = effects.send(store.answer_at_once(effect))
             else:
                 assert disk is not None
-                effect = script.send(disk.perform(effect))
+                effect = effects.send(disk.perform(effect))
     except StopIteration as stop:
         result: T = stop.value
         return result

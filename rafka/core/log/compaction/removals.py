@@ -33,7 +33,7 @@ from rafka.core.log.formats.checkpoint import (
 )
 from rafka.core.record.batch import Header
 from rafka.core.record.compression import Codecs
-from rafka.core.script import Script
+from rafka.core.script import Script, wait_until
 from rafka.core.shape import mutable, value
 from rafka.core.types import File
 from rafka.speedups import hot
@@ -129,17 +129,15 @@ class Removals:
 
     def save(self, directory: File, offset: int, attempt: Callable[[], int]) -> Script[None]:
         """Raise the checkpoint to an offset, durably. Raises StorageError."""
-        # Two renames in flight have no order, so wait for the other save. The SyncDir is only a way to wait.
-        while self._is_saving:
-            yield SyncDir(directory)
+        # Two renames in flight have no order, so wait for the other save.
+        yield from wait_until(lambda: not self._is_saving)
         if not self.is_saved(offset):
             yield from self._write(directory, offset, attempt)
 
     def truncate(self, directory: File, end_offset: int, attempt: Callable[[], int]) -> Script[None]:
         """Lower the offset to the end of a log that loses committed records. Raises StorageError."""
         self.offset = min(self.offset, end_offset)
-        while self._is_saving:
-            yield SyncDir(directory)
+        yield from wait_until(lambda: not self._is_saving)
         if self._saved_offset > end_offset:
             yield from self._write(directory, end_offset, attempt)
 

@@ -67,7 +67,7 @@ def has_segments(log: LogState, segments: Sequence[Segment]) -> bool:
 def wait_for_swap(log: LogState) -> Script[None]:
     """Wait until no swap is in progress."""
     while log.compaction.is_swapping:
-        # A script can wait only for an effect of its own; the result does not matter.
+        # The sync only passes time; its result does not matter.
         yield SyncDir(log.directory)
 
 

@@ -52,7 +52,7 @@ def replay_journal(
     error = yield from _restore_next(writes, restored, postponed)
     for worker in workers:
         while not worker.finished:
-            # The sync only passes time: a script can wait for nothing but a disk operation of its own.
+            # The sync only passes time; its result does not matter.
             yield SyncDir(JOURNAL)
         error = error or worker.result
     if error is not None:

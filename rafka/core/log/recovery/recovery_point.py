@@ -190,7 +190,7 @@ def is_busy(log: LogState) -> bool:
 def wait_for_save(log: LogState) -> Script[None]:
     """Wait until no save runs that cannot be cancelled."""
     while is_busy(log):
-        # The sync only passes time: a script can wait for nothing but a disk operation of its own.
+        # The sync only passes time; its result does not matter.
         yield SyncDir(log.directory)
 
 

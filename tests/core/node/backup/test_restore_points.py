@@ -21,6 +21,7 @@ from rafka.core.raft.voters import NO_VOTERS
 from rafka.core.record.batch import patch, split
 from rafka.core.record.builder import Record, build_batch
 from rafka.core.record.marker import ProducerIdAndEpoch, TransactionMarker, build_marker
+from rafka.core.script import effects_of
 from rafka.core.store.failures import StoreFailure
 from rafka.net.compression import Compression
 from rafka.sim.world.disk import SimDisk
@@ -35,7 +36,7 @@ def enable(world):
 
 
 def perform(store, script, disk=None):
-    answer = None
+    script, answer = effects_of(script), None
     try:
         while True:
             effect = script.send(answer)
