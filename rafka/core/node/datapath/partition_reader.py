@@ -60,6 +60,11 @@ if TYPE_CHECKING:
 
 FOLLOWERS_FROM = 11
 """The first version whose consumers may read from followers (KIP-392)."""
+_PASSES_THINNED_BATCHES_FROM = 11
+"""The first version whose known clients all get past a batch of which compaction has removed the last records.
+
+If that batch is compressed, or part of another follows it, kafka-go fetches the first removed offset for ever.
+"""
 
 
 @hot
@@ -133,7 +138,9 @@ class PartitionReader:
         if fetch.is_native or log.needs_load(offset):
             return self._add_loaded_records(fetch, entry, partition, data, end_offset, attempt)
         data = self._add_records(fetch, entry, partition, data, end_offset, attempt.limit_bytes, attempt)
-        if fetch.hides_fillers and data.records and log.may_have_fillers(offset):
+        if not fetch.hides_fillers or not data.records:
+            return data
+        if log.may_have_fillers(offset) or fetch.version < _PASSES_THINNED_BATCHES_FROM:
             return self._leave_out_fillers(fetch, entry, partition, data, end_offset, attempt)
         return data
 
@@ -147,7 +154,7 @@ class PartitionReader:
         attempt: FetchAttempt,
     ) -> PartitionData:
         """Cut the fillers out of a partition's slice. If that is not enough, have the records loaded instead."""
-        pieces = _slices_without_fillers(partition, entry, data)
+        pieces = _slices_without_fillers(fetch, entry, partition, data)
         if pieces is None:
             data.records = b""
             return self._add_loaded_records(fetch, entry, partition, data, end_offset, attempt)
@@ -284,7 +291,7 @@ class PartitionReader:
         limit_bytes = min(attempt.limit_bytes, LOADED_BYTES_MAX)
         data = self._add_records(fetch, entry, partition, data, end_offset, limit_bytes, attempt)
         if size_bytes := records_size(data):
-            if fetch.hides_fillers and _slices_without_fillers(partition, entry, data) != data.records:
+            if fetch.hides_fillers and _slices_without_fillers(fetch, entry, partition, data) != data.records:
                 attempt.load_without_fillers(partition, data, entry.wanted.fetch_offset, fetch.version)
             else:
                 attempt.load(partition, data)
@@ -323,11 +330,16 @@ class PartitionReader:
 
 
 def _slices_without_fillers(
-    partition: Partition, entry: SessionEntry, data: PartitionData
+    fetch: DelayedFetch, entry: SessionEntry, partition: Partition, data: PartitionData
 ) -> list[FileSlice] | None:
     """Return the result of `Log.without_fillers` for the one slice in `data`."""
+    log, offset = partition.log, entry.wanted.fetch_offset
+    if fetch.version < _PASSES_THINNED_BATCHES_FROM:
+        first_batch = log.find(offset) or _looked_up(fetch, entry.key, partition)
+        if isinstance(first_batch, BatchLocation) and first_batch.base_offset < offset:
+            return None  # only its records can tell whether compaction has left any for this consumer
     (piece,) = cast("list[FileSlice]", data.records)
-    return partition.log.without_fillers(entry.wanted.fetch_offset, piece)
+    return log.without_fillers(offset, piece)
 
 
 def _read_from_store(

@@ -135,6 +135,20 @@ def test_every_client_gets_all_records_and_no_empty_batch(seed, meanwhile):
     check_reads(world, stored_batches(world))
 
 
+@pytest.mark.parametrize("meanwhile", [World.run, World.restart, lose_all_but_the_segments])
+def test_kafka_go_gets_no_batch_whose_remaining_records_it_has_read(meanwhile):
+    """It would fetch the same offset for ever if that batch is compressed, or is followed by part of a batch."""
+    world = World(log_cleaner_backoff_ms="500")
+    world.create("t", **COMPACTED | {"segment_index_bytes": "100000"})
+    for keys in ([b"a", b"b", b"b"], [b"b"], [b"c"]):
+        append(world, build_batch([Record(key, b"v") for key in keys], timestamp=world.now.wall))
+    world.wait(3_000)
+    meanwhile(world)
+    assert offsets_in(stored_batches(world)) == [0, 3, 4]
+    for limit in (1, 100, 1 << 20):
+        assert offsets_in(fetch(world, CLIENTS["kafka-go"], 1, limit=limit))[0] == 3
+
+
 def test_an_encrypted_topic_shows_no_empty_batch():
     world = compacted(0, encryption_key="a")
     world.restart()

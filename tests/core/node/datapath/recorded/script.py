@@ -56,7 +56,11 @@ def text_of(content):
 
 def comparable_transcript(name):
     """Return this checkout's transcript, with the empty batches that 0.3.0 showed and that are now hidden."""
-    with patch("rafka.core.log.fillers.FillerRuns.around", lambda _, piece: [piece]):
+    with (
+        patch("rafka.core.log.fillers.FillerRuns.around", lambda _, piece: [piece]),
+        # A response that is searched for a thinned batch loses the partial batch at its end.
+        patch("rafka.core.node.datapath.partition_reader._PASSES_THINNED_BATCHES_FROM", 0),
+    ):
         return list(transcript(name))
 
 
