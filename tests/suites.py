@@ -36,6 +36,7 @@ MARKS_BY_PREFIX = {
     "endurance": (
         "tests/connect/iceberg/test_iceberg_commits.py",
         "tests/jvm/engines/test_engines.py",
+        "tests/matrix/aged/test_every_client.py",
         "tests/nemesis/",
         "tests/package/test_debian.py",
         "tests/package/test_image.py",

@@ -12,6 +12,7 @@ ENDURANCE_STAGES = {
     "sanitizers": "tests/speedups/test_sanitizers.py",
     "images": "tests/package/test_image.py",
     "debian": "tests/package/test_debian.py",
+    "aged-logs": "tests/matrix/aged/test_every_client.py",
     "nemesis": "tests/nemesis/test_nemesis.py",
     "soak": "tests/nemesis/test_soak.py",
 }

@@ -94,15 +94,15 @@ def js_program(folder: str = "js") -> str:
 def rust_program() -> str:
     """The program of Rust's client, built if its sources changed; its test is skipped if its crates cannot be had."""
     source = HERE / "rust"
-    sources = sorted([*source.glob("src/*.rs"), source / "Cargo.toml", source / "Cargo.lock"])
-    with made("rust", *sources, cache=CACHE) as (directory, empty):
+    # The crates take minutes to build, so the directory outlasts changes of the program. Cargo notices those.
+    with made("rust", source / "Cargo.toml", source / "Cargo.lock", cache=CACHE) as (directory, empty):
         if empty:
             fetched = polite(["cargo", "fetch", "--locked"], source)
             if fetched.returncode and any(word in fetched.stderr for word in UNREACHED):
                 pytest.skip(
                     f"needs crates that could not be fetched: {fetched.stderr.strip().splitlines()[-1]}"
                 )
-            make(["cargo", "build", "--locked", "--offline", "--target-dir", str(directory)], source)
+        make(["cargo", "build", "--locked", "--offline", "--target-dir", str(directory)], source)
     return str(directory / "debug" / "matrix")
 
 

@@ -76,8 +76,8 @@ func main() {
 		logIn()
 		return
 	}
-	if len(os.Args) > 2 && os.Args[1] == "kafka-go-read-to-end" {
-		readToEnd(os.Args[2:])
+	if len(os.Args) == 4 && os.Args[1] == "agent" {
+		serveCommands(os.Args[2], os.Args[3])
 		return
 	}
 	if len(os.Args) >= 5 && os.Args[1] == "franz-go-bank" {

@@ -35,6 +35,10 @@ func roundTrip(kind string, writer serde.Serializer, reader serde.Deserializer, 
 }
 
 func main() {
+	if os.Args[1] == "agent" {
+		serveCommands(os.Args[2])
+		return
+	}
 	for _, registers := range []bool{true, false} {
 		a, j, p := avrov2.NewSerializerConfig(), jsonschema.NewSerializerConfig(), protobuf.NewSerializerConfig()
 		a.AutoRegisterSchemas, j.AutoRegisterSchemas, p.AutoRegisterSchemas = registers, registers, registers

@@ -1,11 +1,13 @@
 //! Rust's krafka against a broker: one scenario. Each fact seen is a line of JSON.
 //!
 //!     matrix BOOTSTRAP NAME
+//!     matrix agent BOOTSTRAP
 //!
 //! NAME is the topic and the group, and the beginning of the names of more topics; NAME-python-CODEC are there already.
 //! After the facts "restart" and "kill" the program waits for a line on its input: the broker goes away meanwhile.
 
 mod admin;
+mod agent;
 mod client;
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -28,6 +30,9 @@ async fn main() -> Outcome<()> {
     let [bootstrap, name] = &words[..] else {
         return Err("usage: matrix BOOTSTRAP NAME".into());
     };
+    if bootstrap == "agent" {
+        return agent::serve_commands(name).await;
+    }
     let client = Client::new(bootstrap).await?;
     topics(&client, name).await?;
     compression(&client, name).await?;

@@ -1,23 +1,21 @@
-"""Five clients read the topics that erasure, mirroring, promotion, failover, forking and a restore leave behind.
+"""Every client reads the topics that erasure, mirroring, promotion, failover, forking and a restore leave behind.
 
 Release 0.2.0 makes each kind of topic and restores its backup. This version then takes over the data directory, does
 the same, and serves the topics of both. Every client must get exactly the remaining records, and end without a lag.
 """
 
-import json
-import os
-import subprocess
-import sys
-from contextlib import ExitStack, chdir
-from pathlib import Path
+from contextlib import ExitStack, closing
 
 import pytest
 from confluent_kafka import KafkaError, TopicPartition
 
 from tests.cli.process import ROOT
 from tests.clients.support import PATIENCE, consumer_of, create, producer_of, until
-from tests.jvm.support import FLAGS, LOGGING, compiled, jars, made
-from tests.matrix.support import CACHE, HERE, MARKS, go_program, js_program, make, needs
+from tests.matrix.aged.agents import CLIENTS, KAFKA_GO_CONN, KAFKA_PYTHON_2
+from tests.matrix.aged.logs import Log, Record
+from tests.matrix.aged.readings import BEGINNING, Reading, read_all
+from tests.matrix.aged.sites import Site, serve
+from tests.matrix.support import MARKS
 from tests.process.restartable_broker import RestartableBroker
 from tests.process.test_released_version import command_of
 from tests.releases import THIRD, source_of
@@ -31,6 +29,7 @@ SETTINGS = {
 # Each word is a batch, and each letter is the key of a record. The key x is erased.
 ERASED_LOGS = {"erased": "x x x a x x bx c x x", "erased-in-batch": "a bxx", "all-erased": "x x"}
 MIXED_LOG = ERASED_LOGS["erased"]
+IN_EVERY_RUN = {"java", "kafka-go-conn", "kafkajs"}
 
 
 def rafka(broker, *words):
@@ -38,18 +37,22 @@ def rafka(broker, *words):
 
 
 def write(broker, topic, log):
-    """Append the batches of `log`. Return the values that an erasure of x leaves."""
+    """Append the batches of `log`. Return the records that an erasure of x leaves."""
     producer = producer_of(broker.address, linger_ms=1000)
     producer.list_topics(topic, PATIENCE)
+    reports = []
     for batch in log.split():
         for key in batch:
-            producer.produce(topic, key=key, value=key, partition=0)
+            producer.produce(
+                topic, key, key, partition=0, on_delivery=lambda _, message: reports.append(message)
+            )
         assert producer.flush(PATIENCE) == 0
-    return [key for key in log if key not in "x "]
+    records = [Record.of(message.offset(), message.key(), message.value()) for message in reports]
+    return [record for record in records if record.key != b"x"]
 
 
 def make_topics(origin, broker, prefix):
-    """Make each kind of topic on `broker`, partly by mirroring `origin`. Return the values of each topic."""
+    """Make each kind of topic on `broker`, partly by mirroring `origin`. Return the records of each topic."""
     expected = {}
     for name, log in ERASED_LOGS.items():
         topic = create(broker.address, f"{prefix}-{name}")
@@ -86,8 +89,8 @@ def end_of(broker, topic):
 
 
 @pytest.fixture(scope="module")
-def expected(tmp_path_factory):
-    """The values of each BOOTSTRAP/TOPIC, while this version serves them all."""
+def sites(tmp_path_factory):
+    """The broker that made the topics and the two that were restored from it, all in this version."""
     released = source_of(THIRD, tmp_path_factory.getbasetemp())
     store = tmp_path_factory.mktemp("store")
     with ExitStack() as stack:
@@ -99,15 +102,20 @@ def expected(tmp_path_factory):
             stack.callback(broker.end)
             return broker
 
+        def site_of(broker, topics):
+            site = stack.enter_context(Site(broker.address))
+            site.logs = {
+                topic: Log(topic, records, end=site.end_of(topic)) for topic, records in topics.items()
+            }
+            return site
+
         origin, main = RestartableBroker(tmp_path_factory.mktemp("origin"), SETTINGS), new_broker("main")
         stack.callback(origin.end)
         origin.serve("auto")
-        on_main, targets = {}, {}
+        on_main, sites = {}, []
         for prefix, source in (("released", released), ("current", ROOT)):
             main.end()
-            with chdir(source), pytest.MonkeyPatch.context() as patch:
-                patch.setenv("PYTHONPATH", str(source))
-                main.serve("auto")
+            serve(main, source)
             topics = make_topics(origin, main, prefix)
             on_main |= topics
             rafka(main, "backup", "enable", "--every", "1s")
@@ -117,74 +125,32 @@ def expected(tmp_path_factory):
                 source, "restore", "--store", str(store), "--data-dir", str(restored.directory / "data")
             )
             restored.serve("auto")
-            targets |= {f"{restored.address}/{topic}": values for topic, values in topics.items()}
-        yield targets | {f"{main.address}/{topic}": values for topic, values in on_main.items()}
+            sites.append(site_of(restored, topics))
+        yield [*sites, site_of(main, on_main)]
 
 
-def assert_reads(expected, command, **environment):
-    """Run a program that reads the topics to their ends, and compare what it has seen."""
-    done = subprocess.run(
-        [*command, *expected],
-        capture_output=True,
-        text=True,
-        env=os.environ | environment,
-        timeout=500,
-        check=False,
-    )
-    assert done.returncode == 0, done.stdout + done.stderr
-    seen = {line["fact"]: line["seen"] for line in map(json.loads, done.stdout.splitlines())}
-    assert seen == {target: {"values": values, "lag": 0} for target, values in expected.items()}
+@pytest.mark.parametrize(
+    "client",
+    [
+        client.as_parameter(*([] if client.name in IN_EVERY_RUN else [pytest.mark.long]))
+        for client in [*CLIENTS, KAFKA_GO_CONN, KAFKA_PYTHON_2]
+    ],
+)
+def test_a_client_reads(sites, client):
+    for site in sites:
+        readings = [Reading(topic, BEGINNING, "read_committed", 1 << 20) for topic in site.logs]
+        assert read_all(client, site, readings) == {}
 
 
-@needs("go")
-def test_kafka_go(expected):
-    assert_reads(expected, [go_program(), "kafka-go-read-to-end"])
-
-
-@needs("node", "npm")
-def test_kafkajs(expected):
-    assert_reads(expected, ["node", Path(js_program()).with_name("read_to_end.js")])
-
-
-@pytest.mark.long
-def test_kafka_python_2(expected):
-    requirements = HERE / "python" / "requirements.txt"
-    with made("python", requirements, cache=CACHE) as (directory, empty):
-        if empty:
-            install = [
-                sys.executable,
-                "-m",
-                "pip",
-                "install",
-                "--no-deps",
-                "--upgrade",
-                "--target",
-                str(directory),
-            ]
-            make([*install, "-r", str(requirements)], directory)
-    assert_reads(expected, [sys.executable, HERE / "python" / "read_to_end.py"], PYTHONPATH=str(directory))
-
-
-@needs("java", "javac", "mvn")
-def test_java(expected):
-    class_path = f"{compiled('server', HERE / 'java' / 'ReadToEnd.java')}{os.pathsep}{jars('server')}/*"
-    assert_reads(expected, ["java", *FLAGS, LOGGING, "-cp", class_path, "ReadToEnd"])
-
-
-def test_librdkafka_commits_the_end_of_each_log(expected):
-    seen = {}
-    for target in expected:
-        bootstrap, topic = target.split("/")
-        consumer = consumer_of(bootstrap, "librdkafka", enable_partition_eof=True, fetch_wait_max_ms=20)
-        try:
-            partition, values = TopicPartition(topic, 0), []
-            consumer.assign([partition])
-            while not (message := consumer.poll(PATIENCE)).error():
-                values.append(message.value().decode())
-            assert message.error().code() == KafkaError._PARTITION_EOF
-            (committed,) = consumer.commit(asynchronous=False)
-            end = consumer.get_watermark_offsets(partition, PATIENCE)[1]
-            seen[target] = {"values": values, "lag": end - committed.offset}
-        finally:
-            consumer.close()
-    assert seen == {target: {"values": values, "lag": 0} for target, values in expected.items()}
+def test_librdkafka_commits_the_end_of_each_log(sites):
+    for site in sites:
+        for log in site.logs.values():
+            settings = {"enable_partition_eof": True, "fetch_wait_max_ms": 20}
+            with closing(consumer_of(site.bootstrap, "librdkafka", **settings)) as consumer:
+                consumer.assign([TopicPartition(log.topic, 0)])
+                offsets = []
+                while not (message := consumer.poll(PATIENCE)).error():
+                    offsets.append(message.offset())
+                assert message.error().code() == KafkaError._PARTITION_EOF
+                assert offsets == [record.offset for record in log.records], log.topic
+                assert consumer.commit(asynchronous=False)[0].offset == log.end, log.topic
