@@ -73,6 +73,7 @@ class Log(LogState):
     find = offsets.find
     estimate_lookup = offsets.estimate_lookup
     lookup = offsets.lookup
+    locate_stable_offset = offsets.locate_stable_offset
     is_current = offsets.is_current
     slices = offsets.slices
     newest_slice = offsets.newest_slice

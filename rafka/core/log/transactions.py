@@ -11,6 +11,7 @@ from operator import itemgetter
 
 from rafka.core.errors import CorruptRecord
 from rafka.core.log.formats.txn_index import AbortIndex
+from rafka.core.log.segment import BatchLocation
 from rafka.core.record.batch import Header
 from rafka.core.record.builder import Record
 from rafka.core.record.marker import TransactionMarker, marker_of
@@ -20,7 +21,7 @@ from rafka.core.record.reader import rows_of
 class LogTransactions:
     """The open, recently ended and aborted transactions of one log."""
 
-    __slots__ = ("aborted", "coordinator_epochs", "ended", "open", "settled_offset")
+    __slots__ = ("aborted", "coordinator_epochs", "ended", "open", "settled_offset", "stable_batch")
 
     def __init__(self) -> None:
         self.open: dict[int, int] = {}
@@ -36,6 +37,8 @@ class LogTransactions:
         self.coordinator_epochs: dict[int, int] = {}
         """By producer id, the coordinator epoch in the latest marker."""
         self.aborted = AbortIndex()
+        self.stable_batch: BatchLocation | None = None
+        """The batch at a recent last stable offset, if a lookup was needed to find it (`read/offsets.py`)."""
 
     def update(self, batch: memoryview, header: Header, offset: int) -> None:
         """Note a transactional batch that now has its offset."""

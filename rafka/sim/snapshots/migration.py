@@ -47,6 +47,7 @@ from rafka.core.log.producers import Producers
 from rafka.core.log.segment import Segment
 from rafka.core.log.tiered.chunk import RemoteChunk
 from rafka.core.log.traffic import Traffic
+from rafka.core.log.transactions import LogTransactions
 from rafka.core.log.upkeep import DirectoryStage, FileDeletions, RecoveryPoints, StartCheckpoint
 from rafka.core.log.write_behind import WriteBehind
 from rafka.core.machine import Alarm, Entropy, Machine, OffsetWaiters, Timeouts, bind
@@ -151,6 +152,7 @@ ADDED: AddedFields = {
     },
     LeaderState: lambda: {"candidates": (), "stored": None},
     Partition: lambda: {"leader_since_ms": 0, "once_committed": 0, "lost": None, "stored": None},
+    LogTransactions: lambda: {"stable_batch": None},
     RemoteChunk: lambda: {"may_have_fillers": True},
     RemoteReplica: lambda: {"verified": None},
     StartedScript: lambda: {"on_done": None},  # it was delivered or cancelled

@@ -60,6 +60,30 @@ def lookup(log: LogState, offset: int) -> Script[BatchLocation | ErrorCode]:
     return (yield from search.with_retries(log, lambda: lookup_once(log, offset)))
 
 
+def locate_stable_offset(log: LogState, offset: int, stable_offset: int) -> Script[None]:
+    """Find the batch at the last stable offset, if `slices` needs its position for a reader at `offset`.
+
+    Without it, the reader would get the last batches one at a time. KafkaJS and @platformatic/kafka can return aborted
+    records if a response ends inside their transaction.
+    """
+    transactions = log.transactions
+    if transactions is None or not log.log_start_offset <= offset < stable_offset < log.written_offset:
+        return
+    is_known = log.tail.position_of(stable_offset) >= 0 or _stable_position(log, stable_offset) >= 0
+    if not is_known and log.segment_of(stable_offset) is log.segment_of(offset):
+        location = yield from lookup(log, stable_offset)
+        if isinstance(location, BatchLocation):
+            transactions.stable_batch = location
+
+
+def _stable_position(log: LogState, stable_offset: int) -> int:
+    """Return the position that `locate_stable_offset` has found for this offset, or -1."""
+    batch = None if log.transactions is None else log.transactions.stable_batch
+    if batch is None or batch.base_offset != stable_offset or not is_current(log, batch):
+        return -1
+    return batch.position
+
+
 def lookup_once(log: LogState, offset: int) -> Script[BatchLocation | ErrorCode]:
     """Make one attempt at `lookup`. Raises Moved, StorageError, CorruptRecord."""
     if not log.log_start_offset <= offset < log.written_offset:
@@ -89,7 +113,7 @@ def slices(
     """Return the data that a reader gets from `location` on: never past `end_offset` or the end of the segment.
 
     end_offset is a batch boundary, as a high watermark is. With at_least_one the first batch is whole, however large.
-    If end_offset lies below the tail, the reader gets one batch at a time.
+    If the position of end_offset is unknown, the reader gets the last batches one at a time.
     """
     end_offset = min(end_offset, log.written_offset)
     if location.base_offset >= end_offset:
@@ -234,5 +258,7 @@ def _end_position(log: LogState, location: BatchLocation, end_offset: int) -> in
     position = log.tail.position_of(end_offset)
     if position <= 0 and log.transactions is not None:
         # A long transaction holds the last stable offset below the tail, or at the start of a segment.
-        position = segment.size_bytes if end_offset == log.end_of(segment) else segment.near(end_offset)
+        if end_offset == log.end_of(segment):
+            return segment.size_bytes
+        position = max(_stable_position(log, end_offset), segment.near(end_offset))
     return position if position > location.position else location.position + location.size_bytes

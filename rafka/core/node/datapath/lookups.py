@@ -17,6 +17,7 @@ from rafka.core.errors import ErrorCode
 from rafka.core.log.segment import CHECK_BYTES, BatchLocation
 from rafka.core.machine import Outbox, bind
 from rafka.core.node.datapath.delayed_fetch import DelayedFetch, Lookup
+from rafka.core.node.datapath.fetch_results import READ_COMMITTED
 from rafka.core.node.partitions import Partitions
 from rafka.core.replication.fetch_context import SessionKey
 from rafka.core.scheduler import Account
@@ -114,19 +115,26 @@ class LookupScheduler:
                 lookup = round_.waiting.popleft()
                 queue.step_bytes += _step_bytes(lookup)
                 account = self._account_for(round_.fetch.conn, lookup)
-                run(self._locate(lookup), self.out, bind(self._finished, (queue, round_, lookup)), account)
+                script = self._locate(lookup, round_.fetch.request.isolation_level)
+                run(script, self.out, bind(self._finished, (queue, round_, lookup)), account)
                 queue.rounds.append(round_)
 
     def _account_for(self, conn: ConnId, lookup: Lookup) -> Account:
         scheduler = self.out.scheduler
         return scheduler.old_reads_of(conn) if lookup.check_bytes else scheduler.account_of(conn)
 
-    def _locate(self, lookup: Lookup) -> Script[BatchLocation | ErrorCode | None]:
+    def _locate(self, lookup: Lookup, isolation_level: int = 0) -> Script[BatchLocation | ErrorCode | None]:
         """Run a lookup. The result is None if its log was removed, truncated or cleaned while the lookup waited."""
-        log = lookup.partition.log
-        if self.partitions.of_log(log) is None or log.generation != lookup.generation:
+        partition = lookup.partition
+        if isolation_level == READ_COMMITTED and not self._is_stale(lookup):
+            yield from partition.log.locate_stable_offset(lookup.offset, partition.last_stable_offset)
+        if self._is_stale(lookup):
             return None
-        return (yield from lookup.partition.lookup(lookup.offset, lookup.verified_for))
+        return (yield from partition.lookup(lookup.offset, lookup.verified_for))
+
+    def _is_stale(self, lookup: Lookup) -> bool:
+        log = lookup.partition.log
+        return self.partitions.of_log(log) is None or log.generation != lookup.generation
 
     def _finished(
         self, started: tuple[_Queue, _Round, Lookup], result: BatchLocation | ErrorCode | None, now: Now

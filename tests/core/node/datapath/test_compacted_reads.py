@@ -8,6 +8,7 @@ from rafka.core.api.find_coordinator_request import FindCoordinatorRequest
 from rafka.core.log import fillers
 from rafka.core.log.fillers import FillerRuns
 from rafka.core.log.log import Log
+from rafka.core.log.read.tail import TAIL_BATCHES
 from rafka.core.record.batch import Header
 from rafka.core.record.builder import Record, build_batch, records_of
 from rafka.core.record.marker import ProducerIdAndEpoch, TransactionMarker, build_marker
@@ -147,6 +148,20 @@ def test_kafka_go_gets_no_batch_whose_remaining_records_it_has_read(meanwhile):
     assert offsets_in(stored_batches(world)) == [0, 3, 4]
     for limit in (1, 100, 1 << 20):
         assert offsets_in(fetch(world, CLIENTS["kafka-go"], 1, limit=limit))[0] == 3
+
+
+@pytest.mark.parametrize("count", [5, 200])
+def test_one_response_reaches_an_open_transaction_that_is_older_than_the_tail(count):
+    """KafkaJS and @platformatic/kafka can return aborted records if a response ends inside their transaction."""
+    world = World()
+    world.create("t")
+    identity = {"producer_id": 1, "producer_epoch": 0, "base_sequence": 0, "transactional": True}
+    for fields in [{}] * count + [identity] + [{}] * (2 * TAIL_BATCHES):
+        append(world, build_batch([Record(b"a", b"v")], timestamp=world.now.wall, **fields))
+    world.wait(100)
+    for start in (0, count - 2):
+        batches = fetch(world, CLIENTS["kafkajs"], start, isolation_level=1)
+        assert offsets_in(batches) == list(range(start, count))
 
 
 def test_an_encrypted_topic_shows_no_empty_batch():

@@ -60,6 +60,8 @@ def comparable_transcript(name):
         patch("rafka.core.log.fillers.FillerRuns.around", lambda _, piece: [piece]),
         # A response that is searched for a thinned batch loses the partial batch at its end.
         patch("rafka.core.node.datapath.partition_reader._PASSES_THINNED_BATCHES_FROM", 0),
+        # 0.3.0 sent the batches before an old open transaction one at a time.
+        patch("rafka.core.log.log.Log.locate_stable_offset", lambda *_: ()),
     ):
         return list(transcript(name))
 
