@@ -23,6 +23,9 @@ UNFINISHED_VIEWS: Final = Capability("records of unfinished statements in the ca
 TOMBSTONE_REPORTS: Final = Capability("lineage records that say whether a sink applies tombstones", 400)
 CONTINUITY_RECORDS: Final = Capability("the records by which programs notice that they have diverged", 400)
 COMPARISON_TIMES: Final = Capability("the time at which a program's result last passed a comparison", 500)
+PIPELINE_NOTES: Final = Capability(
+    "the definitions of pipelines, and the notes on the tables of SQL sinks", 500
+)
 
 
 def is_understood(capability: Capability, versions: ApiVersionsResponse) -> bool:

@@ -44,6 +44,13 @@ class ConnectorContext:
     """Whether a source's keys are written with their schema or its id, so that a change of type changes their bytes."""
     on_divergence: Callable[[str], object] = attrs.field(default=lambda _: None, kw_only=True)
     """Called by `report_gap` with its message, so that the worker marks the pipeline as diverged."""
+    on_first_snapshot: Callable[[str], bool] = attrs.field(default=lambda _: False, kw_only=True)
+    """A source with `marks_rows` calls it with a table's `topic` before it reads a table that it has not followed.
+
+    It returns whether the pipeline has written rows of that table before. The snapshot must then renew and sweep it.
+    """
+    is_upgrade_finalized: Callable[[], bool] = attrs.field(default=lambda: False, kw_only=True)
+    """Whether a sink may store what release 0.5.0 has added to its destination."""
 
     def report_gap(self, what: str) -> None:
         """Log and count a gap, and mark the pipeline as diverged: records were lost, or their source was replaced."""
@@ -195,3 +202,9 @@ class SinkConnector(ConnectorBase, ABC):
     @abstractmethod
     def write(self, batch: SinkBatch) -> None:
         """Write a batch, and return only when it is durable. The group's offsets are committed next."""
+
+    def check_destination(self) -> None:
+        """Called every ten seconds between two writes, to notice a restore of the destination while the sink is idle.
+
+        A sink that keeps its own offsets passes a function that reads them to `context.ledger.check_stored`.
+        """

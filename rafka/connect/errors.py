@@ -35,3 +35,8 @@ class FatalError(RafkaError):
 
 class RejectedRecord(RafkaError):
     """A transform or a format cannot use one record. It becomes a dead letter, or stops a pipeline that has none."""
+
+
+def rebuild_advice(pipeline: str) -> str:
+    """Return the remedy for a database source that has stopped because changes may be lost."""
+    return f"run `rafka rebuild {pipeline}`, and start the pipeline again while that command waits"

@@ -14,7 +14,7 @@ A "drill" is a trial failover, whose records are discarded when it ends. A `Resu
 from a stored position, which offsets are `lost`, and whether the reader `has_moved` to another cluster's copy.
 """
 
-from collections.abc import Callable
+from collections.abc import Callable, Mapping, Sequence
 from hashlib import sha256
 from typing import Any, Final, NamedTuple
 from zlib import crc32
@@ -131,6 +131,10 @@ def position_of(stored: SinkOffset | int) -> StoredPosition:
     return StoredPosition(stored) if isinstance(stored, int) else stored.position
 
 
+RESTART_ADVICE = "run `rafka rebuild` for a SQL sink, or give any other pipeline a new name"
+"""The remedy for a sink whose stored offsets do not fit its topics."""
+
+
 def rewind_past_drill(
     partition: TopicPartition, stored: StoredPosition, resumption: Resumption, group: StoredPosition | None
 ) -> Resumption:
@@ -155,7 +159,7 @@ def rewind_past_drill(
         raise FatalError(
             f"the sink has reached offset {stored.offset} of {partition} in a drill or a failover that was undone,"
             " and could skip the records that have these offsets now: use `rafka group reset-offsets` to move the"
-            " pipeline's group to the offset at which the drill began, or give the pipeline a new name"
+            f" pipeline's group to the offset at which the drill began, or else {RESTART_ADVICE}"
         )
     return resumption
 
@@ -170,6 +174,10 @@ class OffsetLedger:
 
         They belong to a deleted topic of the same name, to another cluster's copy, or to records that were cut off.
         """
+        self._reached: dict[TopicPartition, int] = {}
+        """The stored offsets as this worker last read or wrote them. A lower one means that writes were lost."""
+        self._proposed: dict[TopicPartition, int] = {}
+        """The offsets that `advanced` has returned for the batch that is being written."""
         self.epoch_before: Callable[[TopicPartition, int], int] = lambda _partition, _offset: -1
         """Set by the worker: returns the leader epoch of the record that it has read before an offset."""
 
@@ -220,12 +228,38 @@ class OffsetLedger:
             return
         self._superseded[place] = stored
 
+    def note_assignment(self, stored: Mapping[TopicPartition, SinkOffset | int]) -> None:
+        """For the worker: note the offsets that the sink has for its new partitions."""
+        self._reached = {place: position_of(offset).offset for place, offset in stored.items()}
+
+    def note_write(self) -> None:
+        """For the worker: note that the sink has stored a batch."""
+        self._reached |= self._proposed
+        self._proposed = {}
+
+    def check_stored(
+        self, read: Callable[[Sequence[TopicPartition]], Mapping[TopicPartition, SinkOffset]]
+    ) -> None:
+        """Raise RetriableError if the destination has gone back. `read` returns the offsets that it has now."""
+        stored = read(list(self._reached))
+        for place in self._reached:
+            self._check_kept(place, stored.get(place))
+
+    def _check_kept(self, place: TopicPartition, stored: SinkOffset | None) -> None:
+        offset = stored.next if stored else 0
+        if offset < self._reached.get(place, 0):
+            raise RetriableError(
+                f"the destination has gone back from offset {self._reached[place]} to {offset} of {place},"
+                " as after a restore or a failover, so the sink writes the missing records again"
+            )
+
     def advanced(self, place: TopicPartition, covered: range, stored: SinkOffset | None) -> SinkOffset:
         """Return the offset to store with a batch that covers the offsets `covered` of a partition.
 
         `stored` is the current entry, which the sink must have read under its lock. Raises RetriableError if
-        another worker has already written part of the batch.
+        another worker has already written part of the batch, or if the destination has lost earlier batches.
         """
+        self._check_kept(place, stored)
         tag = self.tag_of(place.topic)
         leader_epoch = self.epoch_before(place, covered.stop)
         if stored is not None and stored.position != self._superseded.get(place):
@@ -234,6 +268,7 @@ class OffsetLedger:
             is_of_later_epoch = 0 <= leader_epoch < stored.position.leader_epoch
             if stored.next > covered.start or is_of_other_topic or is_of_later_epoch:
                 raise RetriableError(f"another worker has written offset {covered.start} of {place}")
+        self._proposed[place] = covered.stop
         history_tag = topic_tag(self._history_of(place.topic).history_id)
         return SinkOffset(covered.stop, tag).at_epoch(history_tag, leader_epoch)
 

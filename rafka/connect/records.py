@@ -48,6 +48,8 @@ class ConnectRecord:
     value_schema: DataType | None = attrs.field(default=None, eq=False, repr=False, kw_only=True)
     """The value's type, if its source knows it. A field that the type does not name is typed by its values."""
     key_schema: DataType | None = attrs.field(default=None, eq=False, repr=False, kw_only=True)
+    is_new: bool = attrs.field(default=False, eq=False, repr=False, kw_only=True)
+    """Whether its source knows that it replaces no row, because it is from an insert or a snapshot."""
 
 
 _UNFROZEN = {name: getattr(object, name) for name in ("__init__", "__setattr__", "__delattr__")}
@@ -65,6 +67,7 @@ def untyped_records(
         record.value, record.key, record.origin = value, key, origin
         record.topic, record.headers, record.timestamp = origin.topic, origin.headers, origin.timestamp
         record.partition = record.value_schema = record.key_schema = None
+        record.is_new = False
         record.__class__ = ConnectRecord
         records.append(record)
     return records
@@ -113,6 +116,8 @@ class SinkBatch:
 
     It returns once the dead letter is stored. In a pipeline without dead letters it raises FatalError.
     """
+    dropped: Sequence[ConnectRecord] = attrs.field(default=(), kw_only=True)
+    """What filters without the setting `old_rows` have dropped. A sink with tables reports the rows that it keeps."""
 
 
 class EncodedRecord(NamedTuple):

@@ -248,7 +248,7 @@ def test_what_would_lose_changes_or_hurt_the_application_is_refused(database):
     wait_until(lambda: database.run("SELECT 1 FROM pg_replication_slots WHERE NOT active"))
     database.run("SELECT pg_replication_slot_advance('mine', pg_current_wal_lsn())")
     with pytest.raises(
-        FatalError, match=r"something else has read .* a restore or a failover .* drop the slot"
+        FatalError, match=r"something else has read .* a restore or a failover .* `rafka rebuild"
     ):
         harness.read(2)
     database.drop_slots()

@@ -68,7 +68,7 @@ class Shop(ExitStack):
         path.write_text("\n".join([*lines, *more_lines]))
         tasks = load_pipeline(path).tasks
         internal = () if tasks[0].reads else (f"connect-{name}-offsets",)
-        for topic in internal:
+        for topic in set(internal).difference(self.admin.list_topics()):
             self.topic(topic)
         session = self.catalog.session
         record = ProgramRecord(

@@ -65,6 +65,7 @@ class ContinuityGuard:
         """By evidence. A finding stays until a later read shows it, since another instance may overwrite the record."""
         self._written: list[str] = []
         self._whole_inputs: list[str] = []
+        self._definition = ""
         self._checked_failovers: set[TopicAncestry] = set()
         self._failover_evidence: list[str] = []
         """Stored for the other instances, which cannot repeat `check_failover` once this one has committed."""
@@ -96,6 +97,21 @@ class ContinuityGuard:
         """Like `add`, for a finding that has not been logged."""
         if self.add(kind, cause, facts):
             self._log(f"the result has diverged: {cause}")
+
+    def add_recurring(self, cause: str) -> None:
+        """Note a loss that may happen in every batch. It marks the program again at most once a second."""
+        self.add(DivergenceKind.GAP, cause, self._wall_ms() // 1000)
+
+    def check_definition(self, definition: str, *, has_output: bool) -> None:
+        """Compare a pipeline's settings with those of its earlier output. They are stored once it has any output."""
+        earlier = self._record.definition
+        if self._definition or not (earlier or has_output):
+            return
+        self._definition = definition
+        self.has_news |= earlier != definition
+        if earlier not in ("", definition):
+            cause = "its transforms or its destination have changed, and the earlier rows do not follow them"
+            self.report(DivergenceKind.GAP, cause)
 
     def note_written(self, topics: Iterable[str]) -> None:
         """Note topics to which the program has committed records together with positions."""
@@ -136,6 +152,8 @@ class ContinuityGuard:
 
         if not record.revision:
             record = attrs.evolve(record, whole_inputs=tags_of(self._whole_inputs))
+        if self._definition:
+            record = attrs.evolve(record, definition=self._definition)
         if new := [tag for tag in tags_of(self._written) if tag not in record.written]:
             record = attrs.evolve(record, written=(*new, *record.written))
         if checked := [entry for entry in self._failover_evidence if entry not in record.known_evidence]:

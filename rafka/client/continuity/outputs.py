@@ -9,7 +9,7 @@ from typing import Any, Final, NamedTuple
 
 from rafka.client.continuity.failovers import lost_output_text
 from rafka.client.network.topology import Topology
-from rafka.client.offsets import LATEST, TopicPartition
+from rafka.client.offsets import EARLIEST, LATEST, TopicPartition
 from rafka.client.positions import (
     FAILOVER_LEAP,
     StoredPosition,
@@ -189,6 +189,9 @@ def _loss(topology: Topology, end: OutputEnd, history: TopicAncestry) -> Steps[O
     if surviving < end.offset:
         cause = lost_output_text(end.place, end.offset)
         return OutputProblem(DivergenceKind.LOST_OUTPUT, cause, end)
+    if (yield from _was_emptied(topology, end)):
+        cause = f"{end.topic} has lost records that compaction would have kept, as after a restore that left it out"
+        return OutputProblem(DivergenceKind.LOST_OUTPUT, cause, (history.history_id, end))
     if history.has_failed_over_since(end.leader_epoch):
         cause = f"{end.topic} has failed over without --consistent, so its last records may be missing or repeated"
         return OutputProblem(DivergenceKind.LOST_OUTPUT, cause, (history.topic_id, history.failover_epoch))
@@ -211,6 +214,14 @@ def _surviving_offset(topology: Topology, end: OutputEnd, history: TopicAncestry
     return (yield from offsets_at(topology, [end.place], LATEST))[end.place]
 
 
+def _was_emptied(topology: Topology, end: OutputEnd) -> Steps[bool]:
+    """Whether a log begins after the program's last record, although its topic has no retention to explain that."""
+    start = (yield from offsets_at(topology, [end.place], EARLIEST))[end.place]
+    return (
+        start >= end.offset and (yield from _cleanup_settings(end.topic)).get("cleanup.policy") == "compact"
+    )
+
+
 def _growth(topology: Topology, end: OutputEnd, history: TopicAncestry) -> Steps[OutputProblem | None]:
     count = topology.counts([end.topic]).get(end.topic, 0)
     if not 0 < end.partitions < count:
@@ -220,12 +231,16 @@ def _growth(topology: Topology, end: OutputEnd, history: TopicAncestry) -> Steps
     return OutputProblem(DivergenceKind.MOVED_KEYS, growth_text(end.topic, count), history.history_id)
 
 
-def tombstone_retention_ms(topic: str) -> Steps[int | None]:
-    """Return a topic's `delete.retention.ms`. None if the topic is not compacted, or its settings are hidden."""
+def _cleanup_settings(topic: str) -> Steps[dict[str, str]]:
     names = ["cleanup.policy", "delete.retention.ms"]
     resource = DescribeConfigsResource(resource_type=TOPIC, resource_name=topic, configuration_keys=names)
     response = yield from call(DescribeConfigsRequest(resources=[resource]), DescribeConfigsResponse)
-    settings = {config.name: config.value or "" for result in response.results for config in result.configs}
+    return {config.name: config.value or "" for result in response.results for config in result.configs}
+
+
+def tombstone_retention_ms(topic: str) -> Steps[int | None]:
+    """Return a topic's `delete.retention.ms`. None if the topic is not compacted, or its settings are hidden."""
+    settings = yield from _cleanup_settings(topic)
     return int(settings["delete.retention.ms"]) if "compact" in settings.get("cleanup.policy", "") else None
 
 

@@ -4,10 +4,12 @@ A pipeline that has a topic at either end is one task. A pipeline between two co
 link topic `connect-<name>-records`.
 """
 
+import json
 import re
 from collections.abc import Iterator, Mapping
 from contextlib import contextmanager
 from difflib import get_close_matches
+from hashlib import sha256
 from pathlib import Path
 from typing import Any
 
@@ -19,6 +21,7 @@ from rafka.connect.errors import SettingError
 from rafka.connect.older_releases import with_selected_defaults
 from rafka.connect.pipeline.topics import (
     NAME_RULE,
+    PLACEHOLDER,
     RECORD_BYTES,
     TOPIC_NAME,
     TopicSinkSettings,
@@ -152,6 +155,17 @@ def _end(role: ConnectorRole, table: Mapping[str, Any], reader: SettingsReader) 
         }
 
 
+def _definition(top: _TopLevel, reader: SettingsReader) -> str:
+    """Return the `definition` of a pipeline. It is stored, so what it covers must not change between releases."""
+    transforms = [
+        {name: value for name, value in table.items() if (name, value) != ("old_rows", "keep")}
+        for table in top.transform
+    ]
+    destination = [top.sink.get(name, PLACEHOLDER) for name in ("table", "topic")], top.sink.get("key")
+    text = json.dumps([transforms, destination], sort_keys=True, default=str, ensure_ascii=False)
+    return sha256(reader.scrub(text).encode()).hexdigest()[:8]
+
+
 def _tasks(top: _TopLevel, name: str, reader: SettingsReader) -> tuple[ConnectTask, ...]:
     source = _end("source", top.source, reader)
     transforms: list[RecordTransform] = []
@@ -175,13 +189,15 @@ def _tasks(top: _TopLevel, name: str, reader: SettingsReader) -> tuple[ConnectTa
     if "reads" in source and top.dead_letters in source["reads"].topic:
         raise SettingError("dead_letters", "the pipeline would read its own dead letters: name another topic")
     shared: dict[str, Any] = {"pipeline": name, "dead_letters": top.dead_letters, "scrub": reader.scrub}
+    definition = _definition(top, reader)
     if "reads" in source or "writes" in sink:
         if top.max_record is not None:
             raise SettingError(
                 "max_record", "here it is for the topic between two connectors; a topic has it in [sink]"
             )
-        return (ConnectTask(**shared, **source, **sink, transforms=transforms),)
+        return (ConnectTask(**shared, **source, **sink, transforms=transforms, definition=definition),)
     link = f"connect-{name}-records"
+    sink_task = ConnectTask(**shared, **sink, reads=TopicSourceSettings(topic=(link,)), is_linked=True)
     return (
         ConnectTask(
             **shared,
@@ -189,7 +205,9 @@ def _tasks(top: _TopLevel, name: str, reader: SettingsReader) -> tuple[ConnectTa
             writes=TopicSinkSettings(topic=link, partitions=1, max_record=top.max_record or RECORD_BYTES),
             is_linked=True,
             links_types=sink["connector"].takes_types,
+            links_table=sink_task.keeps_table,
             transforms=transforms,
+            definition=definition,
         ),
-        ConnectTask(**shared, **sink, reads=TopicSourceSettings(topic=(link,)), is_linked=True),
+        sink_task,
     )

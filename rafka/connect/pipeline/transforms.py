@@ -9,7 +9,7 @@ still finds its row. A record's declared types are changed together with its fie
 
 import hmac
 import re
-from collections.abc import Callable, Iterable, Mapping
+from collections.abc import Callable, Iterable, Mapping, Sequence
 from contextlib import suppress
 from functools import cached_property, partial
 from typing import Any, Literal
@@ -73,7 +73,7 @@ def _required(record: ConnectRecord, name: str) -> Any:
 
 
 @attrs.frozen(kw_only=True)
-class _Filter:
+class FilterTransform:
     """Keeps the records whose field meets all conditions."""
 
     field: str
@@ -294,6 +294,8 @@ class _Route:
 
     topic: str
     """{name} in it stands for that field, and {topic} for the present name."""
+    old_rows: Literal["keep"] | None = None
+    """Set it if the fields of a table's row never change, or if the row should stay in its old place too."""
 
     def __call__(self, record: ConnectRecord) -> list[ConnectRecord]:
         def fill(placeholder: re.Match[str]) -> str:
@@ -314,6 +316,8 @@ class _Key:
     """The key is this field as text."""
     fields: tuple[str, ...] = ()
     """The key is an object of these fields."""
+    old_rows: Literal["keep"] | None = None
+    """Set it if the fields of a table's row never change, or if the row should stay under its old key too."""
 
     def __attrs_post_init__(self) -> None:
         if bool(self.field) == bool(self.fields):
@@ -445,10 +449,14 @@ def _after_function(old: ConnectRecord, old_value: Any, new: ConnectRecord) -> C
     return evolve(new, value=value, key=key, origin=old.origin, value_schema=value_type, key_schema=key_type)
 
 
-TRANSFORMS: Mapping[str, type[Any]] = {
-    kind.__name__[1:].lower(): kind
-    for kind in (_Filter, _Select, _Rename, _Set, _Mask, _Route, _Key, _Cast, _Unwrap, _Python)
-} | {"wasm": WasmStepSettings, "encrypt": EncryptFields, "decrypt": DecryptFields}
+TRANSFORMS: Mapping[str, type[Any]] = (
+    {"filter": FilterTransform}
+    | {
+        kind.__name__[1:].lower(): kind
+        for kind in (_Select, _Rename, _Set, _Mask, _Route, _Key, _Cast, _Unwrap, _Python)
+    }
+    | {"wasm": WasmStepSettings, "encrypt": EncryptFields, "decrypt": DecryptFields}
+)
 
 
 @attrs.frozen
@@ -461,7 +469,7 @@ class _Scope:
 def sought_fields(transform: RecordTransform) -> Iterable[str]:
     """Return the fields that a transform names, and that it silently ignores if a record lacks them."""
     match transform:
-        case _Filter(exists=None):
+        case FilterTransform(exists=None):
             return [transform.field]
         case _Select():
             return (*transform.fields, *transform.without)
@@ -471,11 +479,29 @@ def sought_fields(transform: RecordTransform) -> Iterable[str]:
             return ()
 
 
+def undecided_fields(transform: RecordTransform) -> Sequence[str]:
+    """Return the fields by which a transform without the setting `old_rows` decides whether or where a row goes."""
+    match transform:
+        case FilterTransform(old_rows=None):
+            return [transform.field]
+        case _Route(old_rows=None):
+            return [name for name in PLACE.findall(transform.topic) if name != "topic"]
+        case _Key(old_rows=None):
+            return [transform.field] if transform.field else transform.fields
+        case _:
+            return ()
+
+
+def is_reshaping(transform: RecordTransform) -> bool:
+    """Whether a transform only changes a record's fields, key or topic, without side effects."""
+    return isinstance(transform, _Select | _Rename | _Set | _Mask | _Route | _Key | _Cast | _Unwrap)
+
+
 def deleting_old_rows(transform: RecordTransform) -> RecordTransform:
     """Return a transform as it is, but a filter without the setting `old_rows` as one that deletes what it can."""
     if isinstance(transform, LimitedTransform):
         return evolve(transform, transform=deleting_old_rows(transform.transform))
-    if not isinstance(transform, _Filter) or transform.old_rows is not None:
+    if not isinstance(transform, FilterTransform) or transform.old_rows is not None:
         return transform
     deleting = evolve(transform, old_rows="delete")
     return lambda record: transform(record) if record.key is None else deleting(record)

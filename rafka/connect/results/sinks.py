@@ -9,11 +9,14 @@ import json
 from collections.abc import Callable, Collection, Iterator, Mapping
 from contextlib import contextmanager, suppress
 
+from rafka.client.capabilities import PIPELINE_NOTES, may_store
 from rafka.client.errors import NotAuthorized
 from rafka.client.network.topology import Topology
 from rafka.client.offsets import TopicPartition, ask_leaders
 from rafka.client.positions import Continuity, Resumption, look_up_histories, look_up_resumptions
+from rafka.client.reports.lineage.divergence import note_definition
 from rafka.client.reports.lineage.graph import SYSTEM, LineageGraph, LineageNode
+from rafka.client.reports.pipelines import ENDED
 from rafka.client.script import Steps
 from rafka.connect.cluster import ConnectCluster
 from rafka.connect.connector import ConnectorContext
@@ -32,6 +35,7 @@ from rafka.connect.worker.task import ConnectTask
 from rafka.core.errors import RafkaError
 from rafka.core.types import REMOVAL_OFFSET
 from rafka.formats.units import counted
+from rafka.operations.erasure.programs import group_of
 from rafka.operations.progress import ProgressFactory
 from rafka.operations.results.inputs import note_inputs, replaced_inputs, unfilled_views
 from rafka.operations.results.model import (
@@ -354,6 +358,7 @@ class SinkResult:
         self, limit: WaitLimit, progress: ProgressFactory, *, allows_loss: bool = False
     ) -> str | None:
         del limit
+        may_store_notes = self._session.perform(lambda _: may_store(PIPELINE_NOTES))
         histories = self._session.perform(look_up_histories, self._reads.topic)
         ranges = stored_ranges(self._session, self._reads.topic)
         with self._connection(is_dry_run=False) as (sink, database), progress("replayed") as display:
@@ -388,7 +393,13 @@ class SinkResult:
                 offset = SinkOffset(reader.offset, topic_tag(history.topic_id))
                 offset = offset.at_epoch(topic_tag(history.history_id), reader.leader_epoch)
                 sink.store_offset(database, partition, stored[partition], offset)
+            if may_store_notes:
+                has_key_by_table = {table.name: bool(table.key) for table in replay.tables()}
+                sink.table_checks(database).after_rebuild(has_key_by_table)
             database.execute("COMMIT")
+        # A running sink may still have an earlier file, and notes its definition itself.
+        if may_store_notes and self._task.definition and self._program.state in ENDED:
+            self._session.perform(note_definition, group_of(self._program), self._task.definition)
         if self._replaced_inputs():
             note_inputs(self._session, self._program, self._reads.topic)
         return f"{summary}; {self._rejection_text(replay)}" if replay.rejections else summary

@@ -1,11 +1,12 @@
 """Runs the checks of `client/continuity` for a pipeline's task, and provides what its commits must store for them."""
 
 import time
-from collections.abc import Callable, Collection, Iterable, Mapping
+from collections.abc import Callable, Collection, Iterable, Mapping, Sequence
 from contextlib import suppress
 from typing import TypeVar
 
 from rafka.client.blocking import Admin, Producer
+from rafka.client.capabilities import PIPELINE_NOTES, may_store
 from rafka.client.continuity.guard import CHECK_MS, ContinuityGuard
 from rafka.client.continuity.notes import OffsetNotes
 from rafka.client.continuity.outputs import OutputEnds, growth_text, tombstone_retention_ms
@@ -21,6 +22,7 @@ from rafka.client.reports.lineage.record import fetch_copies
 from rafka.client.script import Steps
 from rafka.connect.connector import ConnectorContext
 from rafka.connect.positions import topic_tag
+from rafka.connect.records import EncodedRecord
 from rafka.connect.worker.task import ConnectTask
 
 T = TypeVar("T")
@@ -32,6 +34,10 @@ class TaskContinuity:
     def __init__(self, guard: ContinuityGuard, admin: Admin, task: ConnectTask) -> None:
         self.guard = guard
         self.outputs = OutputEnds()
+        self.is_upgrade_finalized = False
+        """Whether PIPELINE_NOTES may be stored."""
+        self.has_sink_output = False
+        """Whether the task has ever written records to its sink."""
         self._admin = admin
         self._task = task
         self._identified: set[str] = set()
@@ -45,6 +51,18 @@ class TaskContinuity:
         reads = self._task.reads
         inputs = reads.topic if reads and reads.start != "latest" else ()
         self.perform(lambda topology: self.guard.start(topology, inputs))
+        self.perform(self._check_upgrade)
+
+    def _check_upgrade(self, _topology: Topology) -> Steps[None]:
+        self.is_upgrade_finalized = self.is_upgrade_finalized or (yield from may_store(PIPELINE_NOTES))
+
+    def note_dead_letters(self, records: Sequence[EncodedRecord]) -> None:
+        """Mark a pipeline that keeps a table, if the records that it is about to store end with a dead letter."""
+        if records and records[-1].topic == self._task.dead_letters and self._task.keeps_table:
+            self.guard.add_recurring(
+                "it has rejected records, whose rows are outdated or missing: its dead letters have the reasons"
+            )
+            self.settle()
 
     def load(self, own: Collection[OffsetNotes], of_pipeline: Collection[OffsetNotes]) -> None:
         """Continue from the notes of this task's positions. `of_pipeline` also has those of the other workers."""
@@ -65,6 +83,11 @@ class TaskContinuity:
 
     def settle(self) -> None:
         """Check the outputs whose logs have changed, and store the findings. This must precede each commit."""
+        task = self._task
+        if task.definition and task.keeps_table and self.is_upgrade_finalized:
+            self.guard.check_definition(
+                task.definition, has_output=self.has_sink_output or bool(self.outputs.topics)
+            )
         if self.outputs.needs_check:
             self.perform(lambda topology: self.guard.check_outputs(topology, [self.outputs]))
         if self.guard.has_news:
@@ -83,6 +106,7 @@ class TaskContinuity:
     def _try_checks(self, topology: Topology) -> Steps[None]:
         with suppress(ClientError):  # a broker that the task does not need at present must not hold it up
             yield from self.guard.refresh(topology)
+            yield from self._check_upgrade(topology)
             yield from self.guard.check_outputs(topology, [self.outputs])
 
     def await_writes(self, producer: Producer, deliveries: Iterable[BatchDelivery]) -> list[str]:
@@ -124,9 +148,7 @@ class InputContinuity:
         self._notes: dict[TopicPartition, OffsetNotes] = {}
         self._partition_counts: dict[str, int] = {}
         self._is_first_assignment = True
-        self._keeps_table = (
-            task.writes.compact if task.writes else getattr(task.settings, "mode", "") == "upsert"
-        )
+        self._keeps_table = task.keeps_table
 
     def load(
         self, assigned: Collection[TopicPartition], committed: Mapping[TopicPartition, StoredPosition]
@@ -138,6 +160,7 @@ class InputContinuity:
         own = {partition: stored.get(partition) or OffsetNotes() for partition in assigned}
         self._checks.load(own.values(), [notes for notes in stored.values() if notes])
         self._notes |= own
+        self._checks.has_sink_output |= any(notes.records_end for notes in own.values())
         for partition, notes in own.items():
             if notes.at and partition in committed and notes.at[0] != committed[partition].offset:
                 self._check_moved_offset(partition, notes, committed[partition].offset)
@@ -166,6 +189,10 @@ class InputContinuity:
         ):
             self._guard.report(DivergenceKind.GAP, loss_message(partition, lost), history.topic_id)
 
+    def has_written(self, partition: TopicPartition) -> bool:
+        """Whether the sink has ever written records of a partition."""
+        return self._notes[partition].records_end > 0
+
     def read_up_to(self, partition: TopicPartition, offset: int) -> int:
         """Return how far a sink with this stored offset has read. It stores no offset for transaction markers."""
         notes = self._notes[partition]
@@ -179,6 +206,9 @@ class InputContinuity:
     ) -> None:
         """Check new partitions, given their first and last offsets. `positions` lacks those that were never read."""
         for partition, start in starts.items():
+            if 0 < positions.get(partition, 0) < self._notes[partition].records_end:
+                # The destination has gone back, so it may need tombstones that the sink had already read.
+                self._notes[partition] = self._notes[partition]._replace(removal_offset=0)
             if partition not in positions:
                 self._guard.check_unread(partition, self._histories[partition.topic], start)
                 if self._keeps_table and partition.partition == 0 and start < ends[partition]:
@@ -231,6 +261,7 @@ class InputContinuity:
 
     def note_records(self, ends: Mapping[TopicPartition, int]) -> None:
         """Note the offsets up to which the sink has written records."""
+        self._checks.has_sink_output = True
         for partition, offset in ends.items():
             self._notes[partition] = self._notes_of(partition)._replace(records_end=offset)
 

@@ -8,14 +8,15 @@ for each key whose last record is of an earlier generation.
 A sweep works on the encoded keys, so it is independent of transforms and formats. It never deletes a key that
 another table, pipeline or producer has written last.
 
-A sweep for `rafka rebuild` does more. It also deletes the rows without a generation, and the copies that rows have left
-in their old partitions when the topic got more partitions.
+A sweep for `rafka rebuild` does more. It also deletes the rows without a generation, those of retired pipelines and of
+tables that are no longer read, and the copies that rows have left in their old partitions when the topic got more.
 """
 
 import sqlite3
-from collections.abc import Callable, Iterable, Iterator
-from contextlib import closing
+from collections.abc import Callable, Collection, Iterable, Iterator
+from contextlib import closing, suppress
 from enum import IntEnum
+from functools import cache
 from secrets import token_hex
 from typing import Any, TypeAlias
 
@@ -23,9 +24,12 @@ import attrs
 
 from rafka.client.errors import NotAuthorized, NotThere
 from rafka.connect.connector import ConnectorContext
+from rafka.connect.errors import RejectedRecord
+from rafka.connect.pipeline.old_rows import reshaped
 from rafka.connect.records import (
     GENERATION_HEADER,
     NEW_COLUMNS_HEADER,
+    ConnectRecord,
     EncodedRecord,
     RecordOrigin,
     SourceBatch,
@@ -40,6 +44,7 @@ STREAM_PREFIX = "rafka.generation/"
 """The start of the names under which the generations are stored among the source's positions."""
 TOMBSTONES_MAX, TOMBSTONE_BYTES_MAX = 5000, 4 << 20
 """The limits of one transaction of a sweep."""
+SPARED_KEYS_MAX = 100_000
 _Headers: TypeAlias = tuple[tuple[str, bytes | None], ...]
 
 
@@ -59,10 +64,14 @@ class _KeyIndex:
     """The state of each key of one topic. It is kept in a temporary file, so that a topic of any size fits.
 
     `header` is the table's current generation header. A link topic has the records of all tables, which may have
-    equal keys, and each record there ends with a header that its tombstone needs too.
+    equal keys, and each record there ends with a header that its tombstone needs too. `is_abandoned` says
+    whether the rows of another owner, which is a header without its generation, count as the table's own.
     """
 
-    def __init__(self, header: bytes, *, is_link: bool, is_rebuild: bool) -> None:
+    def __init__(
+        self, header: bytes, is_abandoned: Callable[[bytes], bool], *, is_link: bool, is_rebuild: bool
+    ) -> None:
+        self._is_abandoned = cache(is_abandoned)
         self._is_rebuild = is_rebuild
         self._header = header
         self._is_link = is_link
@@ -81,7 +90,11 @@ class _KeyIndex:
     def _entries(self, records: Iterable[RecordOrigin]) -> Iterator[tuple[bytes, int, int, int, int]]:
         for record in records:
             header = dict(record.headers).get(GENERATION_HEADER)
-            is_own = self._is_rebuild if header is None else header.rpartition(b"/")[0] == self._owner
+            if header is None:
+                is_own = self._is_rebuild
+            else:
+                owner = header.rpartition(b"/")[0]
+                is_own = owner == self._owner or self._is_abandoned(owner)
             if record.key is None or (self._is_link and header is not None and not is_own):
                 continue
             if record.value is None:
@@ -93,6 +106,14 @@ class _KeyIndex:
             link_headers = tuple(record.headers[-1:]) if self._is_link and is_own else ()
             link_number = self._link_headers.setdefault(link_headers, len(self._link_headers))
             yield record.key, record.partition, state, link_number, record.offset
+
+    def keep(self, keys: Iterable[bytes]) -> None:
+        """Let outdated keys stay."""
+        with self._database:
+            self._database.executemany(
+                "UPDATE keys SET state = ? WHERE key = ? AND state = ?",
+                ((_RowState.KEPT, key, _RowState.OUTDATED) for key in keys),
+            )
 
     def count_unmarked(self) -> int:
         query = "SELECT count(*) FROM keys WHERE state = ?"
@@ -154,14 +175,13 @@ class RowGenerations:
     """The generations of one source's tables. A table is identified by the `topic` that the source gives its rows."""
 
     def __init__(
-        self,
-        task: ConnectTask,
-        context: ConnectorContext,
-        positions: SourcePositions,
-        *,
-        is_rebuild: bool = False,
+        self, task: ConnectTask, context: ConnectorContext, positions: SourcePositions, output: SourceOutput
     ) -> None:
-        self._is_rebuild = is_rebuild
+        self.is_rebuild = False
+        self.read_tables: Collection[str] = ()
+        """In a rebuild, the tables that the source reads."""
+        self._output = output
+        self._encode = task.encoder()
         self._task = task
         self._context = context
         self._tables = {
@@ -172,6 +192,59 @@ class RowGenerations:
         self._changed: set[str] = set()
         self._sweep_headers: dict[str, _Headers] = {}
         self._sweeps_due = [table for table, generation in self._tables.items() if generation.is_sweep_due]
+        self._first_snapshots: set[str] = set()
+        self._own_topics = {topic for generation in self._tables.values() for topic in generation.topics}
+        self._spared: dict[str, set[tuple[str, bytes]]] = {}
+        """For each table, the topic and the key of the rows that were rejected in its present generation."""
+
+    def begin_first_snapshot(self, table: str) -> bool:
+        """Implements `ConnectorContext.on_first_snapshot`."""
+        if table not in self._tables and not (self.is_rebuild or self._task.is_linked):
+            self._first_snapshots.add(table)
+        return table in self._tables
+
+    def _default_topics(self, table: str) -> list[str]:
+        """Return the topic that may have a table's old rows even if it is empty now. A transform may choose others."""
+        with suppress(RejectedRecord):
+            return [] if self._task.transforms else [self._encode.topic_of(table)]
+        return []
+
+    def check_first_snapshots(self, written_topics: Iterable[str]) -> None:
+        """Before a commit, report the topics in which a first snapshot meets the rows of an earlier writer."""
+        self._own_topics.update(written_topics)
+        for table in self._first_snapshots:
+            topics = self._tables[table].topics if table in self._tables else self._default_topics(table)
+            for topic in set(topics) - self._own_topics:
+                self._own_topics.add(topic)
+                with suppress(NotThere, NotAuthorized):
+                    if any(self._output.read_back(topic)):
+                        self._context.report_gap(
+                            f"{topic} already had records before the first snapshot, and keeps the rows that are gone"
+                            " since: if an earlier pipeline wrote them, first retire it with `rafka lineage --forget`"
+                        )
+
+    def spare(self, record: ConnectRecord) -> None:
+        """Keep a sweep from deleting the row of a rejected record, which its table still has."""
+        if record.topic not in self._tables or record.key is None or record.value is None:
+            return
+        spared = self._spared.setdefault(record.topic, set())
+        with suppress(RejectedRecord):
+            for tombstone in map(
+                self._encode, reshaped(self._task.transforms, attrs.evolve(record, value=None))
+            ):
+                if tombstone.key is not None and len(spared) < SPARED_KEYS_MAX:
+                    spared.add((tombstone.topic, tombstone.key))
+
+    def _is_abandoned(self, owner: bytes) -> bool:
+        """Whether a rebuild deletes the rows of another pipeline or table, because nothing writes them any more."""
+        if not self.is_rebuild or self._task.is_linked:
+            return False
+        pipeline, _, table = owner.decode(errors="replace").partition("/")
+        return (
+            table not in self.read_tables
+            if pipeline == self._task.pipeline
+            else self._output.is_retired(pipeline)
+        )
 
     def _header(self, table: str) -> bytes:
         return f"{self._task.pipeline}/{table}/{self._tables[table].name}".encode()
@@ -189,13 +262,12 @@ class RowGenerations:
 
     def follow(self, batch: SourceBatch) -> None:
         """Note the new generations and the sweeps that a batch asks for. Call it after marking the batch's records."""
-        if self._is_rebuild:
+        if self.is_rebuild:
             for table in set(batch.renewed_tables) - self._tables.keys():
-                # The topic may have old rows even if the table is empty now. A transform may choose other topics.
-                topics = [] if self._task.transforms else [self._task.encoder().topic_of(table)]
-                self._tables[table] = _TableGeneration(topics=topics)
+                self._tables[table] = _TableGeneration(topics=self._default_topics(table))
         for table in self._tables.keys() & batch.renewed_tables:
             self._tables[table].name = token_hex(4)
+            self._spared.pop(table, None)
             self._changed.add(table)
         # A transform may give the columns other names.
         self._sweep_headers = {
@@ -219,34 +291,39 @@ class RowGenerations:
         self._changed = set()
         return {STREAM_PREFIX + table: attrs.astuple(self._tables[table]) for table in sorted(changed)}
 
-    def sweep(self, output: SourceOutput, count_written: Callable[[int], None]) -> None:
+    def sweep(self, count_written: Callable[[int], None]) -> None:
         """Run the sweeps that are due. One that is interrupted starts again, and skips what it has deleted."""
         while self._sweeps_due:
             table = self._sweeps_due.pop(0)
             for topic in self._tables[table].topics:
                 try:
-                    self._sweep_topic(table, topic, output, count_written)
+                    self._sweep_topic(table, topic, count_written)
                 except NotThere:
                     continue
                 except NotAuthorized:
                     self._context.report_gap(
                         f"{topic} keeps the rows that are gone from {table}, because the pipeline may not read"
-                        " that topic: allow it to, and request a snapshot"
+                        " that topic: allow it to, and run `rafka rebuild`"
                     )
             self._tables[table].is_sweep_due = False
             self._changed.add(table)
-            output.commit([], self.changed_positions())
+            self._output.commit([], self.changed_positions())
 
-    def _sweep_topic(
-        self, table: str, topic: str, output: SourceOutput, count_written: Callable[[int], None]
-    ) -> None:
+    def _sweep_topic(self, table: str, topic: str, count_written: Callable[[int], None]) -> None:
+        output = self._output
         deleted = moved = 0
         with closing(
-            _KeyIndex(self._header(table), is_link=self._task.is_linked, is_rebuild=self._is_rebuild)
+            _KeyIndex(
+                self._header(table),
+                self._is_abandoned,
+                is_link=self._task.is_linked,
+                is_rebuild=self.is_rebuild,
+            )
         ) as index:
             for records in output.read_back(topic):
                 index.add(records)
                 count_written(0)  # shows the supervisor that the task does not hang
+            index.keep(key for spared_topic, key in self._spared.get(table, ()) if spared_topic == topic)
             for tombstones in index.tombstones(topic, self._sweep_headers.get(table, ())):
                 output.commit(tombstones, {})
                 count_written(len(tombstones))

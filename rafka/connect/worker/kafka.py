@@ -39,12 +39,20 @@ from rafka.client.positions import (
 )
 from rafka.client.producer.batches import BatchDelivery
 from rafka.client.reports.lineage.divergence import DivergenceKind
+from rafka.client.reports.lineage.record import fetch_copies, newest_record, record_group
 from rafka.client.script import Steps
 from rafka.connect.cluster import ConnectCluster, ensure_state_topic, ensure_topic
 from rafka.connect.connector import ConnectorContext, SourceConnector
 from rafka.connect.errors import FatalError, RetriableError
 from rafka.connect.older_releases import start_entries, stored_starts
-from rafka.connect.positions import RECREATED_PHRASE, SinkOffset, position_of, rewind_past_drill, topic_tag
+from rafka.connect.positions import (
+    RECREATED_PHRASE,
+    RESTART_ADVICE,
+    SinkOffset,
+    position_of,
+    rewind_past_drill,
+    topic_tag,
+)
 from rafka.connect.records import EncodedRecord, RecordOrigin, SourcePositions
 from rafka.connect.worker.continuity import InputContinuity, TaskContinuity
 from rafka.connect.worker.ports import OffsetLookup, size_of
@@ -275,6 +283,7 @@ class KafkaOutput:
         writer = self._writer
         checks = self._checks
         writer.prepare(records)
+        checks.note_dead_letters(records)
         records = self._guard.kept(records)
         with writer.producer.transaction():
             written = checks.await_writes(writer.producer, writer.enqueue(records))
@@ -305,6 +314,17 @@ class KafkaOutput:
                     if self._context.stopping.is_set():
                         raise RetriableError(f"stopped while reading {topic}")
                     yield consumer.poll(0.05, CHUNK_RECORDS)
+
+    def is_retired(self, pipeline: str) -> bool:
+        group = record_group(f"connect-{pipeline}")
+        try:
+            _, copies = self._checks.perform(lambda topology: fetch_copies(topology, group))
+        except NotAuthorized:
+            self._context.log(
+                f"the rows of the pipeline {pipeline} stay, since the group {group} may not be described"
+            )
+            return False
+        return newest_record(copies) is None
 
     def close(self) -> None:
         self._stack.close()
@@ -525,6 +545,12 @@ class KafkaInput:
             for partition, offset in (sink_offsets or {}).items()
             if partition in firsts
         }
+        for partition in stored.keys() - sink_positions.keys():
+            if sink_offsets is not None and self._inputs.has_written(partition):
+                context.report_gap(
+                    f"the destination lacks what was written of {partition} before offset {stored[partition].offset},"
+                    " which a pipeline that starts at the latest records does not write again"
+                )
         stored |= sink_positions
         for partition, position in sink_positions.items():
             group_position = group_positions.get(partition)
@@ -555,7 +581,7 @@ class KafkaInput:
                 self._check_id(partition.topic)
                 raise FatalError(
                     f"the sink has reached offset {offset} of {partition}, which ends at {ends[partition]}:"
-                    " if the topic was made anew, restored or failed over, give the pipeline a new name"
+                    f" if the topic was made anew, restored or failed over, {RESTART_ADVICE}"
                 )
             if offset < firsts[partition]:
                 if read_up_to[partition] < firsts[partition]:
@@ -668,6 +694,13 @@ class KafkaInput:
 
     def set_aside(self, letters: Sequence[EncodedRecord]) -> None:
         self._writer.write(letters)
+        self._checks.note_dead_letters(letters)
+
+    def store_marks(self) -> None:
+        self._checks.settle()
+
+    def is_upgrade_finalized(self) -> bool:
+        return self._checks.is_upgrade_finalized
 
     def commit(self, offsets: Mapping[TopicPartition, int]) -> None:
         self._inputs.note_records(offsets)
@@ -692,6 +725,7 @@ class KafkaInput:
 
     def forward(self, records: Sequence[EncodedRecord]) -> None:
         self._writer.prepare(records)
+        self._checks.note_dead_letters(records)
         records = self._guard.kept(records)
         with self._writer.producer.transaction(self._consumer):
             written = self._checks.await_writes(self._writer.producer, self._writer.enqueue(records))
@@ -727,6 +761,7 @@ class KafkaInput:
             leader_epoch = self._consumer.leader_epoch_before(topic_partition, offset)
             self._consumer.seek(topic_partition, offset, leader_epoch)
         self._writer.prepare(letters)
+        self._checks.note_dead_letters(letters)
         # Called only for its warnings about timestamps that are too old for the topic.
         self._guard.kept([EncodedRecord(run.place.topic, None, None, timestamp=run.times[0]) for run in runs])
         with self._writer.producer.transaction(self._consumer):

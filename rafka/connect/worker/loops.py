@@ -18,6 +18,7 @@ from rafka.client.offsets import TopicPartition
 from rafka.client.reports.lineage.divergence import DivergenceKind
 from rafka.connect.connector import ConnectorContext, SinkConnector, SourceConnector
 from rafka.connect.errors import FatalError, RejectedRecord, RetriableError
+from rafka.connect.pipeline.old_rows import with_watched_transforms
 from rafka.connect.pipeline.topics import TopicDecoder
 from rafka.connect.positions import OffsetLedger, SinkOffset
 from rafka.connect.records import ConnectRecord, EncodedRecord, RecordOrigin, SinkBatch, SourceBatch
@@ -29,6 +30,7 @@ from rafka.connect.worker.task import ConnectTask, TaskProgress
 
 POLL_S = 0.2
 LAG_EVERY_S = 2.0
+DESTINATION_EVERY_S = 10.0
 COPY_RECORDS, COPY_BYTES = 10_000, 8 << 20
 DECODE_RECORDS = 200
 """What is decoded at once. If one of them is rejected, they are decoded again one by one."""
@@ -149,15 +151,16 @@ def run_source(run: TaskRun, output: SourceOutput) -> None:
 
 def _run_source_instance(run: TaskRun, output: SourceOutput) -> bool:
     """Run one instance of a source. Return whether another must follow, because a rebuild begins or has ended."""
-    task = run.task
+    task = with_watched_transforms(run.task, run.guard.add_recurring)
     encode = task.encoder()
     positions = output.take_over()
-    context = run.new_context()
-    source: SourceConnector = task.instantiate(_source_context(task, context))
-    rebuild = SourceRebuild(source, positions)
     # A source may mark each row with its table's "generation", which changes when it reads the table anew. A "sweep"
     # then writes tombstones for the rows of earlier generations.
-    generations = RowGenerations(task, context, positions, is_rebuild=rebuild.is_active)
+    generations = RowGenerations(run.task, run.new_context(), positions, output)
+    context = attrs.evolve(run.new_context(), on_first_snapshot=generations.begin_first_snapshot)
+    source: SourceConnector = task.instantiate(_source_context(task, context))
+    rebuild = SourceRebuild(source, positions)
+    generations.is_rebuild = rebuild.is_active
 
     def dead_letter(record: ConnectRecord, reason: str) -> EncodedRecord:
         if task.dead_letters is None and source.counts_deliveries:
@@ -165,6 +168,7 @@ def _run_source_instance(run: TaskRun, output: SourceOutput) -> bool:
             keeper = attrs.evolve(task, dead_letters=f"connect-{task.pipeline}-rejected")
             output.commit([keeper.dead_letter(record, reason)], {})
             reason += f"; a copy is in the topic {keeper.dead_letters}"
+        generations.spare(record)
         return task.dead_letter(record, reason)
 
     def commit(batch: SourceBatch) -> None:
@@ -183,6 +187,7 @@ def _run_source_instance(run: TaskRun, output: SourceOutput) -> bool:
                 source.note_rejection(batch, record, task.scrub(str(error)))
         if not run.guard.is_enabled:  # tombstones announce new columns only once the upgrade is finalized
             batch.new_columns = {}
+        generations.check_first_snapshots(run.progress.topics)
         generations.follow(batch)
         moved = {**batch.positions, **generations.changed_positions()}
         if records or dead_letters or moved:
@@ -192,11 +197,12 @@ def _run_source_instance(run: TaskRun, output: SourceOutput) -> bool:
         run.count(read, len(records) + batch.written, len(dead_letters))
 
     def sweep() -> None:
-        generations.sweep(output, lambda tombstones: run.count(written=tombstones))
+        generations.sweep(lambda tombstones: run.count(written=tombstones))
 
     with closed_afterwards(source), closing(rebuild):
         with connecting():
             rebuild.open()
+            generations.read_tables = rebuild.read_tables()
         sweep()
         while not run.context.stopping.is_set():
             if (batch := rebuild.poll(POLL_S)) is None:
@@ -225,7 +231,16 @@ class _Gathering:
         self._polled: list[RecordOrigin] = []
         self._size_bytes = self._assignments = 0
         self._due = 0.0
-        self.context = attrs.evolve(run.new_context(), on_wait=self._stay_in_group)
+        self._check_due = time.monotonic() + DESTINATION_EVERY_S
+        self._dropped: list[ConnectRecord] = []
+        """What the filters have dropped from the batch that is being decoded."""
+        self._task = with_watched_transforms(run.task, run.guard.add_recurring, self._dropped)
+        self.context = attrs.evolve(
+            run.new_context(),
+            on_wait=self._stay_in_group,
+            on_divergence=self._mark,
+            is_upgrade_finalized=topics.is_upgrade_finalized,
+        )
         self.sink: SinkConnector = run.task.instantiate(self.context)
 
     def reassigned(
@@ -236,7 +251,14 @@ class _Gathering:
         self._size_bytes = 0
         self._assignments += 1
         with connecting():
-            return self.sink.stored_offsets(partitions)
+            stored = self.sink.stored_offsets(partitions)
+        self.context.ledger.note_assignment(stored or {})
+        return stored
+
+    def _mark(self, cause: str) -> None:
+        """Store a mark at once, since the sink is about to commit its own offsets past the cause."""
+        self._run.guard.add_recurring(self._task.scrub(cause))
+        self._topics.store_marks()
 
     def _stay_in_group(self, reason: str) -> None:
         """Keep the group membership alive while a write waits. Raises RetriableError after a rebalance."""
@@ -251,6 +273,10 @@ class _Gathering:
     def poll(self) -> bool:
         """Read once, and write the batch if it is due. Return whether there were records."""
         sink = self.sink
+        if time.monotonic() >= self._check_due:
+            with connecting():
+                sink.check_destination()
+            self._check_due = time.monotonic() + DESTINATION_EVERY_S
         wait_s = min(POLL_S, max(0.0, self._due - time.monotonic())) if self._polled else POLL_S
         room = max(1, sink.batch_records - len(self._polled)), max(1, sink.batch_bytes - self._size_bytes)
         polled = self._topics.poll(wait_s, *room)
@@ -277,7 +303,7 @@ class _Gathering:
 
     def _records_of(self, polled: list[RecordOrigin], letters: list[EncodedRecord]) -> list[ConnectRecord]:
         """Decode and transform records, and add those that are rejected to `letters`."""
-        task = self._run.task
+        task = self._task
         decode = self._decode
         culprits = self._run.policy.culprits  # the records that have broken the connection at every attempt
         is_plain = not (culprits or task.transforms)
@@ -311,7 +337,11 @@ class _Gathering:
         if letters:
             topics.set_aside(letters)
         offsets = _covered(polled)
-        self.sink.write(SinkBatch(records, offsets, reject))
+        if task.transforms:
+            topics.store_marks()
+        self.sink.write(SinkBatch(records, offsets, reject, dropped=tuple(self._dropped)))
+        self._dropped.clear()
+        self.context.ledger.note_write()
         topics.commit({partition: covered.stop for partition, covered in offsets.items()})
         rejected_by_sink = len(letters) - unreadable
         self._run.count(len(polled), len(records) - rejected_by_sink, len(letters))
@@ -349,7 +379,7 @@ def run_sink(run: TaskRun, topics: SinkInput) -> None:
 
 def run_copy(run: TaskRun, topics: SinkInput) -> None:
     """Copy from topics to topics, each batch in one transaction with its offsets."""
-    task = run.task
+    task = with_watched_transforms(run.task, run.guard.add_recurring)
     assert task.reads is not None
     decode = task.decoder()
     encode = task.encoder()

@@ -46,6 +46,10 @@ class MemoryOutput:
             if record.topic == topic
         ]
 
+    def is_retired(self, pipeline: str) -> bool:
+        del pipeline
+        return False
+
     def close(self) -> None:
         pass
 
@@ -92,6 +96,12 @@ class MemoryInput:
     def set_aside(self, letters: Sequence[EncodedRecord]) -> None:
         self.step("before a dead letter")
         self.produced += letters
+
+    def store_marks(self) -> None:
+        pass
+
+    def is_upgrade_finalized(self) -> bool:
+        return True
 
     def commit(self, offsets: Mapping[TopicPartition, int]) -> None:
         self.step("between a write and its commit")

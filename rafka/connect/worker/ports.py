@@ -42,6 +42,9 @@ class SourceOutput(Protocol):
     def read_back(self, topic: str) -> Iterator[Sequence[RecordOrigin]]:
         """Yield all committed records of a topic, in portions that may be empty."""
 
+    def is_retired(self, pipeline: str) -> bool:
+        """Whether the lineage is known to have no pipeline of that name."""
+
     def close(self) -> None: ...
 
 
@@ -59,6 +62,12 @@ class SinkInput(Protocol):
 
     def set_aside(self, letters: Sequence[EncodedRecord]) -> None:
         """Store dead letters."""
+
+    def store_marks(self) -> None:
+        """Store the causes for which the pipeline has diverged."""
+
+    def is_upgrade_finalized(self) -> bool:
+        """Whether a sink may store what this release has added."""
 
     def commit(self, offsets: Mapping[TopicPartition, int]) -> None:
         """Commit the group's offsets."""

@@ -6,6 +6,7 @@ read all tables again, and stores the token with its progress among the position
 
 import json
 import time
+from collections.abc import Collection
 from contextlib import ExitStack, suppress
 from typing import Final
 
@@ -60,6 +61,10 @@ class SourceRebuild:
             self._tables.open_for_rebuild(self._positions)
         else:
             source.open(self._positions)
+
+    def read_tables(self) -> Collection[str]:
+        """After `open`, return the tables that an active rebuild reads, by the `topic` of their records."""
+        return self._tables.table_keys() if self._tables and self.is_active else ()
 
     def poll(self, timeout_s: float) -> SourceBatch | None:
         """Return the next batch. The sweeps of the previous batch must be complete."""

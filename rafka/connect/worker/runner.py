@@ -16,6 +16,7 @@ from rafka.client.errors import (
     is_retriable,
 )
 from rafka.connect.errors import FatalError, RejectedRecord, RetriableError, UnexplainedError
+from rafka.connect.pipeline.old_rows import filter_warnings
 from rafka.connect.wasm.step import lone_step
 from rafka.connect.worker.kafka import KafkaInput, KafkaOutput
 from rafka.connect.worker.loops import TaskRun, run_copy, run_sink, run_source
@@ -38,6 +39,8 @@ TEMPORARY_CODES = (
 def run_task(run: TaskRun, instance: str = "0") -> None:
     """Run a task until it ends or is stopped. Raises FatalError, and whatever a connector raises unexpectedly."""
     assert run.context.cluster is not None
+    for warning in filter_warnings(run.task):
+        run.context.log(warning)
     with run.task.transforms_connected(run.context.cluster):
         _run_lives(run, instance)
 

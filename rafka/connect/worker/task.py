@@ -93,7 +93,11 @@ class ConnectTask:
     """Whether its topic only links the pipeline's two connectors."""
     links_types: bool = False
     """Whether that topic carries the records' types."""
+    links_table: bool = False
+    """Whether the connector at the other end of that topic keeps a table."""
     transforms: Sequence[RecordTransform] = ()
+    definition: str = ""
+    """A short hash of the settings that decide which rows the pipeline writes, and where. Its first task has it."""
     dead_letters: str | None = None
     """The dead-letter topic. Without one, a rejected record stops the task."""
     scrub: Callable[[str], str] = str
@@ -102,6 +106,15 @@ class ConnectTask:
     @property
     def role(self) -> str:
         return "source" if self.reads is None else "sink"
+
+    @property
+    def keeps_table(self) -> bool:
+        """Whether a later record replaces an earlier one in the destination, so that a missed one leaves an old row."""
+        if self.writes is None:
+            return getattr(self.settings, "mode", "") == "upsert"
+        if self.is_linked:
+            return self.links_table
+        return self.writes.compact or "update" in getattr(self.settings, "wanted", ())
 
     def instantiate(self, context: ConnectorContext) -> Any:
         """Return a new instance of the connector."""

@@ -36,6 +36,7 @@ from rafka.operations.results.programs import (
     named_program,
     output_topics,
     with_dependents,
+    writers_of,
 )
 from rafka.operations.session import ClusterSession, WaitLimit
 
@@ -107,6 +108,7 @@ def rebuild_result(
     graph = current_lineage(session)
     first = named_program(graph, name)
     checked, losses = _check(graph, with_dependents(graph, first), open_result)
+    losses += _lost_inputs(graph, first)
     if losses and not choices.allows_loss:
         raise MissingInput(losses)
     for warning in (*losses, *_lineage_warnings(graph, first)):
@@ -170,6 +172,17 @@ def _check(
             _CheckedResult(program, result, RebuildStep(program.title, RebuildState.PLANNED, plan))
         )
     return checked, losses
+
+
+def _lost_inputs(graph: LineageGraph, program: LineageNode) -> list[str]:
+    """Name the inputs whose writers have found that records are gone, which the program's result may still have."""
+    return [
+        f"{program.title}: {topic} may have lost records, so run `rafka rebuild {writer.name}` instead"
+        for topic in graph.input_topics(program.id)
+        for writer in writers_of(graph, topic)
+        if writer.id != program.id
+        and any(divergence.kind == DivergenceKind.LOST_OUTPUT for divergence in writer.divergences)
+    ]
 
 
 def _lineage_warnings(graph: LineageGraph, program: LineageNode) -> list[str]:

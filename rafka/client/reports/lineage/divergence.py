@@ -84,6 +84,8 @@ class ContinuityRecord:
     """Topics to which the program has committed records. While one of them exists, the program must have positions."""
     passed_ms: int = 0
     """The start of the last comparison that has found the result equal to its input, or 0."""
+    definition: str = ""
+    """A hash of the settings with which a pipeline has written its result, or empty."""
 
     def with_divergences(
         self, found: Iterable[ProgramDivergence], tags: Mapping[str, str]
@@ -117,6 +119,8 @@ class ContinuityRecord:
         }
         if self.passed_ms:  # a cluster with an unfinalized upgrade must not get a new field
             fields["passed_ms"] = self.passed_ms
+        if self.definition:
+            fields["definition"] = self.definition
         return json.dumps({PROGRAM_METADATA_KEY: fields}, separators=(",", ":"))
 
     @classmethod
@@ -140,6 +144,7 @@ class ContinuityRecord:
                 whole_inputs,
                 written,
                 passed_ms if is_time else 0,
+                definition=str(fields.get("definition", "")),
             )
         return cls()
 
@@ -227,3 +232,11 @@ def clear_divergences(topology: Topology, group_id: str, seen: Collection[Progra
 
     if cleared and (yield from read_divergences(topology, group_id)):
         yield from change_continuity(topology, group_id, (), without_seen)
+
+
+def note_definition(topology: Topology, group_id: str, definition: str) -> Steps[None]:
+    """Store that a pipeline's result now follows other settings. Raises ClientError."""
+    if (yield from read_continuity(topology, group_id)).definition not in ("", definition):
+        yield from change_continuity(
+            topology, group_id, (), lambda record, _: attrs.evolve(record, definition=definition)
+        )

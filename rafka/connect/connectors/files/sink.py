@@ -91,7 +91,7 @@ class FileSink(SinkConnector):
         """Yield the file and its ledger, after undoing an append that was interrupted."""
         with self.settings.path.open("a+b") as file:
             fcntl.flock(file, fcntl.LOCK_EX)
-            ledger = json.loads(self._ledger.read_bytes()) if self._ledger.exists() else {"offsets": {}}
+            ledger = self._load()
             if (undo := ledger.pop("undo", None)) is not None:
                 status = os.fstat(file.fileno())
                 if undo["inode"] == status.st_ino and undo["size"] < status.st_size:
@@ -99,6 +99,9 @@ class FileSink(SinkConnector):
                     sync_file(file.fileno())
                 self._store(ledger)
             yield file, ledger
+
+    def _load(self) -> dict[str, Any]:
+        return json.loads(self._ledger.read_bytes()) if self._ledger.exists() else {"offsets": {}}
 
     def _store(self, ledger: Mapping[str, Any]) -> None:
         """Replace the ledger atomically and durably."""
@@ -123,13 +126,18 @@ class FileSink(SinkConnector):
         offset = SinkOffset(ledger["offsets"][name], ledger.get("topic_tags", {}).get(name, 0))
         return offset.with_history(*ledger.get("histories", {}).get(name, (0, 0)))
 
+    def _offsets(
+        self, ledger: Mapping[str, Any], partitions: Sequence[TopicPartition]
+    ) -> dict[TopicPartition, SinkOffset]:
+        return {partition: offset for partition in partitions if (offset := self._offset(ledger, partition))}
+
     def stored_offsets(self, partitions: Sequence[TopicPartition]) -> Mapping[TopicPartition, SinkOffset]:
         with self._locked() as (_, ledger):
-            return {
-                topic_partition: offset
-                for topic_partition in partitions
-                if (offset := self._offset(ledger, topic_partition))
-            }
+            return self._offsets(ledger, partitions)
+
+    def check_destination(self) -> None:
+        # Taking the lock would create the file again after it was moved away.
+        self.context.ledger.check_stored(lambda partitions: self._offsets(self._load(), partitions))
 
     def write(self, batch: SinkBatch) -> None:
         with self._locked() as (file, ledger):

@@ -94,6 +94,9 @@ class IcebergSink(SinkConnector):
             if (offsets := self._offsets_of(topic_partition))
         }
 
+    def check_destination(self) -> None:
+        self.context.ledger.check_stored(self.stored_offsets)
+
     def _property(self, topic_partition: TopicPartition, kind: str = "offset") -> str:
         return f"rafka.{kind}.{self.context.pipeline}/{topic_partition.topic}/{topic_partition.partition}"
 
@@ -139,8 +142,11 @@ class IcebergSink(SinkConnector):
     def write(self, batch: SinkBatch) -> None:
         with catalog_errors():
             self._table.load()
-        # Fail before any file is written, if another worker has already committed these offsets.
-        self._advanced(batch)
+        # Fail before any file is written, if another worker has committed these offsets or the table is gone.
+        if self._table.metadata:
+            self._advanced(batch)
+        else:
+            self.context.ledger.check_stored(lambda _: {})
         settings = self.settings
         table = self._table
         maker = RowMaker(

@@ -496,7 +496,6 @@ class RedisSink(SinkConnector):
 
     def open(self) -> None:
         self._client = self.settings.client()
-        self._written: dict[TopicPartition, SinkOffset] = {}
         with _redis_errors():
             self._client.ping()
 
@@ -524,8 +523,10 @@ class RedisSink(SinkConnector):
 
     def stored_offsets(self, partitions: Sequence[TopicPartition]) -> Mapping[TopicPartition, SinkOffset]:
         with _redis_errors():
-            self._written = self._offsets(self._client, partitions)
-        return dict(self._written)
+            return self._offsets(self._client, partitions)
+
+    def check_destination(self) -> None:
+        self.context.ledger.check_stored(self.stored_offsets)
 
     def write(self, batch: SinkBatch) -> None:
         entries = []
@@ -540,13 +541,6 @@ class RedisSink(SinkConnector):
             _check_types(self._client, list({stream for stream, _ in entries}))
             transaction.watch(*map(self._offset_key, batch.offsets))
             stored = self._offsets(transaction, list(batch.offsets))
-            if any(
-                stored.get(topic_partition) != self._written.get(topic_partition)
-                for topic_partition in batch.offsets
-            ):
-                raise RetriableError(
-                    "the offsets in Redis have changed: it has lost data, or has another worker"
-                )
             # The ledger computes the offset to store from the range that the batch covers.
             advanced = self.context.ledger.advanced
             moved = {
@@ -563,7 +557,6 @@ class RedisSink(SinkConnector):
                 if isinstance(answer, RedisError):
                     self._take_back(batch, stored)
                     raise FatalError(f"Redis refuses entries for the stream {stream}: {answer}")
-        self._written |= moved
 
     def _take_back(self, batch: SinkBatch, stored: Mapping[TopicPartition, SinkOffset]) -> None:
         """Restore the offsets, which a MULTI stores even if an entry before them fails."""

@@ -40,6 +40,7 @@ from rafka.connect.connectors.mysql.snapshots import MysqlSnapshots
 from rafka.connect.connectors.mysql.statements import TableName
 from rafka.connect.connectors.sql.gaps import gap_id
 from rafka.connect.connectors.sql.selection import TableSelection
+from rafka.connect.connectors.sql.snapshots import GoneRows
 from rafka.connect.errors import ConnectionBroken, FatalError, RetriableError, UnexplainedError
 from rafka.connect.older_releases import capture_defaults
 from rafka.connect.positions import position_in, split_position
@@ -175,7 +176,10 @@ class MysqlSource(SourceConnector):
         if self.settings.snapshot or self.context.is_dry_run:
             for name in tables:
                 if earlier is None or earlier.rank(*name) is None:
-                    snapshots.request(name)
+                    topic = self.settings.selection.topic_of(capture.label(name))
+                    can_delete = self.settings.deletes_gone_rows and tables[name].key
+                    has_old_rows = can_delete and self.context.on_first_snapshot(topic)
+                    snapshots.request(name, GoneRows.DELETE_LAST if has_old_rows else None)
         for name in self._requested_tables(tables, positions.get(REQUESTS, {})):
             if BINLOG in positions:
                 self.context.log(f"a snapshot of {capture.label(name)} begins, as requested")

@@ -17,6 +17,7 @@ from rafka.connect.connectors.postgres.tables import CapturedTable, TableCatalog
 from rafka.connect.connectors.postgres.values import ColumnReaders
 from rafka.connect.connectors.sql.chunks import parents_first
 from rafka.connect.connectors.sql.selection import TableSelection, check_topics
+from rafka.connect.connectors.sql.snapshots import GoneRows
 from rafka.connect.errors import FatalError
 
 KEYS_MAX = 4
@@ -188,7 +189,13 @@ class TableCapture:
         # publication has carried, so they are read even if snapshots are off.
         patterns, exclude = self.known.get("selection", ((), ()))
         is_created = TableSelection(patterns, exclude, "public").rank(table.schema, table.name) is not None
-        return [SnapshotOrder(table)] if self._settings.snapshot or is_created else []
+        if not (self._settings.snapshot or is_created):
+            return []
+        can_delete = self._settings.deletes_gone_rows and table.key
+        has_old_rows = can_delete and self._context.on_first_snapshot(
+            self._settings.selection.topic_of(table.label)
+        )
+        return [SnapshotOrder(table, gone_rows=GoneRows.DELETE_LAST if has_old_rows else None)]
 
 
 def _in_reference_order(tables: Mapping[int, CapturedTable]) -> list[CapturedTable]:

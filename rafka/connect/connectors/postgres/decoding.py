@@ -29,6 +29,7 @@ from rafka.connect.connectors.postgres.pgoutput import (
 )
 from rafka.connect.connectors.postgres.reading import QueryView
 from rafka.connect.connectors.postgres.scans import PostgresChunk
+from rafka.connect.connectors.postgres.server import SKIP_LOG_ADVICE
 from rafka.connect.connectors.postgres.settings import PostgresSourceSettings
 from rafka.connect.connectors.postgres.snapshots import WATERMARK, TableSnapshots
 from rafka.connect.connectors.sql.changes import ChangeOp, TableRow, times_of
@@ -161,9 +162,7 @@ class WalDecoder:
             self._add(batch, layout, "c", None, after, change.lsn)
             return True
         if old is not None and any(old[index] is None for index in layout.key):
-            raise FatalError(
-                f"changes of {layout.label} in the log lack its key: rename the pipeline to begin anew"
-            )
+            raise FatalError(f"changes of {layout.label} in the log lack its key: {SKIP_LOG_ADVICE}")
         before = None if old is None else layout.reader.row(old)
         if change.op == "d":
             supersede(oid, before or {})

@@ -13,6 +13,7 @@ from rafka.connect.connectors.postgres.capture import TableCapture
 from rafka.connect.connectors.postgres.debezium import SOURCE, debezium_columns
 from rafka.connect.connectors.postgres.pgoutput import Toasted, WalChange, WalRelation, WalTuple
 from rafka.connect.connectors.postgres.reading import CopiedRows, copy_rows, listed, matching
+from rafka.connect.connectors.postgres.server import SKIP_LOG_ADVICE
 from rafka.connect.connectors.postgres.settings import PostgresSourceSettings
 from rafka.connect.connectors.postgres.tables import TableCatalogue
 from rafka.connect.connectors.postgres.values import ColumnReaders, RowReader
@@ -133,7 +134,7 @@ def layout_of(
         candidate_keys.insert(0, current.key)
     key = _key(relation, candidate_keys)
     if key is None:
-        raise FatalError(f"changes of {label} in the log lack its key: rename the pipeline to begin anew")
+        raise FatalError(f"changes of {label} in the log lack its key: {SKIP_LOG_ADVICE}")
     columns = {column.name: readers[column.type_oid, column.modifier] for column in relation.columns}
     hidden = []
     if current is not None:  # the log may have generated columns that the settings leave out of the records

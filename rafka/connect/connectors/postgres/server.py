@@ -7,15 +7,19 @@ from typing import Any, NamedTuple
 from rafka.connect.connectors.postgres.replication import WalStream, lsn_of
 from rafka.connect.connectors.postgres.settings import PostgresSourceSettings
 from rafka.connect.connectors.postgres.tables import TableCatalogue
-from rafka.connect.errors import FatalError, RetriableError
+from rafka.connect.errors import FatalError, RetriableError, rebuild_advice
 
-ANEW = "to begin anew with a snapshot, give the pipeline a new name"
+SKIP_LOG_ADVICE = f"drop the replication slot, {rebuild_advice('PIPELINE')}"
 SLOTS = "SELECT slot_name, to_jsonb(s) FROM pg_replication_slots s"
 BLOCKERS = """
 SELECT coalesce('process ' || nullif(blocker, 0) || coalesce(' of ' || usename, ''), 'a prepared transaction')
        || coalesce(', open since ' || date_trunc('second', xact_start), '')
 FROM unnest(pg_blocking_pids(%s)) blocker LEFT JOIN pg_stat_activity ON pid = blocker
 """
+
+
+class OtherLog(FatalError):
+    """The server's log does not continue the one that the source has read."""
 
 
 class ReplicationSlot(NamedTuple):
@@ -63,7 +67,7 @@ def check_server(
 
 
 def find_slot(
-    catalogue: TableCatalogue, settings: PostgresSourceSettings, name: str
+    catalogue: TableCatalogue, settings: PostgresSourceSettings, name: str, pipeline: str
 ) -> ReplicationSlot | None:
     """Return the slot if it exists and is usable, or None if it can be created. Raises FatalError otherwise."""
     slots = dict(catalogue.rows(SLOTS))
@@ -77,7 +81,7 @@ def find_slot(
     if slot["wal_status"] == "lost" or slot.get("invalidation_reason"):
         reason = slot.get("invalidation_reason") or "wal_removed"
         raise FatalError(
-            f"PostgreSQL has given up the slot {name} ({reason}): drop the slot; {ANEW}."
+            f"PostgreSQL has given up the slot {name} ({reason}): drop the slot, {rebuild_advice(pipeline)}."
             ' Or drop it, and set gaps = "snapshot"'
         )
     if slot["confirmed_flush_lsn"] is None:
@@ -86,20 +90,24 @@ def find_slot(
 
 
 def identify(
-    catalogue: TableCatalogue, stream: WalStream, earlier: Mapping[str, Any], lsn: int
+    catalogue: TableCatalogue, stream: WalStream, earlier: Mapping[str, Any], lsn: int, pipeline: str
 ) -> dict[str, Any]:
     """Return the identity of the server's log: its system, database and timeline.
 
-    Raises FatalError unless this log continues the one identified by `earlier` from the position `lsn`.
+    Raises OtherLog unless this log continues the one identified by `earlier` from the position `lsn`.
     """
     system, timeline = stream.identify()
     ((database,),) = catalogue.rows("SELECT oid FROM pg_database WHERE datname = current_database()")
     if (earlier.get("system", system), earlier.get("database", database)) != (system, database):
-        raise FatalError(f"this is another server or database than the one that was read: {ANEW}")
+        raise OtherLog(
+            "this is another server or database than the one that was read:"
+            f" if that is intended, {rebuild_advice(pipeline)}"
+        )
     ends = stream.ends_of_timelines(timeline) | {timeline: end_of_log(catalogue)}
     if lsn > ends.get(earlier.get("timeline", timeline), -1):
-        raise FatalError(
-            f"the database is older than what was read of it, as after a restore or a failover: {ANEW}"
+        raise OtherLog(
+            "the database is older than what was read of it, as after a restore or a failover:"
+            f" {rebuild_advice(pipeline)}"
         )
     return {"system": system, "database": database, "timeline": timeline}
 

@@ -31,7 +31,7 @@ from rafka.connect.connectors.postgres.decoding import WalDecoder
 from rafka.connect.connectors.postgres.lock_guard import PostgresLockGuard
 from rafka.connect.connectors.postgres.replication import WalStream, lsn_of, lsn_text
 from rafka.connect.connectors.postgres.server import (
-    ANEW,
+    OtherLog,
     blockers,
     check_server,
     end_of_log,
@@ -42,7 +42,7 @@ from rafka.connect.connectors.postgres.settings import PostgresSourceSettings
 from rafka.connect.connectors.postgres.snapshots import TableSnapshots
 from rafka.connect.connectors.postgres.tables import TableCatalogue
 from rafka.connect.connectors.sql.snapshots import GoneRows
-from rafka.connect.errors import FatalError, RetriableError
+from rafka.connect.errors import FatalError, RetriableError, rebuild_advice
 from rafka.connect.older_releases import capture_defaults, snapshot_entries
 from rafka.connect.records import SourceBatch, SourcePositions
 from rafka.core.backoff import Backoff
@@ -105,7 +105,7 @@ class PostgresSource(SourceConnector):
     @_sorted_errors()
     def check(self) -> None:
         self._connect({})
-        find_slot(self._catalogue, self.settings, self._slot)
+        find_slot(self._catalogue, self.settings, self._slot, self.context.pipeline)
         self._capture.check()
         if self._catalogue.setting("max_slot_wal_keep_size") == "-1":
             self.context.log(
@@ -125,7 +125,9 @@ class PostgresSource(SourceConnector):
         # An unfinished transaction: its commit LSN, and the number of its messages that were delivered.
         partial = tuple(wal["partial"]) if wal.get("partial") else None
         reached_lsn = partial[0] if partial else self._stored_lsn()
-        self._server = identify(self._catalogue, self._stream, positions.get(SERVER, {}), reached_lsn)
+        self._server = identify(
+            self._catalogue, self._stream, positions.get(SERVER, {}), reached_lsn, self.context.pipeline
+        )
         self._snapshots = TableSnapshots(self._capture, settings, self.context.pipeline, wal)
         self._is_in_first_snapshot = self.context.is_dry_run
         """Whether snapshots are read without watermarks, which is possible before any changes are read."""
@@ -145,7 +147,15 @@ class PostgresSource(SourceConnector):
 
     def open_for_rebuild(self, positions: SourcePositions) -> None:
         self.settings = attrs.evolve(self.settings, gaps="snapshot")
-        self.open(positions)
+        try:
+            self.open(positions)
+        except OtherLog:
+            defaults = self._defaults
+            self.close()
+            self.open(
+                {stream: at for stream, at in positions.items() if stream not in (WAL, SERVER, CATALOGUE)}
+            )
+            self._defaults = defaults
         if self._is_in_first_snapshot:  # only a snapshot beside the log can delete rows
             self._end_first_snapshot()
         for table in self._capture.tables.values():
@@ -173,7 +183,7 @@ class PostgresSource(SourceConnector):
         """Create or verify the publication and the slot, and return the LSN from which to read."""
         name = self._slot
         failover = self.settings.failover
-        slot = find_slot(self._catalogue, self.settings, name)
+        slot = find_slot(self._catalogue, self.settings, name, self.context.pipeline)
         if slot is None:
             return self._create_slot(has_position=bool(wal))
         lsn = lsn_of(wal["lsn"]) if wal else slot.confirmed_lsn
@@ -181,7 +191,7 @@ class PostgresSource(SourceConnector):
             self._report_lost_log(
                 f"something else has read from the slot {name}, or a restore or a failover of the Kafka cluster has"
                 " set the pipeline's position back",
-                f"unless this is a drill, in which production still uses it, drop the slot; {ANEW}",
+                "unless this is a drill, in which production still uses the slot, ",
             )
         if failover and not slot.allows_failover:
             self._stream.allow_failover(name)
@@ -193,7 +203,7 @@ class PostgresSource(SourceConnector):
     def _create_slot(self, *, has_position: bool) -> int:
         """Create the slot, and return its first LSN. With a stored position, the slot replaces one that was lost."""
         if has_position:
-            self._report_lost_log(f"the replication slot {self._slot} is gone", ANEW)
+            self._report_lost_log(f"the replication slot {self._slot} is gone")
         self._follow_tables(has_slot=False)
         self._logged_blockers = ""
         lsn, snapshot = self._stream.create_slot(
@@ -205,9 +215,10 @@ class PostgresSource(SourceConnector):
             self._read_as_of(snapshot)
         return lsn
 
-    def _report_lost_log(self, event: str, advice: str) -> None:
+    def _report_lost_log(self, event: str, condition: str = "") -> None:
         """Report that the slot lacks the stored position. Raises FatalError unless `gaps` is "snapshot"."""
         if self.settings.gaps != "snapshot":
+            advice = condition + rebuild_advice(self.context.pipeline)
             raise FatalError(f'{event}, and changes may be lost: {advice}. Or set gaps = "snapshot"')
         self.context.report_gap(f"{event}, and changes may be lost; a snapshot of all tables follows")
 

@@ -75,6 +75,13 @@ class PartitionManifest:
             if epoch.isdecimal() and int(epoch) < self._epoch:
                 self._delete(listed["path"])
 
+    def check_unchanged(self) -> None:
+        """Raise RetriableError if the manifest is not the one that this worker has written."""
+        with suppress(FileNotFoundError):
+            if self._store.get(self._path).meta["e_tag"] == self._tag:
+                return
+        raise RetriableError(f"{self._path} was restored, deleted or written by another worker")
+
     def commit(
         self, contents: Iterable[tuple[str, bytes]], offset: SinkOffset, first_offset: int | None = None
     ) -> None:

@@ -100,6 +100,7 @@ class S3Sink(SinkConnector):
 
     def stored_offsets(self, partitions: Sequence[TopicPartition]) -> Mapping[TopicPartition, SinkOffset]:
         offsets = {}
+        self._manifests = {}
         for topic_partition in partitions:
             manifest = self._manifests[topic_partition] = PartitionManifest(
                 self._store, self.context.pipeline, topic_partition
@@ -109,6 +110,11 @@ class S3Sink(SinkConnector):
             if manifest.offset is not None:
                 offsets[topic_partition] = manifest.offset
         return offsets
+
+    def check_destination(self) -> None:
+        with connector_errors():
+            for manifest in self._manifests.values():
+                manifest.check_unchanged()
 
     def write(self, batch: SinkBatch) -> None:
         rows: dict[TopicPartition, dict[str, list[Any]]] = {

@@ -123,10 +123,12 @@ class TableRecords(ChangeRecords):
         if self._form == "outbox":
             batch.records.extend(map(self._event, rows))
         elif self._form == "rows":
-            batch.records.extend(self._record(row, row) for row in rows)
+            batch.records.extend(self._record(row, row, is_new=True) for row in rows)
         else:
             rest = {"source": source, "op": "r", **times_of(time.time_ns())}
-            batch.records.extend(self._record({"before": None, "after": row, **rest}, row) for row in rows)
+            batch.records.extend(
+                self._record({"before": None, "after": row, **rest}, row, is_new=True) for row in rows
+            )
 
     def of_change(
         self, op: ChangeOp, before: TableRow | None, after: TableRow | None, source: Mapping[str, Any]
@@ -139,16 +141,21 @@ class TableRecords(ChangeRecords):
                     f"{self._table} has no key, so no record can say which row has changed or is gone:"
                     ' give it one, or set format = "debezium"'
                 )
-            return [self._record(after, row)]
+            return [self._record(after, row, is_new=op == "c")]
         if self._form == "outbox":
             return [self._event(row)] if op == "c" else []
         envelope = {"before": before, "after": after, "source": source, "op": op, **times_of(time.time_ns())}
         tombstone = [self._record(None, row)] if op == "d" and self.key else []
-        return [self._record(envelope, row), *tombstone]
+        return [self._record(envelope, row, is_new=op == "c"), *tombstone]
 
-    def _record(self, value: object, row: TableRow) -> ConnectRecord:
+    def _record(self, value: object, row: TableRow, *, is_new: bool = False) -> ConnectRecord:
         return ConnectRecord(
-            value, self.key_of(row), self._topic, value_schema=self._value_type, key_schema=self._key_type
+            value,
+            self.key_of(row),
+            self._topic,
+            value_schema=self._value_type,
+            key_schema=self._key_type,
+            is_new=is_new,
         )
 
     def _event(self, row: TableRow) -> ConnectRecord:

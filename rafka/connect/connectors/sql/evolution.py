@@ -98,6 +98,10 @@ class TableEvolution:
                 f"it would give the table {self._table.name} more than {COLUMNS_MAX:,} columns"
             )
 
+    @property
+    def has_new_fields(self) -> bool:
+        return bool(self._new_fields)
+
     def check(self) -> None:
         """Raise FatalError if the table would have to change, and the settings forbid that."""
         if not self._new_fields:

@@ -8,7 +8,7 @@ from typing import Protocol
 from zlib import crc32
 
 from rafka.connect.connector import ConnectorContext
-from rafka.connect.errors import FatalError
+from rafka.connect.errors import FatalError, rebuild_advice
 
 GONE_ROWS_ADVICE = (
     'set truncate = "delete" to delete the rows that are gone from the topic, or "skip" to keep them'
@@ -36,8 +36,8 @@ def needs_snapshot(problem: str, gap: str, settings: GapSettings, context: Conne
         return False
     if settings.gaps == "stop":
         raise FatalError(
-            f'{problem}: set gaps = "snapshot" to read the rows again, add "{gap}" to accepted_gaps to skip this'
-            ' gap, or set gaps = "skip" to skip all'
+            f'{problem}: {rebuild_advice(context.pipeline)}. Or set gaps = "snapshot" to read the rows again after'
+            f' each gap, add "{gap}" to accepted_gaps to skip this gap, or set gaps = "skip" to skip all'
         )
     context.report_gap(f"{problem}; a snapshot follows")
     return True

@@ -84,6 +84,11 @@ class TableWriter:
         self._evolution.note(record, fields)
         return fields
 
+    @property
+    def creates_table(self) -> bool:
+        """Whether `evolve_table` will create the table."""
+        return self._table.shape is None and self._evolution.has_new_fields
+
     def check(self) -> None:
         """Raise FatalError if the table does not fit the settings, or would have to change and may not."""
         self._evolution.check()

@@ -8,12 +8,14 @@ values bound or escaped.
 from abc import ABC, abstractmethod
 from collections.abc import Iterable, Iterator, Mapping, Sequence
 from contextlib import contextmanager
+from operator import itemgetter
 from typing import Any
 
 from rafka.client.offsets import TopicPartition
 from rafka.connect.connector import SinkConnector
 from rafka.connect.connectors.sql.database import OFFSETS_TABLE, NewColumn, SqlDatabase
 from rafka.connect.connectors.sql.statements import apply_changes, plan_changes
+from rafka.connect.connectors.sql.table_checks import TableChecks
 from rafka.connect.errors import FatalError, RetriableError
 from rafka.connect.positions import SinkOffset
 from rafka.connect.records import SinkBatch
@@ -38,6 +40,7 @@ class UpsertSink(SinkConnector, ABC):
     batch_records = 5000
     batch_bytes = 4 << 20
     _database: SqlDatabase | None = None
+    _checks: TableChecks | None = None
 
     @abstractmethod
     def connect(self) -> SqlDatabase:
@@ -105,20 +108,52 @@ class UpsertSink(SinkConnector, ABC):
                 offsets[TopicPartition(topic, part)] = SinkOffset(next_offset, tag).with_history(*history)
         return offsets
 
+    def table_checks(self, database: SqlDatabase) -> TableChecks:
+        self._checks = self._checks or TableChecks(database, self.context, self.errors)
+        return self._checks
+
+    def check_destination(self) -> None:
+        with self.connection() as database:
+            shape = database.describe(OFFSETS_TABLE)
+            if shape is None:
+                raise RetriableError(
+                    f"the table {OFFSETS_TABLE} is gone, so the sink writes all records again"
+                )
+            if shape.key:  # pg_restore adds the keys only after it has loaded all tables
+                self.context.ledger.check_stored(self.stored_offsets)
+                self.table_checks(database).check_idle_tables()
+
     def write(self, batch: SinkBatch) -> None:
         with self.connection() as database:
-            changes = plan_changes(database, self.settings, batch, self.context.pipeline)
+            checks = self.table_checks(database)
+            changes = plan_changes(
+                database, self.settings, batch, self.context.pipeline, checks.before_creation
+            )
+            dropped = checks.dropped_changes(self.settings, batch.dropped)
+            noted_actions = set(map(itemgetter(0), changes)) if self.context.is_upgrade_finalized() else set()
+            checks.learn_privileges(
+                action.table for action in noted_actions.union(map(itemgetter(0), dropped)) if action.key
+            )
             database.begin()
-            self._claim(database, batch)
+            is_first_batch = self._claim(database, batch)
+            first_topics = {partition.topic for partition in batch.offsets if is_first_batch}
+            unsettled = checks.before_write(noted_actions, first_topics)
             apply_changes(database, changes, batch)
+            checks.after_write(noted_actions, unsettled)
+            if dropped:
+                checks.check_outdated_rows(dropped, changes)
             database.execute("COMMIT")
 
-    def _claim(self, database: SqlDatabase, batch: SinkBatch) -> None:
-        """Advance the offsets. Their rows stay locked until the commit, so two workers cannot both write a record."""
+    def _claim(self, database: SqlDatabase, batch: SinkBatch) -> bool:
+        """Advance the offsets, and return whether there were none.
+
+        Their rows stay locked until the commit, so two workers cannot both write a record.
+        """
         stored = self.lock_offsets(database, batch.offsets)
         for partition, covered in batch.offsets.items():
             advanced = self.context.ledger.advanced(partition, covered, stored[partition])
             self.store_offset(database, partition, stored[partition], advanced)
+        return not any(offset.next for offset in stored.values())
 
     def lock_offsets(
         self, database: SqlDatabase, partitions: Iterable[TopicPartition]
@@ -156,6 +191,6 @@ def stored_pipelines(database: SqlDatabase) -> list[tuple[str, str]]:
     if not database.describe(OFFSETS_TABLE):
         return []
     rows = database.execute(
-        f"SELECT DISTINCT pipeline, topic FROM {database.table(OFFSETS_TABLE)}"
+        f"SELECT DISTINCT pipeline, topic FROM {database.table(OFFSETS_TABLE)} WHERE part >= 0"
     ).fetchall()
     return [(pipeline, topic) for pipeline, topic in rows]

@@ -7,7 +7,7 @@ back and their two halves are tried in order, until the record at fault is found
 An "action" is what the rows of one statement have in common: the table, the columns, and whether they are deleted.
 """
 
-from collections.abc import Hashable, Iterator, Mapping, Sequence
+from collections.abc import Callable, Hashable, Iterator, Mapping, Sequence
 from contextlib import suppress
 from graphlib import CycleError, TopologicalSorter
 from typing import Any, TypeAlias
@@ -27,11 +27,15 @@ _Round: TypeAlias = dict[RowAction, list[Sequence[Any]]]
 
 
 def plan_changes(
-    database: SqlDatabase, settings: UpsertSettings, batch: SinkBatch, default_topic: str
+    database: SqlDatabase,
+    settings: UpsertSettings,
+    batch: SinkBatch,
+    default_topic: str,
+    before_creation: Callable[[str], None] = lambda _: None,
 ) -> list[RowChange]:
     """Create or extend the tables to fit the records, and return the changes to write.
 
-    `default_topic` stands in for the topic of a record that has none.
+    `default_topic` stands in for the topic of a record that has none. `before_creation` gets each new table's name.
     """
     writers: dict[str, TableWriter] = {}
     readable = []
@@ -49,7 +53,9 @@ def plan_changes(
             batch.reject(record, str(error))
     for writer in writers.values():
         writer.check()
-    for writer in writers.values():
+    for name, writer in writers.items():
+        if writer.creates_table:
+            before_creation(name)
         writer.evolve_table()
     changes = []
     for writer, record, fields in readable:

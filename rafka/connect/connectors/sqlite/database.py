@@ -3,6 +3,7 @@
 import re
 import sqlite3
 from collections.abc import Callable, Iterable, Mapping, Sequence
+from contextlib import suppress
 from decimal import Decimal
 from functools import lru_cache, partial
 from pathlib import Path
@@ -85,6 +86,13 @@ def _parameter(kind: TypeKind, content: Any) -> object:
     if isinstance(content, float | bytes) and kind != "string":
         return content
     return text_of_field(content)
+
+
+def inode_of(path: Path) -> int:
+    """Return what identifies a file, or 0 if there is none."""
+    with suppress(OSError):
+        return path.stat().st_ino
+    return 0
 
 
 class SqliteDatabase:

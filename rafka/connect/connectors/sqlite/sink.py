@@ -1,13 +1,16 @@
 """The sink `sqlite`."""
 
 import sqlite3
+from collections.abc import Iterator
+from contextlib import contextmanager
 from pathlib import Path
 
 import attrs
 
 from rafka.connect.connectors.sql.database import SqlDatabase, UpsertSettings
 from rafka.connect.connectors.sql.sink import UpsertSink
-from rafka.connect.connectors.sqlite.database import SqliteDatabase, is_passing
+from rafka.connect.connectors.sqlite.database import SqliteDatabase, inode_of, is_passing
+from rafka.connect.errors import RetriableError
 
 
 @attrs.frozen(kw_only=True)
@@ -23,6 +26,7 @@ class SqliteSink(UpsertSink):
 
     settings: SqliteSinkSettings
     errors: type[Exception] = sqlite3.Error
+    _inode: int | None = None
 
     def has_database(self) -> bool:
         return self.settings.path.exists()
@@ -35,7 +39,17 @@ class SqliteSink(UpsertSink):
         if self.context.is_dry_run:
             return SqliteDatabase(self.settings.path, "ro", may_round=self.settings.rounding == "allow")
         self.settings.path.parent.mkdir(parents=True, exist_ok=True)
-        return SqliteDatabase(self.settings.path, "rwc", may_round=self.settings.rounding == "allow")
+        database = SqliteDatabase(self.settings.path, "rwc", may_round=self.settings.rounding == "allow")
+        self._inode = inode_of(self.settings.path)
+        return database
+
+    @contextmanager
+    def connection(self) -> Iterator[SqlDatabase]:
+        # The connection would go on with the old file, which nobody else sees.
+        if self._inode not in (None, inode_of(self.settings.path)):
+            raise RetriableError(f"{self.settings.path} was replaced")
+        with super().connection() as database:
+            yield database
 
     def is_retriable(self, error: Exception) -> bool:
         return is_passing(error)

@@ -12,7 +12,7 @@ that lack this mark, which are gone from the table.
 import math
 import sqlite3
 from collections.abc import Callable, Iterator
-from contextlib import closing, contextmanager, suppress
+from contextlib import closing, contextmanager
 from datetime import timedelta
 from pathlib import Path
 from typing import Any
@@ -21,7 +21,7 @@ import attrs
 
 from rafka.connect.connector import SourceConnector
 from rafka.connect.connectors.sql.changes import topic_of_table
-from rafka.connect.connectors.sqlite.database import SqliteDatabase, is_passing
+from rafka.connect.connectors.sqlite.database import SqliteDatabase, inode_of, is_passing
 from rafka.connect.connectors.sqlite.witnesses import OrderedTable, TableIdentity, place_of
 from rafka.connect.errors import FatalError, RetriableError, UnexplainedError
 from rafka.connect.older_releases import position_without_identity
@@ -69,7 +69,7 @@ class SqliteSource(SourceConnector):
     def _connection(self) -> Iterator[SqliteDatabase]:
         try:
             if self._database is None:
-                self._inode = self._present_inode()
+                self._inode = inode_of(self.settings.path)
                 self._database = SqliteDatabase(self.settings.path, "ro")
             yield self._database
         except sqlite3.Error as error:
@@ -77,11 +77,6 @@ class SqliteSource(SourceConnector):
                 raise
             hint = "; set cursor" if "_rowid_" in str(error) else ""
             raise FatalError(f"{self.settings.path}: {error}{hint}") from error
-
-    def _present_inode(self) -> int:
-        with suppress(OSError):
-            return self.settings.path.stat().st_ino
-        return 0
 
     def check(self) -> None:
         table = self.settings.table
@@ -146,7 +141,7 @@ class SqliteSource(SourceConnector):
 
     def poll(self, timeout_s: float) -> SourceBatch | None:
         del timeout_s
-        if self._present_inode() != self._inode:
+        if inode_of(self.settings.path) != self._inode:
             raise RetriableError(f"{self.settings.path} was replaced")
         if self._needs_generation:
             self._needs_generation = False

@@ -1,0 +1,225 @@
+"""Notices that a SQL sink's table has lost its rows, or keeps rows that it should not have.
+
+For each table that a pipeline has written, the offsets table has a *note*: a row with the table's name in the column
+`topic`, and NOTE_PART in `part`. Notes are committed with the rows, so a restore of the database takes both back.
+"""
+
+from collections.abc import Collection, Hashable, Iterable, Sequence
+from contextlib import suppress
+from enum import IntEnum
+from typing import Final, NamedTuple
+
+import attrs
+
+from rafka.connect.connector import ConnectorContext
+from rafka.connect.connectors.sql.database import OFFSETS_TABLE, RowAction, SqlDatabase, UpsertSettings
+from rafka.connect.connectors.sql.rows import RowChange, TableWriter
+from rafka.connect.connectors.sql.statements import key_condition
+from rafka.connect.connectors.sql.wide_keys import LOOKUP_ROWS
+from rafka.connect.errors import RejectedRecord
+from rafka.connect.records import ConnectRecord
+
+NOTE_PART: Final = -(1 << 31)
+IDLE_TABLES_MAX: Final = 10
+"""How many tables one periodic check looks at. The next check goes on with the others."""
+
+
+class _Note(IntEnum):
+    """What a pipeline knows of a table. The values are stored in the column `next_offset`."""
+
+    WRITTEN = 0
+    """The table may rightly be empty. That is always so without a key, since such tables are often drained."""
+    FILLED = 1
+
+
+class _TableState(NamedTuple):
+    note: _Note | None
+    has_rows: bool | None
+    """None if the table was not looked at."""
+
+
+class TableChecks:
+    """The checks of one connection. `errors` is the base class of the database library's errors."""
+
+    def __init__(self, database: SqlDatabase, context: ConnectorContext, errors: type[Exception]) -> None:
+        self._database = database
+        self._context = context
+        self._errors = errors
+        self._offsets_table = database.table(OFFSETS_TABLE)
+        self._is_readable: dict[str, bool] = {}
+        """Whether the sink's user may query each table. Writing does not always need that privilege."""
+        self._last_checked = ""
+
+    def learn_privileges(self, names: Iterable[str]) -> None:
+        """Call this for the tables of a batch before its transaction, which a refused query would end."""
+        for name in set(names) - self._is_readable.keys():
+            try:
+                self._database.execute(f"SELECT 1 FROM {self._database.table(name)} WHERE 1 = 0").fetchall()
+                self._is_readable[name] = True
+            except self._errors:
+                self._is_readable[name] = False
+
+    def _state(self, name: str, *, has_key: bool) -> _TableState:
+        """Read a table and its note in one statement, since another worker may change both."""
+        is_watched = has_key and self._is_readable[name]
+        probe = f"EXISTS (SELECT 1 FROM {self._database.table(name)})" if is_watched else "NULL"
+        note_query = (
+            f"SELECT next_offset FROM {self._offsets_table} WHERE pipeline = %s AND topic = %s AND part = %s"
+        )
+        ((note, has_rows),) = self._database.execute(
+            f"SELECT ({note_query}), {probe}", [self._context.pipeline, name, NOTE_PART]
+        ).fetchall()
+        return _TableState(None if note is None else _Note(note), bool(has_rows) if is_watched else None)
+
+    def _store(self, name: str, note: _Note) -> None:
+        ending = self._database.on_conflict(["pipeline", "topic", "part"], ["next_offset"])
+        self._database.execute(
+            f"INSERT INTO {self._offsets_table} VALUES (%s, %s, %s, %s) {ending}",
+            [self._context.pipeline, name, NOTE_PART, int(note)],
+        )
+
+    def _notes(self) -> dict[str, int]:
+        query = f"SELECT topic, next_offset FROM {self._offsets_table} WHERE pipeline = %s AND part = %s"
+        return dict(self._database.execute(query, [self._context.pipeline, NOTE_PART]).fetchall())
+
+    def _filled_tables(self) -> list[str]:
+        return sorted(name for name, note in self._notes().items() if note == _Note.FILLED)
+
+    def _report_loss(self, name: str) -> None:
+        self._context.report_gap(
+            f"the table {name} has lost its rows, since it was dropped, renamed or emptied"
+        )
+        self._store(name, _Note.WRITTEN)
+
+    def before_creation(self, name: str) -> None:
+        if self._state(name, has_key=False).note is not None:
+            self._report_loss(name)
+
+    def check_idle_tables(self) -> None:
+        """Look for emptied tables between two batches. A missing table is reported when it is created again."""
+        filled = self._filled_tables()
+        names = [name for name in filled if name > self._last_checked] or filled
+        for name in names[:IDLE_TABLES_MAX]:
+            self._last_checked = name
+            if self._database.describe(name):
+                self.learn_privileges([name])
+                with suppress(self._errors):  # the table may just have been dropped
+                    if self._state(name, has_key=True) == (_Note.FILLED, False):
+                        self._report_loss(name)
+
+    def before_write(self, actions: Collection[RowAction], first_topics: Collection[str]) -> set[str]:
+        """Check the tables of a batch within its transaction, and return those that `after_write` must note.
+
+        `first_topics` are the batch's topics if it is the pipeline's first, and otherwise empty.
+        """
+        unsettled = {action.table for action in actions if action.is_deletion}
+        for name, has_key in _tables_of(actions).items():
+            state = self._state(name, has_key=has_key)
+            if state == (_Note.FILLED, False):
+                self._report_loss(name)
+            elif first_topics and state.note is None and state.has_rows is not False:
+                self._check_predecessors(name, first_topics)
+            if state not in ((_Note.FILLED, True), (_Note.WRITTEN, None)):
+                unsettled.add(name)
+        return unsettled
+
+    def _check_predecessors(self, name: str, topics: Collection[str]) -> None:
+        """Report a table that was filled from the same input under another name, which may have missed deletions."""
+        rows = self._database.execute(
+            f"SELECT o.pipeline, o.topic FROM {self._offsets_table} n JOIN {self._offsets_table} o"
+            " ON o.pipeline = n.pipeline WHERE n.topic = %s AND n.part = %s AND o.part >= 0",
+            [name, NOTE_PART],
+        ).fetchall()
+        is_linked = f"connect-{self._context.pipeline}-records" in topics
+        if any(
+            topic in topics or (is_linked and topic == f"connect-{other}-records") for other, topic in rows
+        ):
+            self._context.report_gap(
+                f"the table {name} already had rows from another pipeline, and keeps those that are gone since"
+            )
+
+    def after_write(self, actions: Collection[RowAction], unsettled: set[str]) -> None:
+        """Note which tables have rows now."""
+        tables = _tables_of(actions)
+        if any(action.is_deletion and action.shape.is_referenced for action in actions):
+            # The deletions may have cascaded, and emptied any table. One outside the batch waits for its next write.
+            unsettled = set(tables)
+            for name in set(self._filled_tables()) - unsettled:
+                self._store(name, _Note.WRITTEN)
+        for name in sorted(unsettled):
+            self._note(name, has_key=tables[name])
+
+    def _note(self, name: str, *, has_key: bool) -> None:
+        state = self._state(name, has_key=has_key)
+        note = _Note.FILLED if state.has_rows else _Note.WRITTEN
+        if note is not state.note:
+            self._store(name, note)
+
+    def after_rebuild(self, has_key_by_table: dict[str, bool]) -> None:
+        """Replace the notes, within the transaction of a rebuild that has corrected these tables."""
+        statement = f"DELETE FROM {self._offsets_table} WHERE pipeline = %s AND part = %s"
+        self._database.execute(statement, [self._context.pipeline, NOTE_PART])
+        for name, has_key in has_key_by_table.items():
+            self._is_readable[name] = True
+            self._note(name, has_key=has_key)
+
+    # ---- the rows of records that a filter has dropped ----
+
+    def dropped_changes(self, settings: UpsertSettings, records: Iterable[ConnectRecord]) -> list[RowChange]:
+        """Return the changes that records would have made to rows with a key."""
+        settings = attrs.evolve(settings, new_fields="ignore")
+        writers: dict[str, TableWriter | None] = {}
+        changes = []
+        for record in records:
+            name = settings.table.replace("{topic}", record.topic or self._context.pipeline)
+            if name not in writers:
+                shape = self._database.describe(name) if self._database.is_table_name(name) else None
+                has_key = shape is not None and bool(shape.key or settings.key)
+                writers[name] = TableWriter(self._database, settings, name) if has_key else None
+            if writer := writers[name]:
+                with suppress(RejectedRecord):
+                    changes.append(writer.change(record, writer.fields(record)))
+        return [change for change in changes if change and change[0].key]
+
+    def check_outdated_rows(self, dropped: Sequence[RowChange], written: Sequence[RowChange]) -> None:
+        """After a batch's changes, report the tables that have a row whose latest record was dropped."""
+        written_offsets: dict[Hashable, int] = {
+            identity: record.origin.offset for _, identity, _, record in written if record.origin
+        }
+        rows_by_action: dict[RowAction, list[Sequence[object]]] = {}
+        for action, identity, cells, record in dropped:
+            if record.origin and record.origin.offset > written_offsets.get(identity, -1):
+                rows_by_action.setdefault(action, []).append(cells)
+        for action, rows in rows_by_action.items():
+            chunks = (rows[start : start + LOOKUP_ROWS] for start in range(0, len(rows), LOOKUP_ROWS))
+            if self._is_readable[action.table] and any(self._has_any(action, chunk) for chunk in chunks):
+                self._context.on_divergence(
+                    f"the table {action.table} keeps rows that no longer match a filter, which `rafka compare` lists:"
+                    " set old_rows on the filter to delete or keep"
+                )
+
+    def _has_any(self, action: RowAction, rows: Sequence[Sequence[object]]) -> bool:
+        database = self._database
+        positions = list(map(action.columns.index, action.key))
+        conditions = " OR ".join([f"({key_condition(database, action)})"] * len(rows))
+        query = f"SELECT 1 FROM {database.table(action.table)} WHERE {conditions} LIMIT 1"
+        database.execute("SAVEPOINT rafka")
+        try:
+            columns = [action.converters[index]([row[index] for row in rows]) for index in positions]
+            cells = [cell for key in zip(*columns, strict=True) for cell in key]
+            is_found = bool(database.execute(query, cells).fetchall())
+        except (ValueError, ArithmeticError, RecursionError, self._errors) as error:
+            if isinstance(error, self._errors) and not database.refusal(error):
+                raise
+            # A dropped record may have a key that does not fit the table, and so has no row.
+            database.execute("ROLLBACK TO SAVEPOINT rafka")
+            halves = (rows[: len(rows) // 2], rows[len(rows) // 2 :]) if len(rows) > 1 else ()
+            is_found = any(self._has_any(action, half) for half in halves)
+        database.execute("RELEASE SAVEPOINT rafka")
+        return is_found
+
+
+def _tables_of(actions: Collection[RowAction]) -> dict[str, bool]:
+    """Return whether each table is written by a key."""
+    keyed = {action.table for action in actions if action.key}
+    return {action.table: action.table in keyed for action in actions}
