@@ -9,6 +9,7 @@ from pathlib import Path
 from rafka.client.mirrors.status import describe_mirrors
 from rafka.connect.worker.loops import LAG_EVERY_S
 from tests.cli.command import in_process
+from tests.continuity.databases import LARGE_TOTAL
 from tests.continuity.programs import PROGRAMS
 from tests.continuity.shop import NEEDS
 
@@ -64,7 +65,7 @@ class Operator:
         shop = self.shop
         ids = [number for (number,) in shop.orders.run("SELECT id FROM orders ORDER BY id")]
         shop.orders.run(f"DELETE FROM orders WHERE id <= {ids[1]}")
-        shop.orders.run(f"UPDATE orders SET total = total + 100 WHERE id <= {ids[5]}")
+        shop.orders.run(f"UPDATE orders SET total = total + {LARGE_TOTAL} WHERE id <= {ids[5]}")
         shop.sell()
         shop.sell()
         self._catch_up()
@@ -136,7 +137,7 @@ class Operator:
             self.may_have_lost |= "connect-till-offsets" not in self.shop.rafka("topic", "list")
 
     def _choose_filter(self):
-        self.shop.first_customer = self.shop.expected("spending")[1][0]
+        self.shop.first_customer = self.shop.judge.expected("spending")[1][0]
 
     def replace_view(self):
         self.shop.launch()
@@ -192,11 +193,11 @@ class Operator:
         return json.loads(self.shop.rafka("backup", "status", "--wait", 60, "--json"))["last_point"]
 
     @contextmanager
-    def _outage_after_backup(self, topics, loses_changes):
+    def _outage_after_backup(self, topics, loses_changes, excluded=""):
         """Yield the options with which `rafka restore` finds a new restore point, while all programs are stopped."""
         shop = self.shop
         self._retire_other_clusters()
-        shop.rafka("backup", "enable", "--every", "1s", "--topics", topics)
+        shop.rafka("backup", "enable", "--every", "1s", "--topics", topics, "--exclude-topics", excluded)
         point = None
         if loses_changes:
             point = self._restore_point()
@@ -222,16 +223,25 @@ class Operator:
             self.shop.rafka("restore", *options, "--topic", f"{topic}={topic}", "--keep-offsets")
 
     def restore(self, has_all_topics, loses_changes):
-        shop = self.shop
         topics = (
             ".*"
             if has_all_topics
             else "orders,payments,archived,totals,takings,spen.*,connect-.*,_rafka_view.*"
         )
-        with self._outage_after_backup(topics, loses_changes) as options:
+        self._restore_cluster(topics, loses_changes)
+
+    def restore_without(self, topic):
+        """Restore the cluster from a backup that leaves out a topic, but has the positions of its writer."""
+        self._catch_up()
+        self.may_have_lost = True
+        self._restore_cluster(".*", loses_changes=False, excluded=topic)
+
+    def _restore_cluster(self, topics, loses_changes, excluded=""):
+        shop = self.shop
+        with self._outage_after_backup(topics, loses_changes, excluded) as options:
             shop.broker.kill()
             if loses_changes:
-                shop.orders.run(f"DELETE FROM orders WHERE id = {shop.expected('capture')[-1][0]}")
+                shop.orders.run(f"DELETE FROM orders WHERE id = {shop.judge.expected('capture')[-1][0]}")
                 shop.sell()
             folder = shop.folder / f"restored-{next(shop.numbers)}"
             done = in_process("restore", *options, "--data-dir", folder)
@@ -287,7 +297,7 @@ class Operator:
             shop.start("views", "spending")
             shop.broker.produce("orders", ('{"id":0}', '{"id":0,"customer":999,"total":1000000}'))
             for _ in shop.pauses(2 * CATCH_UP_S):
-                if (999, 1_000_000) in shop.actual(["totals"])["totals"]:
+                if (999, 1_000_000) in shop.judge.actual(["totals"])["totals"]:
                     break
             shop.stop("views", "spending")
             shop.broker = production

@@ -8,7 +8,7 @@ from pathlib import Path
 
 import attrs
 
-from rafka.connect import ConnectRecord, SourceBatch, SourceConnector
+from rafka.connect import ConnectRecord, FatalError, SourceBatch, SourceConnector
 
 CHANGE_LOG = """
 CREATE TABLE changes (id int);
@@ -21,6 +21,8 @@ CREATE TRIGGER deleted AFTER DELETE ON orders BEGIN INSERT INTO changes VALUES (
 @attrs.frozen
 class CaptureSettings:
     path: Path
+    tables: tuple[str, ...]
+    """Only `orders` can be read."""
 
 
 class TriggerCapture(SourceConnector):
@@ -34,6 +36,9 @@ class TriggerCapture(SourceConnector):
     def open(self, positions):
         self._database = sqlite3.connect(self.settings.path, isolation_level=None)
         self._database.row_factory = sqlite3.Row
+        (self._server,) = self._database.execute("PRAGMA user_version").fetchone()
+        if positions.get("server", self._server) != self._server:
+            raise FatalError(f"this is another server: run `rafka rebuild {self.context.pipeline}`")
         self._position = positions.get("changes")
         self._must_renew = False
         self._must_sweep = positions.get("sweep", False)
@@ -55,21 +60,32 @@ class TriggerCapture(SourceConnector):
         if self._must_renew:
             self._must_renew = False
             self._must_sweep = True
-            return SourceBatch([], {"changes": None, "sweep": True}, renewed_tables=["orders"])
-        (end,) = self._database.execute("SELECT max(rowid) FROM changes").fetchone()
+            return SourceBatch(
+                [], {"changes": None, "sweep": True, "server": self._server}, renewed_tables=["orders"]
+            )
+        if "orders" not in self.settings.tables:
+            self.context.stopping.wait(timeout_s)
+            return SourceBatch([], {"changes": None})
+        if self._position is None and not self._must_sweep and self.context.on_first_snapshot("orders"):
+            self._must_renew = True
+            return None
+        (end,) = self._database.execute("SELECT coalesce(max(rowid), 0) FROM changes").fetchone()
         if end == self._position:
             self.context.stopping.wait(timeout_s)
             return None
         rows = {row["id"]: dict(row) for row in self._database.execute("SELECT * FROM orders")}
         keys = list(rows)
-        if self._position is not None:
+        is_snapshot = self._position is None
+        if not is_snapshot:
             query = "SELECT DISTINCT id FROM changes WHERE rowid > ? AND rowid <= ?"
             keys = [key for (key,) in self._database.execute(query, [self._position, end])]
         self._position = end
         swept = ["orders"] if self._must_sweep else []
         self._must_sweep = False
-        records = [ConnectRecord(rows.get(key), {"id": key}, "orders") for key in keys]
-        return SourceBatch(records, {"changes": end, "sweep": False}, swept_tables=swept)
+        records = [ConnectRecord(rows.get(key), {"id": key}, "orders", is_new=is_snapshot) for key in keys]
+        return SourceBatch(
+            records, {"changes": end, "sweep": False, "server": self._server}, swept_tables=swept
+        )
 
     def close(self):
         self._database.close()

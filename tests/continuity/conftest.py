@@ -9,6 +9,7 @@ WAITS = {
     "connect.worker.continuity.CHECK_MS": 5000,
     "connect.worker.kafka.FETCH_WAIT_MS": 500,  # a fetch from before a seek holds up the next one
     "connect.worker.kafka.HEARTBEAT_MS": 3000,
+    "connect.worker.loops.DESTINATION_EVERY_S": 3,
     "connect.worker.loops.POLL_S": 0.4,
     "connect.worker.policy.BACKOFF_S": Backoff(0.2, 2),
     "sql.views.runner.RETRY_S": 3,

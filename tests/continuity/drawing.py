@@ -1,12 +1,14 @@
-"""Draws sequences of operations with a Hypothesis state machine. A step is a method of `Operator` with arguments."""
+"""Draws sequences with a Hypothesis state machine. A step is a method of `Administrator` with arguments."""
 
 from hypothesis import HealthCheck, Phase, seed, settings
 from hypothesis import strategies as st
 from hypothesis.stateful import RuleBasedStateMachine, initialize, rule, run_state_machine_as_test
 
 from tests.continuity.programs import PROGRAMS, READERS
+from tests.continuity.surroundings import TRANSFORMS
 
 TOPICS = ["orders", "payments", "totals", "archived", "spent"]
+SINKS = ["replica", "replica", "report"]
 EITHER = [False, True]
 ACTIONS = {
     "trade": (),
@@ -29,8 +31,32 @@ ACTIONS = {
     "fail_over": (EITHER, EITHER),
     "fail_over_unevenly": ([*TOPICS, "connect-till-offsets"],),
     "fail_back": (),
+    "restore_destination": (SINKS, EITHER, [0, 0, 2]),
+    "lose_table": (SINKS, ["drop", "empty", "rename"]),
+    "reject_rows": (EITHER, EITHER),
+    "enlarge_row": (EITHER,),
+    "move_source": (),
+    "set_dead_letters": (["capture", *SINKS],),
+    "change_transforms": (list(TRANSFORMS), EITHER),
+    "filter_capture": (["filter", "deleting filter"],),
+    "change_table": (EITHER,),
+    "rename": (["capture", *SINKS],),
+    "leave_out_table": (),
+    "restore_without": (["orders", "totals"],),
 }
-"""The methods of `Operator` apart from `stop` and `start`, with the choices for their arguments."""
+"""The methods of `Administrator` apart from `stop` and `start`, with the choices for their arguments."""
+ALWAYS_LOSING = {
+    *("delete_topic", "prune", "drop_and_create_view", "repair_log", "fail_over_unevenly", "restore_without"),
+    *(
+        "lose_table",
+        "reject_rows",
+        "enlarge_row",
+        "move_source",
+        "filter_capture",
+        "rename",
+        "leave_out_table",
+    ),
+}
 LENGTHS = [2, 3, 3, 4, 4, 5]
 LOSSES_MAX = [0, 0, 1, 1, 1, 5]
 """How many actions of a sequence may lose something. Only a sequence without a loss can show a false alarm, and with
@@ -71,7 +97,12 @@ class SequenceMachine(RuleBasedStateMachine):
         self.steps.append(step)
 
     def _draw_step(self):
-        weights = dict.fromkeys(ACTIONS, 1) | {"add_partitions": 2, "undelete": 1.5}
+        weights = dict.fromkeys(ACTIONS, 1) | {
+            "add_partitions": 2,
+            "undelete": 1.5,
+            "restore_destination": 3,
+            "change_transforms": 3,
+        }
         if self._has_stopped_programs:
             weights |= {"let_days_pass": 5, "trim": 3}
         if self._has_failed_over:
@@ -88,13 +119,11 @@ class SequenceMachine(RuleBasedStateMachine):
                 return loses_changes
             case ["add_partitions", topic]:
                 return topic != "payments"
-        return step[0] in (
-            "delete_topic",
-            "prune",
-            "drop_and_create_view",
-            "repair_log",
-            "fail_over_unevenly",
-        )
+            case ["restore_destination", _, _, days]:
+                return days > 0
+            case ["change_transforms" | "change_table", *options, is_rebuilt]:
+                return not is_rebuilt or options == ["filter"]
+        return step[0] in ALWAYS_LOSING
 
     def _stop_or_start(self):
         """Most faults need a program that lags."""

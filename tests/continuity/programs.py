@@ -31,7 +31,7 @@ def run_pipeline(name, folder, bootstrap, stopping):
     pipeline = load_pipeline(folder / f"{name}.toml")
     (task,) = pipeline.tasks
     cluster = ConnectCluster(bootstrap)
-    run = TaskRun(task, ConnectorContext(name, cluster, stopping))
+    run = TaskRun(task, ConnectorContext(pipeline.name, cluster, stopping))
 
     def records():
         process = SimpleNamespace(
@@ -41,7 +41,7 @@ def run_pipeline(name, folder, bootstrap, stopping):
             written_topics=run.progress.topics,
             turned_at=time.monotonic(),
         )
-        return {f"connect-{name}": pipeline_record([process])}
+        return {f"connect-{pipeline.name}": pipeline_record([process])}
 
     with closing(ProgramRegistrar(cluster.admin, records)):
         try:

@@ -1,8 +1,8 @@
 """A small shop on in-process brokers: its database, its programs, and their results.
 
-    table orders ── capture ──▶ orders ─┬─ view totals ── report ──▶ SQLite
+    table orders ── capture ──▶ orders ─┬─ view totals ── report ──▶ a database
                                         ├─ application spending ──▶ spent
-                                        └─ replica ──▶ SQLite
+                                        └─ replica ──▶ a database
     table payments ── till ──▶ payments ─┬─ view takings
                                          └─ archive ──▶ archived
 
@@ -11,9 +11,8 @@ Orders change and are deleted. Payments are only appended.
 
 import json
 import shutil
-import sqlite3
 import time
-from contextlib import ExitStack, closing, suppress
+from contextlib import ExitStack, contextmanager
 from itertools import count
 from pathlib import Path
 from tempfile import TemporaryDirectory
@@ -29,9 +28,10 @@ from rafka.io.drivers.selection import DriverChoice
 from rafka.testing.scratch import parent_for_data
 from tests.cli.command import in_process
 from tests.continuity.capture import CHANGE_LOG
+from tests.continuity.databases import SqliteFile
+from tests.continuity.judge import TAKINGS, TOTALS, Judge
 from tests.continuity.programs import PROGRAMS
 from tests.continuity.selector_driver import SelectorDriver
-from tests.continuity.topic_reader import read_topics
 from tests.continuity.virtual_time import VirtualTime
 
 BROKER_SETTINGS = {
@@ -43,8 +43,7 @@ BROKER_SETTINGS = {
     "remote.log.manager.task.interval.ms": 1000,
 }
 FIRST_ORDERS = 12
-TOTALS = "SELECT customer, sum(total) AS total FROM {orders} WHERE customer >= {first} GROUP BY customer"
-TAKINGS = "SELECT count(*) AS payments, sum(amount) AS amount FROM payments"
+RECORD_BYTES_MAX = 10_000
 NEEDS = {
     "capture": {"capture"},
     "totals": {"capture", "views"},
@@ -56,14 +55,6 @@ NEEDS = {
     "archive": {"till", "archive"},
 }
 """Each result, named after its writer, and the programs that must run to keep it up to date."""
-RESULT_TOPICS = {
-    "capture": "orders",
-    "totals": "totals",
-    "spending": "spent",
-    "till": "payments",
-    "takings": "takings",
-    "archive": "archived",
-}
 PATIENCE_S = 60
 
 
@@ -74,26 +65,20 @@ class ShopTemplate(NamedTuple):
     wall_ns: int
 
 
-class SqliteFile:
-    """A SQLite database with the interface of the tests' database servers."""
-
-    def __init__(self, path):
-        self.path = path
-
-    def run(self, statement):
-        with closing(sqlite3.connect(self.path, timeout=60)) as database, database:
-            return database.execute(statement).fetchall()
-
-
 class Shop(ExitStack):
-    """The deployment. `server` is a PostgreSQL or MySQL server for the orders, and `source` its capture's settings."""
+    """The deployment. Its databases are SQLite files, unless others are given for the orders or for the two sinks."""
 
-    def __init__(self, server=None, source=None):
+    def __init__(self, orders=None, destinations=None):
         super().__init__()
         self.folder = Path(self.enter_context(TemporaryDirectory(dir=parent_for_data())))
         self.payments = SqliteFile(self.folder / "shop.db")
-        self.orders = server or self.payments
-        self._source = source or {"type": "tests.continuity.capture:TriggerCapture", "path": "shop.db"}
+        self.orders = orders or self.payments
+        self.destinations = destinations or {
+            sink: SqliteFile(self.folder / f"{sink}.db") for sink in ("report", "replica")
+        }
+        self.files = self._first_files()
+        """The content of each pipeline's file, by the pipeline's first name."""
+        self.judge = Judge(self)
         self.numbers = count(1)
         self.first_customer = 0
         """The filter of the view `totals`."""
@@ -131,7 +116,7 @@ class Shop(ExitStack):
         (self.folder / "store").mkdir()
         self.broker = self.new_broker(self.folder / "data")
         self._create_tables()
-        self._write_pipelines()
+        self.write_files()
         self.broker.create_topic("spent", cleanup_policy="compact")
         self.start("capture", "till")
         assert any(not self.wrong(["capture", "till"]) for _ in self.pauses())
@@ -147,29 +132,51 @@ class Shop(ExitStack):
 
     def _create_tables(self):
         self.payments.run("CREATE TABLE payments (id integer PRIMARY KEY, amount int)")
-        self.orders.run("CREATE TABLE orders (id int PRIMARY KEY, customer int, total int)")
+        self.orders.run("CREATE TABLE orders (id int PRIMARY KEY, customer int, total int, note text)")
+        self.orders.run("CREATE TABLE returns (id int PRIMARY KEY)")
         if self.orders is self.payments:
             for statement in CHANGE_LOG.splitlines():
                 self.orders.run(statement)
         for _ in range(FIRST_ORDERS):
             self.sell()
 
-    def _write_pipelines(self):
+    def _first_files(self):
         def topic(name, **settings):
             return {"type": "topic", "topic": name, **settings}
 
+        if self.orders is self.payments:
+            capture = {"type": "tests.continuity.capture:TriggerCapture", "path": "shop.db"}
+        else:
+            capture = self.orders.settings | {"gaps": "snapshot", "heartbeat": "500ms"}
         till = {"type": "sqlite", "path": "shop.db", "table": "payments", "every": "250ms"}
-        pipelines = {
-            "capture": (self._source, topic("{topic}", compact=True, partitions=2)),
+        captured = topic("{topic}", compact=True, partitions=2, max_record=RECORD_BYTES_MAX)
+        ends = {
+            "capture": (capture | {"tables": ["orders"]}, captured),
             "till": (till, topic("payments")),
-            "report": (topic("totals"), {"type": "sqlite", "path": "report.db"}),
-            "replica": (topic("orders"), {"type": "sqlite", "path": "replica.db"}),
+            "report": (topic("totals"), dict(self.destinations["report"].settings)),
+            "replica": (topic("orders"), dict(self.destinations["replica"].settings)),
             "archive": (topic("payments"), topic("archived")),
         }
-        for name, (source, sink) in pipelines.items():
-            lines = [f"source.{setting} = {json.dumps(value)}" for setting, value in source.items()]
-            lines += [f"sink.{setting} = {json.dumps(value)}" for setting, value in sink.items()]
-            (self.folder / f"{name}.toml").write_text("\n".join(lines), "utf-8")
+        return {name: {"name": name, "source": source, "sink": sink} for name, (source, sink) in ends.items()}
+
+    def write_files(self):
+        for pipeline, file in self.files.items():
+            lines = [f"{setting} = {_toml(value)}" for setting, value in file.items()]
+            (self.folder / f"{pipeline}.toml").write_text("\n".join(lines), "utf-8")
+
+    @contextmanager
+    def editing(self, pipeline):
+        """Yield the content of a pipeline's file, while the pipeline is stopped."""
+        was_started = pipeline in self.started
+        self.stop(pipeline)
+        yield self.files[pipeline]
+        self.write_files()
+        if was_started:
+            self.start(pipeline)
+
+    def name_of(self, program):
+        """Return the present name of a program, given its first one."""
+        return self.files[program]["name"] if program in self.files else program
 
     def create_totals(self, verb="CREATE"):
         query = TOTALS.format(orders="latest(orders)", first=self.first_customer)
@@ -255,51 +262,11 @@ class Shop(ExitStack):
         )
         self.payments.run(f"INSERT INTO payments (amount) VALUES ({number})")
 
-    def expected(self, name):
-        """Return the source database's own answer for a result."""
-        if name in ("till", "archive"):
-            rows = self.payments.run("SELECT id, amount FROM payments")
-        elif name == "takings":
-            rows = self.payments.run(TAKINGS)
-        elif name in ("capture", "replica"):
-            rows = self.orders.run("SELECT id, total FROM orders")
-        else:
-            first = 0 if name == "spending" else self.first_customer
-            rows = self.orders.run(TOTALS.format(orders="orders", first=first))
-        return sorted(tuple(map(int, row)) for row in rows)
-
-    def actual(self, names):
-        """Return the rows of some results. A missing topic or table gives None."""
-        topics = [RESULT_TOPICS[name] for name in names if name in RESULT_TOPICS]
-        records = self.perform(read_topics, topics) if topics else {}
-        results = dict.fromkeys(names)
-        for name in names:
-            with suppress(KeyError, sqlite3.OperationalError):
-                results[name] = sorted(
-                    tuple(int(cell or 0) for cell in row) for row in self._rows(name, records)
-                )
-        return results
-
-    def _rows(self, name, records):
-        match name:
-            case "report":
-                return SqliteFile(self.folder / "report.db").run("SELECT customer, total FROM totals")
-            case "replica":
-                return SqliteFile(self.folder / "replica.db").run("SELECT id, total FROM orders")
-            case "capture":
-                return [(row["id"], row["total"]) for _, row in _compacted(records["orders"])]
-            case "spending":
-                return [(key, total) for key, total in _compacted(records["spent"]) if total]
-            case "totals" | "takings":
-                return [row.values() for _, row in _compacted(records[name])]
-        return [json.loads(value).values() for _, _, value in records[RESULT_TOPICS[name]] if value]
-
     def wrong(self, names=NEEDS):
-        """Return the results that differ from the database's answer."""
-        return {name for name, rows in self.actual(names).items() if rows != self.expected(name)}
+        return self.judge.wrong(names)
 
 
-def _compacted(records):
-    """Return the keys and values that compaction would leave."""
-    latest = {(partition, key): value for partition, key, value in records}
-    return [(key, json.loads(value)) for (_, key), value in latest.items() if value]
+def _toml(value):
+    if isinstance(value, dict):
+        return "{" + ", ".join(f"{name} = {_toml(part)}" for name, part in value.items()) + "}"
+    return f"[{', '.join(map(_toml, value))}]" if isinstance(value, list) else json.dumps(value)

@@ -4,9 +4,9 @@ from itertools import islice
 
 import pytest
 
-from tests.continuity.actions import Operator
 from tests.continuity.drawing import drawn_sequences
 from tests.continuity.shop import Shop
+from tests.continuity.surroundings import Administrator
 from tests.continuity.test_sequences import outcome_of
 
 pytestmark = pytest.mark.long
@@ -28,7 +28,7 @@ def sequences(seed_count):
 
 def test_every_action_is_drawn():
     drawn = {action for sequence in sequences(120) for action, *_ in sequence.steps}
-    assert drawn == {name for name in vars(Operator) if not name.startswith("_")}
+    assert drawn == {name for name in dir(Administrator) if not name.startswith("_")} - {"remove_obstacles"}
 
 
 @pytest.mark.parametrize("fault", FAULTS)

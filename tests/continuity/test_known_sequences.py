@@ -2,9 +2,9 @@
 
 import pytest
 
-from tests.continuity.actions import Operator
 from tests.continuity.programs import READERS
 from tests.continuity.shop import Shop
+from tests.continuity.surroundings import Administrator
 from tests.continuity.verdict import check
 
 TOMBSTONES = "were not read within delete.retention.ms"
@@ -76,8 +76,35 @@ SEQUENCES = {
         {},
     ),
     "moves-without-loss": ([("drill",), ("fail_over", True, False), ("fail_back",)], {}),
+    "restored-destination": ([("restore_destination", "replica", False, 0)], {}),
+    "replaced-destination": ([("restore_destination", "report", True, 0)], {}),
+    "tombstones-before-restored-destination": (
+        [("restore_destination", "replica", False, 2)],
+        {"replica": TOMBSTONES},
+    ),
+    "row-leaves-a-filter": ([("change_transforms", "filter", True)], {"replica": "no longer match"}),
+    "row-leaves-a-deleting-filter": ([("change_transforms", "deleting filter", True)], {}),
+    "row-leaves-a-captures-filter": ([("filter_capture", "filter")], {"capture": "no longer match"}),
+    "changed-transforms": ([("change_transforms", "constant", False)], {"replica": "have changed"}),
+    "other-table": ([("change_table", False)], {"replica": "have changed"}),
+    "renamed-capture": ([("rename", "capture")], {"capture": "already had records"}),
+    "renamed-sink": (
+        [("stop", ["replica"]), ("let_days_pass", 2), ("rename", "replica")],
+        {"replica": "another pipeline"},
+    ),
+    "returning-table": ([("leave_out_table",)], {}),
+    "moved-source": ([("move_source",)], {"capture": "another server"}),
+    "rejected-update": ([("reject_rows", True, False)], {"replica": "dead letters"}),
+    "large-row": ([("enlarge_row", True)], {"capture": "dead letters"}),
+    "dropped-table": ([("lose_table", "replica", "drop")], {"replica": "has lost its rows"}),
+    "emptied-table": ([("lose_table", "report", "empty")], {"report": "has lost its rows"}),
+    "emptied-topic": ([("restore_without", "orders")], {"capture": "has lost records"}),
 }
-IN_EVERY_RUN = ("undelete-under-capture", "expired-tombstones", "expired-offsets", "plain-failover")
+IN_EVERY_RUN = (
+    *("undelete-under-capture", "expired-tombstones", "expired-offsets", "plain-failover"),
+    *("restored-destination", "row-leaves-a-filter", "renamed-capture", "rejected-update"),
+    *("dropped-table", "emptied-topic"),
+)
 
 
 @pytest.mark.parametrize(
@@ -88,7 +115,7 @@ def test_a_result_is_right_or_flagged_until_it_is_repaired(template, name):
     steps, causes = SEQUENCES[name]
     with Shop() as shop:
         shop.open(template)
-        operator = Operator(shop)
+        operator = Administrator(shop)
         for action, *arguments in steps:
             getattr(operator, action)(*arguments)
         assert bool(check(operator, causes)) == bool(causes)

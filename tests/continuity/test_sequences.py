@@ -16,9 +16,10 @@ import pytest
 from rafka.cli.imports import without_collections
 from tests.connect.mysql.server import mysql_process
 from tests.connect.postgres.server import postgres_server
-from tests.continuity.actions import Operator
+from tests.continuity.databases import MysqlDatabase, postgres_databases
 from tests.continuity.drawing import drawn_sequences
 from tests.continuity.shop import Shop
+from tests.continuity.surroundings import Administrator
 from tests.continuity.verdict import check
 from tests.continuity.virtual_time import Hung
 from tests.suites import ROUND
@@ -31,7 +32,7 @@ def outcome_of(steps, new_shop, template):
     try:
         with new_shop() as shop:
             shop.open(template)
-            operator = Operator(shop)
+            operator = Administrator(shop)
             for action, *arguments in steps:
                 getattr(operator, action)(*arguments)
             action = "the verdict"
@@ -70,23 +71,10 @@ def test_sequences_with_sqlite(template, tmp_path):
 @pytest.mark.parametrize("kind", ["postgres", "mysql"])
 def test_sequences_with_a_database_server(kind, tmp_path):
     with postgres_server(()) if kind == "postgres" else mysql_process(kind) as server:
-        source = server.settings | {
-            "type": kind,
-            "tables": ["orders"],
-            "gaps": "snapshot",
-            "heartbeat": "500ms",
-        }
-        (tmp_path / "password").write_text(source.pop("password"), "utf-8")
-        source["password.file"] = str(tmp_path / "password")
-        if kind == "mysql":
-            source["user"] = "reader"
 
         def new_shop():
-            server.run("DROP TABLE IF EXISTS orders")
-            if kind == "postgres":
-                server.run("SELECT pg_drop_replication_slot(slot_name) FROM pg_replication_slots")
-                for (name,) in server.run("SELECT pubname FROM pg_publication"):
-                    server.run(f'DROP PUBLICATION "{name}"')
-            return Shop(server, source)
+            if kind == "mysql":
+                return Shop(MysqlDatabase(server, tmp_path))
+            return Shop(*postgres_databases(server, tmp_path))
 
         run_sequences(new_shop, 20, tmp_path)
