@@ -1,11 +1,11 @@
 """The state of every offset of a share partition from its start offset on, as a list of adjacent ranges."""
 
-from bisect import bisect_right
+from bisect import bisect_left, bisect_right, insort
 from operator import attrgetter
 from typing import Final
 
 from rafka.core.shape import evolve, mutable
-from rafka.core.share.state import ACKNOWLEDGED, ARCHIVED, AVAILABLE
+from rafka.core.share.state import ACKNOWLEDGED, ACQUIRED, ARCHIVED, ARCHIVING, AVAILABLE
 
 ENDLESS: Final = 1 << 64
 """The last offset of the final range, beyond any offset in a request."""
@@ -31,6 +31,8 @@ class InFlightRange:
     """Whether a consumer has rejected the records."""
     released_at: int = 0
     """The time from which the pause before the next delivery is counted."""
+    retry_at: int = 0
+    """The time at which that pause ends."""
     is_waiting: bool = False
     """Whether the records are available, but their pause has not ended."""
 
@@ -46,10 +48,32 @@ class InFlightRange:
 
 
 class InFlightRanges:
-    """Ranges without holes. The final one is endless, and holds the records that were never delivered."""
+    """Ranges without holes. The final one is endless, and holds the records that were never delivered.
+
+    Waiting records can keep thousands of ranges for minutes, so a request must not visit them all. Each incomplete
+    range is therefore also in the list for its state, ordered by offset. Only `set_state` may change a state.
+    """
 
     def __init__(self, start_offset: int) -> None:
         self.ranges = [InFlightRange(start_offset, ENDLESS)]
+        self.ready = self.ranges.copy()
+        """The available ranges that do not wait."""
+        self.waiting: list[InFlightRange] = []
+        self.acquired: list[InFlightRange] = []
+        self.archiving: list[InFlightRange] = []
+        self.complete_count = 0
+        """The number of offsets in complete ranges."""
+
+    def set_state(self, span: InFlightRange, state: int, *, is_waiting: bool = False) -> None:
+        """Change the state of an incomplete range."""
+        old_list = self._list_of(span)
+        assert old_list is not None
+        del old_list[bisect_left(old_list, span.first_offset, key=_FIRST_OFFSET)]
+        span.state, span.is_waiting = state, is_waiting
+        if (new_list := self._list_of(span)) is None:
+            self.complete_count += span.size
+        else:
+            insort(new_list, span, key=_FIRST_OFFSET)
 
     def at(self, offset: int) -> InFlightRange:
         """Return the range of an offset; the first range for an offset before it."""
@@ -69,16 +93,18 @@ class InFlightRanges:
         """Move the start offset past the complete records."""
         count = 0
         while self.ranges[count].is_complete:
+            self.complete_count -= self.ranges[count].size
             count += 1
         del self.ranges[:count]
 
-    def merge_complete(self) -> None:
-        """Join adjacent complete ranges.
+    def merge_complete(self, first: int, last: int) -> None:
+        """Join the adjacent complete ranges among these offsets and their two neighbours.
 
         The joined range has the highest state and count of its parts, so it replaces them at the share coordinator.
         """
+        window = slice(self._index(first - 1), self._index(last + 1) + 1)
         merged: list[InFlightRange] = []
-        for span in self.ranges:
+        for span in self.ranges[window]:
             if merged and span.is_complete and (lower := merged[-1]).is_complete:
                 lower.last_offset = span.last_offset
                 lower.state = max(lower.state, span.state)
@@ -86,7 +112,14 @@ class InFlightRanges:
                 lower.version = max(lower.version, span.version)
             else:
                 merged.append(span)
-        self.ranges = merged
+        self.ranges[window] = merged
+
+    def _list_of(self, span: InFlightRange) -> list[InFlightRange] | None:
+        if span.state == AVAILABLE:
+            return self.waiting if span.is_waiting else self.ready
+        if span.state == ACQUIRED:
+            return self.acquired
+        return self.archiving if span.state == ARCHIVING else None
 
     def _index(self, offset: int) -> int:
         return max(bisect_right(self.ranges, offset, key=_FIRST_OFFSET) - 1, 0)
@@ -95,5 +128,8 @@ class InFlightRanges:
         index = self._index(offset)
         lower = self.ranges[index]
         if lower.first_offset < offset:
-            self.ranges.insert(index + 1, evolve(lower, first_offset=offset))
+            upper = evolve(lower, first_offset=offset)
             lower.last_offset = offset - 1
+            self.ranges.insert(index + 1, upper)
+            if (same_state := self._list_of(upper)) is not None:
+                insort(same_state, upper, key=_FIRST_OFFSET)

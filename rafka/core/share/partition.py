@@ -21,6 +21,7 @@ Sources: KIP-932, KIP-1191, KIP-1206, KIP-1222; Kafka's `SharePartition`.
 """
 
 from bisect import bisect_left
+from collections import deque
 from collections.abc import Sequence
 from operator import attrgetter
 from typing import Final, NamedTuple
@@ -45,6 +46,7 @@ from rafka.core.share.state import (
 from rafka.core.time_units import MS
 
 LAST_OFFSET: Final = attrgetter("last_offset")
+_FIRST_OFFSET: Final = attrgetter("first_offset")
 
 
 class ShareError(NamedTuple):
@@ -114,6 +116,8 @@ class SharePartition:
         self.in_flight = InFlightRanges(start_offset)
         self.version = 0
         self.stored_version = 0
+        self._unstored: deque[tuple[int, int, int]] = deque()
+        """The version, first offset and last offset of each change after `stored_version`, oldest first."""
         self._changes: list[DeliveryChange] = []
         self.next_expiry: int | None = None
         """No acquisition lock expires before this time."""
@@ -121,7 +125,7 @@ class SharePartition:
         """No pause ends before this time."""
         for first, last, state, count in combine(stored, start_offset):
             (span,) = self.in_flight.isolate(first, last)
-            span.state = state if ACKNOWLEDGED <= state <= ARCHIVED else AVAILABLE
+            self.in_flight.set_state(span, state if ACKNOWLEDGED <= state <= ARCHIVED else AVAILABLE)
             span.delivery_count = count
             span.first_size = span.size
             # The cause is not stored: a record that was given up below the delivery count limit must have been
@@ -147,7 +151,7 @@ class SharePartition:
 
     def next_offset(self) -> int | None:
         """Return the first offset that can be acquired if the log has it; None at the in-flight limit."""
-        return next((span.first_offset for span in self.in_flight.ranges if self._is_acquirable(span)), None)
+        return next((span.first_offset for span in self.in_flight.ready if self._is_acquirable(span)), None)
 
     def acquire(
         self, budget: FetchBudget, batches: Sequence[ScannedBatch], end: int, now: int
@@ -158,21 +162,23 @@ class SharePartition:
         archived: they were deleted, compacted away or aborted, or are transaction markers.
         """
         taken = Acquisition([], [])
-        offset = self.next_offset()
-        while offset is not None and offset < end and budget.records > 0:
-            span = self.in_flight.at(offset)
-            if span.first_offset < end and self._is_acquirable(span):
+        ready = self.in_flight.ready
+        span = ready[0]
+        while span.first_offset < end and budget.records > 0:
+            if self._is_acquirable(span):
                 index = bisect_left(batches, span.first_offset, key=LAST_OFFSET)
                 next_record = batches[index].first_offset if index < len(batches) else end
                 if span.first_offset < next_record:
                     self._skip(span, next_record)
                 elif not self._take(span, batches, index, budget, taken, now):
                     break
-            offset = span.last_offset + 1
+            if span is ready[-1]:  # the in-flight limit is reached
+                break
+            span = ready[bisect_left(ready, span.last_offset + 1, key=_FIRST_OFFSET)]
         return taken
 
     def _is_acquirable(self, span: InFlightRange) -> bool:
-        if span.state != AVAILABLE or span.is_waiting or span.version > self.stored_version:
+        if span.version > self.stored_version:
             return False
         return span.delivery_count > 0 or self._room_at(span.first_offset) > 0
 
@@ -180,8 +186,10 @@ class SharePartition:
         """Return how many first deliveries the in-flight limit allows from the beginning of a range on."""
         if not self.rules.retry_backoff_ms:
             return self.start_offset + self.rules.max_record_locks - offset
-        earlier = self.in_flight.overlapping(self.start_offset, offset - 1)
-        return self.rules.max_record_locks - sum(span.size for span in earlier if not span.is_complete)
+        # The offset is usually that of the last range, so there are few later ranges to visit.
+        later = self.in_flight.overlapping(offset, self.end_offset)
+        complete_before = self.in_flight.complete_count - sum(span.size for span in later if span.is_complete)
+        return self.rules.max_record_locks - (offset - self.start_offset - complete_before)
 
     def _skip(self, span: InFlightRange, end: int) -> None:
         """Archive the offsets of a range that are below `end`, because they have no record to deliver."""
@@ -218,7 +226,8 @@ class SharePartition:
             return False
         # The split shortens `span` in place, so that it ends at `last`.
         self.in_flight.isolate(first, last)
-        span.state, span.member_id = ACQUIRED, budget.member_id
+        self.in_flight.set_state(span, ACQUIRED)
+        span.member_id = budget.member_id
         span.delivery_count += 1
         self._note(span, HistoryKind.DELIVERED)
         span.first_size = span.first_size or span.size
@@ -269,14 +278,14 @@ class SharePartition:
 
     def release_member(self, member_id: str, now: int) -> None:
         """Release the records of a member whose share session has ended."""
-        for span in self.in_flight.ranges:
-            if span.state == ACQUIRED and span.member_id == member_id:
+        for span in self.in_flight.acquired.copy():
+            if span.member_id == member_id:
                 self._release(span, HistoryKind.ABANDONED, now)
         self.in_flight.drop_complete()
 
     def expire_locks(self, now: int) -> int:
         """Release the records whose locks have expired; return their number."""
-        held = [span for span in self.in_flight.ranges if span.state == ACQUIRED]
+        held = self.in_flight.acquired
         expired = [span for span in held if span.locked_until <= now]
         self.next_expiry = min((span.locked_until for span in held if span.locked_until > now), default=None)
         for span in expired:
@@ -286,8 +295,7 @@ class SharePartition:
 
     def dead_letters(self) -> list[InFlightRange]:
         """Return the ranges to write to the dead-letter queue."""
-        stored = self.stored_version
-        return [span for span in self.in_flight.ranges if span.state == ARCHIVING and span.version <= stored]
+        return [span for span in self.in_flight.archiving if span.version <= self.stored_version]
 
     def archive(self, first: int, last: int) -> None:
         """Complete offsets of `dead_letters`."""
@@ -325,7 +333,9 @@ class SharePartition:
         if state in (ACKNOWLEDGED, ARCHIVED):
             self._note(span, HistoryKind.ACCEPTED if state == ACKNOWLEDGED else HistoryKind.ARCHIVED)
         self.version += 1
-        span.state, span.member_id, span.version = state, "", self.version
+        self.in_flight.set_state(span, state)
+        span.member_id, span.version = "", self.version
+        self._unstored.append((self.version, span.first_offset, span.last_offset))
 
     def _note(self, span: InFlightRange, kind: HistoryKind) -> None:
         self._changes.append(
@@ -343,7 +353,7 @@ class SharePartition:
         """Apply the group's current settings, also to the records that are waiting."""
         if rules != self.rules:
             self.rules = rules
-            self.end_pauses(now)
+            self._update_pauses(now)
 
     def released(self) -> list[InFlightRange]:
         """Return the ranges that are to be delivered again."""
@@ -361,19 +371,31 @@ class SharePartition:
                 for span in self.in_flight.isolate(earlier.first_offset, earlier.last_offset):
                     if span.delivery_count == earlier.delivery_count:
                         span.released_at = earlier.released_at
-        self.end_pauses(now)
+        self._update_pauses(now)
 
     def end_pauses(self, now: int) -> None:
         """Make the records acquirable whose pauses have ended."""
+        waiting = self.in_flight.waiting
+        for span in [span for span in waiting if span.retry_at <= now]:
+            self.in_flight.set_state(span, AVAILABLE)
+        self.next_retry = min((span.retry_at for span in waiting), default=None)
+
+    def shorten_pauses(self, by_ns: int, now: int) -> None:
+        """End the current pauses earlier, because a test has moved the clock."""
+        for span in self.in_flight.waiting:
+            span.released_at -= by_ns
+        self._update_pauses(now)
+
+    def _update_pauses(self, now: int) -> None:
         self.next_retry = None
         for span in self.released():
             self._update_pause(span, now)
 
     def _update_pause(self, span: InFlightRange, now: int) -> None:
-        retry_at = span.released_at + self.rules.pause_ns(span.delivery_count)
-        span.is_waiting = now < retry_at
-        if span.is_waiting and (self.next_retry is None or retry_at < self.next_retry):
-            self.next_retry = retry_at
+        span.retry_at = span.released_at + self.rules.pause_ns(span.delivery_count)
+        self.in_flight.set_state(span, AVAILABLE, is_waiting=now < span.retry_at)
+        if span.is_waiting and (self.next_retry is None or span.retry_at < self.next_retry):
+            self.next_retry = span.retry_at
 
     # ---- storage -----------------------------------------------------------------------------------
 
@@ -385,21 +407,24 @@ class SharePartition:
         """Return the changes that the share coordinator may not have stored yet, or None if there are none."""
         if self.version == self.stored_version:
             return None
+        in_flight, start = self.in_flight, self.start_offset
+        unstored = sorted({(first, last) for _, first, last in self._unstored if last >= start})
         if self.rules.retry_backoff_ms:
             # Any number of records can complete behind a waiting one, and the stored state must not grow with them.
-            self.in_flight.merge_complete()
-        ranges = self.in_flight.ranges
-        changed = [
+            for first, last in unstored:
+                in_flight.merge_complete(first, last)
+        changed = {
             StateRange(span.first_offset, span.last_offset, span.state, span.delivery_count)
-            for span in ranges
-            if span.version > self.stored_version
-        ]
-        complete = sum(span.size for span in ranges if span.is_complete)
-        return StateWrite(self.version, self.start_offset, complete, changed)
+            for first, last in unstored
+            for span in in_flight.overlapping(first, last)
+        }
+        return StateWrite(self.version, start, in_flight.complete_count, sorted(changed))
 
     def stored(self, version: int) -> None:
         """Learn that the write of a version is committed."""
         self.stored_version = max(self.stored_version, version)
+        while self._unstored and self._unstored[0][0] <= version:
+            self._unstored.popleft()
 
 
 def _take_batches(

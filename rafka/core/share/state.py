@@ -4,8 +4,10 @@ Of two states of one offset, the one with the larger (delivery count, delivery s
 that order, so writes may be repeated or reordered. Source: KIP-932; Kafka's `PersisterStateBatchCombiner`.
 """
 
+from bisect import bisect_left, bisect_right
 from collections.abc import Iterable
 from heapq import heappop, heappush
+from operator import attrgetter
 from typing import Final, NamedTuple, Protocol
 
 from rafka.core.types import Uuid
@@ -84,3 +86,20 @@ def combine(ranges: Iterable[StateRange], start_offset: int) -> list[StateRange]
         combined.append(StateRange(offset, last, state, count))
         offset = last + 1
     return combined
+
+
+def combine_into(
+    combined: list[StateRange], changes: list[StateRange], start_offset: int
+) -> list[StateRange]:
+    """Return `combine(combined + changes, start_offset)`, visiting only the ranges next to a change.
+
+    `combined` must be a result of `combine`. It can have thousands of ranges while records wait for their retries.
+    """
+    last_offset = attrgetter("last_offset")
+    ranges = combined[bisect_left(combined, start_offset, key=last_offset) :]
+    ranges[:1] = combine(ranges[:1], start_offset)
+    for change in changes:
+        low = bisect_left(ranges, change.first_offset - 1, key=last_offset)
+        high = bisect_right(ranges, change.last_offset + 1, key=attrgetter("first_offset"))
+        ranges[low:high] = combine([*ranges[low:high], change], start_offset)
+    return ranges

@@ -82,6 +82,8 @@ from rafka.core.replication.leader import LeaderState, RemoteReplica
 from rafka.core.replication.partition import Partition
 from rafka.core.script import StartedScript
 from rafka.core.security.sasl.client import SaslLogin
+from rafka.core.share.in_flight import InFlightRanges
+from rafka.core.share.partition import SharePartition
 from rafka.core.types import MonoNs
 from rafka.net.kafka.client_session import ClientSession
 from rafka.net.kafka.request_order import WRITES
@@ -250,11 +252,28 @@ def _add_new_parts(converter: Converter, node: Node) -> None:
             new.partitions = node.partitions
         elif isinstance(new, ShareFetchHandler):
             new._unsent = UnsentRecords(node.out, new.manager.moved)
+        elif isinstance(new, SharePartition):
+            _index_ranges(new)
         elif isinstance(new, GroupCoordinatorService):
             new._out = node.out
         elif isinstance(new, GroupShard):
             new.out = node.out
             new.rebalancer.history = GroupHistory(node.out)
+
+
+def _index_ranges(share: SharePartition) -> None:
+    """List a share partition's ranges by state, and its changes that are not stored. The releases searched for them."""
+    spans = share.in_flight.ranges
+    share.in_flight = in_flight = InFlightRanges(spans[0].first_offset)
+    in_flight.ranges = spans
+    in_flight.ready.clear()
+    for span in spans:
+        if (same_state := in_flight._list_of(span)) is None:
+            in_flight.complete_count += span.size
+        else:
+            same_state.append(span)
+    changed = [span for span in spans if span.version > share.stored_version]
+    share._unstored = deque(sorted((span.version, span.first_offset, span.last_offset) for span in changed))
 
 
 def _renew_barrier(barrier: Any) -> None:

@@ -1,5 +1,7 @@
 """The share partition against a model with one entry for each offset, and the limits of an acquisition."""
 
+import sys
+
 import pytest
 from hypothesis import given
 from hypothesis import strategies as st
@@ -9,7 +11,16 @@ from rafka.core.api.share_fetch_request import AcknowledgementBatch
 from rafka.core.log.read.batch_scan import ScannedBatch
 from rafka.core.share.acknowledgements import ACCEPT, GAP, REJECT, RELEASE, RENEW, acknowledged_ranges
 from rafka.core.share.partition import DeliveryRules, FetchBudget, SharePartition
-from rafka.core.share.state import ACKNOWLEDGED, ACQUIRED, ARCHIVED, ARCHIVING, AVAILABLE, StateRange, combine
+from rafka.core.share.state import (
+    ACKNOWLEDGED,
+    ACQUIRED,
+    ARCHIVED,
+    ARCHIVING,
+    AVAILABLE,
+    StateRange,
+    combine,
+    combine_into,
+)
 
 MS = 1_000_000
 TENS = [ScannedBatch(first, first + 9, "log", first * 10, 100) for first in range(0, 300, 10)]
@@ -192,3 +203,49 @@ class Deliveries(RuleBasedStateMachine):
 
 
 TestDeliveries = Deliveries.TestCase
+
+
+def calls_for_one_job(waiting):
+    """The function calls with which a leader and a coordinator deliver and store a job, behind waiting ones."""
+    end = 2 * waiting
+    batches = [ScannedBatch(0, end + 9, "log", 0, 10)]
+    share = SharePartition(0, [], DeliveryRules(10, 5, 10_000, True, True, 1_000, 1_000))
+    share.acquire(FetchBudget("a", end, 100, end, True), batches, end, 0)
+    share.acknowledge("a", [(offset, offset, ACCEPT if offset % 2 else RELEASE) for offset in range(end)], 0)
+    write = share.pending_write()
+    stored = combine(write.ranges, 0)
+    share.stored(write.version)
+    calls = []
+    sys.setprofile(lambda *_: calls.append(None))
+    try:
+        (taken,) = share.acquire(FetchBudget("a", 1, 100, 1, True), batches, end + 10, 0).ranges
+        share.acknowledge("a", [(end, end, ACCEPT)], 0)
+        share.dead_letters()
+        write = share.pending_write()
+        stored = combine_into(stored, write.ranges, write.start_offset)
+    finally:
+        sys.setprofile(None)
+    assert (taken.first_offset, write.delivery_complete_count, len(stored)) == (end, waiting + 1, end)
+    return len(calls)
+
+
+def test_the_cost_of_a_job_does_not_grow_with_the_records_that_wait():
+    assert calls_for_one_job(2_000) < 1.5 * calls_for_one_job(2)
+
+
+STATE_RANGES = st.lists(
+    st.builds(
+        lambda first, size, state, count: StateRange(first, first + size, state, count),
+        st.integers(0, 40),
+        st.integers(0, 5),
+        st.sampled_from([AVAILABLE, ACKNOWLEDGED]),
+        st.integers(1, 2),
+    ),
+    max_size=12,
+)
+
+
+@given(STATE_RANGES, STATE_RANGES, st.integers(-1, 20), st.integers(0, 20))
+def test_changes_are_combined_as_if_all_ranges_were(earlier, changes, start, step):
+    stored = combine(earlier, start)
+    assert combine_into(stored, changes, start + step) == combine(stored + changes, start + step)

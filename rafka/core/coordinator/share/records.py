@@ -13,7 +13,14 @@ from typing import Final, NamedTuple
 from rafka.core.coordinator.shard import ShardRecord
 from rafka.core.errors import RemoteProtocolError
 from rafka.core.message import decode, encode
-from rafka.core.share.state import NO_START_OFFSET, SharePartitionKey, StateRange, combine, state_ranges
+from rafka.core.share.state import (
+    NO_START_OFFSET,
+    SharePartitionKey,
+    StateRange,
+    combine,
+    combine_into,
+    state_ranges,
+)
 from rafka.core.stored import share_snapshot_value, share_update_value
 from rafka.core.stored.share_snapshot_key import ShareSnapshotKey
 from rafka.core.stored.share_snapshot_value import ShareSnapshotValue
@@ -109,7 +116,7 @@ def state_after(record: ShardRecord, state: StoredShareState | None) -> StoredSh
         leader_epoch=max(state.leader_epoch, update.leader_epoch),
         start_offset=start,
         delivery_complete_count=update.delivery_complete_count,
-        ranges=combine(state.ranges + state_ranges(update.state_batches), start),
+        ranges=combine_into(state.ranges, state_ranges(update.state_batches), start),
         updates=state.updates + 1,
         log_epoch=update.log_epoch,
     )
@@ -122,7 +129,7 @@ def _restored(snapshot: ShareSnapshotValue) -> StoredShareState:
         snapshot.leader_epoch,
         snapshot.start_offset,
         snapshot.delivery_complete_count,
-        state_ranges(snapshot.state_batches),
+        combine(state_ranges(snapshot.state_batches), snapshot.start_offset),
         snapshot_start_offset=snapshot.start_offset,
         log_epoch=snapshot.log_epoch,
     )

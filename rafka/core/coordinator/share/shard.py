@@ -59,6 +59,7 @@ from rafka.core.share.state import (
     SharePartitionKey,
     StateRange,
     combine,
+    combine_into,
     state_ranges,
 )
 from rafka.core.types import MonoNs, Now, Offset
@@ -229,7 +230,7 @@ class ShareShard:
             (data.start_offset, data.delivery_complete_count),
         )
         changed = combine(state_ranges(data.state_batches), start)
-        ranges = combine(state.ranges + changed, start)
+        ranges = combine_into(state.ranges, changed, start)
         after = state._replace(start_offset=start, delivery_complete_count=complete, ranges=ranges)
         if after != state:
             # Writes can be reordered. One without an epoch may concern records of any epoch.
