@@ -18,7 +18,7 @@ from pathlib import Path
 from subprocess import DEVNULL, PIPE, Popen
 from typing import Any, Final
 
-from rafka.hosting.process_state import is_group_alive, process_state
+from rafka.hosting.process_state import group_members, is_group_alive, process_state, stop_signal
 from rafka.hosting.supervisor import QUICK_TURN_S
 
 PYTHON_MODULE: Final = (sys.executable, "-P", "-m")
@@ -31,7 +31,7 @@ class ProcessGroup:
     """A command and the processes that it starts. `options` go to Popen. The constructor raises OSError.
 
     Only the command's own process is asked to stop, so that a server can stop its workers in order. The processes that
-    it leaves behind get SIGTERM, and SIGKILL after `patience_s`.
+    it leaves behind are asked next, and get SIGKILL after `patience_s`.
     """
 
     def __init__(self, words: Sequence[str], patience_s: float, **options: Any) -> None:
@@ -47,7 +47,7 @@ class ProcessGroup:
             return None
         if self._kill_rest_at == math.inf:
             self._kill_rest_at = time.monotonic() + self.patience_s
-            _signal_group(self.pid, signal.SIGTERM)
+            _ask_group_to_stop(self.pid)
         with suppress(ChildProcessError):  # the first process of a container inherits the orphans
             os.waitpid(-self.pid, os.WNOHANG)
         if time.monotonic() >= self._kill_rest_at:
@@ -56,7 +56,7 @@ class ProcessGroup:
         return None if is_group_alive(self.pid) else code
 
     def terminate(self) -> None:
-        self._leader.terminate()
+        self._leader.send_signal(stop_signal(self.pid))
 
     def kill(self) -> None:
         self._kill_rest_at = -math.inf
@@ -103,11 +103,10 @@ def stop_orphans(file: Path) -> None:
 
 
 def _stop_orphan(pid: int, deadline: float) -> None:
-    with suppress(ProcessLookupError):
-        os.kill(pid, signal.SIGTERM)
+    _ask_to_stop(pid)
     while process_state(pid) and time.monotonic() < deadline:
         time.sleep(QUICK_TURN_S)
-    _signal_group(pid, signal.SIGTERM)
+    _ask_group_to_stop(pid)
     while is_group_alive(pid) and time.monotonic() < deadline:
         time.sleep(QUICK_TURN_S)
     _signal_group(pid, signal.SIGKILL)
@@ -120,6 +119,20 @@ def _identity(pid: int) -> str | None:
     # Linux counts start times from the boot.
     boot_id = BOOT_ID.read_text().strip() if BOOT_ID.exists() else ""
     return f"{boot_id}/{state[1]}"
+
+
+def _ask_to_stop(pid: int) -> None:
+    with suppress(ProcessLookupError, PermissionError):
+        os.kill(pid, stop_signal(pid))
+
+
+def _ask_group_to_stop(group_id: int) -> None:
+    members = group_members(group_id)
+    if signal.SIGINT in map(stop_signal, members):
+        for pid in members:
+            _ask_to_stop(pid)
+    else:
+        _signal_group(group_id, signal.SIGTERM)
 
 
 def _signal_group(group_id: int, number: int) -> None:

@@ -2,6 +2,7 @@
 
 import calendar
 import os
+import signal
 import subprocess
 import time
 from pathlib import Path
@@ -27,12 +28,35 @@ def is_group_alive(group_id: int) -> bool:
         return False
     if not (PROC / "self" / "stat").exists():
         return True
-    pids = (int(entry.name) for entry in PROC.iterdir() if entry.name.isdecimal())
-    return any(fields and int(fields[2]) == group_id for fields in map(_live_fields, pids))
+    return bool(group_members(group_id))
+
+
+def group_members(group_id: int) -> list[int]:
+    """Return the living processes of a process group. The list is empty on a system without Linux's /proc."""
+    pids = (int(entry.name) for entry in PROC.glob("[0-9]*"))
+    return [pid for pid in pids if (fields := _live_fields(pid)) and int(fields[2]) == group_id]
+
+
+def stop_signal(pid: int) -> signal.Signals:
+    """Return the signal that asks a process to end, and lets it clean up.
+
+    That is SIGTERM, except for Python without a handler for it: only at SIGINT does Python run `finally` and `with`.
+    """
+    try:
+        program = (PROC / str(pid) / "exe").readlink().name
+    except OSError:
+        return signal.SIGTERM
+    fields = _live_fields(pid)
+    caught_bits = int(fields[31]) if fields else 0
+    caught = {number for number in (signal.SIGINT, signal.SIGTERM) if caught_bits >> (number - 1) & 1}
+    is_python = program.startswith(("python", "pypy"))
+    return signal.SIGINT if is_python and caught == {signal.SIGINT} else signal.SIGTERM
 
 
 def _live_fields(pid: int) -> list[str]:
-    """Return the fields of a living process's `stat`: 0 is the state, 2 the group, and 19 the start time."""
+    """Return the fields of a living process's `stat`: 0 is the state, 2 the group, 19 the start time, and 31 has a bit
+    for each signal that the process catches.
+    """
     try:
         text = (PROC / str(pid) / "stat").read_text("utf-8", "replace")
     except OSError:

@@ -4,8 +4,11 @@ from collections.abc import Mapping
 from pathlib import Path
 from typing import Final
 
+import attrs
+
 from rafka.formats.encoding import EncodingError, decode
-from rafka.formats.settings.errors import MalformedFile
+from rafka.formats.settings.errors import MalformedFile, SettingError
+from rafka.formats.settings.reader import SettingsReader
 from rafka.formats.settings.toml import read_toml
 from rafka.formats.units import setting_in_base_unit
 
@@ -52,13 +55,26 @@ def login_variables(properties: Mapping[str, str]) -> dict[str, str]:
     return variables
 
 
-def broker_settings(table: Mapping[str, object], prefix: str = "") -> dict[str, str]:
-    """Return `[broker.settings]` as a broker takes them. A name may be one quoted key, or nested keys."""
+@attrs.frozen
+class _Reference:
+    text: str
+
+
+def broker_settings(table: Mapping[str, object], reader: SettingsReader, prefix: str = "") -> dict[str, str]:
+    """Return `[broker.settings]` as a broker takes them. A name may be one quoted key, or nested keys.
+
+    `reader` resolves the references `{ env = … }` and `{ file = … }`. Raises SettingError.
+    """
     settings: dict[str, str] = {}
     for key, content in table.items():
         name = prefix + key
-        if isinstance(content, dict):
-            settings |= broker_settings(content, f"{name}.")
+        if isinstance(content, dict) and _is_reference(name, content):
+            try:
+                settings[name] = reader.read(_Reference, {"text": content}).text
+            except SettingError as error:
+                raise SettingError(name, error.problem) from None
+        elif isinstance(content, dict):
+            settings |= broker_settings(content, reader, f"{name}.")
         elif isinstance(content, list):
             settings[name] = ",".join(map(str, content))
         elif isinstance(content, bool):
@@ -66,3 +82,12 @@ def broker_settings(table: Mapping[str, object], prefix: str = "") -> dict[str, 
         else:
             settings[name] = setting_in_base_unit(name, str(content))
     return settings
+
+
+def _is_reference(name: str, content: Mapping[str, object]) -> bool:
+    """Tell a reference from the nested keys of a setting such as encryption.key.file."""
+    if list(content) != ["file"]:
+        return list(content) == ["env"]
+    from rafka.core.config.broker import BROKER_SETTINGS
+
+    return f"{name}.file" not in BROKER_SETTINGS

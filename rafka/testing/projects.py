@@ -13,6 +13,7 @@ from typing import Any, TypeVar
 from rafka.client.security.settings import ClientSecurity
 from rafka.core.errors import RafkaError
 from rafka.formats.settings.errors import MalformedFile
+from rafka.formats.settings.reader import SettingsReader
 from rafka.formats.settings.toml import read_toml
 from rafka.hosting.ports import HOST
 from rafka.hosting.process_groups import PYTHON_MODULE, OrphanWatchdog, ProcessGroup
@@ -96,7 +97,8 @@ def project(
         scratch = Path(stack.enter_context(TemporaryDirectory(prefix="rafka-project-"))).resolve()
         copy = scratch / "copy" / source.name
         _copy_project(source, copy, [_state_dir(source, tables), scratch])
-        all_settings = {**broker_settings(broker_table.get("settings", {})), **(settings or {})}
+        reader = SettingsReader(source, {**os.environ, **(env or {})})
+        all_settings = {**broker_settings(broker_table.get("settings", {}), reader), **(settings or {})}
         test_broker = stack.enter_context(
             broker(settings=all_settings, secure=bool(broker_table.get("secure")))
         )

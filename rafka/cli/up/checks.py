@@ -11,7 +11,6 @@ from rafka.cli.up.transforms import checked_transform
 from rafka.core.config.security.authorization import AUTHORIZER, STANDARD_AUTHORIZER
 from rafka.core.config.settings import Settings
 from rafka.core.errors import ConfigError, RafkaError
-from rafka.hosting.project_folder import broker_settings
 
 
 def check_project(project: ProjectFile, *, is_local: bool) -> None:
@@ -33,7 +32,7 @@ def _checked_broker_settings(project: ProjectFile) -> dict[str, str]:
     table = project.tables.broker.settings
     implied = {AUTHORIZER: STANDARD_AUTHORIZER} if project.tables.broker.secure else {}
     try:
-        return dict(Settings.from_pairs(implied | broker_settings(table)).given)
+        return dict(Settings.from_pairs(implied | project.broker_settings()).given)
     except ConfigError as error:
         path = [error.key] if error.key in table else error.key.split(".")
         raise RafkaError(f"{project.place('broker', 'settings', *path)}: {error}") from None

@@ -1,5 +1,6 @@
 """Turns a project's tables into the commands to run, and checks their programs and ports."""
 
+import json
 import os
 import re
 import shlex
@@ -9,6 +10,7 @@ import subprocess
 import sys
 from collections import ChainMap
 from collections.abc import Collection, Iterator, Mapping
+from functools import partial
 from importlib.machinery import PathFinder
 from importlib.util import find_spec
 from pathlib import Path
@@ -25,9 +27,9 @@ from rafka.formats.address import join_address
 from rafka.formats.settings.reader import suggestion
 from rafka.hosting.ports import HOST, steady_port
 from rafka.hosting.process_groups import PYTHON_MODULE
-from rafka.hosting.project_folder import broker_settings
 
 BROKER_STOP_S = 120.0
+BROKER_SETTINGS_FILE = "broker-settings.toml"
 BROKER_ROUTINE = re.compile(rb"\S+ info (?!.* url=)")
 """The broker's lines that would drown those of the programs. A higher log level would hide the console's URL too."""
 SHELL_SYNTAX = re.compile(r"&&?|\|\|?|;|[12&]?>.*|<")
@@ -77,6 +79,15 @@ class LaunchPlan:
         """Return the command for a step of `setup.py`."""
         words = [*PYTHON_MODULE, "rafka.cli.up.setup", *arguments]
         return ProjectCommand("setup", words, self.environment, is_finite=True)
+
+    def write_broker_settings(self) -> None:
+        """Write the local broker's settings to a private file. On its command line, `ps` would show the passwords."""
+        file = self.state_dir / BROKER_SETTINGS_FILE
+        file.unlink(missing_ok=True)
+        file.touch(mode=0o600)
+        quoted = partial(json.dumps, ensure_ascii=False)  # a string of JSON is also one of TOML
+        lines = [f"{quoted(name)} = {quoted(text)}\n" for name, text in self._broker_settings.items()]
+        file.write_text("".join(lines), "utf-8")
 
     def check_files(self) -> None:
         """Check the project's files, and end the command if that has printed a mistake."""
@@ -132,8 +143,8 @@ class LaunchPlan:
         if table.secure:
             arguments.append("--secure")
             self.admin_file = self.state_dir / "data-secure" / "admin.properties"
-        for key, text in broker_settings(table.settings).items():
-            arguments += ["--set", f"{key}={text}"]
+        self._broker_settings = self._project.broker_settings()
+        arguments += ["--config", self.state_dir / BROKER_SETTINGS_FILE]
         hidden_lines = None if table.verbose else BROKER_ROUTINE
         return self._rafka(
             "broker", "run", *arguments, stop_timeout_s=BROKER_STOP_S, hidden_lines=hidden_lines

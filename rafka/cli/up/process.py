@@ -2,6 +2,7 @@
 
 import os
 import re
+import signal
 import threading
 import time
 from collections.abc import Mapping, Sequence
@@ -23,6 +24,11 @@ LAST_OUTPUT_S: Final = 2.0
 """How long the output of an ended command is awaited. A daemon that it has started may keep the pipe open."""
 RECOVERED_S: Final = 15.0
 """A restarted command counts as failing until it has run for this long."""
+STOP_OUTCOMES: Final = {
+    -signal.SIGKILL: "was killed",
+    -signal.SIGTERM: "has stopped abruptly, because it does not handle SIGTERM",
+}
+"""What the log says of a stopped command with these exit codes."""
 
 
 @attrs.frozen
@@ -107,7 +113,7 @@ class ProjectProcess(SupervisedChild[ProcessGroup]):
         self._reader.join(LAST_OUTPUT_S)
         name = self.command.name
         if self.is_stopping:
-            self._log.write(f"{name} was killed" if code == -9 else f"{name} has stopped")
+            self._log.write(f"{name} {STOP_OUTCOMES.get(code, 'has stopped')}")
             return False
         if code == 0 and self.command.is_finite:
             self.failure = ""

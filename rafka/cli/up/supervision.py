@@ -72,6 +72,7 @@ class ProjectSupervisor(Supervisor):
     def _start_broker(self, command: ProjectCommand) -> None:
         plan = self._plan
         plan.broker_ready_file.unlink(missing_ok=True)
+        plan.write_broker_settings()
         broker = self._start(command, may_restart=False)
         self._tend_until(plan.broker_ready_file.exists)
         if plan.admin_file is not None:

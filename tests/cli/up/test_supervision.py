@@ -9,6 +9,7 @@ from pathlib import Path
 
 import pytest
 
+from rafka.client import Admin
 from rafka.hosting.process_groups import stop_orphans
 from rafka.hosting.process_state import process_state
 from tests.cli.process import rafka, until
@@ -55,9 +56,42 @@ def test_programs_restart_and_stop_in_order(folder):
         pids = all_processes(up)
         assert up.stop() == 0
     assert re.findall(r"(\w+) has stopped", up.log) == ["second", "first", "broker"]
+    assert re.findall(r"(\w+) has stopped abruptly", up.log) == ["second", "first"]
     assert up.log.count(f"greeting | the key is {(folder / 'run/key').read_text()}") == 1
     assert "topic created" not in up.log
     assert not any(map(process_state, pids))
+
+
+CLEANING_PROGRAM = """
+import signal, sys, time
+if sys.argv[1] == "handles":
+    signal.signal(signal.SIGTERM, lambda *_: sys.exit("got SIGTERM"))
+try:
+    print("running")
+    time.sleep(600)
+finally:
+    print("cleaned up")
+"""
+
+
+def test_python_programs_clean_up_and_the_brokers_password_is_private(folder):
+    (folder / "job.py").write_text(CLEANING_PROGRAM)
+    (folder / "rafka.toml").write_text("""
+        state_dir = "run"
+        broker.settings = { "ssl.key.password" = '"made-up-é', num.partitions = 7 }
+        programs.plain.command = "python job.py plain"
+        programs.wrapped.command = "sh -c 'python job.py plain; true'"
+        programs.handles.command = "python job.py handles"
+    """)
+    with Up(folder) as up, Admin(up.bootstrap) as admin:
+        up.until(lambda: up.log.count("| running") == 3)
+        assert not any(b"made-up" in Path(f"/proc/{pid}/cmdline").read_bytes() for pid in up.pids)
+        (file,) = (folder / "run").glob("*.toml")
+        assert file.stat().st_mode & 0o077 == 0
+        admin.create_topic("seven")
+        assert len(admin.describe_topic("seven").partitions) == 7
+    assert re.findall(r"(\w+) +\| cleaned up", up.log) == ["handles", "wrapped", "plain"]
+    assert "handles | got SIGTERM" in up.log
 
 
 def test_a_killed_run_leaves_nothing_even_if_its_watchdog_is_killed_too(folder):
