@@ -93,6 +93,7 @@ class Client:
         self._calls = _Calls(machine, environment.now, lambda _: make_native(servers, options, environment))
 
     def __enter__(self) -> Self:
+        self._calls.driver.log.report_reuse()
         return self
 
     def __exit__(

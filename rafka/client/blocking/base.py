@@ -50,6 +50,7 @@ class BlockingClient(Generic[M]):
         return self._runtime.driver
 
     def __enter__(self) -> Self:
+        self._last_driver.log.report_reuse()
         return self
 
     def __exit__(

@@ -100,3 +100,17 @@ def test_the_machine_of_a_client_can_be_assigned_and_patched(live, own):
         assert producer.machine is machine
         producer.machine = machine
         assert producer.send(own, "b").offset == 0
+
+
+@pytest.mark.parametrize("kind", ["Producer", "Admin"])
+def test_a_closed_client_that_is_opened_again_says_so(interface, live, kind, caplog):
+    client = getattr(interface, kind)(live.bootstrap)
+
+    async def lifespan():
+        async with client:
+            pass
+
+    interface.run(lifespan)
+    assert "cannot be opened again" not in caplog.text
+    interface.run(lifespan)
+    assert "cannot be opened again" in caplog.text
