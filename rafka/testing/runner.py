@@ -8,6 +8,7 @@ functions over with `Runner.call`.
 
 import contextlib
 import os
+import sys
 import threading
 from collections import deque
 from collections.abc import Callable
@@ -40,6 +41,16 @@ def need_process(pid: int) -> None:
     if os.getpid() != pid:
         raise RafkaError(
             "a forked child can connect to the test's brokers, but only its parent controls them"
+        )
+
+
+def _need_real_threads() -> None:
+    """Raise RafkaError under gevent, where a node's thread would be a greenlet that blocks the whole process."""
+    monkey = sys.modules.get("gevent.monkey")
+    if monkey is not None and monkey.is_module_patched("threading"):
+        raise RafkaError(
+            "the test broker runs in a thread of this process, but gevent has patched threading: "
+            "start `rafka run --testing` in another process instead"
         )
 
 
@@ -101,6 +112,7 @@ class Runner:
         notes: LogOutput,
         wrap: Callable[[Node], Machine],
     ) -> None:
+        _need_real_threads()
         self.port = 0
         """The client port, or 0 until the node serves."""
         self._pid = os.getpid()

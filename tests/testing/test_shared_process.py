@@ -7,12 +7,14 @@ import sys
 import time
 from contextlib import closing, contextmanager
 from pathlib import Path
+from types import SimpleNamespace
 
 import pytest
 
 import rafka.testing
 from rafka.client.drivers.direct import DirectConnection
 from rafka.core.api.metadata_request import MetadataRequest
+from rafka.core.errors import RafkaError
 
 pytestmark = pytest.mark.filterwarnings("ignore:.*multi-threaded.*:DeprecationWarning")
 DRIVERS = pytest.mark.parametrize("driver", ["auto", "trio"])
@@ -106,3 +108,10 @@ def test_mocks_of_time_reach_neither_timers_nor_waits(driver, monkeypatch):
             one.handshake()
             with pytest.raises(rafka.testing.WaitTimeout):
                 b.wait_for("missing", timeout_s=0.05)
+
+
+def test_a_broker_refuses_to_start_under_gevent(monkeypatch):
+    monkey = SimpleNamespace(is_module_patched=lambda name: name == "threading")
+    monkeypatch.setitem(sys.modules, "gevent.monkey", monkey)
+    with pytest.raises(RafkaError, match="rafka run --testing"), rafka.testing.broker():
+        pass
