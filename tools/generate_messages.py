@@ -81,6 +81,10 @@ EPOCH_START: list[Json] = [
     {"name": "LeaderEpoch", "type": "int32", "versions": "0+"},
     {"name": "StartOffset", "type": "int64", "versions": "0+"},
 ]
+KNOWN_TOPIC: list[Json] = [
+    {"name": "TopicId", "type": "uuid", "versions": "0+"},
+    {"name": "EndOffsets", "type": "[]int64", "versions": "0+"},
+]
 OURS: dict[str, list[Json]] = {
     "DescribeGroupsRequest": [{**WITH_REBALANCES, "versions": "5+", "ignorable": True}],
     "DescribeGroupsResponse.DescribedGroup": [{**REBALANCES, "versions": "5+", "ignorable": True}],
@@ -169,6 +173,10 @@ OURS: dict[str, list[Json]] = {
     "ReadShareGroupStateRequest.PartitionData": [
         {"name": "LogEndOffset", "type": "int64", "tag": 10_000, "default": "-1"},
         {"name": "EpochStarts", "type": "[]EpochStart", "tag": 10_001, "fields": EPOCH_START},
+    ],
+    "ShareGroupHeartbeatRequest": [
+        {"name": "IsWaiting", "type": "bool", "tag": 10_000},
+        {"name": "KnownTopics", "type": "[]KnownTopic", "tag": 10_001, "fields": KNOWN_TOPIC},
     ],
     "WriteShareGroupStateRequest.PartitionData": [LOG_EPOCH],
     "ShareSnapshotValue": [LOG_EPOCH],

@@ -22,6 +22,11 @@ from rafka.core.api.delete_topics_request import DeleteTopicsRequest, DeleteTopi
 from rafka.core.api.delete_topics_response import DeleteTopicsResponse
 from rafka.core.api.describe_configs_request import DescribeConfigsRequest, DescribeConfigsResource
 from rafka.core.api.describe_configs_response import DescribeConfigsResponse
+from rafka.core.api.describe_share_group_offsets_request import (
+    DescribeShareGroupOffsetsRequest,
+    DescribeShareGroupOffsetsRequestGroup,
+)
+from rafka.core.api.describe_share_group_offsets_response import DescribeShareGroupOffsetsResponse
 from rafka.core.api.elect_leaders_response import ElectLeadersResponse
 from rafka.core.api.fetch_request import FetchPartition, FetchRequest, FetchTopic
 from rafka.core.api.fetch_response import FetchResponse
@@ -260,6 +265,22 @@ def committed(port: HelperPort, group: str) -> dict[tuple[str, int], int]:
         if partition.committed_offset >= 0
     }
     return dict(sorted(offsets.items()))
+
+
+def share_start_offsets(port: HelperPort, group: str) -> dict[tuple[str, int], int]:
+    """Return the offsets of a share group's oldest incomplete records, from its coordinator."""
+    request = DescribeShareGroupOffsetsRequest(
+        groups=[DescribeShareGroupOffsetsRequestGroup(group_id=group, topics=None)]
+    )
+    (result,) = _call(port, request, DescribeShareGroupOffsetsResponse).groups
+    if result.error_code != ErrorCode.GROUP_ID_NOT_FOUND:
+        check(result.error_code, f"group {group}")
+    return {
+        (topic.topic_name, partition.partition_index): partition.start_offset
+        for topic in result.topics
+        for partition in topic.partitions
+        if partition.start_offset >= 0
+    }
 
 
 def ask(port: HelperPort, *requests: Message) -> list[Message]:

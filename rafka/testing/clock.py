@@ -1,6 +1,6 @@
 """The movable clock of a test broker or cluster.
 
-Moving it adds an offset to the wall clock and brings the timers of consumer groups forward. The monotonic clock is
+Moving it adds an offset to the wall clock and brings the timers of groups and retries forward. The monotonic clock is
 left alone: a jump in it would expire broker sessions, the quorum's leader and every connection at once. See
 docs/decisions/0035-move-the-wall-clock-in-tests.md.
 
@@ -21,6 +21,7 @@ from rafka.core.message import Message
 from rafka.core.message.base import replaced
 from rafka.core.metadata.topics.names import TRANSACTION_STATE
 from rafka.core.node.node import Node
+from rafka.core.node.services import services_of
 from rafka.core.types import MonoNs, Now
 
 
@@ -57,8 +58,27 @@ def skip_time(elapsed_ms: int, node: Node, now: Now) -> None:
             # The tick then ends the transactional ids that have timed out or expired.
             transaction_shard.pick_overdue(list(transaction_shard.states), now)
             transactions.tick(index, now)
+    shorten_pauses(elapsed_ms, None, node, now)
     node.out.alarms.set(node.log_manager.check_retention, now.mono)
     start_cleaning(node, now)
+
+
+def shorten_pauses(elapsed_ms: int, group: str | None, node: Node, now: Now) -> None:
+    """Bring the retries of one share group forward, or with None those of all."""
+    if (shares := services_of(node.context)["shares"]) is None:
+        return
+    for key, spans in shares.context.pauses.items():  # of the groups that have no consumer now
+        if group in (None, key.group_id):
+            for span in spans:
+                span.released_at -= elapsed_ms * 1_000_000
+    for leader in shares.manager.leaders():
+        if (
+            group in (None, leader.key.group_id)
+            and leader.share is not None
+            and leader.share.in_flight.waiting
+        ):
+            leader.share.shorten_pauses(elapsed_ms * 1_000_000, now.mono)
+            leader.advance(now)
 
 
 def start_cleaning(node: Node, now: Now) -> None:

@@ -12,6 +12,7 @@ from pathlib import Path
 from typing import TYPE_CHECKING, Any, Literal, Self, TypedDict, TypeVar, get_args, overload
 
 from rafka.clocks import monotonic_s, wall_ns
+from rafka.core.config.setting import INT32_MAX
 from rafka.core.config.settings import Settings
 from rafka.core.effects import Note
 from rafka.core.errors import ConfigError, ErrorCode, RafkaError
@@ -28,7 +29,14 @@ from rafka.testing.arguments import (
     partition_counts,
     setting_text,
 )
-from rafka.testing.clock import Clock, has_caught_up, has_closed_segments, skip_time, start_cleaning
+from rafka.testing.clock import (
+    Clock,
+    has_caught_up,
+    has_closed_segments,
+    shorten_pauses,
+    skip_time,
+    start_cleaning,
+)
 from rafka.testing.faults import Fault, FaultTarget, FaultyNode, describe, need_fault
 from rafka.testing.groups.watch import ConsumerWatch
 from rafka.testing.like_kafka.settings import KAFKA_SETTINGS
@@ -474,6 +482,24 @@ class Deployment(FaultTarget, ABC):
         if problem:
             raise WaitTimeout(f"waited {timeout_s:g} s for group {group} to commit: {problem}")
 
+    def wait_for_jobs(
+        self, group: str, topic: str, *, skip_pauses: bool = False, timeout_s: float = GROUP_WAIT_S
+    ) -> None:
+        """Wait until a share group has accepted every record of a topic, or has made it a dead letter.
+
+        Records that are sent meanwhile count too. With `skip_pauses`, failed ones are retried at once, whatever the
+        group's backoff. Raises: WaitTimeout.
+        """
+        __tracebackhide__ = True
+        problem = ""
+        for _ in attempts(timeout_s):
+            if not (problem := self._routes().unfinished_jobs(group, topic)):
+                return
+            if skip_pauses:
+                self._at_nodes(partial(shorten_pauses, INT32_MAX, group))
+        hint = "" if skip_pauses else " (to retry failed jobs without their pauses, pass skip_pauses=True)"
+        raise WaitTimeout(f"waited {timeout_s:g} s for the jobs of share group {group}: {problem}{hint}")
+
     def wait_for_assignment(
         self,
         group: str,
@@ -567,8 +593,9 @@ class Deployment(FaultTarget, ABC):
 
         Retention deletes only whole segments, and compaction includes the active segment only once it is older than
         `segment.ms` or `max.compaction.lag.ms`. Old transactions are aborted. To expire the offsets of a group that
-        has members, advance twice: once for the members, and once for the offsets. Connections and the heartbeats
-        between nodes are not affected, so there is no failover.
+        has members, advance twice: once for the members, and once for the offsets. The time counts towards the pauses
+        of the jobs that wait for a retry. Connections and the heartbeats between nodes are not affected, so there is
+        no failover.
         """
         if not isinstance(duration, timedelta):
             raise ConfigError(

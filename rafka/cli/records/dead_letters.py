@@ -1,8 +1,8 @@
-"""`rafka dead-letters`: list the dead-letter topics, show their letters, and redrive them.
+"""`rafka dead-letters`: list the dead-letter topics, show their letters, and redrive or dismiss them.
 
 A *letter* is a record in a dead-letter topic, the *queue*. It names the record that a program has given up on, its
 *origin*. To *redrive* a letter is to append that record to its partition again. A letter is *waiting* until a redrive
-has sent or skipped it. `perform` runs a function's requests against the cluster, with retries.
+has sent or skipped it, or somebody has dismissed it. `perform` runs a function's requests, with retries.
 """
 
 import sys
@@ -22,12 +22,13 @@ from rafka.cli.options import suggested, with_broker
 from rafka.cli.terminal.output import show_json, show_table
 from rafka.cli.terminal.text import printable
 from rafka.client.dead_letters.letters import DeadLetter
-from rafka.client.dead_letters.plan import RedrivePlan, plan_all, plan_one
+from rafka.client.dead_letters.plan import RedrivePlan, plan_all, plan_one, waiting_letters
 from rafka.client.dead_letters.progress import RedriveProgress, read_progress
 from rafka.client.dead_letters.queues import describe_queues, program_graph, program_of
 from rafka.client.dead_letters.reader import read_letters
 from rafka.client.dead_letters.redrive import LetterId, Redrive
 from rafka.client.dead_letters.sources import SourceRecords
+from rafka.client.dead_letters.tracebacks import JobException, TracebackFinder
 from rafka.client.errors import NotAuthorized
 from rafka.client.network.topology import Topology
 from rafka.client.offsets import TopicPartition
@@ -83,7 +84,7 @@ def list_queues(*, bootstrap: str, as_json: bool) -> None:
     examples=["rafka dead-letters show dlq.orders", "rafka dead-letters show revenue-failed --all --json"],
 )
 @click.argument("topic", shell_complete=suggested("topics"))
-@click.option("--all", "shows_all", is_flag=True, help="Include the letters that were redriven or skipped.")
+@click.option("--all", "shows_all", is_flag=True, help="Include the letters that no longer wait.")
 @click.option(
     "-n", "--max", "count_max", type=click.IntRange(1, sys.maxsize), metavar="N", help="Stop after N letters."
 )
@@ -95,12 +96,14 @@ def show(*, topic: str, shows_all: bool, count_max: int | None, bootstrap: str, 
     """
     with ConnectionPool(bootstrap) as cluster:
         graph = perform(cluster, program_graph, CODECS)
+        tracebacks = TracebackFinder(topic, CODECS)
         for letter in islice(_letters(cluster, topic, shows_all=shows_all), count_max):
             record = perform(cluster, _failed_record, letter)
+            exception = perform(cluster, tracebacks.exception_of, letter)
             if as_json:
-                show_json(_letter_json(letter, program_of(letter, graph), record))
+                show_json(_letter_json(letter, program_of(letter, graph), record, exception))
             else:
-                _show_letter(letter, program_of(letter, graph), record)
+                _show_letter(letter, program_of(letter, graph), record, exception)
 
 
 def _letters(cluster: ConnectionPool, topic: str, *, shows_all: bool) -> Iterator[DeadLetter]:
@@ -124,11 +127,13 @@ def _failed_record(topology: Topology, letter: DeadLetter) -> Steps[Record | Non
     return None
 
 
-def _show_letter(letter: DeadLetter, program: str, record: Record | None) -> None:
+def _show_letter(
+    letter: DeadLetter, program: str, record: Record | None, exception: JobException | None
+) -> None:
     origin = letter.origin
     facts = {
         "program": program,
-        "error": letter.error,
+        "error": exception.summary if exception else letter.error,
         "source": f"{origin.topic_partition} at offset {origin.offset}" if origin else "",
     }
     if record is None:
@@ -138,6 +143,8 @@ def _show_letter(letter: DeadLetter, program: str, record: Record | None) -> Non
     click.echo(f"letter {_id_text(letter.id)}")
     for name, text in facts.items():
         click.echo(printable(f"  {name:<8} {text or '-'}"))
+    for line in exception.stack_trace.splitlines() if exception else ():
+        click.echo(printable(f"  | {line}"))
 
 
 def _preview(data: bytes | None) -> str:
@@ -145,13 +152,17 @@ def _preview(data: bytes | None) -> str:
     return data[:PREVIEW_BYTES].decode(errors="backslashreplace") + ("…" if data[PREVIEW_BYTES:] else "")
 
 
-def _letter_json(letter: DeadLetter, program: str, record: Record | None) -> dict[str, object]:
+def _letter_json(
+    letter: DeadLetter, program: str, record: Record | None, exception: JobException | None
+) -> dict[str, object]:
     origin = letter.origin
     return {
         "letter": _id_text(letter.id),
         "time": iso(letter.timestamp),
         "program": program or None,
         "error": letter.error or None,
+        "exception": exception
+        and {"type": exception.type_name, "message": exception.message, "traceback": exception.stack_trace},
         "source": origin and {"topic": origin.topic, "partition": origin.partition, "offset": origin.offset},
         "record": record and _record_json(record),
         "content": None if record else _record_json(letter),
@@ -242,6 +253,48 @@ def redrive(
             _show_outcome(job, facts, as_json=as_json)
     if job.skipped:
         click.get_current_context().exit(SOME_SKIPPED)
+
+
+@dead_letters.command(
+    short_help="Stop letters from waiting, without a redrive.",
+    examples=[
+        "rafka dead-letters dismiss dlq.orders --letter 0:17",
+        "rafka dead-letters dismiss dlq.orders --yes",
+    ],
+)
+@click.argument("topic", shell_complete=suggested("topics"))
+@click.option("--letter", "letter_text", metavar="PARTITION:OFFSET", help="Dismiss only this letter.")
+@click.option("-y", "--yes", is_flag=True, help="Do not ask for confirmation.")
+@with_broker
+def dismiss(*, topic: str, letter_text: str | None, yes: bool, bootstrap: str, as_json: bool) -> None:
+    """Dismiss the waiting letters in TOPIC, so that they no longer count as waiting and a redrive leaves them out.
+
+    The letters stay in the topic. `show --all` shows them, and `redrive --letter … --again` still sends one.
+    """
+    with ConnectionPool(bootstrap) as cluster:
+        if letter_text is None:
+            ranges, letters = perform(cluster, waiting_letters, topic, CODECS)
+            if ranges and not (
+                yes or (sys.stdin.isatty() and click.confirm(f"Dismiss {letters}?", err=True))
+            ):
+                raise RafkaError(f"nothing was dismissed: add --yes to dismiss {letters}")
+        else:
+            letter = _find_letter(cluster, topic, letter_text)
+            ranges, letters = {letter.queue: range(letter.offset, letter.offset + 1)}, "1 letter"
+        if ranges:
+            job = Redrive(topic, CODECS)
+            perform(cluster, job.dismiss, ranges, _now_ms())
+            run(cluster, lambda _: job.finish())
+    if as_json:
+        show_json(
+            {
+                "dismissed": {
+                    str(partition): [offsets.start, offsets.stop] for partition, offsets in ranges.items()
+                }
+            }
+        )
+    else:
+        click.echo(f"dismissed {letters}")
 
 
 def _now_ms() -> int:

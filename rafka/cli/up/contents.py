@@ -4,6 +4,8 @@ import os
 from collections.abc import Iterator, Mapping, Sequence
 from pathlib import Path
 
+import click
+
 from rafka.cli.contents.commands import plan_line, show_action
 from rafka.cli.contents.declarations import Declarations, warn
 from rafka.cli.contents.files import read_files
@@ -13,6 +15,7 @@ from rafka.cli.up.file import ProjectFile
 from rafka.client.blocking import Admin
 from rafka.client.dead_letters.letters import QUEUE_SETTING
 from rafka.client.dead_letters.share_groups import QUEUE_PREFIX, queue_problems
+from rafka.client.share.declaration import declare_queue
 from rafka.contents.actions import ContentsProblem
 from rafka.contents.planner import plan_contents
 from rafka.contents.retention import retention_warning
@@ -91,7 +94,21 @@ def apply_contents(project: ProjectFile, bootstrap: str) -> None:
         problems = session.checked(plan_contents(session.wanted, observed)).problems
         _raise_problems(declared, [problem for problem in problems if not problem.is_temporary])
         _raise_problems(declared, session.apply(observed, show_action).problems)
+        for group in project.tables.queues:
+            _declare_queue(project, group, admin)
         _raise_problems(declared, list(_queue_problems(wanted, admin)))
+
+
+def _declare_queue(project: ProjectFile, group: str, admin: Admin) -> None:
+    topics = project.tables.queues[group].topics
+    with project.locating("queues", group):
+        declaration = admin.perform(
+            lambda cluster: declare_queue(cluster.topology, group, topics), f"declaring the queue {group}"
+        )
+    for change in declaration.changes:
+        click.echo(change)
+    for warning in declaration.warnings:
+        warn(project.place("queues", group), warning)
 
 
 def _without_deletions(

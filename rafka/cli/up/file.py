@@ -15,10 +15,17 @@ import click
 from rafka.cli.options import DEFAULT_BOOTSTRAP
 from rafka.cli.terminal.text import printable
 from rafka.core.errors import RafkaError
+from rafka.core.metadata.topics.names import wrong_with
 from rafka.formats.settings.errors import MalformedFile, SettingError
 from rafka.formats.settings.reader import UNKNOWN, VARIABLE, ByteSize, SettingsReader, suggestion
 from rafka.formats.settings.toml import line_of, read_toml
-from rafka.hosting.project_folder import CLUSTER_VARIABLES, DEFAULT_STATE_DIR, PROJECT_FILE, project_text
+from rafka.hosting.project_folder import (
+    CLUSTER_VARIABLES,
+    DEFAULT_STATE_DIR,
+    PROJECT_FILE,
+    broker_settings,
+    project_text,
+)
 
 NAME = re.compile(r"[A-Za-z0-9][\w.-]{0,79}", re.ASCII)
 EXTRAS = {"views": ("sql", "schemas"), "transforms": ("wasm", "schemas"), "topologies": ("streams",)}
@@ -36,6 +43,20 @@ class BrokerTable:
     secure: bool = False
     verbose: bool = False
     settings: dict[str, Any] = attrs.Factory(dict)
+
+
+@attrs.frozen(kw_only=True)
+class QueueTable:
+    """A job queue, as `Worker(declare=True)` declares it. Its name is that of its share group."""
+
+    topics: tuple[str, ...]
+
+    def __attrs_post_init__(self) -> None:
+        if not self.topics:
+            raise SettingError("topics", "expected at least one topic")
+        for topic in self.topics:
+            if reason := wrong_with(topic):
+                raise SettingError("topics", reason)
 
 
 @attrs.frozen(kw_only=True)
@@ -105,6 +126,7 @@ class ProjectTables:
     pipelines: tuple[Path, ...] = ()
     env: dict[str, Any] = attrs.Factory(dict)
     broker: BrokerTable = attrs.Factory(BrokerTable)
+    queues: dict[str, QueueTable] = attrs.Factory(dict)
     views: dict[str, ViewTable] = attrs.Factory(dict)
     transforms: dict[str, TransformTable] = attrs.Factory(dict)
     topologies: dict[str, TopologyTable] = attrs.Factory(dict)
@@ -112,7 +134,7 @@ class ProjectTables:
 
     def __attrs_post_init__(self) -> None:
         _check_variables(self.env)
-        for section in ("views", "transforms", "topologies", "programs"):
+        for section in ("queues", "views", "transforms", "topologies", "programs"):
             for name in getattr(self, section):
                 if not NAME.fullmatch(name):
                     raise SettingError(
@@ -177,6 +199,11 @@ class ProjectFile:
                 with self.locating():
                     self.environment[name] = str(reader.read(_Variables, {"env": {name: content}}).env[name])
         self.tables = read(attrs.fields_dict(ProjectTables))
+
+    def broker_settings(self) -> dict[str, str]:
+        """Return the local broker's settings, with their references resolved. Raises RafkaError."""
+        with self.locating("broker", "settings"):
+            return broker_settings(self.tables.broker.settings, SettingsReader(environment=self.environment))
 
     def place(self, *path: str | int) -> str:
         """Return the file's name and the line of a key."""

@@ -3,37 +3,40 @@
 import logging
 import signal
 import threading
-from collections.abc import Callable, Iterator, Sequence
-from concurrent.futures import FIRST_COMPLETED, Future, ThreadPoolExecutor, wait
-from contextlib import ExitStack, contextmanager, suppress
+from collections.abc import AsyncIterator, Callable, Iterator, Sequence
+from contextlib import AsyncExitStack, ExitStack, asynccontextmanager, contextmanager
 from functools import partial
-from inspect import isasyncgenfunction, isawaitable, iscoroutinefunction, isgeneratorfunction
-from typing import Unpack
+from inspect import isasyncgenfunction, iscoroutinefunction, isgeneratorfunction
+from typing import TYPE_CHECKING, Any, Final, Self, Unpack
 
-from rafka.client.blocking.consumer import ShareConsumer
-from rafka.client.dead_letters.share_groups import drop_warnings, setting_of, share_queues
-from rafka.client.errors import ClientError
-from rafka.client.network.topology import Topology
-from rafka.client.script import PROBE_MS, Steps
-from rafka.client.settings import ShareConsumerOptions
+from rafka.client.blocking.worker_run import NOT_A_HANDLER, WorkerRun, WorkerSpec
+from rafka.client.drivers.system import SYSTEM, ClientEnvironment
+from rafka.client.settings import ShareConsumerOptions, topic_names
 from rafka.client.share.records import ShareRecord
-from rafka.core.config.group import RETRY_BACKOFF
-from rafka.core.metadata.image import GROUP
+from rafka.client.share.worker import WorkerSettings
 
-POLL_S = 0.1
-"""The longest time between two looks at the locks and at a request to stop."""
-_NOT_PLAIN = (
-    "the handler must be a plain function: for a coroutine, use lambda record: asyncio.run(handle(record))"
-)
+if TYPE_CHECKING:
+    from rafka.client.drivers.job_loops import JobLoop
+
+START_S: Final = 5.0
+"""How long a `with` block waits for the worker's start. During an outage, the application then starts without it."""
+LOOK_S: Final = 0.01
 _LOG = logging.getLogger("rafka.client")
 
 
 class Worker:
-    """A member of a share group that calls `handler` with each record, in up to `concurrency` threads.
+    """A member of a share group that calls `handler` with each record, for up to `concurrency` records at a time.
 
-    A record is accepted when the handler returns, and stays locked until then. If the handler raises one of the
-    exceptions in `reject_on`, the record becomes a dead letter. After any other exception it is delivered again.
-    The `options` are those of `ShareConsumer`.
+    A plain function runs in threads, and an `async def` function as tasks of one event loop. A record is accepted
+    when the handler returns, and stays locked until then. If the handler raises one of the exceptions in `reject_on`,
+    the record becomes a dead letter. After any other exception it is delivered again.
+
+    With `declare`, the worker creates the missing topics, and gives the group those settings of a job queue that
+    nobody has set: it starts at the beginning, retries with a growing pause, and has the dead letters `dlq.GROUP`.
+    `prefetch` is the number of further records that may wait for the handler. A stop or a crash uses up one of their
+    deliveries. The `options` are those of `ShareConsumer`.
+
+    Call `run` or `run_async`, or let the worker run in the background of a `with` or an `async with` block.
     """
 
     def __init__(
@@ -43,118 +46,167 @@ class Worker:
         handler: Callable[[ShareRecord], object],
         concurrency: int = 1,
         reject_on: type[Exception] | Sequence[type[Exception]] = (),
+        declare: bool = False,
+        prefetch: int = 0,
+        environment: ClientEnvironment = SYSTEM,
         **options: Unpack[ShareConsumerOptions],
     ) -> None:
-        is_lazy = iscoroutinefunction(handler) or isgeneratorfunction(handler) or isasyncgenfunction(handler)
-        if is_lazy or not callable(handler):
-            raise TypeError(_NOT_PLAIN)
+        if isgeneratorfunction(handler) or isasyncgenfunction(handler) or not callable(handler):
+            raise TypeError(NOT_A_HANDLER)
         if concurrency < 1 or not topics:
             raise ValueError("a worker needs a topic, and a concurrency of at least 1")
-        # In any other mode, records would be accepted or locked before a thread is free for them.
+        if prefetch < 0:
+            raise ValueError("prefetch is a number of records, 0 or more")
+        # In any other mode, records would be accepted or locked before the handler is free for them.
         options["share_acknowledgement_mode"] = "explicit"
         options["share_acquire_mode"] = "record_limit"
-        self._connect = partial(_JobConsumer, bootstrap, *topics, **options)
-        self._handler = handler
-        self._concurrency = concurrency
-        self._reject_on = (reject_on,) if isinstance(reject_on, type) else tuple(reject_on)
-        self._is_stopping = False
-        self._has_failed = False
+        self._spec = WorkerSpec(
+            bootstrap,
+            options,
+            environment,
+            WorkerSettings(tuple(dict.fromkeys(topic_names(topics))), concurrency, prefetch, declare),
+            handler,
+            iscoroutinefunction(handler) or iscoroutinefunction(type(handler).__call__),
+            (reject_on,) if isinstance(reject_on, type) else tuple(reject_on),
+        )
+        self._blocks = ExitStack()
+        self._async_blocks = AsyncExitStack()
 
     def run(self) -> None:
         """Process records until `stop`, or in the main thread until SIGTERM or Ctrl-C. Running jobs are finished.
 
-        Raises ClientError if the group cannot be read, for example without permission.
+        An `async def` handler gets a new event loop of asyncio.
+        Raises ClientError if the group cannot be read or declared, for example without permission.
         """
-        with (
-            self._stopping_at_signals(),
-            self._connect() as consumer,
-            ThreadPoolExecutor(self._concurrency, "rafka-worker") as threads,
-        ):
-            jobs: set[Future[None]] = set()
-            try:
-                while not self._is_stopping:
-                    for record in consumer.poll(POLL_S, self._concurrency - len(jobs)):
-                        jobs.add(threads.submit(self._process, consumer, record))
-                    _wait_for_jobs(consumer, jobs, self._concurrency - 1)
-            finally:
-                consumer.subscribe([])  # releases the records of a fetch that is still in flight
-                _wait_for_jobs(consumer, jobs, 0)
+        with self._stopping_at_signals():
+            if self._spec.is_async:
+                import asyncio
+
+                asyncio.run(self._run_on_loop())
+            else:
+                run = self._begin()
+                run.serve()
+                _raise_error_of(run)
+
+    async def run_async(self) -> None:
+        """Like `run`, on the running event loop of asyncio or trio. A cancellation cancels the jobs, too."""
+        with self._stopping_at_signals():
+            await self._run_on_loop()
 
     def stop(self) -> None:
-        """Make `run` return after the running jobs. Any thread or signal handler may call this."""
-        self._is_stopping = True
+        """End the worker for good, after the running jobs. Any thread or signal handler may call this."""
+        self._spec.is_stopped = True
 
-    def _process(self, consumer: "_JobConsumer", record: ShareRecord) -> None:
+    def __enter__(self) -> Self:
+        """Work in the background until the block ends, and then finish the running jobs."""
+        self._blocks.enter_context(self._in_thread())
+        return self
+
+    def __exit__(self, *exception: Any) -> None:
+        self._blocks.__exit__(*exception)
+
+    async def __aenter__(self) -> Self:
+        """Work on the running event loop until the block ends. Signals are left to the application."""
+        await self._async_blocks.enter_async_context(self._in_task())
+        return self
+
+    async def __aexit__(self, *exception: Any) -> None:
+        await self._async_blocks.__aexit__(*exception)
+
+    def _begin(self, wake: Callable[[], None] = lambda: None) -> WorkerRun:
+        if self._spec.is_stopped:
+            _LOG.warning("this worker has been stopped, and runs no more jobs: create a new one")
+        return WorkerRun(self._spec, wake)
+
+    @contextmanager
+    def _in_thread(self) -> Iterator[None]:
+        if self._spec.is_async:
+            raise TypeError("an `async def` handler needs `async with worker`, or `run`")
+        ended = threading.Event()
+        run = self._begin(ended.set)
+        run.serve_in_background(logs_error=True)
         try:
-            result = self._handler(record)
-        except Exception as error:  # noqa: BLE001 – a failed job must not stop the others
-            is_rejected = isinstance(error, self._reject_on)
-            job = f"{record.topic}-{record.partition} at offset {record.offset}"
-            outcome = "rejected" if is_rejected else "released"
-            _LOG.exception("%s has failed in delivery %d, and is %s", job, record.delivery_count, outcome)
-            if is_rejected:
-                consumer.reject(record)
-            else:
-                consumer.release(record)
-            if not self._has_failed:
-                self._has_failed = True
-                consumer.warn_of_settings()
-            return
-        if isawaitable(result):
-            raise TypeError(_NOT_PLAIN)
-        consumer.accept(record)
+            for _ in range(round(START_S / LOOK_S)):
+                if not run.is_starting or ended.wait(LOOK_S):
+                    break
+            _raise_error_of(run)
+            yield
+        finally:
+            run.is_stopping = True
+            ended.wait()
+        _raise_error_of(run)
+
+    async def _run_on_loop(self) -> None:
+        from rafka.client.drivers.job_loops import running_loop
+
+        loop = running_loop()
+        run = self._begin(loop.wake)
+        run.serve_in_background(logs_error=False)
+        await self._start_tasks(run, loop)
+        _raise_error_of(run)
+
+    @asynccontextmanager
+    async def _in_task(self) -> AsyncIterator[None]:
+        from rafka.client.drivers.job_loops import running_loop
+
+        loop = running_loop()
+        run = self._begin(loop.wake)
+        run.serve_in_background(logs_error=True)
+        block_error = None
+        try:
+            async with loop.task_group() as spawn:
+                spawn(partial(self._start_tasks, run, loop))
+                try:
+                    for _ in range(round(START_S / LOOK_S)):
+                        if not run.is_starting:
+                            break
+                        await loop.sleep(LOOK_S)
+                    _raise_error_of(run)
+                    yield
+                except Exception as error:  # noqa: BLE001 – the task group would wrap it, and cancel the jobs
+                    block_error = error
+                run.is_stopping = True
+        finally:
+            run.is_abandoned = True  # for a task that was cancelled before its first step
+        if block_error is not None:
+            raise block_error
+        _raise_error_of(run)
+
+    async def _start_tasks(self, run: WorkerRun, loop: "JobLoop") -> None:
+        """Start a task for each job of an asynchronous handler, until the run has ended."""
+        try:
+            async with loop.task_group() as spawn:
+                try:
+                    while not run.has_ended:
+                        await loop.woken()
+                        while self._spec.is_async and (job := run.start_job()) is not None:
+                            spawn(partial(run.run_async_job, job))
+                finally:
+                    run.is_stopping = True
+        finally:
+            run.is_abandoned = True
+            while not run.has_ended:
+                await loop.sleep(LOOK_S, is_shielded=True)
 
     @contextmanager
     def _stopping_at_signals(self) -> Iterator[None]:
+        previous: dict[int, Any] = {}
+
         def on_signal(number: int, _frame: object) -> None:
             self.stop()
             if number == signal.SIGINT:
-                signal.signal(number, signal.SIG_DFL)  # a second Ctrl-C ends the process at once
+                self._spec.is_interrupted = True
+                signal.signal(number, previous[number])  # a second Ctrl-C does what it did before
 
         with ExitStack() as restorations:
             if threading.current_thread() is threading.main_thread():
                 for number in (signal.SIGINT, signal.SIGTERM):
-                    previous = signal.signal(number, on_signal)
-                    restorations.callback(signal.signal, number, previous or signal.SIG_DFL)
+                    previous[number] = signal.getsignal(number) or signal.SIG_DFL
+                    restorations.callback(signal.signal, number, previous[number])
+                    signal.signal(number, on_signal)
             yield
 
 
-class _JobConsumer(ShareConsumer):
-    """A share consumer with the further operations that a worker needs."""
-
-    def keep_locks(self) -> None:
-        """Renew the locks that are due, and log an acknowledgement that has failed."""
-        self._do(lambda: self.machine.renew_due_locks(self._now()))
-        if failure := self._do(self.machine.take_failure):
-            _LOG.warning("%s", failure)
-
-    def warn_of_settings(self) -> None:
-        """Log the settings of the group with which failed jobs are easily lost."""
-        script = _setting_warnings(self.machine.cluster.topology, self.machine.sharing.group_id)
-        with suppress(ClientError):
-            for warning in self._wait(lambda: self.machine.run(script, self._now(), "a check", PROBE_MS)):
-                _LOG.warning("%s", warning)
-
-
-def _wait_for_jobs(consumer: _JobConsumer, jobs: set[Future[None]], running_max: int) -> None:
-    """Remove finished jobs from `jobs` until at most `running_max` are left, and keep the others' records locked."""
-    while True:
-        consumer.keep_locks()
-        for job in [job for job in jobs if job.done()]:
-            jobs.remove(job)
-            job.result()
-        if len(jobs) <= running_max:
-            return
-        wait(jobs, POLL_S, FIRST_COMPLETED)
-
-
-def _setting_warnings(topology: Topology, group: str) -> Steps[list[str]]:
-    queues = yield from share_queues([group])
-    warnings = yield from drop_warnings(topology, queues)
-    if queues.get(group) == "":
-        warnings.append(
-            f"share group {group} discards the jobs that it gives up on: set errors.deadletterqueue.topic.name"
-        )
-    if (yield from setting_of(GROUP, [group], RETRY_BACKOFF)).get(group) == "":
-        warnings.append(f"share group {group} retries without a pause: set {RETRY_BACKOFF}")
-    return warnings
+def _raise_error_of(run: WorkerRun) -> None:
+    if run.error is not None:
+        raise run.error

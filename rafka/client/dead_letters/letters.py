@@ -27,6 +27,9 @@ SHARE_PREFIX = "__dlq.errors."
 CONNECT_PREFIX = "__connect.errors."
 STREAMS_PREFIX = "__streams.errors."
 SPRING_PREFIX = "kafka_dlt-"
+TRACEBACK_PREFIX = "__worker.errors."
+TRACEBACKS_SUFFIX = ".tracebacks"
+"""With a queue's name, it names the topic in which workers store the exceptions of its letters."""
 VIEW_FORMAT = "view"
 """Stands in place of a prefix for the letters of a view."""
 VIEW_SUFFIX = "-failed"
@@ -46,7 +49,7 @@ CONVENTIONS = {
     ),
 }
 """By prefix, the headers for the fields of a LetterOrigin."""
-EXCEPTION_TEXT = re.compile(r"(?:__(?:connect|streams)\.errors\.|kafka_).*(?:message|stacktrace)")
+EXCEPTION_TEXT = re.compile(r"(?:__(?:connect|streams|worker)\.errors\.|kafka_).*(?:message|stacktrace)")
 """The headers with an exception's text, which often quotes the record."""
 
 
@@ -119,6 +122,11 @@ class DeadLetter(NamedTuple):
             if self.value is None or self.key == b"":
                 return LetterContent.TRUNCATED
         return LetterContent.COPY
+
+
+def is_named_like_queue(topic: str) -> bool:
+    """Return whether a topic's name suggests that it holds dead letters."""
+    return bool(QUEUE_NAME.search(topic)) and not topic.endswith(TRACEBACKS_SUFFIX)
 
 
 def record_bytes(record: "Record | DeadLetter") -> int:

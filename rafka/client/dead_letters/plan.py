@@ -13,11 +13,11 @@ import attrs
 from rafka.client.dead_letters.letters import DeadLetter, LetterContent
 from rafka.client.dead_letters.progress import RedriveProgress, read_progress
 from rafka.client.dead_letters.queues import program_graph
-from rafka.client.dead_letters.reader import visit_letters
+from rafka.client.dead_letters.reader import count_waiting, visit_letters
 from rafka.client.dead_letters.share_groups import setting_of
 from rafka.client.dead_letters.sources import redrive_refusal
 from rafka.client.network.topology import Topology
-from rafka.client.offsets import TopicPartition
+from rafka.client.offsets import LATEST, READ_COMMITTED, TopicPartition, ask_leaders
 from rafka.client.reports.lineage.graph import READS
 from rafka.client.reports.topic_scan import offset_ranges
 from rafka.client.script import Steps
@@ -75,6 +75,22 @@ def plan_all(
     plan = RedrivePlan(ranges, is_partial=ranges != waiting)
     yield from _fill(topology, plan, progress, codecs)
     return plan
+
+
+def waiting_letters(
+    topology: Topology, queue: str, codecs: Codecs
+) -> Steps[tuple[dict[TopicPartition, range], str]]:
+    """Return the offsets of a queue that dismissing all its letters would pass, and a phrase that counts them."""
+    logs = yield from offset_ranges(topology, queue)
+    # The letters behind an open transaction have not been shown to anybody.
+    ends, errors = yield from ask_leaders(topology, dict.fromkeys(logs, LATEST), READ_COMMITTED)
+    if errors:
+        raise errors[0]
+    logs = {partition: range(log.start, ends[partition].offset) for partition, log in logs.items()}
+    progress = yield from read_progress(topology, list(logs))
+    count, is_exact = yield from count_waiting(topology, logs, progress, codecs)
+    ranges = {partition: progress[partition].rest(log) for partition, log in logs.items()}
+    return ranges if count else {}, ("" if is_exact else "up to ") + counted(count, "letter")
 
 
 def plan_one(

@@ -1,7 +1,7 @@
 """Stores which dead letters were redriven, as the committed offsets of the group `rafka-redrive.QUEUE`.
 
-A partition's offset is the position before which all letters were sent or skipped. The offset's metadata lists the
-later letters that were sent, and then the batch that is being sent, if any.
+A partition's offset is the position before which all letters were sent, skipped or dismissed. The offset's metadata
+lists the later letters that were sent or dismissed, and then the batch that is being sent, if any.
 """
 
 import re

@@ -4,7 +4,12 @@ from typing import Final
 
 import attrs
 
-from rafka.client.dead_letters.letters import QUEUE_ENABLED, QUEUE_NAME, REDRIVE_GROUP_PREFIX, DeadLetter
+from rafka.client.dead_letters.letters import (
+    QUEUE_ENABLED,
+    REDRIVE_GROUP_PREFIX,
+    DeadLetter,
+    is_named_like_queue,
+)
 from rafka.client.dead_letters.progress import read_progress
 from rafka.client.dead_letters.reader import count_waiting
 from rafka.client.dead_letters.share_groups import setting_of
@@ -56,7 +61,7 @@ def describe_queues(
 def queue_names(graph: LineageGraph) -> Steps[list[str]]:
     """Return the topics that are queues by a program's declaration, by their settings or by their names."""
     topics = [node.name for node in graph.nodes.values() if node.kind == TOPIC]
-    names = {topic for topic in topics if QUEUE_NAME.search(topic) or _declaring(graph, topic)}
+    names = {topic for topic in topics if is_named_like_queue(topic) or _declaring(graph, topic)}
     if len(topics) <= DESCRIBED_TOPICS_MAX:
         enabled = yield from setting_of(TOPIC_RESOURCE, topics, QUEUE_ENABLED)
         names.update(topic for topic, text in enabled.items() if text == "true")

@@ -62,7 +62,7 @@ class _Restored(NamedTuple):
 
 
 class Redrive:
-    """One redrive of a queue. Call `send_next` until it returns False, or call `send_one`; then call `finish`.
+    """One redrive of a queue. Call `send_next` until it returns False, or `send_one`, or `dismiss`; then `finish`.
 
     Each of these scripts may be repeated after an error.
     """
@@ -126,6 +126,28 @@ class Redrive:
             yield from self._send([restored])
         else:
             yield from self._store(partition, self._progress[partition].moved(singles=[letter.offset]))
+
+    def dismiss(self, topology: Topology, ranges: Mapping[TopicPartition, range], now_ms: int) -> Steps[None]:
+        """Pass letters without sending their records. A range is one letter, or begins at the first waiting one."""
+        yield from self._begin_step(topology, now_ms)
+        for partition, offsets in ranges.items():
+            if not offsets or partition not in self._logs:
+                continue
+            progress = self._progress[partition].moved(self._logs[partition].start)
+            if offsets.start <= progress.position or len(offsets) > 1:
+                progress = progress.moved(min(offsets.stop, self._logs[partition].stop))
+            elif progress.room > 0:
+                progress = progress.moved(singles=offsets)
+            else:
+                raise ClientError(
+                    f"{len(progress.singles):,} letters of {partition} were redriven or dismissed singly, and no more "
+                    "can be noted: deal with the oldest letter first, or with all"
+                )
+            position = progress.position
+            while position in progress.singles:
+                position += 1
+            yield from self._store(partition, progress.moved(position))
+        self._must_load = False
 
     def finish(self) -> Steps[None]:
         """Leave the queue's group, so that an administrator can reset or delete the group at once."""

@@ -30,7 +30,7 @@ from rafka.client.script import GENERAL, RequestStep, Sleep, Steps, Until
 from rafka.client.settings import ConsumerSettings, ShareConsumerSettings
 from rafka.core.api.consumer_group_heartbeat_request import ConsumerGroupHeartbeatRequest, TopicPartitions
 from rafka.core.api.consumer_group_heartbeat_response import ConsumerGroupHeartbeatResponse
-from rafka.core.api.share_group_heartbeat_request import ShareGroupHeartbeatRequest
+from rafka.core.api.share_group_heartbeat_request import KnownTopic, ShareGroupHeartbeatRequest
 from rafka.core.api.share_group_heartbeat_response import ShareGroupHeartbeatResponse
 from rafka.core.errors import ErrorCode
 from rafka.core.grouping import grouped
@@ -78,6 +78,8 @@ class HeartbeatMembership(CoordinatorClient):
         """Whether the consumer has taken the target assignment."""
         self.held: dict[tuple[Uuid, int], TopicPartition] = {}
         """The partitions that the consumer has taken, by topic id and partition index."""
+        self.known_topics: dict[Uuid, list[int]] | None = None
+        """For a worker, the topics that did not appear while it waited: see `share/first_start.py`."""
         self._target: dict[tuple[Uuid, int], None] = {}
         """The coordinator's target assignment, as an ordered set of topic ids and partition indexes."""
         self._consuming = consuming
@@ -220,6 +222,11 @@ class HeartbeatMembership(CoordinatorClient):
                 member_id=self.own_id,
                 member_epoch=epoch,
                 subscribed_topic_names=topics,
+                is_waiting=self.known_topics is not None,
+                known_topics=[
+                    KnownTopic(topic_id=key, end_offsets=ends)
+                    for key, ends in (self.known_topics or {}).items()
+                ],
             )
         request = ConsumerGroupHeartbeatRequest(
             group_id=self.group_id,
@@ -257,6 +264,9 @@ class HeartbeatMembership(CoordinatorClient):
             if (topic_id, index) not in self.held and topic_id in names
         }
         self.held |= added
+        if self.known_topics is not None:
+            # If the group loses its offsets later, it must not go back to where this member began.
+            self.known_topics |= {topic_id: [] for topic_id, _ in added}
         self.is_reconciled = len(self.held) == len(self._target)
         if not self.is_reconciled:
             self.cluster.refresh()

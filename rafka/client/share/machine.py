@@ -43,6 +43,7 @@ class ShareConsumerMachine(ClientMachine):
         self._topics: list[str] = []
         self._member = HeartbeatMembership(self.cluster, sharing, self.scripts)
         self._joining: Pending[MemberAssignment] | None = None
+        self._leaving: Pending[None] | None = None
         self._refusals = 0
         """The number of consecutive joins that have failed."""
         self._inbox = ShareInbox(self.out)
@@ -100,7 +101,7 @@ class ShareConsumerMachine(ClientMachine):
         records: list[ShareRecord] = []
         while len(records) < limit and self._has_records(now):
             locked = self._inbox.records.popleft()
-            self._given[_key(locked.record)] = locked
+            self._given[record_key(locked.record)] = locked
             records.append(locked.record)
         self._demand = min(max(limit, 1), self.sharing.max_poll_records)
         self._was_empty = not records
@@ -163,7 +164,7 @@ class ShareConsumerMachine(ClientMachine):
 
     def _acknowledge(self, record: ShareRecord, kind: AcknowledgeKind, now: Now) -> Pending[None]:
         self._needs_tick = True
-        key = _key(record)
+        key = record_key(record)
         locked = self._given.get(key)
         if locked is not None and locked.record == record:
             del self._given[key]
@@ -235,20 +236,29 @@ class ShareConsumerMachine(ClientMachine):
         yield Until(lambda: all(session.is_closed for session in self._sessions.values()))
         with suppress(ClientError):  # the membership will time out
             yield from self._member.leave()
+        # A member whose request to leave is cut off would keep its partitions until its session ends.
+        if (leaving := self._leaving) is not None and not leaving.is_done:
+            yield Until(lambda: leaving.is_done)
 
     # ---- periodic work -------------------------------------------------------------------------------
 
     def _tick(self, now: Now) -> None:
         self._ticked_at = now.mono
+        if self._closing is None:
+            self._exchange(now)
+            return
+        self._has_records(now)
+        for session in self._sessions.values():
+            session.send_acknowledgements(now)
+            session.close(now)
+        if self._closing.is_done:
+            self.abandon()
+
+    def _exchange(self, now: Now) -> None:
+        """Send the acknowledgements, heartbeats and fetches that are due."""
         has_records = self._has_records(now)
         for session in self._sessions.values():
             session.send_acknowledgements(now)
-            if self._closing is not None:
-                session.close(now)
-        if self._closing is not None:
-            if self._closing.is_done:
-                self.abandon()
-            return
         if self._readers:
             self._note_poll(now)
         if self._topics:
@@ -296,7 +306,7 @@ class ShareConsumerMachine(ClientMachine):
 
     def _leave(self, now: Now) -> None:
         self._stop_joining()
-        self.scripts.run(self._member.leave(), now, "leaving the group", CLOSE_MS)
+        self._leaving = self.scripts.run(self._member.leave(), now, "leaving the group", CLOSE_MS)
 
     def _stop_joining(self) -> None:
         if self._joining is not None:
@@ -337,5 +347,6 @@ class ShareConsumerMachine(ClientMachine):
             self._sessions[node].fetch(by_node[node], self._demand, wait_ms, now)
 
 
-def _key(record: ShareRecord) -> tuple[str, int, int]:
+def record_key(record: ShareRecord) -> tuple[str, int, int]:
+    """Return what all deliveries of a record have in common."""
     return record.topic, record.partition, record.offset

@@ -1,17 +1,19 @@
 """A share consumer's session with one broker: its fetches and acknowledgements, one request at a time.
 
-Acknowledgements have requests of their own, so their results never wait for new records. They are not retried: a lost
-connection ends the session, and the broker releases its records.
+A consumer sends its acknowledgements before it fetches, so their results never wait for new records. A worker does not
+wait for those results, and lets a fetch carry them. They are not retried: a lost connection ends the session, and the
+broker releases its records.
 Sources: KIP-932, KIP-1206 (acquire modes), KIP-1222 (renewal).
 """
 
 from bisect import bisect_left
 from collections import deque
 from collections.abc import Iterable, Mapping
+from operator import itemgetter
 from typing import Final
 
+from rafka.client.batches.fetch import FetchedBatch, batches_in
 from rafka.client.batches.fetcher import FETCH_LANE
-from rafka.client.consumer.completed_fetch import records_from
 from rafka.client.errors import BrokerError, ClientError, CommitFailed, Unsupported, is_retriable
 from rafka.client.network.link import InFlightRequest
 from rafka.client.network.network_client import NetworkClient
@@ -19,6 +21,7 @@ from rafka.client.offsets import TopicPartition
 from rafka.client.outputs import ClientOutbox, Pending
 from rafka.client.settings import ACQUIRE_MODES, ShareConsumerSettings
 from rafka.client.share.records import AcknowledgeKind, ShareRecord
+from rafka.core.api import share_fetch_request
 from rafka.core.api.share_acknowledge_request import (
     AcknowledgementBatch,
     AcknowledgePartition,
@@ -32,6 +35,7 @@ from rafka.core.errors import CorruptRecord
 from rafka.core.grouping import grouped
 from rafka.core.message import Message
 from rafka.core.record.compression import Codecs
+from rafka.core.record.reader import RecordRow, rows_of
 from rafka.core.shape import field, mutable
 from rafka.core.time_units import MS
 from rafka.core.types import MonoNs, Now, Uuid
@@ -43,6 +47,8 @@ CLOSE: Final = -1
 EPOCH_MAX: Final = (1 << 31) - 1
 PATIENCE_MS: Final = 1_000
 """How long a request may exceed `fetch_max_wait_ms` before the consumer turns to other brokers."""
+DECODED_BATCHES_MAX: Final = 16
+_OFFSET: Final = itemgetter(4)
 
 
 @mutable
@@ -124,6 +130,8 @@ class ShareSessionClient:
     _partitions: dict[tuple[Uuid, int], TopicPartition] = field(factory=dict)
     _queued: deque[QueuedAcknowledgement] = field(factory=deque)
     _sent: list[QueuedAcknowledgement] = field(factory=list)
+    _decoded: dict[tuple[Uuid, int], tuple[bytes, list[RecordRow]]] = field(factory=dict)
+    """A partly fetched batch of some partitions, and its records."""
 
     @property
     def is_closed(self) -> bool:
@@ -159,10 +167,20 @@ class ShareSessionClient:
     def fetch(
         self, partitions: Mapping[tuple[Uuid, int], TopicPartition], count: int, wait_ms: int, now: Now
     ) -> None:
-        """Ask for about `count` records of these partitions, if the session is idle."""
+        """Ask for about `count` records of these partitions, if the session is idle.
+
+        The request carries the queued acknowledgements. If it cannot, `send_acknowledgements` must come first.
+        """
         if self.is_busy or now.mono < self.retry_at:
             return
-        added = grouped(key for key in partitions if key not in self._partitions)
+        # A fetch that renews locks cannot acquire records, and one that names a partition adds it to the session.
+        if any(
+            queued.kind is AcknowledgeKind.RENEW or queued.key not in partitions for queued in self._queued
+        ):
+            return
+        self._sent, self._queued = list(self._queued), deque()
+        batches = _acknowledgement_batches(self._sent)
+        named = grouped(key for key in partitions if key not in self._partitions or key in batches)
         removed = grouped(key for key in self._partitions if key not in partitions)
         self._partitions = dict(partitions)
         request = ShareFetchRequest(
@@ -176,8 +194,10 @@ class ShareSessionClient:
             batch_size=count,
             share_acquire_mode=ACQUIRE_MODES.index(self.sharing.share_acquire_mode),
             topics=[
-                FetchTopic(topic_id=key, partitions=[FetchPartition(partition_index=n) for n in indexes])
-                for key, indexes in added.items()
+                FetchTopic(
+                    topic_id=key, partitions=[_fetch_partition(n, batches.get((key, n), ())) for n in indexes]
+                )
+                for key, indexes in named.items()
             ],
             forgotten_topics_data=[ForgottenTopic(topic_id=key, partitions=removed[key]) for key in removed],
         )
@@ -233,10 +253,11 @@ class ShareSessionClient:
                 error = BrokerError(answer.error_code, f"node {self.node}", answer.error_message)
                 self.end(error)
                 self._back_off([error], now)
-            elif isinstance(answer, ShareFetchResponse):
-                self._fetched(answer, expires, now)
-            else:
+                return
+            if self._sent:
                 self._acknowledged(answer, expires)
+            if isinstance(answer, ShareFetchResponse):
+                self._fetched(answer, expires, now)
         else:
             assert call.error is not None
             self.end(call.error)
@@ -250,13 +271,14 @@ class ShareSessionClient:
         self.cluster.refresh()
         self.inbox.error = next((error for error in errors if not is_retriable(error)), self.inbox.error)
 
-    def _acknowledged(self, answer: ShareAcknowledgeResponse, expires: MonoNs) -> None:
+    def _acknowledged(self, answer: ShareFetchResponse | ShareAcknowledgeResponse, expires: MonoNs) -> None:
         problems: dict[tuple[bytes, int], BrokerError | None] = {}
         for topic in answer.responses:
             for result in topic.partitions:
-                error = None
-                if result.error_code:
-                    error = BrokerError(result.error_code, f"node {self.node}", result.error_message)
+                code, message = result.error_code, result.error_message
+                if isinstance(result, PartitionData):
+                    code, message = result.acknowledge_error_code, result.acknowledge_error_message
+                error = BrokerError(code, f"node {self.node}", message) if code else None
                 problems[bytes(topic.topic_id), result.partition_index] = error
         sent, self._sent = self._sent, []
         for acknowledgement in sent:
@@ -302,35 +324,47 @@ class ShareSessionClient:
         """
         topic_id, _ = key
         partition = self._partitions[key]
-        content = data.records or b""
-        assert isinstance(content, bytes | bytearray | memoryview), "what is received is one buffer"
         start = min(acquired.first_offset for acquired in data.acquired_records)
+        stop = max(acquired.last_offset for acquired in data.acquired_records) + 1
+        rows: list[RecordRow] = []
+        end = start
         try:
-            records, end = records_from(memoryview(content), start, self.codecs)
+            for batch in batches_in(data.records, start):
+                rows += self._rows_of(key, batch, range(start, stop))
+                end = max(end, batch.header.last_offset + 1)
         except CorruptRecord as error:
-            self.inbox.error = ClientError(f"{partition} at {start}: {error}")
-            records = []
-            end = start
-        offsets = [record.offset for record in records]
+            if end == start:  # otherwise the next fetch begins at the damage
+                self.inbox.error = ClientError(f"{partition} at {start}: {error}")
         for acquired in data.acquired_records:
             first = acquired.first_offset
             last = acquired.last_offset
-            for fetched in records[bisect_left(offsets, first) : bisect_left(offsets, last + 1)]:
-                self._skip(key, first, fetched.offset - 1, AcknowledgeKind.GAP)
-                first = fetched.offset + 1
+            for record_key, value, headers, timestamp, offset in _within(rows, range(first, last + 1)):
+                self._skip(key, first, offset - 1, AcknowledgeKind.GAP)
+                first = offset + 1
                 record = ShareRecord(
-                    *partition,
-                    fetched.offset,
-                    fetched.timestamp or 0,
-                    fetched.key,
-                    fetched.value,
-                    fetched.headers,
-                    acquired.delivery_count,
+                    *partition, offset, timestamp or 0, record_key, value, headers, acquired.delivery_count
                 )
                 self.inbox.records.append(LockedRecord(record, topic_id, self, self.incarnation, expires))
             self._skip(key, first, min(last, end - 1), AcknowledgeKind.GAP)
             # The offsets from `end` on could not be read. They may hold records, so they are released.
             self._skip(key, max(first, end), last, AcknowledgeKind.RELEASE)
+
+    def _rows_of(self, key: tuple[Uuid, int], batch: FetchedBatch, offsets: range) -> list[RecordRow]:
+        """Decode some records of a batch. Raises CorruptRecord.
+
+        A worker that fetches a few records at a time is sent their whole batch again and again. The records of a
+        batch that goes on after `offsets` are therefore kept for the next fetch.
+        """
+        if batch.is_hidden:
+            return []
+        encoded, rows = self._decoded.pop(key, (b"", []))
+        if encoded != (received := bytes(batch.data)):
+            rows = rows_of(batch.data, self.codecs)
+        if offsets.stop <= batch.header.last_offset:
+            self._decoded[key] = received, rows
+            if len(self._decoded) > DECODED_BATCHES_MAX:
+                del self._decoded[next(iter(self._decoded))]
+        return _within(rows, offsets)
 
     def _skip(self, key: tuple[Uuid, int], first: int, last: int, kind: AcknowledgeKind) -> None:
         """Queue the acknowledgement of offsets that the application never sees, unless the range is empty."""
@@ -338,8 +372,13 @@ class ShareSessionClient:
             self._queued.append(QueuedAcknowledgement(key, first, last, kind))
 
 
-def acknowledged_topics(acknowledgements: Iterable[QueuedAcknowledgement]) -> list[AcknowledgeTopic]:
-    """Return acknowledgements as a broker requires them: ascending, with adjacent ones of a kind in one range."""
+def _within(rows: list[RecordRow], offsets: range) -> list[RecordRow]:
+    return rows[bisect_left(rows, offsets.start, key=_OFFSET) : bisect_left(rows, offsets.stop, key=_OFFSET)]
+
+
+def _acknowledgement_batches(
+    acknowledgements: Iterable[QueuedAcknowledgement],
+) -> dict[tuple[Uuid, int], list[AcknowledgementBatch]]:
     ranges: dict[tuple[Uuid, int], list[AcknowledgementBatch]] = {}
     for acknowledgement in sorted(acknowledgements, key=lambda acknowledgement: acknowledgement.first):
         batches = ranges.setdefault(acknowledgement.key, [])
@@ -358,6 +397,24 @@ def acknowledged_topics(acknowledgements: Iterable[QueuedAcknowledgement]) -> li
                     acknowledge_types=kinds,
                 )
             )
+    return ranges
+
+
+def _fetch_partition(index: int, batches: Iterable[AcknowledgementBatch]) -> FetchPartition:
+    acknowledged = [
+        share_fetch_request.AcknowledgementBatch(
+            first_offset=batch.first_offset,
+            last_offset=batch.last_offset,
+            acknowledge_types=batch.acknowledge_types,
+        )
+        for batch in batches
+    ]
+    return FetchPartition(partition_index=index, acknowledgement_batches=acknowledged)
+
+
+def acknowledged_topics(acknowledgements: Iterable[QueuedAcknowledgement]) -> list[AcknowledgeTopic]:
+    """Return acknowledgements as a broker requires them: ascending, with adjacent ones of a kind in one range."""
+    ranges = _acknowledgement_batches(acknowledgements)
     return [
         AcknowledgeTopic(
             topic_id=key,

@@ -5,10 +5,38 @@ from __future__ import annotations
 from typing import ClassVar
 
 from rafka.core.message.base import Message, Schema
+from rafka.core.types import ZERO_UUID, Uuid
+
+
+class KnownTopic(Message):
+    __slots__ = ("topic_id", "end_offsets")
+    VERSIONS = range(1, 2)
+    FLEXIBLE_FROM = 0
+    SCHEMA: ClassVar[Schema] = (
+        ("topic_id", "uuid", None, "0+", "", "", ZERO_UUID, False),
+        ("end_offsets", "[]int64", None, "0+", "", "", (), False),
+    )
+
+    def __init__(
+        self,
+        *,
+        topic_id: Uuid = ZERO_UUID,
+        end_offsets: list[int] | None = None,
+    ) -> None:
+        self.topic_id: Uuid = topic_id
+        self.end_offsets: list[int] = [] if end_offsets is None else end_offsets
 
 
 class ShareGroupHeartbeatRequest(Message):
-    __slots__ = ("group_id", "member_id", "member_epoch", "rack_id", "subscribed_topic_names")
+    __slots__ = (
+        "group_id",
+        "member_id",
+        "member_epoch",
+        "rack_id",
+        "subscribed_topic_names",
+        "is_waiting",
+        "known_topics",
+    )
     API_KEY: ClassVar[int] = 76
     VERSIONS = range(1, 2)
     FLEXIBLE_FROM = 0
@@ -18,6 +46,8 @@ class ShareGroupHeartbeatRequest(Message):
         ("member_epoch", "int32", None, "0+", "", "", 0, False),
         ("rack_id", "string", None, "0+", "0+", "", None, False),
         ("subscribed_topic_names", "[]string", None, "0+", "0+", "", None, False),
+        ("is_waiting", "bool", None, "0+", "", "10000:0+", False, False),
+        ("known_topics", "[]struct", KnownTopic, "0+", "", "10001:0+", (), False),
     )
 
     def __init__(
@@ -28,9 +58,13 @@ class ShareGroupHeartbeatRequest(Message):
         member_epoch: int = 0,
         rack_id: str | None = None,
         subscribed_topic_names: list[str] | None = None,
+        is_waiting: bool = False,
+        known_topics: list[KnownTopic] | None = None,
     ) -> None:
         self.group_id: str = group_id
         self.member_id: str = member_id
         self.member_epoch: int = member_epoch
         self.rack_id: str | None = rack_id
         self.subscribed_topic_names: list[str] | None = subscribed_topic_names
+        self.is_waiting: bool = is_waiting
+        self.known_topics: list[KnownTopic] = [] if known_topics is None else known_topics

@@ -22,7 +22,7 @@ from rafka.core.config.setting import INT64_MAX, ConfigType, Setting, table
 from rafka.core.errors import ConfigError
 from rafka.core.shape import value
 
-_OFFSET_RESET: Final = "share.auto.offset.reset"
+OFFSET_RESET: Final = "share.auto.offset.reset"
 RETRY_BACKOFF: Final = "share.retry.backoff.ms"
 RETRY_BACKOFF_MAX: Final = "share.retry.backoff.max.ms"
 _BY_DURATION: Final = (
@@ -89,7 +89,7 @@ GROUP_SETTINGS: Final = table(
         for name in _OFFLOADS
     ),
     Setting(
-        _OFFSET_RESET,
+        OFFSET_RESET,
         ConfigType.STRING,
         "latest",
         "Where a share group begins to read a partition: earliest, latest or by_duration:PnDTnHnMn.nS.",
@@ -221,8 +221,8 @@ def group_config_of(own: Mapping[str, str], broker: Mapping[str, str]) -> GroupC
     typed |= {
         "consumer.assignors": assignors_of("consumer", broker),
         "consumer.migration.policy": typed["consumer.migration.policy"].lower(),
-        _OFFSET_RESET: typed[_OFFSET_RESET].partition(":")[0],
-        f"{_OFFSET_RESET}.duration.ms": _duration_ms(typed[_OFFSET_RESET]) or 0,
+        OFFSET_RESET: typed[OFFSET_RESET].partition(":")[0],
+        f"{OFFSET_RESET}.duration.ms": _duration_ms(typed[OFFSET_RESET]) or 0,
     }
     return GroupConfig(**{field: typed[field.replace("_", ".")] for field in GroupConfig.__annotations__})
 

@@ -84,6 +84,8 @@ CHANGES: Mapping[str, str] = {
     "/group/settings": "configs:alter_group",
     "/dead-letters/{topic}": "dead_letters:redrive_all",
     "/dead-letters/{topic}/{partition}/{offset}": "dead_letters:redrive_one",
+    "/dead-letters/{topic}/dismiss": "dead_letters:dismiss_all",
+    "/dead-letters/{topic}/{partition}/{offset}/dismiss": "dead_letters:dismiss_one",
     "/transactions/abort": "transactions:abort",
     "/schemas": "schemas:register",
     "/schema/compatibility": "schemas:set_compatibility",

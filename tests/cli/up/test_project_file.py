@@ -25,6 +25,8 @@ MISTAKES = {
     "[topics": "this is not TOML",
     "[program.web]": "did you mean programs?",
     "[workers.w]": "[programs.NAME]",
+    "[queues.q]": "this setting is required",
+    '[queues.q]\ntopics = ["no topic"]': "queues.q.topics",
     "[topics.t]\npartition = 1": "did you mean partitions?",
     '[topics.t]\npipelines = ["a.toml"]': "belongs above the first table",
     '[broker]\npipelines = ["a.toml"]': "belongs above the first table",
@@ -34,6 +36,7 @@ MISTAKES = {
     "[groups.g.settings]\nshare.record.lock.duration.ms = 1000": "must be in the range",
     '[groups.g.settings]\nerrors.deadletterqueue.topic.name = "t.dlq"': "must begin with 'dlq.'",
     "[broker.settings]\nnum.partition = 3": "did you mean num.partitions?",
+    '[broker.settings]\n"metrics.password" = { env = "NOT_SET_ANYWHERE" }': "NOT_SET_ANYWHERE is not set",
     '[broker]\nlisten = "nowhere"': "broker.listen",
     '[env]\nA = { env = "NOT_SET_ANYWHERE" }': "NOT_SET_ANYWHERE is not set",
     '[env]\nRAFKA_BOOTSTRAP = "a:1"': "options of `rafka up`",
@@ -158,3 +161,19 @@ def test_the_cluster_validates_everything_before_the_first_change(rafka_broker):
     assert "rafka.toml:3: views.v.query: there is no topic gone" in applied(
         rafka_broker, f'{VIEW}"FROM gone"'
     )
+
+
+def test_a_broker_setting_can_be_a_reference_or_end_in_file(tmp_path, monkeypatch):
+    monkeypatch.chdir(tmp_path)
+    Path("secret").write_text("from a file\n")
+    Path("rafka.toml").write_text("""
+        [broker.settings]
+        metrics.password = { env = "PASSWORD" }
+        "ssl.key.password" = { file = "secret" }
+        encryption.key.file = "keys"
+    """)
+    assert ProjectFile({"PASSWORD": "5s"}).broker_settings() == {
+        "metrics.password": "5s",
+        "ssl.key.password": "from a file",
+        "encryption.key.file": "keys",
+    }

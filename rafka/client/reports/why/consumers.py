@@ -10,10 +10,10 @@ from typing import Final
 import attrs
 
 from rafka.client.dead_letters.letters import (
-    QUEUE_NAME,
     QUEUE_SETTING,
     SHARE_PREFIX,
     DeadLetter,
+    is_named_like_queue,
     record_bytes,
 )
 from rafka.client.dead_letters.reader import read_letters
@@ -81,7 +81,7 @@ def add_dead_letters(
 ) -> Steps[None]:
     """Search the given topics, the queues of share groups and programs, and then topics named like queues."""
     topics = [topic.name or "" for topic in (yield from fetch_metadata(None, topology)).topics]
-    guessed = sorted(filter(QUEUE_NAME.search, topics), key=lambda name: (report.topic not in name, name))
+    guessed = sorted(filter(is_named_like_queue, topics), key=lambda name: (report.topic not in name, name))
     configured = yield from _share_queues(report)
     configured += yield from declared_queues(topology, codecs, report.topic)
     search, unfinished = _LetterSearch(topology, report, codecs), []

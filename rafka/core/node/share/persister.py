@@ -102,6 +102,7 @@ class StatePersister:
         elif self._start_offset < 0:
             self._look_up_start(now)
         else:
+            self._note_skipped(log)
             self._write(StateWrite(0, self._start_offset, 0, []), self._log_epoch(log, self._start_offset))
 
     def verify(self) -> int:
@@ -184,6 +185,17 @@ class StatePersister:
         )
         self._is_waiting = True
         self.context.brokers.send(self, self.context.image.node_id, request)
+
+    def _note_skipped(self, log: Log) -> None:
+        if self._sent is None and self._start_offset > log.earliest_offset:
+            self.context.out.note(
+                "info",
+                "share group skips earlier records",
+                group=self.key.group_id,
+                partition=f"{self.topic}-{self.key.partition}",
+                records=self._start_offset - log.earliest_offset,
+                reason="share.auto.offset.reset; `rafka group reset-offsets --to-earliest` delivers them",
+            )
 
     def _read(self, log: Log) -> None:
         """Ask for the state, and describe the log so that the coordinator can forget the records that it has lost."""

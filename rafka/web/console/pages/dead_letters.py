@@ -1,8 +1,8 @@
 """The pages of dead-letter queues. `rafka.client.dead_letters` reads and redrives the letters.
 
 A "letter" is a record in such a queue, which stands for a record that a program could not process. To "redrive" it is
-to append the failed record to its original topic again. A letter is "waiting" until it has been redriven. "Masks" are
-the fields that the operator has chosen to hide.
+to append the failed record to its original topic again. A letter is "waiting" until it has been redriven or dismissed.
+"Masks" are the fields that the operator has chosen to hide.
 """
 
 import time
@@ -13,12 +13,13 @@ from typing import TypeVar
 from starlette.responses import Response
 
 from rafka.client.dead_letters.letters import SHARE_PREFIX, DeadLetter, LetterContent, dead_letter
-from rafka.client.dead_letters.plan import plan_all, plan_one
+from rafka.client.dead_letters.plan import plan_all, plan_one, waiting_letters
 from rafka.client.dead_letters.progress import RedriveProgress, read_progress
 from rafka.client.dead_letters.queues import describe_queue, program_graph, program_of, queue_names
 from rafka.client.dead_letters.reader import count_waiting
 from rafka.client.dead_letters.redrive import Redrive
 from rafka.client.dead_letters.sources import SourceRecords, redrive_refusal
+from rafka.client.dead_letters.tracebacks import TracebackFinder
 from rafka.client.errors import NotAuthorized
 from rafka.client.offsets import TopicPartition
 from rafka.client.script import Steps, persist
@@ -42,6 +43,7 @@ REASONS_MAX = 5
 """The number of different reasons for skipped letters that the notice of a redrive gives."""
 SCRIPT_MS = 120_000
 """The time for a plan or for one step of a redrive, which may read thousands of letters."""
+DISMISSAL = "A dismissed letter stays in the queue, but no longer waits, and “Redrive all” leaves it out."
 NO_COPY = RecordContent("no copy", "", None)
 """Shown in place of a value if a letter has no copy of its record, and the original cannot be read."""
 
@@ -80,7 +82,9 @@ async def queue(page: PageRequest) -> Response:
     logs = await query.logs()
     graph = await page.admin.perform(program_graph, CODECS)
     facts: dict[tuple[int, int], DeadLetter] = {}
+    stack_traces: dict[tuple[int, int], str] = {}
     sources = SourceRecords(page.admin.topology, CODECS)
+    tracebacks = TracebackFinder(query.topic, CODECS)
 
     async def select(partition: int, row: RecordRow) -> ShownRecord:
         letter = dead_letter(TopicPartition(query.topic, partition), row)
@@ -88,9 +92,14 @@ async def queue(page: PageRequest) -> Response:
         is_from_share_group = letter.convention == SHARE_PREFIX
         # An exception's message often quotes the record.
         hides_error = letter.error and decoder.masks and not is_from_share_group
-        facts[letter.id] = letter._replace(
-            value=None, program=program_of(letter, graph), error=MASK if hides_error else letter.error
-        )
+        error = MASK if hides_error else letter.error
+        with suppress(RafkaError):
+            exception = await page.admin.perform(tracebacks.exception_of, letter)
+            if exception is not None and decoder.masks:
+                error = f"{exception.type_name}: {MASK}"
+            elif exception is not None:
+                error, stack_traces[letter.id] = exception.summary, exception.stack_trace
+        facts[letter.id] = letter._replace(value=None, program=program_of(letter, graph), error=error)
         # Show the original if the letter has no full copy of it.
         if is_from_share_group and letter.content is LetterContent.TRUNCATED:
             with suppress(RafkaError):
@@ -120,6 +129,7 @@ async def queue(page: PageRequest) -> Response:
         "group/letters.html",
         letters=result.records,
         facts=facts,
+        stack_traces=stack_traces,
         refusal=redrive_refusal,
         progress=progress,
         waiting=waiting,
@@ -151,7 +161,7 @@ async def redrive_one(page: PageRequest) -> Response:
         ]
         if (await _visible_progress(page, [letter.queue]))[letter.queue].has_passed(letter.offset):
             return page.confirm(
-                "Redrive letter", " ".join(["This letter was redriven before.", *effects]), back
+                "Redrive letter", " ".join(["This letter was redriven before, or dismissed.", *effects]), back
             )
         # The field makes it harmless to submit the form twice.
         return page.confirm("Redrive letter", " ".join(effects), back, plan={"once": "yes"})
@@ -191,6 +201,34 @@ async def redrive_all(page: PageRequest) -> Response:
     return page.confirm(
         "Redrive all", " ".join(effects), back, table=table, plan={"plan": ranges_text(ranges)}
     )
+
+
+async def dismiss_one(page: PageRequest) -> Response:
+    """Stop one letter from waiting."""
+    letter = dead_letter(*await linked_record(page))
+    back = url("/dead-letters", letter.queue.topic)
+    if not page.is_confirmed:
+        return page.confirm("Dismiss letter", DISMISSAL, back)
+    await _dismiss(page, {letter.queue: range(letter.offset, letter.offset + 1)})
+    return page.done("Dismissed the letter.", back)
+
+
+async def dismiss_all(page: PageRequest) -> Response:
+    """Dismiss the letters that were waiting when the question was asked."""
+    topic = page.text("topic")
+    back = url("/dead-letters", topic)
+    if page.is_confirmed:
+        planned = ranges_of(page.content("plan"))
+        await _dismiss(page, {TopicPartition(topic, index): offsets for index, offsets in planned.items()})
+        return page.done("Dismissed the letters.", back)
+    ranges, letters = await _run(page, lambda: waiting_letters(page.admin.topology, topic, CODECS))
+    plan = ranges_text({partition.partition: offsets for partition, offsets in ranges.items()})
+    return page.confirm("Dismiss all", f"This dismisses {letters}. {DISMISSAL}", back, plan={"plan": plan})
+
+
+async def _dismiss(page: PageRequest, ranges: dict[TopicPartition, range]) -> None:
+    async with _redriving(page) as job:
+        await _run(page, lambda: job.dismiss(page.admin.topology, ranges, _now_ms()))
 
 
 @asynccontextmanager

@@ -16,5 +16,6 @@ def test_paid_orders_reach_the_report(rafka_project: Project) -> None:
         expected = [{"customer": "ada", "orders": 2, "total": "24.99"}]
         rafka_project.wait_until(lambda: web.get("/report").json() == expected)
 
-    [(_, letter)] = rafka_project.broker.wait_for("dlq.orders", 1, timeout_s=30)
+    rafka_project.broker.wait_for_jobs("billing", "orders", skip_pauses=True)
+    [(_, letter)] = rafka_project.broker.records("dlq.billing")
     assert json.loads(letter or b"")["amount"] == "5000"

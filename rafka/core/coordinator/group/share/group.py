@@ -55,6 +55,9 @@ class ShareGroup:
     """Topics that may still have state."""
     is_state_checked: bool = False
     """Whether this coordinator has ensured that all partitions in `initialized` have state. Not stored."""
+    known_topics: dict[str, dict[Uuid, list[int]]] = field(factory=dict)
+    """For each member that is one of Rafka's workers, the topics that existed when it began to wait for records,
+    and their end offsets if it has looked. Not stored, because each heartbeat repeats it."""
     _subscribers: Counter[str] = field(factory=Counter)
     """How many members subscribe to each topic."""
 
@@ -92,6 +95,8 @@ class ShareGroup:
                     self._subscribers -= Counter(self.members[key.member_id].subscribed_topic_names)
                 self._subscribers.update(value.subscribed_topic_names if value else ())
                 _put(self.members, key.member_id, value)
+                if value is None:
+                    self.known_topics.pop(key.member_id, None)
             case ShareGroupTargetAssignmentMetadataKey():
                 self.assignment_epoch = value.assignment_epoch if value else FIRST_EPOCH
                 self.assigned_at_ms = value.assignment_timestamp if value else 0

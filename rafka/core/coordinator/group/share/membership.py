@@ -70,6 +70,8 @@ def heartbeat(
         _assign(store, group, update)
     before = group.assignments.get(member_id, _UNASSIGNED)
     after = _reconcile(store, group, member_id, update)
+    if request.is_waiting:
+        group.known_topics[member_id] = {topic.topic_id: topic.end_offsets for topic in request.known_topics}
     states.initialize_subscribed(group, update)
     start_session(store, group, member_id, update)
     response = ShareGroupHeartbeatResponse(

@@ -24,6 +24,7 @@ from rafka.core.errors import ErrorCode
 from rafka.core.events import Requested
 from rafka.core.grouping import grouped
 from rafka.core.machine import bind
+from rafka.core.metadata.configs.group_configs import group_config
 from rafka.core.shape import field, mutable
 from rafka.core.share.state import NO_START_OFFSET
 from rafka.core.stored.share_group_state_partition_metadata_key import ShareGroupStatePartitionMetadataKey
@@ -49,8 +50,7 @@ class StatePartitions:
     def initialize_subscribed(self, group: ShareGroup, update: GroupUpdate) -> None:
         """Begin to create the state that the group's subscribed topics lack.
 
-        A new topic gets NO_START_OFFSET, so that share.auto.offset.reset decides. A partition that was added to a
-        topic with state starts at 0, since all its records are new to the group.
+        A partition that was added to a topic with state starts at 0, since all its records are new to the group.
         """
         if group.group_id in self.in_progress:
             return
@@ -64,12 +64,25 @@ class StatePartitions:
             initialized = group.initialized.get(topic.topic_id, ())
             if len(initialized) < len(topic.partitions):
                 lacking = sorted(set(range(len(topic.partitions))).difference(initialized))
-                offsets |= {
-                    (topic.topic_id, index): 0 if initialized else NO_START_OFFSET for index in lacking
-                }
+                ends = [] if initialized else self._ends_before_workers(group, topic.name, topic.topic_id)
+                for index in lacking:
+                    offsets[topic.topic_id, index] = 0 if initialized else _first_start(ends, index)
         if offsets:
             # No administrator's request waits for this change, and nothing follows it.
             self.initialize(group, offsets, None, None, update)
+
+    def _ends_before_workers(self, group: ShareGroup, name: str, topic_id: Uuid) -> list[list[int]]:
+        """Return a topic's end offsets from when each worker began to wait, if the group is to start at the end.
+
+        A topic that has appeared since then had no partitions.
+        """
+        if group_config(self.store.image, group.group_id).share_auto_offset_reset != "latest":
+            return []
+        return [
+            known.get(topic_id, [])
+            for member_id, known in group.known_topics.items()
+            if name in group.members[member_id].subscribed_topic_names and known.get(topic_id) != []
+        ]
 
     def initialize(
         self,
@@ -197,3 +210,12 @@ class StatePartitions:
             for topic_id, indexes in grouped(sorted(set(keys))).items()
             if (topic := self.store.image.topic_by_id(topic_id)) is not None
         ]
+
+
+def _first_start(ends_by_worker: list[list[int]], index: int) -> int:
+    """Return the start offset with which no waiting worker misses a record of a partition.
+
+    Without a worker it is NO_START_OFFSET. As in Kafka, share.auto.offset.reset then decides at the first fetch.
+    """
+    starts = (max(ends[index], 0) if index < len(ends) else 0 for ends in ends_by_worker)
+    return min(starts, default=NO_START_OFFSET)

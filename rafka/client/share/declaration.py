@@ -1,0 +1,166 @@
+"""Declares a job queue: a share group that starts at the beginning, retries with a growing pause, and has dead letters.
+
+A declaration only adds what is missing, so every worker can repeat it at each start, also at the same time.
+"""
+
+import re
+from collections.abc import Iterable, Iterator, Mapping, Sequence
+from contextlib import contextmanager, suppress
+from typing import Final, NamedTuple
+
+from rafka.client.admin_requests import (
+    SettingStep,
+    describe_configs_request,
+    incremental_alter_configs_request,
+)
+from rafka.client.dead_letters.letters import QUEUE_ENABLED, QUEUE_SETTING, TRACEBACKS_SUFFIX
+from rafka.client.dead_letters.share_groups import QUEUE_PREFIX, drop_warnings, setting_of
+from rafka.client.errors import BrokerError, NotAuthorized, Unanswered, check, is_retriable
+from rafka.client.network.discovery import fetch_metadata
+from rafka.client.network.topology import Topology
+from rafka.client.protections import create_derived_topic
+from rafka.client.script import PROBE_MS, Sleep, Steps, call
+from rafka.core.api.describe_configs_response import DescribeConfigsResponse
+from rafka.core.api.incremental_alter_configs_response import IncrementalAlterConfigsResponse
+from rafka.core.config import resolve
+from rafka.core.config.group import OFFSET_RESET, RETRY_BACKOFF
+from rafka.core.errors import ErrorCode
+from rafka.core.metadata.image import BROKER, GROUP, TOPIC
+
+QUEUE_SETTINGS: Final = {OFFSET_RESET: "earliest", "errors.deadletterqueue.copy.record.enable": "true"}
+FIRST_PAUSE_MS: Final = 1000
+_SET: Final = 0
+"""The operation of IncrementalAlterConfigs that sets a value."""
+_POLL_MS: Final = 20
+
+
+class DeclaredQueue(NamedTuple):
+    """The result of declaring a queue."""
+
+    changes: list[str]
+    """What was created or set, such as "create topic emails"."""
+    warnings: list[str]
+
+
+def declare_queue(topology: Topology, group: str, topics: Sequence[str]) -> Steps[DeclaredQueue]:
+    """Create a queue's missing topics, and give its group the settings that nobody has set.
+
+    Raises NotAuthorized, which names the missing permission.
+    """
+    result = DeclaredQueue([], [])
+    with _needing("DescribeConfigs", f"group {group}"):
+        own = yield from _own_settings(GROUP, group)
+    for topic in topics:
+        yield from _create_if_missing(topology, topic, (), -1, {}, result)
+    dead_letters = own.get(QUEUE_SETTING)
+    if dead_letters is None:
+        dead_letters = yield from _dead_letter_topic(topology, group)
+    if dead_letters:  # somebody may have chosen to have none
+        yield from _declare_dead_letters(topology, dead_letters, topics, result)
+
+    wanted = {**QUEUE_SETTINGS, QUEUE_SETTING: dead_letters}
+    yield from _set(GROUP, group, {name: text for name, text in wanted.items() if name not in own}, result)
+    if RETRY_BACKOFF not in own:
+        try:
+            yield from _set(GROUP, group, {RETRY_BACKOFF: str(FIRST_PAUSE_MS)}, result)
+        except BrokerError as error:
+            if isinstance(error, NotAuthorized) or is_retriable(error):
+                raise
+            # Apache Kafka lacks the setting.
+            result.warnings.append(f"share group {group} retries without a pause: {error}")
+    if result.changes:
+        yield from _await_brokers(topology, group, wanted.keys())
+    result.warnings.extend((yield from drop_warnings(topology, {group: dead_letters})))
+    return result
+
+
+def _dead_letter_topic(topology: Topology, group: str) -> Steps[str]:
+    """Return the name for a group's dead letters, which begins with the prefix that the brokers require."""
+    node = min(topology.addresses)
+    prefixes: Mapping[str, str] = {}
+    with suppress(Unanswered):
+        prefixes = yield from setting_of(BROKER, [str(node)], QUEUE_PREFIX, node)
+    return (prefixes.get(str(node)) or "dlq.") + re.sub(r"[^A-Za-z0-9._-]", "_", group)
+
+
+def _declare_dead_letters(
+    topology: Topology, name: str, origins: Sequence[str], result: DeclaredQueue
+) -> Steps[None]:
+    enabled = {QUEUE_ENABLED: "true"}
+    # Tracebacks are found by the time of their letter, so both need the brokers' clock.
+    traceback_settings = {"message.timestamp.type": "LogAppendTime"}
+    if not (yield from _create_if_missing(topology, name, origins, 1, enabled, result)):
+        own = None
+        with suppress(NotAuthorized):  # the administrator who has created the topic may have kept it private
+            own = yield from _own_settings(TOPIC, name)
+        if own is not None and QUEUE_ENABLED not in own:
+            yield from _set(TOPIC, name, enabled, result)
+        if own is not None and "retention.ms" in own:
+            traceback_settings["retention.ms"] = own["retention.ms"]
+    yield from _create_if_missing(
+        topology, name + TRACEBACKS_SUFFIX, [*origins, name], 1, traceback_settings, result
+    )
+
+
+def _create_if_missing(
+    topology: Topology,
+    name: str,
+    origins: Sequence[str],
+    partitions: int,
+    settings: Mapping[str, str],
+    result: DeclaredQueue,
+) -> Steps[bool]:
+    """Return whether the topic was missing."""
+    (metadata,) = (yield from fetch_metadata([name], topology)).topics
+    if metadata.error_code != ErrorCode.UNKNOWN_TOPIC_OR_PARTITION:
+        with _needing("Describe, and Create if it is missing,", f"topic {name}"):
+            check(metadata.error_code, name)
+        return False
+    try:
+        with _needing("Create", f"topic {name}"):
+            yield from create_derived_topic(name, origins, partitions, settings)
+        result.changes.append(f"create topic {name}")
+    except BrokerError as error:
+        if error.code != ErrorCode.TOPIC_ALREADY_EXISTS:
+            raise
+    return True
+
+
+def _own_settings(kind: int, name: str, node: int | None = None) -> Steps[dict[str, str]]:
+    """Return the settings that somebody has given a group or a topic."""
+    request = describe_configs_request(kind, [name])
+    (result,) = (yield from call(request, DescribeConfigsResponse, node=node, timeout_ms=PROBE_MS)).results
+    check(result.error_code, name, result.error_message)
+    source = resolve.DYNAMIC_GROUP if kind == GROUP else resolve.TOPIC
+    return {entry.name: entry.value or "" for entry in result.configs if entry.config_source == source}
+
+
+def _set(kind: int, name: str, settings: Mapping[str, str], result: DeclaredQueue) -> Steps[None]:
+    if not settings:
+        return
+    resource = f"group {name}" if kind == GROUP else f"topic {name}"
+    steps = [SettingStep(key, _SET, text) for key, text in settings.items()]
+    request = incremental_alter_configs_request(kind, name, steps)
+    (response,) = (yield from call(request, IncrementalAlterConfigsResponse)).responses
+    with _needing("AlterConfigs", resource):
+        check(response.error_code, resource, response.error_message)
+    result.changes.extend(f"set {key}={text} for {resource}" for key, text in settings.items())
+
+
+def _await_brokers(topology: Topology, group: str, names: Iterable[str]) -> Steps[None]:
+    """Wait until the brokers know a group's settings. A leader that lacked them would start the group at the end."""
+    wanted = set(names)
+    for node in list(topology.addresses):
+        with suppress(Unanswered):  # a broker catches up before it serves again
+            for _ in range(PROBE_MS // _POLL_MS):
+                if wanted.issubset((yield from _own_settings(GROUP, group, node))):
+                    break
+                yield Sleep(_POLL_MS)
+
+
+@contextmanager
+def _needing(operation: str, resource: str) -> Iterator[None]:
+    try:
+        yield
+    except NotAuthorized as error:
+        raise NotAuthorized(error.code, resource, f"declaring the queue needs {operation} on it") from None

@@ -1,0 +1,255 @@
+"""A worker's state machine: it decides when to fetch, which job starts next, and how each job is acknowledged.
+
+A *job* is a record for the handler. The caller runs the handlers, in threads or on an event loop:
+
+    fetched ──start_job──▶ running ──finish_job──▶ accepted
+       │                      └─────fail_job────▶ reported ──▶ released or rejected
+       └──stop──▶ released
+
+The worker holds at most `concurrency + prefetch` jobs. A fetch carries the acknowledgements of the finished jobs, and a
+broker stores those before it locks further records. So a crash repeats at most that many jobs from each broker.
+"""
+
+from collections import deque
+from collections.abc import Callable
+from enum import Enum, auto
+from typing import Final, NamedTuple
+
+from rafka.client.dead_letters.tracebacks import JobException
+from rafka.client.errors import ClientError, Closed
+from rafka.client.outputs import Pending
+from rafka.client.script import PROBE_MS, Steps, persist
+from rafka.client.settings import ClientSettings, ShareConsumerSettings
+from rafka.client.share.declaration import declare_queue
+from rafka.client.share.failures import JobFailureReporter
+from rafka.client.share.first_start import first_start
+from rafka.client.share.machine import ShareConsumerMachine, record_key
+from rafka.client.share.records import AcknowledgeKind, ShareRecord
+from rafka.client.share.session import LockedRecord
+from rafka.core.machine import Entropy
+from rafka.core.record.compression import Codecs
+from rafka.core.time_units import MS
+from rafka.core.types import MonoNs, Now, Uuid
+
+REVIEW_MS: Final = 100
+"""While the worker has jobs, it renews locks and sends acknowledgements at least this often."""
+GATHER_MS: Final = 2
+"""How long a fetch waits for the jobs of the previous one, so that short jobs share a request."""
+
+
+class WorkerSettings(NamedTuple):
+    """The arguments of `Worker` that the machine needs."""
+
+    topics: tuple[str, ...]
+    concurrency: int
+    prefetch: int
+    declare: bool
+
+
+class WorkerPhase(Enum):
+    """The phases of a worker, in their order."""
+
+    PREPARING = auto()
+    """It declares the queue and looks at the topics, before it joins the group."""
+    WORKING = auto()
+    STOPPING = auto()
+    """It has left the group, and waits for the running jobs."""
+
+
+class _Report(NamedTuple):
+    """A failed job that is acknowledged once `script` has ended."""
+
+    job: ShareRecord
+    kind: AcknowledgeKind
+    script: Pending[None]
+
+
+class WorkerMachine(ShareConsumerMachine):
+    """A share consumer that fetches for a fixed number of concurrent jobs, and keeps their records locked.
+
+    It calls `on_startable`, which must not block, whenever `start_job` has a job to give.
+    """
+
+    def __init__(
+        self,
+        settings: ClientSettings,
+        sharing: ShareConsumerSettings,
+        entropy: Entropy,
+        codecs: Codecs,
+        working: WorkerSettings,
+        on_startable: Callable[[], None],
+    ) -> None:
+        super().__init__(settings, sharing, entropy, codecs)
+        self.working = working
+        self.phase = WorkerPhase.PREPARING
+        self.running = 0
+        """The number of jobs that have started, and are not acknowledged yet."""
+        self.drained = Pending[None]()
+        """Done when the worker has stopped, and no job runs any more."""
+        self.error: ClientError | None = None
+        """Why the worker has stopped by itself."""
+        self._on_startable = on_startable
+        self._warnings: list[str] = []
+        self._reporter = JobFailureReporter(self.cluster.topology, sharing.group_id, self._warnings)
+        self._preparation: Pending[None] | None = None
+        self._fetched: deque[LockedRecord] = deque()
+        self._reports: list[_Report] = []
+        self._review_at = self._gather_until = MonoNs(0)
+        self._topic_ids: set[Uuid] = set()
+        """The ids that the topics had at the last tick."""
+
+    def start_job(self, now: Now) -> ShareRecord | None:
+        """Return the next job, if one may start. The caller must end it with `finish_job` or `fail_job`."""
+        while self._fetched and self.running < self.working.concurrency and not self.is_closed:
+            locked = self._fetched.popleft()
+            if locked.is_lost(now):
+                self._forget(locked)
+                continue
+            self.running += 1
+            if self._is_hungry and self._gather_until <= now.mono:
+                self._needs_tick = True
+            self._offer_jobs()
+            return locked.record
+        return None
+
+    def finish_job(self, job: ShareRecord, now: Now) -> None:
+        """Accept a job."""
+        needs_tick = self._needs_tick
+        self._end_job(job, AcknowledgeKind.ACCEPT, now)
+        # While further jobs wait, the acknowledgement can go with the next fetch.
+        self._needs_tick = needs_tick or self._is_hungry
+
+    def fail_job(self, job: ShareRecord, exception: JobException, now: Now, *, is_rejected: bool) -> None:
+        """Release or reject a job, after an attempt to store its exception."""
+        if self.is_closed:
+            return
+        steps = self._reporter.report(job, exception, now, is_rejected=is_rejected)
+        script = self.scripts.run(steps, now, "reporting a failed job", PROBE_MS)
+        kind = AcknowledgeKind.REJECT if is_rejected else AcknowledgeKind.RELEASE
+        self._reports.append(_Report(job, kind, script))
+        self._needs_tick = True
+
+    def stop(self, now: Now) -> None:
+        """Start no further job, release those that were fetched ahead, and leave the group."""
+        if self.phase is WorkerPhase.STOPPING or self.is_closed or self._closing is not None:
+            return
+        self.phase = WorkerPhase.STOPPING
+        if self._preparation is not None:
+            self.scripts.stop(self._preparation, Closed("the worker has stopped"))
+        while self._fetched:
+            self._acknowledge(self._fetched.popleft().record, AcknowledgeKind.RELEASE, now)
+        self.subscribe([], now)  # this also releases the records of a fetch that is still in flight
+
+    def take_warnings(self) -> list[str]:
+        """Return what has to be logged since the last call."""
+        warnings = self._warnings.copy()
+        self._warnings.clear()
+        if failure := self.take_failure():
+            warnings.append(str(failure))
+        return warnings
+
+    def abandon(self) -> None:
+        """Close at once."""
+        super().abandon()
+        self.out.settle(self.drained, None)
+
+    @property
+    def _is_hungry(self) -> bool:
+        """Whether few enough jobs wait to fetch more."""
+        return len(self._fetched) <= self.working.prefetch // 2
+
+    def _offer_jobs(self) -> None:
+        if self._fetched and self.running < self.working.concurrency:
+            self._on_startable()
+
+    def _end_job(self, job: ShareRecord, kind: AcknowledgeKind, now: Now) -> None:
+        self.running -= 1
+        self._acknowledge(job, kind, now)
+        self._offer_jobs()
+
+    def _forget(self, locked: LockedRecord) -> None:
+        """Drop a job whose lock was lost before it started. The broker delivers it again."""
+        key = record_key(locked.record)
+        if self._given.get(key) is locked:
+            del self._given[key]
+
+    # ---- periodic work -------------------------------------------------------------------------------
+
+    def _exchange(self, now: Now) -> None:
+        self._advance_phase(now)
+        self._end_reported_jobs(now)
+        self._take_records(now)
+        if self._review_at <= now.mono:
+            self._review_at = MonoNs(now.mono + REVIEW_MS * MS)
+            self.renew_due_locks(now)
+        if self.phase is WorkerPhase.WORKING:
+            if self.running < self.working.concurrency:
+                self._note_poll(now)
+            self._tick_group(now)
+            self._follow_topics()
+            room = self.working.concurrency + self.working.prefetch - self.running - len(self._fetched)
+            if room > 0 and self._is_hungry:
+                self._demand = min(room, self.sharing.max_poll_records)
+                self._fetch(now)
+        for session in self._sessions.values():
+            session.send_acknowledgements(now)
+        if self.phase is WorkerPhase.STOPPING and not self.running:
+            self.out.settle(self.drained, None)
+        elif self._inbox.error is not None and self.phase is not WorkerPhase.STOPPING:
+            self._needs_tick = True
+
+    def _due(self) -> MonoNs | None:
+        due = super()._due()
+        if self._given:
+            own = self._gather_until if self._gather_until > self._ticked_at else self._review_at
+            if own > self._ticked_at and (due is None or own < due):
+                return own
+        return due
+
+    def _advance_phase(self, now: Now) -> None:
+        if self.phase is WorkerPhase.STOPPING:
+            return
+        if self._preparation is None:
+            self._preparation = self.scripts.run(persist(self._prepare), now, "preparing the worker")
+        if error := self._inbox.error or self._preparation.error:
+            self.error = error
+            self.stop(now)
+        elif self.phase is WorkerPhase.PREPARING and self._preparation.is_done:
+            self.phase = WorkerPhase.WORKING
+            self.subscribe(self.working.topics, now)
+
+    def _prepare(self) -> Steps[None]:
+        topology, group, topics = self.cluster.topology, self.sharing.group_id, self.working.topics
+        warnings = (
+            (yield from declare_queue(topology, group, topics)).warnings if self.working.declare else []
+        )
+        start = yield from first_start(topology, group, topics)
+        self._member.known_topics = start.known_topics
+        self._topic_ids = set(map(topology.topic_id, topics))
+        self._warnings += [*warnings, *start.warnings]
+
+    def _follow_topics(self) -> None:
+        """Send a heartbeat as soon as a topic appears, so that its first jobs do not wait for the next one."""
+        topic_ids = set(map(self.cluster.topology.topic_id, self._topics))
+        if topic_ids != self._topic_ids:
+            self._topic_ids = topic_ids
+            self._member.subscribe(self._topics)
+            self._needs_tick = True
+
+    def _end_reported_jobs(self, now: Now) -> None:
+        for report in [report for report in self._reports if report.script.is_done]:
+            self._reports.remove(report)
+            if report.script.error is not None:
+                self.out.warnings["the exception of a job may not be stored"] = str(report.script.error)
+            self._end_job(report.job, report.kind, now)
+
+    def _take_records(self, now: Now) -> None:
+        """Move the fetched records to those whose locks are renewed."""
+        if not self._has_records(now):
+            return
+        while self._has_records(now):
+            locked = self._inbox.records.popleft()
+            self._given[record_key(locked.record)] = locked
+            self._fetched.append(locked)
+        self._gather_until = MonoNs(now.mono + GATHER_MS * MS)
+        self._offer_jobs()

@@ -1,0 +1,161 @@
+"""A declared queue: what it creates, which permissions it needs, and what its dead letters tell."""
+
+import json
+
+import pytest
+
+from rafka import testing
+from rafka.client import GROUP, Acl, AclOperation, Admin, NotAuthorized, PatternType, ResourceType, Worker
+from rafka.client.dead_letters import tracebacks
+from rafka.testing import WaitTimeout
+from tests.cli.command import CommandLine
+from tests.client.interfaces import QUICK_GROUPS, until
+from tests.web.console.support import MARKUP, console_of
+
+
+def charge(job):
+    raise (ValueError if job.key == b"ada" else ConnectionError)(f"cannot charge {job.value.decode()}")
+
+
+def worker_of(broker, topic="orders", **options):
+    usual = {"group_id": "billing", "handler": charge, "reject_on": ValueError, "fetch_max_wait_ms": 20}
+    return Worker(broker.bootstrap, topic, **usual | options)
+
+
+def own_settings(admin, name, **kind):
+    return {
+        key: entry.value
+        for key, entry in admin.describe_configs(name, **kind).items()
+        if entry.source in (1, 8)
+    }
+
+
+def test_a_declaration_changes_nothing_that_somebody_has_set(live, live_admin, own):
+    chosen = {"share.retry.backoff.ms": "0", "errors.deadletterqueue.topic.name": f"dlq.mine-{own}"}
+    live_admin.alter_configs(own, chosen, GROUP)
+    live.create_topic(f"dlq.mine-{own}", retention_ms=10**10)
+    with worker_of(live, own, group_id=own, declare=True):
+        until(lambda: live_admin.group_offsets(own))
+    assert own_settings(live_admin, own, kind=GROUP) == chosen | {
+        "share.auto.offset.reset": "earliest",
+        "errors.deadletterqueue.copy.record.enable": "true",
+    }
+    assert own_settings(live_admin, f"dlq.mine-{own}")["errors.deadletterqueue.group.enable"] == "true"
+    assert own_settings(live_admin, f"dlq.mine-{own}.tracebacks")["retention.ms"] == str(10**10)
+
+
+def test_the_brokers_clock_ends_a_pause(live, live_admin, own):
+    live_admin.alter_configs(own, {"share.retry.backoff.ms": "280000"}, GROUP)
+    live.produce(own, "a", partition=0)
+    deliveries = []
+    with worker_of(
+        live, own, group_id=own, declare=True, handler=lambda job: (deliveries.append(job), 1 / 0)
+    ):
+        until(lambda: deliveries)
+        with pytest.raises(WaitTimeout, match=r"oldest unfinished job: 0.*skip_pauses"):
+            live.wait_for_jobs(own, own, timeout_s=0.2)
+        assert len(deliveries) == 1
+        until(lambda: live.advance(minutes=5) or len(deliveries) > 1)
+        live.wait_for_jobs(own, own, skip_pauses=True)
+    assert (len(deliveries), live.records(f"dlq.{own}")) == (5, [(None, b"a")])
+
+
+def test_each_missing_permission_is_named_and_an_undeclared_worker_needs_none():
+    with testing.broker(secure=True, settings=QUICK_GROUPS, topics={"orders": 1}) as broker:
+        broker.create_user("ada")
+        login = {"security": broker.client_settings("ada")}
+        with Admin(broker.bootstrap, security=broker.client_settings()) as admin:
+
+            def allow(operation, kind, name):
+                admin.create_acls(
+                    [Acl("User:ada", AclOperation[operation], ResourceType[kind], name, PatternType.PREFIXED)]
+                )
+
+            allow("READ", "TOPIC", "orders")
+            allow("READ", "GROUP", "billing")
+            with worker_of(broker, **login):
+                broker.produce("orders", "1", key="ada")
+                broker.wait_for_jobs("billing", "orders")
+            for missing, grant in [
+                ("group billing.*needs DescribeConfigs", ("DESCRIBE_CONFIGS", "GROUP", "billing")),
+                ("topic dlq.billing.*needs Describe", ("DESCRIBE", "TOPIC", "dlq.")),
+                ("topic dlq.billing.*needs Create", ("CREATE", "TOPIC", "dlq.")),
+                ("group billing.*needs AlterConfigs", ("ALTER_CONFIGS", "GROUP", "billing")),
+            ]:
+                with pytest.raises(NotAuthorized, match=missing):
+                    worker_of(broker, declare=True, **login).run()
+                allow(*grant)
+            # Without Write on the tracebacks, the job still becomes a letter.
+            with worker_of(broker, declare=True, **login):
+                broker.produce("orders", "2", key="ada")
+                assert broker.wait_for("dlq.billing", 1, timeout_s=60) == [(b"ada", b"2")]
+
+
+@pytest.fixture
+def failed():
+    """A broker whose encrypted queue has a rejected job and one that has used up its deliveries."""
+    with testing.broker(settings=QUICK_GROUPS | {"encryption.keys": f"a={'a' * 64}"}) as broker:
+        broker.create_topic("orders", 1, encryption_key="a")
+        broker.produce("orders", json.dumps({"email": "ada@example.com"}), key="ada")
+        broker.produce("orders", MARKUP, key="bob")
+        with worker_of(broker, declare=True):
+            broker.wait_for_jobs("billing", "orders", skip_pauses=True)
+        yield broker
+
+
+def test_the_command_line_shows_the_exception_and_dismisses_letters(failed):
+    cli = CommandLine(failed.bootstrap)
+    assert cli.rows("dead-letters list")[1:] == [["dlq.billing", "2", "share", "group", "billing"]]
+    shown = cli("dead-letters show dlq.billing").stdout
+    assert "error    ConnectionError: cannot charge" in shown
+    assert shown.count(", in charge\n") == 2
+    assert "worker_run" not in shown
+    assert len(failed.records("dlq.billing.tracebacks")) == 2
+    assert "add --yes to dismiss 2 letters" in cli("dead-letters dismiss dlq.billing", 1).stderr
+    cli("dead-letters dismiss dlq.billing --letter 0:1")
+    assert cli.json("dead-letters show dlq.billing")["exception"]["type"] == "ValueError"
+    assert cli("dead-letters dismiss dlq.billing --yes").stdout == "dismissed 1 letter\n"
+    assert cli.json("dead-letters redrive dlq.billing --yes")["sent"] == 0
+    assert cli.json("dead-letters redrive dlq.billing --yes --letter 0:1 --again")["sent"] == 1
+
+
+def test_the_console_shows_the_exception_and_a_dismissed_letter_leaves_the_home_page(failed):
+    with console_of(failed) as console:
+        letters = console.go("/dead-letters/dlq.billing")
+        assert f"ConnectionError: cannot charge {MARKUP}" in letters.text
+        assert ", in charge" in letters.text
+        assert "dlq.billing" in console.go("/").text
+        assert "1 waiting" in letters.press("Dismiss").press("Dismiss letter").text
+        question = console.go("/dead-letters/dlq.billing").press("Dismiss all")
+        assert "0 waiting" in question.press("Dismiss all").text
+        assert "dlq.billing" not in console.go("/").text
+    assert len(failed.records("orders")) == 2
+
+
+def test_encryption_masks_and_erasure_cover_the_tracebacks(failed):
+    cli = CommandLine(failed.bootstrap)
+    with Admin(failed.bootstrap) as admin:
+        assert own_settings(admin, "dlq.billing.tracebacks")["encryption.key"] == "a"
+    with console_of(failed, masks=["orders:email"]) as console:
+        assert "ValueError" in console.go("/dead-letters/dlq.billing").text
+        for path in (
+            "/dead-letters/dlq.billing",
+            "/dead-letters/dlq.billing.tracebacks",
+            "/topics/dlq.billing.tracebacks/0/0",
+        ):
+            page = console.go(path)
+            assert (page.status, "ada@example.com" in page.html) == (200, False)
+    cli("erase orders --key ada --follow")
+    assert [key for key, _ in failed.records("dlq.billing.tracebacks")] == [b"bob"]
+
+
+def test_each_of_many_letters_finds_its_own_exception(live, own, monkeypatch):
+    monkeypatch.setattr(tracebacks, "CHUNK_OFFSETS", 4)
+    live.produce(own, *map(str, range(30)), key="ada")
+    with worker_of(live, own, group_id=own, declare=True, concurrency=4):
+        live.wait_for_jobs(own, own)
+    lines = CommandLine(live.bootstrap)(f"dead-letters show dlq.{own} --json").stdout.splitlines()
+    messages = {
+        letter["record"]["value"]: letter["exception"]["message"] for letter in map(json.loads, lines)
+    }
+    assert messages == {str(number): f"cannot charge {number}" for number in range(30)}
