@@ -182,6 +182,17 @@ def test_ctrl_c_anywhere_in_a_call_neither_skips_nor_repeats_a_record(taken):
     assert at > 3
 
 
+def test_a_fake_consumer_needs_only_a_poll_to_be_iterated():
+    class Fake(blocking.Consumer):
+        def __init__(self):
+            self.polls = iter([[], ["first"], ["second"]])
+
+        def poll(self, timeout_s=None, max_records=None):
+            return next(self.polls)
+
+    assert list(Fake()) == ["first", "second"]
+
+
 # ---- against a broker ----------------------------------------------------------------------------------------
 
 
