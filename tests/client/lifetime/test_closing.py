@@ -217,6 +217,23 @@ def test_the_warning_counts_the_records_of_batches(live, jobs, caplog):
     assert held_back(caplog) == [("10", "commit")]
 
 
+@pytest.mark.parametrize(("case", "done"), [("polled again", 1), ("committed", 1), ("unfinished", 0)])
+def test_the_warning_does_not_count_a_transaction_marker(live, own, caplog, case, done):
+    partition = TopicPartition(own, 0)
+    consumer = Consumer(live.bootstrap, own, group_id=own, auto_offset_reset="earliest", fetch_max_wait_ms=20)
+    with suppress(ConnectionError), closing(consumer):
+        with Producer(live.bootstrap, transactional_id=own) as producer, producer.transaction():
+            producer.send(own, b"job", partition=0)
+            record = next(consumer)
+            if case == "polled again":
+                assert consumer.poll(0) == []
+        until(lambda: consumer.position(partition) == 2)
+        if case == "committed":
+            consumer.commit(record)
+        raise ConnectionError
+    assert (committed(live, own), held_back(caplog)) == (done, [] if done else [("1", "commit")])
+
+
 @pytest.mark.parametrize("case", ["committed", "manual", "no group"])
 def test_there_is_no_warning_if_closing_has_nothing_to_commit(live, jobs, caplog, case):
     options = {} if case == "no group" else {"group_id": jobs, "enable_auto_commit": case != "manual"}
