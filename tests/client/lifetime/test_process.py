@@ -165,6 +165,24 @@ def test_a_child_joins_no_batch_and_continues_no_poll_of_its_parent(live, own, r
     assert values(live, own) == ["a", "b", "c", "child", "parent"]
 
 
+def test_a_patched_getpid_is_not_taken_for_a_fork(live, own, run_app):
+    program = """
+        import asyncio
+        from unittest import mock
+        from rafka.client import aio
+
+        async def send(value):
+            async with aio.Producer(KAFKA) as producer:
+                await producer.send(TOPIC, value)
+
+        with mock.patch("os.getpid", return_value=4242):
+            asyncio.run(send("patched"))
+        asyncio.run(send("restored"))
+    """
+    run_app(program)
+    assert values(live, own) == ["patched", "restored"]
+
+
 def test_the_process_id_follows_a_fork_that_skips_pythons_hooks(run_app):
     program = """
         import ctypes
