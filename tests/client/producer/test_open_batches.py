@@ -156,6 +156,21 @@ def test_a_producer_that_is_closing_takes_no_record(end):
         enqueue(net)
 
 
+def test_header_names_that_compare_equal_keep_their_spelling():
+    class Caseless(str):
+        __slots__ = ()
+        __hash__ = None
+
+        def __eq__(self, other):
+            return self.lower() == other.lower()
+
+    _, net = with_open_batch()
+    deliveries = [enqueue(net, headers=[(Caseless(name), b"1")]) for name in ("Trace", "TRACE")]
+    net.result(deliveries[-1])
+    ((_, batch),) = sent_batches(net.cluster)[-1]
+    assert (batch.count(b"Trace"), batch.count(b"TRACE")) == (1, 1)
+
+
 def test_each_interface_sends_records_of_every_shape(interface, live, own):
     async def steps():
         async with interface.Producer(live.bootstrap, linger_ms=100_000) as producer:
