@@ -26,7 +26,7 @@ help:
 	@echo "make setup         make .venv with Rafka and its development tools"
 	@echo "make fast          like make setup, but fail if the C module cannot be compiled"
 	@echo "make lock          pin new requirements in requirements.lock; UPGRADE=--upgrade takes the newest versions"
-	@echo; echo "More tests:"
+	@echo; echo "More tests (docs/internals/test-suites.md):"
 	@echo "make test-slow     the other tests that need only Python, with the examples of the manual"
 	@echo "make test-sim      the simulator's own tests, the planted bugs, and seeds of every workload"
 	@echo "make test-peers    tests with Java, Go, Node.js, databases, kcat and Chromium, and installations by pip, uv and pipx"

@@ -1,8 +1,8 @@
 """Puts the compiled versions of the classes and functions that are marked `@hot` in place of the Python ones.
 
 The *C module* is generated from that same Python source when Rafka is installed on a machine with a C compiler
-(`tools/speedups`). A broker gives the same answers without it. CONTRIBUTING.md says what hot code must avoid, and
-docs/decisions/0131 why it is built this way.
+(`tools/speedups`). A broker gives the same answers without it. docs/internals/hot-code.md says what hot code must
+avoid, and docs/decisions/0131 why it is built this way.
 """
 
 import os
