@@ -221,3 +221,31 @@ def test_a_compared_retry_is_not_acknowledged_by_a_leader_that_is_deposed_before
         leader.run()
     cluster.depose(1)
     assert error_codes(client) == [ErrorCode.NOT_LEADER_OR_FOLLOWER] * 2
+
+
+def test_retries_that_arrive_before_their_original_is_on_disk_do_not_pause_others_until_the_commit():
+    cluster = Cluster(2)
+    cluster.topic("t", [1, 2], min_insync_replicas="2")
+    cluster.topic("other", [1])
+    leader = cluster[1]
+    limit_memory(leader)
+    cluster.cuts.add((2, 1))
+    cluster.wait(1000)
+    stalled, perform = [], leader.perform
+    leader.perform = lambda effect: stalled.append(effect) if isinstance(effect, Sync) else perform(effect)
+    producers = [leader.connect() for _ in range(9)]
+    for producer in producers:
+        producer.send(request(100 * KIB, producer_id=7, producer_epoch=0, base_sequence=0), VERSION)
+        leader.run()
+    assert leader.server.room.is_disk_behind
+    leader.perform = perform
+    for effect in stalled:
+        perform(effect)
+    other = leader.connect()
+    other.send(request(100, "other", marker=b""), VERSION)
+    cluster.wait(1000)
+    assert (error_codes(other), other.is_paused, really_held(leader)) == ([0], False, 0)
+    assert [producer.answers() for producer in producers] == [{}] * 9
+    cluster.cuts.clear()
+    cluster.wait(2000)
+    assert [error_codes(producer) for producer in producers] == [[0]] * 9

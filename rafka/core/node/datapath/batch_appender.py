@@ -169,7 +169,9 @@ class BatchAppender:
             waiter = repeat = PendingRepeat(
                 self._checker, partition, partition.leader_epoch, batch, part.base_offset, part.conclude
             )
-            if acknowledged_end <= last_offset < log.durable_offset:
+            # `kept` waits only for the local disk, if the partition has followers.
+            may_compare_first = last_offset < log.durable_offset or partition.kept is not partition.acks
+            if last_offset >= acknowledged_end and may_compare_first and not needs_only_disk:
                 repeat.compare_before_commit()
                 return
         if last_offset >= acknowledged_end:

@@ -118,12 +118,19 @@ class PendingRepeat:
         self.partition.log.out.scheduler.batch_bytes += len(self.sent[0])
 
     def compare_before_commit(self) -> None:
-        """Compare now, and then wait. Otherwise each retry would keep its batch for as long as a follower stalls."""
+        """Compare as soon as the stored batch is on disk, and then wait for its commit.
+
+        Otherwise each retry would keep its batch for as long as a follower stalls.
+        """
         self._is_compared_first = True
-        self.checker.start(self)
+        log = self.partition.log
+        if self.base_offset < log.durable_offset:
+            self.checker.start(self)
+        else:
+            self.partition.kept.wait(log.log_end_offset, self)
 
     def committed(self, now: Now, /) -> None:
-        """Continue, now that the stored batch is committed."""
+        """Continue, now that the stored batch is committed or, before the comparison, at least on disk."""
         if self.sent is None:
             self.on_verdict(self._verdict, now)
         else:
