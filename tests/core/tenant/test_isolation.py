@@ -321,6 +321,7 @@ def test_every_field_that_may_hold_a_name_has_a_rule():
         "client_tags.",
         "_regex",
         "_pattern",
+        "known_topics.topic_id",  # only looked up by the ids of the topics to which the member subscribes
     )
     words = ("topic", "group_id", "transactional_id", "resource_name")
     for name, rule in NAME_FIELDS.items():
