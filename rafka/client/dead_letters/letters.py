@@ -176,6 +176,14 @@ def _text(header: bytes | None) -> str:
     return (header or b"")[:TEXT_MAX].decode(errors="replace")
 
 
+def quoted_topic(headers: Headers) -> str | None:
+    """Return the topic whose record a dead letter or a worker's traceback may quote."""
+    if origin := origin_of(headers):
+        return origin.topic
+    topic = dict(headers).get(TRACEBACK_PREFIX + "topic")
+    return _text(topic) if topic else None
+
+
 def origin_of(headers: Headers) -> LetterOrigin | None:
     """Return the origin of a dead letter; None if its headers do not name one. Of repeated headers the first counts."""
     values = dict(reversed(headers))

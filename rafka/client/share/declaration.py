@@ -18,7 +18,7 @@ from rafka.client.dead_letters.share_groups import QUEUE_PREFIX, drop_warnings, 
 from rafka.client.errors import BrokerError, NotAuthorized, Unanswered, check, is_retriable
 from rafka.client.network.discovery import fetch_metadata
 from rafka.client.network.topology import Topology
-from rafka.client.protections import create_derived_topic
+from rafka.client.protections import create_derived_topic, lost_encryption
 from rafka.client.script import PROBE_MS, Sleep, Steps, call
 from rafka.core.api.describe_configs_response import DescribeConfigsResponse
 from rafka.core.api.incremental_alter_configs_response import IncrementalAlterConfigsResponse
@@ -100,6 +100,8 @@ def _declare_dead_letters(
     yield from _create_if_missing(
         topology, name + TRACEBACKS_SUFFIX, [*origins, name], 1, traceback_settings, result
     )
+    # Topics that existed before have not inherited the key of an origin that the queue has gained since.
+    result.warnings.extend((yield from lost_encryption(topology, origins, [name, name + TRACEBACKS_SUFFIX])))
 
 
 def _create_if_missing(

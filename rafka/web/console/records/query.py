@@ -10,7 +10,7 @@ from contextlib import suppress
 from typing import TYPE_CHECKING
 from uuid import UUID
 
-from rafka.client.dead_letters.letters import origin_of
+from rafka.client.dead_letters.letters import quoted_topic
 from rafka.client.errors import NotAuthorized
 from rafka.client.offsets import EARLIEST, LATEST, TopicPartition, ask_leaders
 from rafka.client.reports.records import FetchedBatch, fetch_batches, next_record
@@ -135,10 +135,10 @@ class RecordQuery:
             masks = frozenset().union(*map(settings.masks_of, [self.topic, *lineage.topics]))
             derived_columns = lineage.made_of(masks)
             return self._decoder_with(masks | derived_columns, hidden=("key",) if masks else ())
-        origin = origin_of(headers) if headers else None
+        origin = quoted_topic(headers) if headers else None
         if not origin:
             return self._decoder
-        return self._decoder_with(settings.masks_of(self.topic) | settings.masks_of(origin.topic))
+        return self._decoder_with(settings.masks_of(self.topic) | settings.masks_of(origin))
 
     async def prepare(self, rows: list[RecordRow]) -> None:
         """Decode the next records by their schemas together, because a call to a worker is slow."""
