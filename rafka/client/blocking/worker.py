@@ -10,6 +10,7 @@ from inspect import isasyncgenfunction, iscoroutinefunction, isgeneratorfunction
 from typing import TYPE_CHECKING, Any, Final, Self, Unpack
 
 from rafka.client.blocking.worker_run import NOT_A_HANDLER, WorkerRun, WorkerSpec
+from rafka.client.drivers.stop_signals import listening_for_stop
 from rafka.client.drivers.system import SYSTEM, ClientEnvironment
 from rafka.client.settings import ShareConsumerOptions, topic_names
 from rafka.client.share.records import ShareRecord
@@ -78,7 +79,7 @@ class Worker:
         An `async def` handler gets a new event loop of asyncio.
         Raises ClientError if the group cannot be read or declared, for example without permission.
         """
-        with self._stopping_at_signals():
+        with listening_for_stop(self._on_signal, tells_application=False):
             if self._spec.is_async:
                 import asyncio
 
@@ -89,8 +90,11 @@ class Worker:
                 _raise_error_of(run)
 
     async def run_async(self) -> None:
-        """Like `run`, on the running event loop of asyncio or trio. A cancellation cancels the jobs, too."""
-        with self._stopping_at_signals():
+        """Like `run`, on the running event loop of asyncio or trio. A cancellation cancels the jobs, too.
+
+        A signal stops all workers of the loop, and also reaches an application that handles SIGTERM, such as uvicorn.
+        """
+        with listening_for_stop(self._on_signal, tells_application=True):
             await self._run_on_loop()
 
     def stop(self) -> None:
@@ -188,23 +192,10 @@ class Worker:
             while not run.has_ended:
                 await loop.sleep(LOOK_S, is_shielded=True)
 
-    @contextmanager
-    def _stopping_at_signals(self) -> Iterator[None]:
-        previous: dict[int, Any] = {}
-
-        def on_signal(number: int, _frame: object) -> None:
-            self.stop()
-            if number == signal.SIGINT:
-                self._spec.is_interrupted = True
-                signal.signal(number, previous[number])  # a second Ctrl-C does what it did before
-
-        with ExitStack() as restorations:
-            if threading.current_thread() is threading.main_thread():
-                for number in (signal.SIGINT, signal.SIGTERM):
-                    previous[number] = signal.getsignal(number) or signal.SIG_DFL
-                    restorations.callback(signal.signal, number, previous[number])
-                    signal.signal(number, on_signal)
-            yield
+    def _on_signal(self, number: int) -> None:
+        self.stop()
+        if number == signal.SIGINT:
+            self._spec.is_interrupted = True
 
 
 def _raise_error_of(run: WorkerRun) -> None:

@@ -4,8 +4,10 @@ The client's own thread drives the machine, so locks are renewed even while a ha
 that calls `serve` logs warnings and closes the client. The jobs run in further threads, or as tasks.
 """
 
+import atexit
 import logging
 import threading
+import time
 import traceback
 from collections.abc import Callable, Mapping, Sequence
 from contextlib import suppress
@@ -15,6 +17,8 @@ from typing import Any, Final
 
 from rafka.client.blocking.base import BlockingClient
 from rafka.client.dead_letters.tracebacks import JobException
+from rafka.client.drivers.lifetime import EXIT_FLUSH_S
+from rafka.client.drivers.process_id import process_id
 from rafka.client.drivers.system import ClientEnvironment
 from rafka.client.outputs import Pending
 from rafka.client.settings import ShareConsumerOptions, ShareConsumerSettings, settings_from
@@ -50,6 +54,27 @@ class WorkerSpec:
     """Whether Ctrl-C has stopped the worker."""
 
 
+class _JobThread(threading.Thread):
+    """A daemon, so that an abandoned job does not keep the process alive.
+
+    A new thread copies `daemon` from the thread that creates it. Once this one runs, the attribute is therefore
+    `starts_daemons`: otherwise the process would not wait for the threads that a job starts.
+    """
+
+    def __init__(self, target: Callable[[], None], name: str, *, starts_daemons: bool) -> None:
+        super().__init__(target=target, name=name, daemon=True)
+        self._shown_daemon = True
+        self._starts_daemons = starts_daemons
+
+    @property
+    def daemon(self) -> bool:  # type: ignore[override]
+        return self._shown_daemon
+
+    def run(self) -> None:
+        self._shown_daemon = self._starts_daemons
+        super().run()
+
+
 class WorkerRun(BlockingClient[WorkerMachine]):
     """A worker's membership in its group, from joining to leaving. The constructor raises ConfigError.
 
@@ -68,6 +93,8 @@ class WorkerRun(BlockingClient[WorkerMachine]):
         self._wake = wake
         self._threads: list[threading.Thread] = []
         self._threads_lock = threading.Lock()
+        self._is_caller_daemon = threading.current_thread().daemon
+        self._pid = process_id()
         self._wakeups: SimpleQueue[None] = SimpleQueue()
         """Each item wakes one idle thread."""
         names = ShareConsumerOptions.__annotations__
@@ -87,11 +114,13 @@ class WorkerRun(BlockingClient[WorkerMachine]):
         try:
             with self:
                 if not self._spec.is_async:
+                    atexit.register(self._finish_at_exit)
                     self._add_thread()
                 self._supervise()
         except Exception as error:  # noqa: BLE001 – the caller of the worker raises it
             self.error = error
         finally:
+            atexit.unregister(self._finish_at_exit)
             self.error = self.error or self.machine.error
             self.has_ended = True
             self._wake_thread()
@@ -214,10 +243,20 @@ class WorkerRun(BlockingClient[WorkerMachine]):
         with self._threads_lock:
             if len(self._threads) < self._spec.settings.concurrency:
                 name = f"rafka-worker_{len(self._threads)}"
-                # As a daemon, an abandoned job does not keep the process alive.
-                thread = threading.Thread(target=self._work, name=name, daemon=True)
+                thread = _JobThread(self._work, name, starts_daemons=self._is_caller_daemon)
                 thread.start()
                 self._threads.append(thread)
+
+    def _finish_at_exit(self) -> None:
+        """Let the running jobs finish, if the process ends while a daemon thread serves the run."""
+        self.is_stopping = True
+        if self._pid != process_id() or not self._do(lambda: self.machine.running):
+            return
+        while self.machine.running and not self.has_ended:
+            time.sleep(POLL_S)
+        for _ in range(round(EXIT_FLUSH_S / POLL_S)):  # for their acknowledgements
+            if not self.has_ended:
+                time.sleep(POLL_S)
 
     def _wake_thread(self) -> None:
         # One wake-up at a time is enough, because a thread that starts a job causes the next.

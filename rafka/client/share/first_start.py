@@ -5,7 +5,7 @@ jobs that are sent while it waits, so its heartbeats tell the coordinator which 
 they ended (`core/coordinator/group/share/state_partitions.py`).
 """
 
-from collections.abc import Iterable, Sequence
+from collections.abc import Mapping, Sequence
 from contextlib import suppress
 from functools import partial
 from shlex import quote
@@ -17,10 +17,9 @@ from rafka.client.errors import BrokerError, ClientError, is_retriable
 from rafka.client.group.requests import find_coordinator
 from rafka.client.network.discovery import fetch_metadata
 from rafka.client.network.topology import Topology
-from rafka.client.offsets import TopicPartition
 from rafka.client.reports.topic_scan import offset_ranges
 from rafka.client.script import PROBE_MS, Steps, call, persist
-from rafka.client.share.offsets import start_offsets
+from rafka.client.share.offsets import started_topics
 from rafka.core.api.api_versions_response import ApiVersionsResponse
 from rafka.core.config.group import OFFSET_RESET
 from rafka.core.errors import ErrorCode
@@ -49,9 +48,15 @@ def first_start(topology: Topology, group: str, topics: Sequence[str]) -> Steps[
     ]
     existing = [topic for topic in topics if topic not in missing]
     result.known_topics.update((topology.topic_id(topic), []) for topic in existing)
+    # The coordinator waits for the end offset of a partition that has no leader, so such a one is the last choice.
+    online = {
+        topic.name or "": [entry.partition_index for entry in topic.partitions if entry.leader_id >= 0] or [0]
+        for topic in metadata
+        if topic.name in existing
+    }
     try:
         node = yield from find_coordinator(topology, group)
-        started = {partition.topic for partition in (yield from _start_offsets(node, group))}
+        started = yield from _started_topics(node, group, online)
     except ClientError as error:
         if is_retriable(error):
             raise
@@ -81,13 +86,13 @@ def first_start(topology: Topology, group: str, topics: Sequence[str]) -> Steps[
     return result
 
 
-def _start_offsets(node: int, group: str) -> Steps[Iterable[TopicPartition]]:
+def _started_topics(node: int, group: str, partitions: Mapping[str, list[int]]) -> Steps[set[str]]:
     try:
-        return (yield from start_offsets(node, group))
+        return (yield from started_topics(node, group, partitions))
     except BrokerError as error:
         if error.code != ErrorCode.GROUP_ID_NOT_FOUND:
             raise
-        return ()
+        return set()
 
 
 def _skip_warning(group: str, topic: str, count: int) -> str:

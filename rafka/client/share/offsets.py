@@ -1,6 +1,6 @@
 """Scripts that read and set the start offsets of a share group. Their `node` argument is the group's coordinator."""
 
-from collections.abc import Iterable
+from collections.abc import Iterable, Mapping
 
 from rafka.client.errors import check, check_exists
 from rafka.client.offsets import TopicPartition
@@ -14,25 +14,48 @@ from rafka.core.api.alter_share_group_offsets_response import AlterShareGroupOff
 from rafka.core.api.describe_share_group_offsets_request import (
     DescribeShareGroupOffsetsRequest,
     DescribeShareGroupOffsetsRequestGroup,
+    DescribeShareGroupOffsetsRequestTopic,
 )
-from rafka.core.api.describe_share_group_offsets_response import DescribeShareGroupOffsetsResponse
+from rafka.core.api.describe_share_group_offsets_response import (
+    DescribeShareGroupOffsetsResponse,
+    DescribeShareGroupOffsetsResponseTopic,
+)
 
 
 def start_offsets(node: int, group_id: str) -> Steps[dict[TopicPartition, tuple[int, int]]]:
     """Return the start offset and the lag (-1 if unknown) of each partition that has a start offset."""
-    request = DescribeShareGroupOffsetsRequest(
-        groups=[DescribeShareGroupOffsetsRequestGroup(group_id=group_id, topics=None)]
-    )
-    (group,) = (yield from call(request, DescribeShareGroupOffsetsResponse, node=node)).groups
-    check(group.error_code, f"the offsets of group {group_id}", group.error_message, group_id)
     offsets = {}
-    for topic in group.topics:
+    for topic in (yield from _describe(node, group_id, None)):
         for entry in topic.partitions:
             partition = TopicPartition(topic.topic_name, entry.partition_index)
             check(entry.error_code, str(partition), entry.error_message)
             if entry.start_offset >= 0:
                 offsets[partition] = entry.start_offset, entry.lag
     return offsets
+
+
+def started_topics(node: int, group_id: str, partitions: Mapping[str, list[int]]) -> Steps[set[str]]:
+    """Return the topics in which one of these partitions has a start offset, or may have one despite an error."""
+    asked = [
+        DescribeShareGroupOffsetsRequestTopic(topic_name=name, partitions=indexes)
+        for name, indexes in partitions.items()
+    ]
+    return {
+        topic.topic_name
+        for topic in (yield from _describe(node, group_id, asked))
+        if any(entry.error_code or entry.start_offset >= 0 for entry in topic.partitions)
+    }
+
+
+def _describe(
+    node: int, group_id: str, topics: list[DescribeShareGroupOffsetsRequestTopic] | None
+) -> Steps[list[DescribeShareGroupOffsetsResponseTopic]]:
+    request = DescribeShareGroupOffsetsRequest(
+        groups=[DescribeShareGroupOffsetsRequestGroup(group_id=group_id, topics=topics)]
+    )
+    (group,) = (yield from call(request, DescribeShareGroupOffsetsResponse, node=node)).groups
+    check(group.error_code, f"the offsets of group {group_id}", group.error_message, group_id)
+    return group.topics
 
 
 def alter_start_offsets(

@@ -139,3 +139,29 @@ def test_run_makes_a_loop_and_stops_at_a_signal(live, live_admin, own, worker_of
 
     worker_of(handler=handler).run()
     assert live_admin.group_offsets(own)[own, 0] == 1
+
+
+@pytest.mark.parametrize("number", [signal.SIGINT, signal.SIGTERM])
+def test_one_signal_stops_all_workers_of_a_loop_and_the_application(live, own, run, worker_of, number):
+    live.produce(own, "a", partition=0)
+    seen = []
+
+    def on_signal(number, _frame):
+        seen.append(number)
+
+    async def handler(_):
+        signal.raise_signal(number)
+
+    async def application():
+        with anyio.fail_after(60):
+            async with anyio.create_task_group() as tasks:
+                tasks.start_soon(worker_of(handler=handler).run_async)
+                tasks.start_soon(worker_of(handler=handler).run_async)
+
+    # Like uvicorn, the application has one handler for both signals.
+    previous = {each: signal.signal(each, on_signal) for each in (signal.SIGINT, signal.SIGTERM)}
+    try:
+        run(application)
+    finally:
+        left = [signal.signal(each, handler) for each, handler in previous.items()]
+    assert (seen, left) == ([number], [on_signal, on_signal])

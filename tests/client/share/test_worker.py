@@ -250,3 +250,57 @@ def test_a_stopped_worker_says_that_it_runs_no_more(live, jobs, caplog):
     worker.stop()
     worker.run()
     assert "has been stopped" in caplog.text
+
+
+def test_a_thread_that_a_job_starts_outlives_the_worker(live, jobs):
+    live.produce(jobs, "a", partition=0)
+    ended = run_program(
+        live,
+        jobs,
+        """
+        def follow_up():
+            threading.main_thread().join()
+            time.sleep(0.2)
+            print("followed up")
+
+        worker = Worker(handler=lambda _: (threading.Thread(target=follow_up).start(), worker.stop()))
+        worker.run()
+    """,
+    )
+    assert ended.stdout == "followed up\n"
+
+
+def test_a_worker_in_a_daemon_thread_finishes_its_job_at_exit(live, jobs):
+    live.produce(jobs, "a", "b", partition=0)
+    ended = run_program(
+        live,
+        jobs,
+        """
+        started = threading.Event()
+
+        def handle(job):
+            started.set()
+            threading.main_thread().join()
+            time.sleep(0.5)
+            print("finished", job.offset)
+
+        threading.Thread(target=Worker(handler=handle).run, daemon=True).start()
+        started.wait()
+    """,
+    )
+    assert (ended.stdout.splitlines()[:1], ended.stderr) == (["finished 0"], "")
+
+
+def test_a_worker_starts_while_one_partition_has_no_leader():
+    done = []
+    with testing.cluster(3, settings=QUICK_GROUPS) as cluster, Admin(cluster.bootstrap) as admin:
+        admin.create_topic("jobs", 3, 1)
+        with worker_of(cluster, "jobs", lambda _: None, declare=True):
+            for partition in range(3):
+                cluster.produce("jobs", "old", partition=partition)
+            cluster.wait_for_jobs("jobs", "jobs", timeout_s=120)
+        for partition in range(3):
+            cluster.produce("jobs", "new", partition=partition)
+        cluster.leader("jobs", 0).stop()
+        with worker_of(cluster, "jobs", lambda job: done.append(job.partition)):
+            until(lambda: {1, 2} <= set(done))
