@@ -146,10 +146,10 @@ SITES = {
     "single": single_broker,
     **{f"written-by-{VERSIONS[release]}": partial(upgraded, release) for release in RELEASES[2:]},
     "taken-over": taken_over,
+    "restored": restored,  # before the promotion, which leaves the cluster's topics read-only
     "mirror": partial(mirrored, None),
     "promoted": partial(mirrored, "promote"),
     "failed-over": partial(mirrored, "failover"),
-    "restored": restored,
 }
 
 

@@ -87,7 +87,9 @@ type franzAgent struct {
 }
 
 func newFranzAgent(bootstrap string) agent {
-	return franzAgent{bootstrap, must(kgo.NewClient(kgo.SeedBrokers(bootstrap), kgo.AllowAutoTopicCreation()))}
+	// By default franz-go writes Snappy, which KafkaJS cannot read from any broker.
+	uncompressed := kgo.ProducerBatchCompression(kgo.NoCompression())
+	return franzAgent{bootstrap, must(kgo.NewClient(kgo.SeedBrokers(bootstrap), kgo.AllowAutoTopicCreation(), uncompressed))}
 }
 
 func (a franzAgent) read(ctx context.Context, r reading) error {
