@@ -51,6 +51,8 @@ class ConnectorContext:
     """
     is_upgrade_finalized: Callable[[], bool] = attrs.field(default=lambda: False, kw_only=True)
     """Whether a sink may store what release 0.5.0 has added to its destination."""
+    is_in_use: Callable[[str], bool] = attrs.field(default=lambda _: True, kw_only=True)
+    """For a sink: whether the pipeline of that name runs, or has finished its last run."""
 
     def report_gap(self, what: str) -> None:
         """Log and count a gap, and mark the pipeline as diverged: records were lost, or their source was replaced."""

@@ -13,9 +13,11 @@ from rafka.client.reports.lineage.divergence import (
     read_continuity,
     read_divergences,
 )
+from rafka.client.reports.lineage.record import PIPELINE, ProgramRecord, register_program
 from rafka.connect import FatalError
 from rafka.connect.pipeline.file import load_pipeline
 from rafka.connect.results.captures import CaptureResult
+from rafka.connect.results.replay import SinkReplay
 from rafka.operations.session import WaitLimit
 from tests.connect.mysql.server import mysql_process
 from tests.connect.postgres.server import postgres_server
@@ -59,6 +61,23 @@ def ids(shop, topic):
     return sorted(row["id"] for row in latest(committed(shop.broker, topic)))
 
 
+def write_captured(shop, pipeline, *rows):
+    """Write rows, each an id and a status, to the topic `orders` as a capture does."""
+    headers = [("rafka.generation", f"{pipeline}/orders/0".encode())]
+    with Producer(shop.broker.bootstrap) as producer:
+        for row_id, status in rows:
+            value = json.dumps({"id": row_id, "status": status}).encode()
+            producer.send("orders", value, key=b'{"id":%d}' % row_id, headers=headers)
+
+
+def set_state(shop, pipeline, state):
+    session = shop.catalog.session
+    record = ProgramRecord(
+        kind=PIPELINE, state=state, inputs=("orders",), reported_ms=session.wall_ms() + 700_000
+    )
+    session.perform(register_program, f"connect-{pipeline}", record)
+
+
 # ---- sinks ----
 
 
@@ -97,12 +116,87 @@ def test_saying_that_old_rows_are_kept_changes_nothing(shop):
 )
 def test_a_copy_is_marked_if_a_changeable_field_places_its_rows(shop, transform, cause):
     shop.topic("orders")
-    with Producer(shop.broker.bootstrap) as producer:
-        headers = [("rafka.generation", b"capture/orders/0")]
-        producer.send("orders", b'{"id":1,"status":"paid"}', key=b'{"id":1}', headers=headers)
     task = task_of(shop, "copy", "orders", COMPACTED, f"transform = [{{ {transform} }}]")
+    write_captured(shop, "capture", (1, "open"), (2, "paid"), (1, "open"), (2, "paid"))
+    assert not drain(shop.broker, task).is_diverged
+    write_captured(shop, "capture", (3, "open"), (3, "paid"))
     assert drain(shop.broker, task).is_diverged == bool(cause)
     assert cause in causes(shop, "copy")
+
+
+def test_a_filter_marks_a_source_only_once_its_topic_has_an_outdated_row(shop):
+    shop.topic("orders")
+    shop.source.run("CREATE TABLE orders (id INT PRIMARY KEY, n INT, status TEXT)")
+    source = shop.source.access | {"table": "orders", "cursor": "n", "every": "50ms"}
+    task = task_of(shop, "open", source, COMPACTED | {"topic": "orders"}, OPEN_ONLY)
+    for statement, is_marked in (
+        ("INSERT INTO orders VALUES (1, 1, 'open'), (2, 2, 'paid')", False),
+        ("UPDATE orders SET n = 3, status = 'sent' WHERE id = 2", False),
+        ("UPDATE orders SET n = 4, status = 'paid' WHERE id = 1", True),
+    ):
+        shop.source.run(statement)
+        with running(shop.broker, task) as run:
+            wait_until(lambda: run.progress.read)
+        assert bool(causes(shop, "open")) == is_marked
+
+
+@pytest.mark.usefixtures("orders")
+def test_another_spelling_of_the_same_settings_is_no_change(shop):
+    def run(sink, transforms):
+        task = task_of(shop, "copy", "orders", shop.report.access | sink, f"transform = [{transforms}]")
+        shop.write("orders", {1: {"status": "open"}})
+        return drain(shop.broker, task).is_diverged
+
+    keep = '{ type = "filter", field = "status", exists = true%s }, { type = "select", without = %s }'
+    assert not run({"key": ["id"]}, keep % ("", '["note"]'))
+    assert not run({"key": "id"}, keep % (', drop = false, old_rows = "delete"', '"note"'))
+    assert run({"key": "id"}, keep % ("", '"status"'))
+
+
+@pytest.mark.usefixtures("orders")
+@pytest.mark.parametrize("is_from_older_release", [False, True])
+def test_a_staging_table_is_reported_at_most_once(shop, is_from_older_release):
+    task = task_of(shop, "copy", "orders", shop.report.access)
+    drain(shop.broker, task)
+    if is_from_older_release:
+        shop.report.run("DELETE FROM rafka_offsets WHERE part < 0")
+    marked = []
+    for _ in range(4):
+        shop.write("orders", {3: {"status": "open"}})
+        marked.append(drain(shop.broker, task).is_diverged)
+        if marked[-1]:
+            shop.command("lineage", "--accept", "copy")
+        shop.report.run("DELETE FROM orders")
+    assert marked == [False, not is_from_older_release, False, False]
+
+
+@pytest.mark.parametrize("state", ["running", "finished", "stopped"])
+def test_a_sink_shares_its_table_with_another_that_is_in_use(shop, state):
+    shop.topic("orders")
+    shop.write("orders", {1: {}})
+    drain(shop.broker, task_of(shop, "first", "orders", shop.report.access))
+    set_state(shop, "first", state)
+    second = task_of(shop, "second", "orders", shop.report.access)
+    assert drain(shop.broker, second).is_diverged == (state == "stopped")
+
+
+@pytest.mark.usefixtures("orders")
+def test_a_rebuild_clears_the_mark_that_a_running_sink_sets_for_the_new_table(shop, monkeypatch):
+    task = task_of(shop, "copy", "orders", shop.report.access)
+    drain(shop.broker, task)
+    shop.report.run("DROP TABLE orders")
+    stage = SinkReplay.stage
+    marks = []
+
+    def stage_after_a_write(*arguments):
+        if not marks:
+            shop.write("orders", {3: {"status": "open"}})
+            marks.append(drain(shop.broker, task).is_diverged)
+        return stage(*arguments)
+
+    monkeypatch.setattr(SinkReplay, "stage", stage_after_a_write)
+    shop.rebuild("copy")
+    assert (marks, len(shop.report.rows("orders")), shop.diverged()) == ([True], 3, [])
 
 
 @pytest.mark.usefixtures("orders")
@@ -157,6 +251,10 @@ def test_notes_and_definitions_wait_for_the_upgrade(shop, monkeypatch, is_finali
 def test_a_result_is_not_rebuilt_from_an_input_that_has_lost_records(shop):
     shop.pipeline("capture", shop.source.access | {"table": "orders"}, "orders")
     drain(shop.broker, task_of(shop, "copy", "orders", shop.report.access))
+    cause = "orders has failed over without --consistent, so its last records may be missing or repeated"
+    doubt = ProgramDivergence(DivergenceKind.LOST_OUTPUT, cause)
+    shop.catalog.session.perform(mark_diverged, "connect-capture", ["orders"], [doubt])
+    shop.rebuild("copy")
     mark = ProgramDivergence(DivergenceKind.LOST_OUTPUT, "orders has lost records")
     shop.catalog.session.perform(mark_diverged, "connect-capture", ["orders"], [mark])
     assert "run `rafka rebuild capture` instead" in shop.rebuild("copy", code=1).stderr
@@ -254,6 +352,7 @@ def test_a_rebuild_deletes_the_rows_of_another_pipeline_only_once_that_is_retire
     table = filled_table(server)
     shop.topic("orders")
     capture_until(shop, capture_of(shop, server, old, table), [1, 2, 3])
+    set_state(shop, old, "stopped")
     server.run(f"DELETE FROM {table} WHERE id = 1")
     with running(shop.broker, capture_of(shop, server, new, table)):
         wait_until(lambda: "already had records" in causes(shop, new))
@@ -262,6 +361,16 @@ def test_a_rebuild_deletes_the_rows_of_another_pipeline_only_once_that_is_retire
         shop.admin.delete_group(f"connect-{old}@rafka-lineage")
         shop.rebuild(new)
     assert ids(shop, "orders") == [2, 3]
+    assert not shop.diverged()
+
+
+@pytest.mark.parametrize("server", SERVERS[:1], indirect=True)
+def test_shards_share_a_topic_without_a_mark(shop, server):
+    first, second = unique(), unique()
+    shop.topic("orders")
+    shop.write("orders", {0: {}})
+    capture_until(shop, capture_of(shop, server, first, filled_table(server)), [0, 1, 2, 3])
+    capture_until(shop, capture_of(shop, server, second, filled_table(server, "(9, 'z')")), [0, 1, 2, 3, 9])
     assert not shop.diverged()
 
 

@@ -7,6 +7,7 @@ import pytest
 from rafka.client.errors import Unanswered
 from rafka.client.reports.lineage.divergence import ContinuityRecord, read_continuity
 from rafka.client.reports.lineage.record import PIPELINE, ProgramRecord, register_program
+from rafka.operations.results.model import ComparisonOutcome, DifferenceKind, RowDifference
 from tests.connect.services import wait_until
 from tests.connect.support import committed, drain
 
@@ -98,6 +99,22 @@ def test_a_sink_that_is_behind_does_not_pass_and_one_that_has_failed_is_no_succe
     )
     session.perform(register_program, "connect-report", failed)
     assert "it is failing" in shop.command("compare", shop.folder / "report.toml", code=3).stdout
+
+
+def test_an_idle_sink_that_has_started_at_the_latest_records_is_not_behind(shop):
+    shop.topic("orders")
+    shop.write("orders", {1: {}})
+    shop.report.run("CREATE TABLE orders (id INT PRIMARY KEY)")
+    source = {"type": "topic", "topic": "orders", "start": "latest"}
+    drain(shop.broker, *shop.pipeline("report", source, shop.report.access))
+    assert "yet to write" not in shop.command("compare", shop.folder / "report.toml").stdout
+
+
+def test_a_result_whose_keys_are_all_changing_is_no_failure_and_no_pass():
+    outcome = ComparisonOutcome(print, "view total", rows=1)
+    outcome.add(RowDifference(DifferenceKind.UNSETTLED, "total", "{}"))
+    assert (outcome.is_equal, outcome.has_passed) == (True, False)
+    assert outcome.totals_text().startswith("nothing could be compared")
 
 
 def test_a_chain_is_compared_from_any_of_its_programs_and_health_shows_who_has_passed(shop):

@@ -136,7 +136,7 @@ def compare(  # noqa: PLR0913
 
     NAME is a view, a pipeline, a pipeline's file, or a captured topic. A view is compared with its query, the tables of
     a SQL sink with its topics, and captured topics with the database. If keys differ, the program is marked as
-    diverged, and the exit code is 3. It is also 3 if nothing could be compared.
+    diverged, and the exit code is 3. It is also 3 if a sink is failing, or is too far behind to compare anything.
     """
     from rafka.operations.results.compare import ResultComparer, compare_result
 

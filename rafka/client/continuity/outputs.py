@@ -16,7 +16,7 @@ from rafka.client.positions import (
     TopicAncestry,
     look_up_resumptions,
 )
-from rafka.client.reports.lineage.divergence import DivergenceKind
+from rafka.client.reports.lineage.divergence import POSSIBLE_LOSS_PHRASE, DivergenceKind
 from rafka.client.reports.lineage.record import topic_tag
 from rafka.client.reports.records import offsets_at
 from rafka.client.script import Steps, call
@@ -193,7 +193,7 @@ def _loss(topology: Topology, end: OutputEnd, history: TopicAncestry) -> Steps[O
         cause = f"{end.topic} has lost records that compaction would have kept, as after a restore that left it out"
         return OutputProblem(DivergenceKind.LOST_OUTPUT, cause, (history.history_id, end))
     if history.has_failed_over_since(end.leader_epoch):
-        cause = f"{end.topic} has failed over without --consistent, so its last records may be missing or repeated"
+        cause = f"{end.topic} has failed over without --consistent, {POSSIBLE_LOSS_PHRASE}"
         return OutputProblem(DivergenceKind.LOST_OUTPUT, cause, (history.topic_id, history.failover_epoch))
     return None
 

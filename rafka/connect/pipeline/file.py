@@ -27,7 +27,7 @@ from rafka.connect.pipeline.topics import (
     TopicSinkSettings,
     TopicSourceSettings,
 )
-from rafka.connect.pipeline.transforms import read_transform
+from rafka.connect.pipeline.transforms import TRANSFORMS, read_transform
 from rafka.connect.settings import UNKNOWN, ByteSize, SettingsReader
 from rafka.connect.worker.task import ConnectTask, RecordTransform
 from rafka.core.errors import RafkaError
@@ -155,13 +155,32 @@ def _end(role: ConnectorRole, table: Mapping[str, Any], reader: SettingsReader) 
         }
 
 
+def _effective_settings(table: Mapping[str, Any]) -> dict[str, Any]:
+    """Return a transform's table without what does not show that it gives other rows."""
+    transform_class = TRANSFORMS.get(table["type"])
+    if transform_class is None or table["type"] in ("python", "wasm"):  # the code decides, wherever it is
+        return {"type": table["type"]}
+    defaults = {
+        field.name: list(field.default) if isinstance(field.default, tuple) else field.default
+        for field in attrs.fields(transform_class)
+    }
+    return {
+        name: _unwrapped(value)
+        for name, value in table.items()
+        if name != "old_rows" and value != defaults.get(name, [])
+    }
+
+
+def _unwrapped(value: Any) -> Any:
+    """A list of one item means the same as that item."""
+    return value[0] if isinstance(value, list) and len(value) == 1 else value
+
+
 def _definition(top: _TopLevel, reader: SettingsReader) -> str:
     """Return the `definition` of a pipeline. It is stored, so what it covers must not change between releases."""
-    transforms = [
-        {name: value for name, value in table.items() if (name, value) != ("old_rows", "keep")}
-        for table in top.transform
-    ]
-    destination = [top.sink.get(name, PLACEHOLDER) for name in ("table", "topic")], top.sink.get("key")
+    transforms = list(map(_effective_settings, top.transform))
+    key = _unwrapped(top.sink.get("key", []))
+    destination = [top.sink.get(name, PLACEHOLDER) for name in ("table", "topic")], key
     text = json.dumps([transforms, destination], sort_keys=True, default=str, ensure_ascii=False)
     return sha256(reader.scrub(text).encode()).hexdigest()[:8]
 

@@ -295,6 +295,7 @@ class SinkResult:
             unwritten = {
                 partition: range(max(offset, ranges[partition].start), ranges[partition].stop)
                 for partition, offset in read_written().items()
+                if offset or self._reads.start != "latest"  # such a sink leaves out the older records
             }
             return any(any(committed_batches(self._session, *unread)) for unread in unwritten.items())
 

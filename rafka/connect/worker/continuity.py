@@ -11,14 +11,21 @@ from rafka.client.continuity.guard import CHECK_MS, ContinuityGuard
 from rafka.client.continuity.notes import OffsetNotes
 from rafka.client.continuity.outputs import OutputEnds, growth_text, tombstone_retention_ms
 from rafka.client.continuity.partitioners import infer_growth
-from rafka.client.errors import ClientError, TimedOut
+from rafka.client.errors import ClientError, NotAuthorized, TimedOut
 from rafka.client.network.discovery import fetch_metadata
 from rafka.client.network.topology import Topology
 from rafka.client.offsets import Position, TopicPartition
 from rafka.client.positions import StoredPosition, TopicAncestry, look_up_histories, loss_message
 from rafka.client.producer.batches import BatchDelivery
 from rafka.client.reports.lineage.divergence import DivergenceKind
-from rafka.client.reports.lineage.record import fetch_copies
+from rafka.client.reports.lineage.record import (
+    RETIRED,
+    ProgramRecord,
+    fetch_copies,
+    newest_record,
+    record_group,
+)
+from rafka.client.reports.pipelines import ENDED, SILENT_MS
 from rafka.client.script import Steps
 from rafka.connect.connector import ConnectorContext
 from rafka.connect.positions import topic_tag
@@ -26,6 +33,8 @@ from rafka.connect.records import EncodedRecord
 from rafka.connect.worker.task import ConnectTask
 
 T = TypeVar("T")
+REGISTRATION_S = 5.0
+"""A pipeline that has just started may write for this long before it is in the lineage."""
 
 
 class TaskContinuity:
@@ -55,6 +64,22 @@ class TaskContinuity:
 
     def _check_upgrade(self, _topology: Topology) -> Steps[None]:
         self.is_upgrade_finalized = self.is_upgrade_finalized or (yield from may_store(PIPELINE_NOTES))
+
+    def lineage_record(self, pipeline: str) -> ProgramRecord | None:
+        _, copies = self.perform(lambda topology: fetch_copies(topology, record_group(f"connect-{pipeline}")))
+        return newest_record(copies)
+
+    def is_in_use(self, pipeline: str) -> bool:
+        """Whether another pipeline runs or has finished its last run. Also true if the lineage hides it."""
+        try:
+            if (record := self.lineage_record(pipeline)) is None:
+                time.sleep(REGISTRATION_S)
+                record = self.lineage_record(pipeline)
+        except NotAuthorized:
+            return True
+        if record is None or record.state in (*ENDED, RETIRED):
+            return record is not None and record.state == "finished"
+        return time.time_ns() // 1_000_000 - record.reported_ms <= SILENT_MS
 
     def note_dead_letters(self, records: Sequence[EncodedRecord]) -> None:
         """Mark a pipeline that keeps a table, if the records that it is about to store end with a dead letter."""

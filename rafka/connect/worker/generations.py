@@ -36,6 +36,7 @@ from rafka.connect.records import (
     SourcePositions,
     to_bytes,
 )
+from rafka.connect.worker.earlier_rows import EarlierRows
 from rafka.connect.worker.ports import SourceOutput
 from rafka.connect.worker.task import ConnectTask
 from rafka.formats.table_header import MOVED_HEADER
@@ -210,18 +211,22 @@ class RowGenerations:
         return []
 
     def check_first_snapshots(self, written_topics: Iterable[str]) -> None:
-        """Before a commit, report the topics in which a first snapshot meets the rows of an earlier writer."""
+        """Before a commit, report the topics in which a first snapshot meets rows that no pipeline keeps up to date."""
         self._own_topics.update(written_topics)
         for table in self._first_snapshots:
             topics = self._tables[table].topics if table in self._tables else self._default_topics(table)
             for topic in set(topics) - self._own_topics:
                 self._own_topics.add(topic)
-                with suppress(NotThere, NotAuthorized):
-                    if any(self._output.read_back(topic)):
-                        self._context.report_gap(
-                            f"{topic} already had records before the first snapshot, and keeps the rows that are gone"
-                            " since: if an earlier pipeline wrote them, first retire it with `rafka lineage --forget`"
-                        )
+                writers = EarlierRows(self._task, self._output).writers(topic)
+                if self._task.pipeline in writers or not all(
+                    map(self._output.is_in_use, sorted(writers - {""}))
+                ):
+                    self._context.report_gap(
+                        f"{topic} already had records before the first snapshot, and keeps the rows that are gone"
+                        " since: if an earlier pipeline wrote them, first retire it with `rafka lineage --forget`"
+                    )
+                elif writers:
+                    self._context.log(f"warning: {topic} has rows of another writer, which stay there")
 
     def spare(self, record: ConnectRecord) -> None:
         """Keep a sweep from deleting the row of a rejected record, which its table still has."""

@@ -39,7 +39,7 @@ from rafka.client.positions import (
 )
 from rafka.client.producer.batches import BatchDelivery
 from rafka.client.reports.lineage.divergence import DivergenceKind
-from rafka.client.reports.lineage.record import fetch_copies, newest_record, record_group
+from rafka.client.reports.lineage.record import record_group
 from rafka.client.script import Steps
 from rafka.connect.cluster import ConnectCluster, ensure_state_topic, ensure_topic
 from rafka.connect.connector import ConnectorContext, SourceConnector
@@ -315,16 +315,19 @@ class KafkaOutput:
                         raise RetriableError(f"stopped while reading {topic}")
                     yield consumer.poll(0.05, CHUNK_RECORDS)
 
+    def is_in_use(self, pipeline: str) -> bool:
+        return self._checks.is_in_use(pipeline)
+
     def is_retired(self, pipeline: str) -> bool:
-        group = record_group(f"connect-{pipeline}")
         try:
-            _, copies = self._checks.perform(lambda topology: fetch_copies(topology, group))
+            record = self._checks.lineage_record(pipeline)
         except NotAuthorized:
+            group = record_group(f"connect-{pipeline}")
             self._context.log(
                 f"the rows of the pipeline {pipeline} stay, since the group {group} may not be described"
             )
             return False
-        return newest_record(copies) is None
+        return record is None
 
     def close(self) -> None:
         self._stack.close()
@@ -695,6 +698,9 @@ class KafkaInput:
     def set_aside(self, letters: Sequence[EncodedRecord]) -> None:
         self._writer.write(letters)
         self._checks.note_dead_letters(letters)
+
+    def is_in_use(self, pipeline: str) -> bool:
+        return self._checks.is_in_use(pipeline)
 
     def store_marks(self) -> None:
         self._checks.settle()

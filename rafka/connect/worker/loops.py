@@ -22,6 +22,7 @@ from rafka.connect.pipeline.old_rows import with_watched_transforms
 from rafka.connect.pipeline.topics import TopicDecoder
 from rafka.connect.positions import OffsetLedger, SinkOffset
 from rafka.connect.records import ConnectRecord, EncodedRecord, RecordOrigin, SinkBatch, SourceBatch
+from rafka.connect.worker.earlier_rows import EarlierRows
 from rafka.connect.worker.generations import RowGenerations
 from rafka.connect.worker.policy import FailurePolicy, closed_afterwards, connecting
 from rafka.connect.worker.ports import SinkInput, SourceOutput, size_of
@@ -151,7 +152,7 @@ def run_source(run: TaskRun, output: SourceOutput) -> None:
 
 def _run_source_instance(run: TaskRun, output: SourceOutput) -> bool:
     """Run one instance of a source. Return whether another must follow, because a rebuild begins or has ended."""
-    task = with_watched_transforms(run.task, run.guard.add_recurring)
+    task = run.task
     encode = task.encoder()
     positions = output.take_over()
     # A source may mark each row with its table's "generation", which changes when it reads the table anew. A "sweep"
@@ -161,6 +162,9 @@ def _run_source_instance(run: TaskRun, output: SourceOutput) -> bool:
     source: SourceConnector = task.instantiate(_source_context(task, context))
     rebuild = SourceRebuild(source, positions)
     generations.is_rebuild = rebuild.is_active
+    # A rebuild deletes the old rows itself, and a link topic does not show which rows the sink has.
+    has_row = None if rebuild.is_active or task.is_linked else EarlierRows(task, output).has_row
+    task = with_watched_transforms(task, run.guard.add_recurring, has_row=has_row)
 
     def dead_letter(record: ConnectRecord, reason: str) -> EncodedRecord:
         if task.dead_letters is None and source.counts_deliveries:
@@ -240,6 +244,7 @@ class _Gathering:
             on_wait=self._stay_in_group,
             on_divergence=self._mark,
             is_upgrade_finalized=topics.is_upgrade_finalized,
+            is_in_use=topics.is_in_use,
         )
         self.sink: SinkConnector = run.task.instantiate(self.context)
 

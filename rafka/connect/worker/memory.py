@@ -46,6 +46,10 @@ class MemoryOutput:
             if record.topic == topic
         ]
 
+    def is_in_use(self, pipeline: str) -> bool:
+        del pipeline
+        return True
+
     def is_retired(self, pipeline: str) -> bool:
         del pipeline
         return False
@@ -96,6 +100,10 @@ class MemoryInput:
     def set_aside(self, letters: Sequence[EncodedRecord]) -> None:
         self.step("before a dead letter")
         self.produced += letters
+
+    def is_in_use(self, pipeline: str) -> bool:
+        del pipeline
+        return True
 
     def store_marks(self) -> None:
         pass

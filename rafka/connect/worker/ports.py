@@ -42,6 +42,9 @@ class SourceOutput(Protocol):
     def read_back(self, topic: str) -> Iterator[Sequence[RecordOrigin]]:
         """Yield all committed records of a topic, in portions that may be empty."""
 
+    def is_in_use(self, pipeline: str) -> bool:
+        """Whether another pipeline runs or has finished its last run. Also true if the lineage hides it."""
+
     def is_retired(self, pipeline: str) -> bool:
         """Whether the lineage is known to have no pipeline of that name."""
 
@@ -62,6 +65,9 @@ class SinkInput(Protocol):
 
     def set_aside(self, letters: Sequence[EncodedRecord]) -> None:
         """Store dead letters."""
+
+    def is_in_use(self, pipeline: str) -> bool:
+        """Whether another pipeline runs or has finished its last run. Also true if the lineage hides it."""
 
     def store_marks(self) -> None:
         """Store the causes for which the pipeline has diverged."""

@@ -107,13 +107,13 @@ class ComparisonOutcome:
 
     @property
     def is_equal(self) -> bool:
-        """Whether the result equals the input that its program has processed."""
-        return not (self.differing or self.has_compared_nothing or self.is_stuck)
+        """Whether nothing speaks against the result. A total that changes all the time can never be compared."""
+        return not (self.differing or self.is_stuck or (self.has_compared_nothing and self.omissions))
 
     @property
     def has_passed(self) -> bool:
         """Whether the result equals its whole input, apart from changes during the comparison."""
-        return self.is_equal and not self.omissions
+        return self.is_equal and not (self.omissions or self.has_compared_nothing)
 
     def totals_text(self) -> str:
         """Return a phrase such as "20 rows, 1 extra"."""

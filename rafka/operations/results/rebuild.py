@@ -11,6 +11,8 @@ from typing import Final, NamedTuple
 import attrs
 
 from rafka.client.reports.lineage.divergence import (
+    LOST_ROWS_PHRASE,
+    POSSIBLE_LOSS_PHRASE,
     DivergenceKind,
     ProgramDivergence,
     clear_divergences,
@@ -181,7 +183,10 @@ def _lost_inputs(graph: LineageGraph, program: LineageNode) -> list[str]:
         for topic in graph.input_topics(program.id)
         for writer in writers_of(graph, topic)
         if writer.id != program.id
-        and any(divergence.kind == DivergenceKind.LOST_OUTPUT for divergence in writer.divergences)
+        and any(
+            mark.kind == DivergenceKind.LOST_OUTPUT and not mark.cause.endswith(POSSIBLE_LOSS_PHRASE)
+            for mark in writer.divergences
+        )
     ]
 
 
@@ -233,6 +238,9 @@ def _rebuild_one(
         summary = result.finish_rebuild(limit, progress, allows_loss=allows_loss)
         if summary is None:
             return pending
+        # A running sink takes the table that the rebuild has created, and not yet filled, for a new loss.
+        marks = session.perform(read_divergences, group_of(program))
+        repaired = (*repaired, *(mark for mark in marks if mark.cause.endswith(LOST_ROWS_PHRASE)))
         step = _compared(comparer, program, summary, warn)
         # A query's marks belong to its old version, which the runner is deleting.
         if repaired and step.state is RebuildState.REBUILT and program.kind not in (VIEW, INSERT):

@@ -36,6 +36,10 @@ from rafka.core.types import CONTINUITY_SUFFIX, PROGRAM_METADATA_KEY
 DIVERGENCES_MAX: Final = 5
 EVIDENCE_MAX: Final = 100
 TAGS_MAX: Final = 40
+LOST_ROWS_PHRASE: Final = "has lost its rows, since it was dropped, renamed or emptied"
+"""The end of the cause that a SQL sink gives for one of its tables."""
+POSSIBLE_LOSS_PHRASE: Final = "so its last records may be missing or repeated"
+"""The end of the cause that a writer gives if it cannot tell whether its output has lost records."""
 
 
 class DivergenceKind(StrEnum):

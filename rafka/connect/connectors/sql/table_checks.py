@@ -11,6 +11,7 @@ from typing import Final, NamedTuple
 
 import attrs
 
+from rafka.client.reports.lineage.divergence import LOST_ROWS_PHRASE
 from rafka.connect.connector import ConnectorContext
 from rafka.connect.connectors.sql.database import OFFSETS_TABLE, RowAction, SqlDatabase, UpsertSettings
 from rafka.connect.connectors.sql.rows import RowChange, TableWriter
@@ -30,6 +31,8 @@ class _Note(IntEnum):
     WRITTEN = 0
     """The table may rightly be empty. That is always so without a key, since such tables are often drained."""
     FILLED = 1
+    UNWATCHED = 2
+    """Its users may empty the table on purpose: it is older than the notes, or that was reported once."""
 
 
 class _TableState(NamedTuple):
@@ -49,6 +52,7 @@ class TableChecks:
         self._is_readable: dict[str, bool] = {}
         """Whether the sink's user may query each table. Writing does not always need that privilege."""
         self._last_checked = ""
+        self._created: set[str] = set()
 
     def learn_privileges(self, names: Iterable[str]) -> None:
         """Call this for the tables of a batch before its transaction, which a refused query would end."""
@@ -85,15 +89,14 @@ class TableChecks:
     def _filled_tables(self) -> list[str]:
         return sorted(name for name, note in self._notes().items() if note == _Note.FILLED)
 
-    def _report_loss(self, name: str) -> None:
-        self._context.report_gap(
-            f"the table {name} has lost its rows, since it was dropped, renamed or emptied"
-        )
-        self._store(name, _Note.WRITTEN)
+    def _report_loss(self, name: str, note: _Note) -> None:
+        self._context.report_gap(f"the table {name} {LOST_ROWS_PHRASE}")
+        self._store(name, note)
 
     def before_creation(self, name: str) -> None:
+        self._created.add(name)
         if self._state(name, has_key=False).note is not None:
-            self._report_loss(name)
+            self._report_loss(name, _Note.WRITTEN)
 
     def check_idle_tables(self) -> None:
         """Look for emptied tables between two batches. A missing table is reported when it is created again."""
@@ -105,7 +108,7 @@ class TableChecks:
                 self.learn_privileges([name])
                 with suppress(self._errors):  # the table may just have been dropped
                     if self._state(name, has_key=True) == (_Note.FILLED, False):
-                        self._report_loss(name)
+                        self._report_loss(name, _Note.UNWATCHED)
 
     def before_write(self, actions: Collection[RowAction], first_topics: Collection[str]) -> set[str]:
         """Check the tables of a batch within its transaction, and return those that `after_write` must note.
@@ -116,24 +119,32 @@ class TableChecks:
         for name, has_key in _tables_of(actions).items():
             state = self._state(name, has_key=has_key)
             if state == (_Note.FILLED, False):
-                self._report_loss(name)
+                self._report_loss(name, _Note.UNWATCHED)
+            elif state.note is None and not first_topics and name not in self._created:
+                self._store(name, _Note.UNWATCHED)
             elif first_topics and state.note is None and state.has_rows is not False:
                 self._check_predecessors(name, first_topics)
-            if state not in ((_Note.FILLED, True), (_Note.WRITTEN, None)):
+            if state.note is not _Note.UNWATCHED and state not in (
+                (_Note.FILLED, True),
+                (_Note.WRITTEN, None),
+            ):
                 unsettled.add(name)
         return unsettled
 
     def _check_predecessors(self, name: str, topics: Collection[str]) -> None:
-        """Report a table that was filled from the same input under another name, which may have missed deletions."""
+        """Report a table that a pipeline has filled from the same input, and no longer keeps up to date."""
         rows = self._database.execute(
             f"SELECT o.pipeline, o.topic FROM {self._offsets_table} n JOIN {self._offsets_table} o"
             " ON o.pipeline = n.pipeline WHERE n.topic = %s AND n.part = %s AND o.part >= 0",
             [name, NOTE_PART],
         ).fetchall()
         is_linked = f"connect-{self._context.pipeline}-records" in topics
-        if any(
-            topic in topics or (is_linked and topic == f"connect-{other}-records") for other, topic in rows
-        ):
+        others = {
+            other
+            for other, topic in rows
+            if topic in topics or (is_linked and topic == f"connect-{other}-records")
+        }
+        if not all(map(self._context.is_in_use, sorted(others))):
             self._context.report_gap(
                 f"the table {name} already had rows from another pipeline, and keeps those that are gone since"
             )
@@ -152,7 +163,7 @@ class TableChecks:
     def _note(self, name: str, *, has_key: bool) -> None:
         state = self._state(name, has_key=has_key)
         note = _Note.FILLED if state.has_rows else _Note.WRITTEN
-        if note is not state.note:
+        if state.note not in (note, _Note.UNWATCHED):
             self._store(name, note)
 
     def after_rebuild(self, has_key_by_table: dict[str, bool]) -> None:
