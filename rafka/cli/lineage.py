@@ -8,6 +8,7 @@ that is stored in a group of its own.
 import time
 from collections.abc import Collection, Iterable
 from contextlib import suppress
+from typing import TYPE_CHECKING
 
 import attrs
 import click
@@ -19,11 +20,25 @@ from rafka.cli.network.scripts import explained_errors, run
 from rafka.cli.options import suggested, with_broker
 from rafka.cli.terminal.output import show_json
 from rafka.cli.terminal.text import printable
-from rafka.client.errors import BrokerError
+from rafka.client.errors import BrokerError, ClientError
 from rafka.client.network.discovery import fetch_metadata
 from rafka.client.reports.lineage.divergence import clear_divergences, continuity_group
-from rafka.client.reports.lineage.graph import GROUP, SHARE_GROUP, LineageGraph, LineageNode, topic_node_id
-from rafka.client.reports.lineage.record import APPLICATION, PIPELINE, record_group
+from rafka.client.reports.lineage.graph import (
+    GROUP,
+    SHARE_GROUP,
+    TOPIC,
+    LineageGraph,
+    LineageNode,
+    topic_node_id,
+)
+from rafka.client.reports.lineage.record import (
+    APPLICATION,
+    PIPELINE,
+    RETIRED,
+    ProgramRecord,
+    record_group,
+    register_program,
+)
 from rafka.client.reports.lineage.report import describe_lineage
 from rafka.client.reports.lineage.survey import LineageDetail
 from rafka.client.reports.lineage.text import cluster_tree, topic_tree, usage_text
@@ -31,6 +46,9 @@ from rafka.client.reports.pipelines import ENDED
 from rafka.client.reports.probes.prober import impatient
 from rafka.core.errors import ErrorCode, RafkaError
 from rafka.net.compression import Compression
+
+if TYPE_CHECKING:
+    from rafka.client import Admin
 
 ANSWER_S = 5.0
 """How long a look-up for another command waits for an answer."""
@@ -142,6 +160,8 @@ def _forget(bootstrap: str, graph: LineageGraph, name: str, *, as_json: bool) ->
         admin.delete_group(record_group(group_id))
         with suppress(BrokerError):  # there may be no such record, and it is not shown without the first
             admin.delete_group(continuity_group(group_id))
+        if program.kind == PIPELINE and not graph.input_topics(program.id):
+            _record_retirement(admin, graph, program)
     if as_json:
         show_json({"forgotten": program.id})
         return
@@ -149,6 +169,23 @@ def _forget(bootstrap: str, graph: LineageGraph, name: str, *, as_json: bool) ->
     if program.group:
         click.echo(
             printable(f"its offsets remain: `rafka group delete {program.group}` removes them"), err=True
+        )
+
+
+def _record_retirement(admin: "Admin", graph: LineageGraph, source: LineageNode) -> None:
+    """Leave the evidence with which a rebuild may delete a source's rows. The lineage does not show such a record."""
+    targets = [graph.nodes[edge.target] for edge in graph.outgoing(source.id)]
+    outputs = tuple(target.name for target in targets if target.kind == TOPIC)
+    if not outputs:
+        return
+    record = ProgramRecord(kind=PIPELINE, state=RETIRED, outputs=outputs)
+    group_id = source.id.removeprefix("program:")
+    try:
+        admin.perform(lambda cluster: register_program(cluster.topology, group_id, record), "retiring")
+    except ClientError as error:
+        why = f"its retirement could not be recorded: {error}"
+        click.echo(
+            printable(f"warning: a rebuild will keep the rows of {source.title}, since {why}"), err=True
         )
 
 

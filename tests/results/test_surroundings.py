@@ -358,7 +358,12 @@ def test_a_rebuild_deletes_the_rows_of_another_pipeline_only_once_that_is_retire
         wait_until(lambda: "already had records" in causes(shop, new))
         shop.rebuild(new, "--allow-loss", code=None)
         assert ids(shop, "orders") == [1, 2, 3]
-        shop.admin.delete_group(f"connect-{old}@rafka-lineage")
+        shop.admin.delete_group(f"connect-{old}@rafka-lineage")  # as if it were not allowed to register
+        shop.rebuild(new, "--allow-loss", code=None)
+        assert ids(shop, "orders") == [1, 2, 3]
+        record = ProgramRecord(kind=PIPELINE, state="stopped", outputs=("orders",))
+        shop.catalog.session.perform(register_program, f"connect-{old}", record)
+        shop.command("lineage", "--forget", old)
         shop.rebuild(new)
     assert ids(shop, "orders") == [2, 3]
     assert not shop.diverged()

@@ -39,7 +39,7 @@ from rafka.client.positions import (
 )
 from rafka.client.producer.batches import BatchDelivery
 from rafka.client.reports.lineage.divergence import DivergenceKind
-from rafka.client.reports.lineage.record import record_group
+from rafka.client.reports.lineage.record import RETIRED, record_group
 from rafka.client.script import Steps
 from rafka.connect.cluster import ConnectCluster, ensure_state_topic, ensure_topic
 from rafka.connect.connector import ConnectorContext, SourceConnector
@@ -327,7 +327,11 @@ class KafkaOutput:
                 f"the rows of the pipeline {pipeline} stay, since the group {group} may not be described"
             )
             return False
-        return record is None
+        if record is None:
+            self._context.log(
+                f"the rows of the pipeline {pipeline} stay, since it may run without registering"
+            )
+        return record is not None and record.state == RETIRED
 
     def close(self) -> None:
         self._stack.close()

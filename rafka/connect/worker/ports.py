@@ -46,7 +46,7 @@ class SourceOutput(Protocol):
         """Whether another pipeline runs or has finished its last run. Also true if the lineage hides it."""
 
     def is_retired(self, pipeline: str) -> bool:
-        """Whether the lineage is known to have no pipeline of that name."""
+        """Whether `rafka lineage --forget` has retired a pipeline. One that is merely not registered may be running."""
 
     def close(self) -> None: ...
 
