@@ -72,6 +72,7 @@ def test_a_hidden_topic_and_a_missing_one_get_the_same_answer_in_the_same_steps(
     fields["EraseRecords.topic_id"] = bytes(
         16
     )  # it is named by its name; the id only guards against a new topic
+    fields["KnownTopic.topic_id"] = bytes(16)  # a worker names the topics of its subscription by name too
     requests = {
         version: request_of(api, version, b"named by its id.", **fields) for version in versions_of(api)
     }
