@@ -284,6 +284,13 @@ REWIND_AFTER_DELETION: Final = _define(
     "LB2",
     is_temporary=True,
 )
+RELEASED_EMPTY_BATCHES: Final = _define(
+    "released-empty-batches",
+    "During an upgrade a consumer may get empty batches that stop KafkaJS or kafka-go, because releases before 0.5.0 "
+    "send them.",
+    "CO4",
+    is_temporary=True,
+)
 COMPACTED_AWAY: Final = _define(
     "mirror-compacted-away",
     "A mirror may lack a value that its source has compacted away in favour of a record that a failover or a restore "
