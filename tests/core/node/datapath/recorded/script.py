@@ -1,4 +1,4 @@
-"""Runs seeded scripts of Produce and Fetch requests, and writes down all that clients and followers receive.
+"""Runs seeded scripts of producers and consumers, and writes down all that clients and followers receive.
 
 A script's name, such as "three-compacted-1", gives its brokers, the kind of its topic, and its seed. The modules of
 this directory must also run with the sources of 0.4.0.
@@ -23,12 +23,15 @@ from tests.core.node.datapath.recorded.clients import (
     StrayFollower,
     TransactionalProducer,
 )
-from tests.core.node.datapath.recorded.sites import PARTITIONS, SITES
+from tests.core.node.datapath.recorded.sharing import ShareConsumer
+from tests.core.node.datapath.recorded.sites import PARTITIONS, SHARE_SETTINGS, SITES
 
 DIGESTS = Path(__file__).with_name("digests.txt")
 STEPS = 80
 SEEDS = (1, 2)
 SCENARIOS = [f"{size}-{kind}" for size, (_, kinds) in SITES.items() for kind in kinds]
+NEW_REQUEST_FIELDS = ("is_waiting", "known_topics")
+"""The tagged fields of ShareGroupHeartbeatRequest that 0.4.0 lacks. The scripts never set them."""
 
 
 class Trimmer(ScriptedClient):
@@ -46,7 +49,8 @@ class Trimmer(ScriptedClient):
 def text_of(content):
     """Return a message as text, with a digest in place of any bytes."""
     if isinstance(content, Message):
-        return "(" + " ".join(f"{name}={text_of(getattr(content, name))}" for name in content.__slots__) + ")"
+        names = [name for name in content.__slots__ if name not in NEW_REQUEST_FIELDS]
+        return "(" + " ".join(f"{name}={text_of(getattr(content, name))}" for name in names) + ")"
     if isinstance(content, list):
         return "[" + " ".join(map(text_of, content)) + "]"
     if isinstance(content, bytes | bytearray | memoryview):
@@ -82,6 +86,8 @@ def transcript(name):
     ]
     if site.has_coordinator:
         roles.append((TransactionalProducer, 6))
+    if kind in SHARE_SETTINGS:
+        roles += [(ShareConsumer, 20)] * 3
     clients = [role(site, rng) for role, _ in roles]
     for step in range(STEPS):
         if step == STEPS // 2:

@@ -7,6 +7,7 @@ from rafka.client.security.acls import creation, deletion
 from rafka.core.api.broker_registration_request import Feature
 from rafka.core.api.create_topics_request import CreatableTopic, CreatableTopicConfig, CreateTopicsRequest
 from rafka.core.api.delete_topics_request import DeleteTopicsRequest
+from rafka.core.api.find_coordinator_request import FindCoordinatorRequest
 from rafka.core.api.incremental_alter_configs_request import (
     AlterableConfig,
     AlterConfigsResource,
@@ -18,7 +19,7 @@ from rafka.core.effects import StoreEffect, Write
 from rafka.core.events import Failed
 from rafka.core.machine import Decision
 from rafka.core.metadata.configs.encryption import registered_features
-from rafka.core.metadata.image import BROKER, TOPIC
+from rafka.core.metadata.image import BROKER, GROUP, TOPIC
 from rafka.core.record.batch import Header
 from rafka.core.record.builder import Record, build_batch
 from rafka.core.record.marker import ProducerIdAndEpoch, TransactionMarker, build_marker
@@ -54,6 +55,12 @@ SETTINGS = {
     "diskless": {"diskless.enable": "true"},
 }
 """The settings of the topic "t", by its kind. Each site also has the plain topic "u"."""
+SHARE_GROUP = "sharers"
+SHARE_SETTINGS = {
+    "shared": {},
+    "retried": {"share.retry.backoff.ms": "300", "share.delivery.count.limit": "3"},
+}
+"""The settings of the share group, by the kinds of site that have one."""
 IN_STORE = ("tiered", "diskless", "fork")
 RACK_AWARE = "org.apache.kafka.common.replica.RackAwareReplicaSelector"
 
@@ -98,7 +105,7 @@ class FallibleBroker(TenantWorld):
 
 
 class SingleBroker:
-    """One broker. Beside those in SETTINGS, it has the kinds "fork", "tenant", "bounded" and "acls"."""
+    """One broker. Beside those in SETTINGS and SHARE_SETTINGS, it has the kinds "fork", "tenant", "bounded" and "acls"."""
 
     has_coordinator = True
     has_cold_logs = False
@@ -126,6 +133,11 @@ class SingleBroker:
         elif kind == "bounded":
             response = self._ask(altering("", {"topic.ceilings": "max.message.bytes:150"}, BROKER))
             assert not response.responses[0].error_code, response
+        elif kind in SHARE_SETTINGS:
+            group_settings = SHARE_SETTINGS[kind] | {"share.auto.offset.reset": "earliest"}
+            response = self._ask(altering(SHARE_GROUP, group_settings, GROUP))
+            assert not response.responses[0].error_code, response
+            self._ask(FindCoordinatorRequest(coordinator_keys=[SHARE_GROUP]))  # creates the offsets topic
         self._create("t", SETTINGS.get("tiered" if kind == "fork" else kind, {}))
         self._create("u", {})
 
@@ -279,7 +291,7 @@ class ThreeBrokers:
 
 
 SITES = {
-    "one": (SingleBroker, [*SETTINGS, "fork", "tenant", "bounded", "acls"]),
+    "one": (SingleBroker, [*SETTINGS, "fork", "tenant", "bounded", "acls", *SHARE_SETTINGS]),
     "three": (
         ThreeBrokers,
         [*(kind for kind in SETTINGS if kind not in (*IN_STORE, "restoring")), "mirrored", "racks"],
