@@ -18,7 +18,7 @@ def _short_waits(monkeypatch):
     for name, wait in {
         "loops.POLL_S": 0.04,
         "policy.BACKOFF_S": Backoff(0.02, 0.5),
-        "kafka.FETCH_WAIT_MS": 40,
-        "kafka.HEARTBEAT_MS": 200,
+        "kafka.member.FETCH_WAIT_MS": 40,
+        "kafka.member.HEARTBEAT_MS": 200,
     }.items():
         monkeypatch.setattr(f"rafka.connect.worker.{name}", wait)

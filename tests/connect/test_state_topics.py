@@ -10,7 +10,7 @@ from rafka.connect import ConnectorContext, FatalError
 from rafka.connect.cluster import ConnectCluster, ensure_state_topic
 from rafka.connect.pipeline.topics import TopicSinkSettings
 from rafka.connect.supervisor.publisher import CONFIGS
-from rafka.connect.worker.kafka import POSITIONS_TOPIC
+from rafka.connect.worker.kafka.positions_topic import POSITIONS_CONFIGS
 from rafka.connect.worker.loops import TaskRun
 from rafka.connect.worker.runner import run_task
 from tests.cli.command import in_process
@@ -21,7 +21,7 @@ BOUNDS = {"topic.floors": "partitions:3,segment.bytes:104857600", "topic.ceiling
 
 def test_they_are_created_within_the_operators_bounds():
     with rafka.testing.broker(settings=BOUNDS) as broker, Admin(broker.bootstrap) as admin:
-        for name, configs in (("status", CONFIGS), ("positions", POSITIONS_TOPIC)):
+        for name, configs in (("status", CONFIGS), ("positions", POSITIONS_CONFIGS)):
             ensure_state_topic(admin, name, configs)
             assert len(admin.describe_topic(name).partitions) == 1
             assert admin.describe_configs(name)["cleanup.policy"].value == configs["cleanup.policy"]

@@ -7,8 +7,8 @@ from tests.continuity.shop import Shop
 WAITS = {
     "client.mirrors.procedure.POLL_MS": 200,
     "connect.worker.continuity.CHECK_MS": 5000,
-    "connect.worker.kafka.FETCH_WAIT_MS": 500,  # a fetch from before a seek holds up the next one
-    "connect.worker.kafka.HEARTBEAT_MS": 3000,
+    "connect.worker.kafka.member.FETCH_WAIT_MS": 500,  # a fetch from before a seek holds up the next one
+    "connect.worker.kafka.member.HEARTBEAT_MS": 3000,
     "connect.worker.loops.DESTINATION_EVERY_S": 3,
     "connect.worker.loops.POLL_S": 0.4,
     "connect.worker.policy.BACKOFF_S": Backoff(0.2, 2),

@@ -11,7 +11,7 @@ def shop(tmp_path, monkeypatch):
     for name, wait in {
         "connect.worker.loops.POLL_S": 0.04,
         "connect.worker.policy.BACKOFF_S": Backoff(0.02, 0.5),
-        "connect.worker.kafka.FETCH_WAIT_MS": 40,
+        "connect.worker.kafka.member.FETCH_WAIT_MS": 40,
         "connect.worker.rebuilds.CHECK_EVERY_S": 0.1,
         "sql.views.runner.LOOK_S": 0.2,
     }.items():

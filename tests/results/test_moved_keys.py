@@ -105,7 +105,7 @@ def test_a_running_sink_is_marked_if_it_is_behind(shop, monkeypatch):
 
     monkeypatch.setattr(UpsertSink, "write", write_slowly)
     monkeypatch.setattr(UpsertSink, "batch_records", 1)
-    monkeypatch.setattr("rafka.connect.worker.kafka.METADATA_AGE_MS", 200)
+    monkeypatch.setattr("rafka.connect.worker.kafka.member.METADATA_AGE_MS", 200)
     shop.write("orders", {row_id: {"n": 0} for row_id in range(5000)})
     shop.start(shop.pipeline("report", "orders", shop.report.access))
     wait_until(lambda: shop.admin.group_offsets("connect-report"))

@@ -45,7 +45,7 @@ DIGIT_UP = f"""(local.set $n (i32.sub {LAST_BYTE} (i32.const 1)))
 @pytest.fixture
 def broker(monkeypatch):
     monkeypatch.setattr("rafka.connect.worker.loops.POLL_S", 0.04)
-    monkeypatch.setattr("rafka.connect.worker.kafka.FETCH_WAIT_MS", 40)
+    monkeypatch.setattr("rafka.connect.worker.kafka.member.FETCH_WAIT_MS", 40)
     with rafka.testing.broker() as running:
         yield running
 

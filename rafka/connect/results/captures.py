@@ -35,7 +35,7 @@ from rafka.connect.records import (
 )
 from rafka.connect.results.connectors import opened_connector, plain_transforms, runs_user_code
 from rafka.connect.typed.embedded import has_schema
-from rafka.connect.worker.kafka import POSITIONS_TOPIC, stored_positions
+from rafka.connect.worker.kafka.positions_topic import POSITIONS_CONFIGS, stored_positions
 from rafka.connect.worker.position_records import PositionRecords
 from rafka.connect.worker.rebuilds import BEGUN, FINISHED, REQUESTED, without_rebuilds
 from rafka.connect.worker.task import ConnectTask
@@ -193,7 +193,7 @@ class CaptureResult:
         if positions.get(REQUESTED) not in (None, positions.get(BEGUN)):
             self._token = positions[REQUESTED]
         else:
-            ensure_state_topic(self._session.admin, self._positions_topic, POSITIONS_TOPIC)
+            ensure_state_topic(self._session.admin, self._positions_topic, POSITIONS_CONFIGS)
             (request,) = self._position_records.encode({REQUESTED: self._token})
             with self._session.producer() as producer:
                 producer.send(request.topic, request.value, key=request.key, partition=0)

@@ -41,7 +41,7 @@ from rafka.connect.results.captures import CaptureResult
 from rafka.connect.results.connectors import opened_connector, plain_transforms, runs_user_code
 from rafka.connect.results.left_rows import LeftRows
 from rafka.connect.results.replay import SinkReplay
-from rafka.connect.worker.kafka import write_dead_letters
+from rafka.connect.worker.kafka.writer import write_dead_letters
 from rafka.connect.worker.task import ConnectTask
 from rafka.core.errors import RafkaError
 from rafka.core.grouping import grouped

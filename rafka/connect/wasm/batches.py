@@ -19,7 +19,8 @@ from rafka.connect.errors import FatalError, RejectedRecord, RetriableError
 from rafka.connect.records import EncodedRecord, RecordOrigin
 from rafka.connect.wasm.step import WasmStep
 from rafka.connect.worker import loops
-from rafka.connect.worker.kafka import KafkaInput, TailRun, TopicTerms
+from rafka.connect.worker.kafka.input import KafkaInput, TailRun
+from rafka.connect.worker.kafka.writer import TopicLimits
 from rafka.connect.worker.loops import TaskRun
 from rafka.core.errors import CorruptRecord
 from rafka.core.record.columns import EncodedTails
@@ -33,8 +34,8 @@ TRANSACTION_S, TRANSACTION_BYTES = 0.5, 16 << 20
 """A transaction ends after this much time or output. The rest of its poll is fetched again."""
 READ_BYTES = 1 << 20
 """Batches are decoded together until they have this size."""
-TERMS_S = 10.0
-"""How long an output topic's "terms", which are its partition count and its limits on records, are cached."""
+LIMITS_S = 10.0
+"""How long an output topic's partition count and its limits on records are cached."""
 NO_KEY = NO_TIME = -1
 """Stands for a missing key among the key hashes, and for a missing timestamp."""
 
@@ -81,9 +82,9 @@ class _Targets:
         self._topics = topics
         self._outputs = outputs
         self._topic_of = run.task.encoder().topic_of
-        self._known: dict[str, tuple[TopicTerms, float]] = {}
+        self._known: dict[str, tuple[TopicLimits, float]] = {}
 
-    def find(self, source: str, output: int) -> tuple[str, TopicTerms]:
+    def find(self, source: str, output: int) -> tuple[str, TopicLimits]:
         """Return the topic for an output of a record that was read from `source`."""
         try:
             topic = self._topic_of(self._outputs[output] if self._outputs else source)
@@ -92,7 +93,7 @@ class _Targets:
         if topic in self._inputs:
             raise FatalError(loops.CIRCLE)
         if topic not in self._known or time.monotonic() > self._known[topic][1]:
-            self._known[topic] = self._topics.terms(topic), time.monotonic() + TERMS_S
+            self._known[topic] = self._topics.limits(topic), time.monotonic() + LIMITS_S
         return topic, self._known[topic][0]
 
 
@@ -173,14 +174,14 @@ class _Transaction:
         for source, reason in refused.items():
             self._reject(topic_partition, records, start + source, reason)
         indices_by_partition: dict[tuple[str, int], list[int]] = defaultdict(list)
-        (topic, terms), *others = targets.values()
-        is_for_one_partition = not others and (terms.partitions == 1 or max(hashes) == NO_KEY)
+        (topic, limits), *others = targets.values()
+        is_for_one_partition = not others and (limits.partitions == 1 or max(hashes) == NO_KEY)
         if is_for_one_partition and not refused:
-            indices_by_partition[topic, topic_partition.partition % terms.partitions] = list(
+            indices_by_partition[topic, topic_partition.partition % limits.partitions] = list(
                 range(len(tails))
             )
         else:
-            destinations = {output: (topic, terms.partitions) for output, (topic, terms) in targets.items()}
+            destinations = {output: (topic, limits.partitions) for output, (topic, limits) in targets.items()}
             for index, (source, output, key) in enumerate(zip(sources, outputs, hashes, strict=True)):
                 if source not in refused:
                     topic, count = destinations[output]
@@ -198,7 +199,7 @@ def _refused_inputs(
     results: WasmResults,
     sizes: Sequence[int],
     input_times: Sequence[int],
-    targets: dict[int, tuple[str, TopicTerms]],
+    targets: dict[int, tuple[str, TopicLimits]],
 ) -> dict[int, str]:
     """Return the reason, by the index of the input record, for each input with a result that its topic would refuse."""
     _, _, _, sources, outputs, hashes = results
@@ -208,8 +209,8 @@ def _refused_inputs(
     worst_key = NO_KEY if NO_KEY in hashes else 0
     extreme_times = min(input_times), max(input_times)
     may_be_refused = any(
-        _refusal(topic, terms, largest, worst_key, time_ms, now_ms)
-        for topic, terms in targets.values()
+        _refusal(topic, limits, largest, worst_key, time_ms, now_ms)
+        for topic, limits in targets.values()
         for time_ms in extreme_times
     )
     refused: dict[int, str] = {}
@@ -220,13 +221,15 @@ def _refused_inputs(
     return refused
 
 
-def _refusal(topic: str, terms: TopicTerms, size_bytes: int, key_hash: int, time_ms: int, now_ms: int) -> str:
+def _refusal(
+    topic: str, limits: TopicLimits, size_bytes: int, key_hash: int, time_ms: int, now_ms: int
+) -> str:
     """Return why a topic would refuse a result, or "" if it would accept it."""
-    if size_bytes > terms.record_bytes:
-        return f"a result has {size_bytes:,} bytes, and {topic} takes {terms.record_bytes:,}"
-    if terms.needs_keys and key_hash == NO_KEY:
+    if size_bytes > limits.record_bytes:
+        return f"a result has {size_bytes:,} bytes, and {topic} takes {limits.record_bytes:,}"
+    if limits.needs_keys and key_hash == NO_KEY:
         return f"a result has no key, which the compacted topic {topic} needs"
-    if time_ms != NO_TIME and not -terms.future_ms <= now_ms - time_ms <= terms.past_ms:
+    if time_ms != NO_TIME and not -limits.future_ms <= now_ms - time_ms <= limits.past_ms:
         side = "before" if time_ms < now_ms else "after"
         return f"its timestamp {time_ms} is beyond message.timestamp.{side}.max.ms of {topic}"
     return ""

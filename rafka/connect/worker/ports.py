@@ -1,6 +1,6 @@
 """The interfaces through which the worker's loops use the cluster.
 
-`kafka.py` implements them for a real cluster, and `memory.py` for tests and dry runs.
+The package `kafka` implements them for a real cluster, and `memory.py` for tests and dry runs.
 """
 
 from collections.abc import Callable, Iterator, Mapping, Sequence

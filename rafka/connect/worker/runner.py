@@ -18,7 +18,8 @@ from rafka.client.errors import (
 from rafka.connect.errors import FatalError, RejectedRecord, RetriableError, UnexplainedError
 from rafka.connect.pipeline.old_rows import filter_warnings
 from rafka.connect.wasm.step import lone_step
-from rafka.connect.worker.kafka import KafkaInput, KafkaOutput
+from rafka.connect.worker.kafka.input import KafkaInput
+from rafka.connect.worker.kafka.output import KafkaOutput
 from rafka.connect.worker.loops import TaskRun, run_copy, run_sink, run_source
 from rafka.core.errors import ErrorCode
 
@@ -65,7 +66,7 @@ def _live(run: TaskRun, instance: str) -> None:
             with closing(KafkaOutput(cluster, task, run.new_context(), run.guard)) as output:
                 run_source(run, output)
         else:
-            with closing(KafkaInput(cluster, task, instance, run.guard)) as topics:
+            with closing(KafkaInput(cluster, task, instance, run.guard, run.context.log)) as topics:
                 if step := lone_step(task):
                     from rafka.connect.wasm.batches import run_batches
 

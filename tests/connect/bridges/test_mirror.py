@@ -16,7 +16,7 @@ from rafka.connect import ConnectorContext, FatalError, RecordOrigin
 from rafka.connect.cluster import ConnectCluster
 from rafka.connect.connectors.mirror.copies import OFFSET_HEADER, CopyWriter, PartitionCopy
 from rafka.connect.pipeline.file import PipelineError, parse_pipeline
-from rafka.connect.worker.kafka import KafkaOutput
+from rafka.connect.worker.kafka.output import KafkaOutput
 from rafka.connect.worker.policy import closed_afterwards
 from rafka.web.clients import ClusterAccess
 from rafka.web.registry.app import registry_app

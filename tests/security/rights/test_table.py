@@ -211,7 +211,7 @@ def visit(home, action):
 def site(tmp_path_factory):
     with pytest.MonkeyPatch.context() as patch, Site(tmp_path_factory.mktemp("rights")) as opened:
         patch.setattr("rafka.connect.worker.loops.POLL_S", 0.04)
-        patch.setattr("rafka.connect.worker.kafka.FETCH_WAIT_MS", 40)
+        patch.setattr("rafka.connect.worker.kafka.member.FETCH_WAIT_MS", 40)
         patch.setattr("rafka.sql.views.runner.LOOK_S", 0.2)
         patch.setattr("rafka.sql.views.changes.LOOK_S", 0)
         patch.setenv("XDG_CACHE_HOME", str(tmp_path_factory.getbasetemp() / "cache"))

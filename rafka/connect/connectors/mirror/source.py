@@ -65,7 +65,7 @@ from rafka.connect.connectors.mirror.copies import CopyWriter, PartitionCopy
 from rafka.connect.connectors.mirror.settings import MirrorSettings, matches
 from rafka.connect.connectors.mirror.topics import MirroredTopic, conform, create_copy
 from rafka.connect.pipeline.topics import NAME_RULE, TOPIC_NAME
-from rafka.connect.worker.kafka import stored_positions
+from rafka.connect.worker.kafka.positions_topic import stored_positions
 from rafka.connect.worker.ports import size_of
 from rafka.core.errors import ErrorCode
 

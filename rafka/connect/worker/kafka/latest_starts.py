@@ -1,0 +1,88 @@
+"""Where a pipeline with `start = "latest"` starts: at the end offsets from when it first saw each topic.
+
+These starts are stored in the pipeline's positions topic. The group's offsets cannot serve: they are deleted with a
+topic, and a new partition has none. Records of a recreated topic or a new partition would then be skipped.
+"""
+
+from rafka.client.errors import NotAuthorized
+from rafka.client.offsets import Position, TopicPartition
+from rafka.client.positions import Continuity, StoredPosition, TopicAncestry, behind_message
+from rafka.connect.cluster import ConnectCluster, ensure_state_topic
+from rafka.connect.connector import ConnectorContext
+from rafka.connect.errors import RetriableError
+from rafka.connect.older_releases import start_entries, stored_starts
+from rafka.connect.positions import RECREATED_PHRASE
+from rafka.connect.worker.kafka.input_topics import InputTopics
+from rafka.connect.worker.kafka.positions_topic import POSITIONS_CONFIGS, stored_positions
+from rafka.connect.worker.position_records import PositionRecords
+
+
+def latest_starts(
+    cluster: ConnectCluster, topics: InputTopics, context: ConnectorContext
+) -> dict[TopicPartition, Position] | None:
+    """Return the partitions' starts, or None if the pipeline is not authorized to use its positions topic.
+
+    A partition that has no start is newer than the pipeline, and is read from its beginning.
+    """
+    try:
+        return _load_and_update(cluster, topics, context)
+    except NotAuthorized as error:
+        topic = PositionRecords(context.pipeline).partition.topic
+        context.log(
+            f"the pipeline cannot store where it has started ({error}), so it skips the first records of a new"
+            f" partition or a recreated topic: allow it to create, read and write the topic {topic}"
+        )
+        return None
+
+
+def _load_and_update(
+    cluster: ConnectCluster, topics: InputTopics, context: ConnectorContext
+) -> dict[TopicPartition, Position]:
+    """Read the stored starts, add those of the topics that are seen for the first time, and store what has changed."""
+    position_records = PositionRecords(context.pipeline)
+    ensure_state_topic(topics.admin, position_records.partition.topic, POSITIONS_CONFIGS)
+    stored_entries = stored_positions(cluster, topics.admin, context)
+    changed_entries: dict[str, object] = {}
+    starts: dict[TopicPartition, Position] = {}
+    for topic, history in topics.histories.items():
+        if (stored := stored_starts(stored_entries, topic)) is None:
+            positions = _end_positions(cluster, topic, history)
+        else:
+            positions = _checked_starts(topics, topic, stored, context)
+        entries = start_entries(topic, history, positions)
+        changed_entries |= {key: entry for key, entry in entries.items() if entry != stored_entries.get(key)}
+        starts |= {TopicPartition(topic, index): position for index, position in enumerate(positions)}
+    if changed_entries:
+        with cluster.producer() as producer:
+            for record in position_records.encode(changed_entries):
+                producer.send(record.topic, record.value, key=record.key, partition=0)
+    return starts
+
+
+def _end_positions(cluster: ConnectCluster, topic: str, history: TopicAncestry) -> list[Position]:
+    """Return the end of each partition, with the current leader epoch. No record before the end has a later one."""
+    with cluster.consumer() as consumer:
+        ends = sorted(consumer.end_offsets(consumer.partitions_for(topic)).items())
+        topology = consumer.machine.cluster.topology
+    if history.is_mirrored:  # its leaders' epochs run ahead of those of the source
+        return [Position(offset) for _, offset in ends]
+    return [Position(offset, topology.epoch(*partition)) for partition, offset in ends]
+
+
+def _checked_starts(
+    topics: InputTopics, topic: str, stored: list[StoredPosition], context: ConnectorContext
+) -> list[Position]:
+    """Return the stored start of each partition of a topic, or an empty list if the topic was recreated.
+
+    A start is moved back if a restore or a failover has truncated the log below it.
+    """
+    by_partition = {TopicPartition(topic, index): start for index, start in enumerate(stored)}
+    positions = []
+    for partition, resumption in topics.resumptions(by_partition, bytes.hex).items():
+        if resumption.continuity is Continuity.REPLACED:
+            context.report_gap(f"the topic {topic} {RECREATED_PHRASE}")
+            return []
+        if resumption.position is None:
+            raise RetriableError(behind_message(partition, by_partition[partition]))
+        positions.append(resumption.position)
+    return positions

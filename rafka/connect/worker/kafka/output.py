@@ -1,0 +1,145 @@
+"""Where a source task writes. `SourceOutput` (`../ports.py`) describes the public methods."""
+
+from collections.abc import Iterator, Sequence
+from contextlib import ExitStack
+
+from rafka.client.continuity.guard import ContinuityGuard
+from rafka.client.errors import NotAuthorized
+from rafka.client.offsets import LATEST, TopicPartition
+from rafka.client.positions import look_up_histories
+from rafka.client.reports.lineage.record import RETIRED, record_group
+from rafka.connect.cluster import ConnectCluster, ensure_state_topic
+from rafka.connect.connector import ConnectorContext, SourceConnector
+from rafka.connect.errors import RetriableError
+from rafka.connect.records import EncodedRecord, RecordOrigin, SourcePositions
+from rafka.connect.worker.continuity import TaskContinuity
+from rafka.connect.worker.kafka.positions_topic import POSITIONS_CONFIGS, read_positions
+from rafka.connect.worker.kafka.writer import CHUNK_RECORDS, TopicWriter
+from rafka.connect.worker.position_records import PositionRecords
+from rafka.connect.worker.retention import RetentionGuard
+from rafka.connect.worker.task import ConnectTask
+
+
+class KafkaOutput:
+    """The SourceOutput of a real cluster: it commits records and positions with a transactional producer.
+
+    Each transaction also stores the end offsets of the records that it writes. If a log later ends before them,
+    output was lost, and `guard` marks the pipeline as diverged.
+    """
+
+    def __init__(
+        self, cluster: ConnectCluster, task: ConnectTask, context: ConnectorContext, guard: ContinuityGuard
+    ) -> None:
+        self._cluster = cluster
+        self._context = context
+        self._is_linked = task.is_linked
+        """Whether the output topic only carries the records to the same pipeline's sink."""
+        self._stack = ExitStack()
+        self._writer = TopicWriter(cluster, task, self._stack, f"connect-{task.pipeline}")
+        self._retention = RetentionGuard(self._writer.admin, task, context.log)
+        """Replaces the timestamps that a topic would refuse, or for which it would soon delete a record."""
+        self._checks = TaskContinuity(guard, self._writer.admin, task)
+        """Looks for lost output. Its `settle` runs the checks that are due, and stores their findings."""
+        assert task.connector is not None
+        assert issubclass(task.connector, SourceConnector)
+        self._position_records = PositionRecords(context.pipeline, task.connector.basic_position)
+        self._earlier_topics: set[str] = set()
+        """The topics that the pipeline had written before the last `take_over`."""
+
+    def take_over(self) -> SourcePositions:
+        admin = self._writer.admin
+        producer = self._writer.producer
+        ensure_state_topic(admin, self._position_records.partition.topic, POSITIONS_CONFIGS)
+        self._writer.raise_link_topic_limit()
+        # `rafka rebuild` makes the source start again, and its keys must be placed by the present partition counts.
+        producer._do(producer.machine.cluster.refresh)  # noqa: SLF001
+        self._writer.fence()
+        positions, leader_epoch = read_positions(self._cluster, admin, self._context, self._position_records)
+        self._check_earlier_output(positions)
+        self._report_failover(positions, leader_epoch)
+        return positions
+
+    def _check_earlier_output(self, positions: SourcePositions) -> None:
+        """Check that the logs still reach the end offsets that were read together with the positions."""
+        checks = self._checks
+        checks.start()
+        stored_ends = self._position_records.output_notes
+        checks.load(stored_ends, stored_ends)
+        self._earlier_topics = set(checks.outputs.topics)
+        if not positions and not self._earlier_topics:
+            checks.perform(checks.guard.check_without_positions)
+        checks.settle()
+
+    def _report_failover(self, positions: SourcePositions, leader_epoch: int) -> None:
+        """Report a failover to this cluster since `leader_epoch`, in which the last position was written."""
+        topic = self._position_records.partition.topic
+        histories = self._writer.admin.perform(
+            lambda cluster: look_up_histories(cluster.topology, [topic]), "describing the positions topic"
+        )
+        if positions and topic in histories and histories[topic].has_failed_over_since(leader_epoch):
+            self._checks.report_failover(
+                self._context,
+                "the source's positions are from before a failover, which copies positions and records separately:"
+                " records from just before the failover may be missing or be written twice",
+            )
+            self.commit([], positions)  # in the new epoch, so that the next start does not report it again
+
+    def commit(self, records: Sequence[EncodedRecord], positions: SourcePositions) -> None:
+        writer = self._writer
+        checks = self._checks
+        writer.create_topics(records)
+        checks.note_dead_letters(records)
+        records = self._retention.kept(records)
+        with writer.producer.transaction():
+            written_topics = checks.await_writes(writer.producer, writer.enqueue(records))
+            ends = [self._position_records.encode_ends(topic, checks.outputs) for topic in written_topics]
+            writer.enqueue([*ends, *self._position_records.encode(positions)])
+        checks.note_commit(written_topics if positions else ())
+
+    def check_written(self) -> set[str]:
+        self._checks.check_if_due()
+        return self._earlier_topics
+
+    def read_back(self, topic: str) -> Iterator[Sequence[RecordOrigin]]:
+        admin = self._writer.admin
+        partitions = [
+            TopicPartition(topic, index) for index in range(len(admin.describe_topic(topic).partitions))
+        ]
+        # The high watermarks, since the markers of the last transaction may be late.
+        ends = admin.list_offsets(dict.fromkeys(partitions, LATEST))
+        with self._cluster.consumer(auto_offset_reset="earliest", fetch_max_wait_ms=50) as consumer:
+            for partition in partitions:
+                consumer.assign([partition])
+                if self._is_linked and consumer.position(partition) > 0:
+                    self._context.report_gap(
+                        f"retention has removed the oldest records of {topic},"
+                        " so the sink keeps the rows that are gone and had only such records"
+                    )
+                while consumer.position(partition) < ends[partition].offset:
+                    if self._context.stopping.is_set():
+                        raise RetriableError(f"stopped while reading {topic}")
+                    yield consumer.poll(0.05, CHUNK_RECORDS)
+
+    def is_in_use(self, pipeline: str) -> bool:
+        return self._checks.is_in_use(pipeline)
+
+    def is_upgrade_finalized(self) -> bool:
+        return self._checks.is_upgrade_finalized
+
+    def is_retired(self, pipeline: str) -> bool:
+        try:
+            record = self._checks.lineage_record(pipeline)
+        except NotAuthorized:
+            group = record_group(f"connect-{pipeline}")
+            self._context.log(
+                f"the rows of the pipeline {pipeline} stay, since the group {group} may not be described"
+            )
+            return False
+        if record is None:
+            self._context.log(
+                f"the rows of the pipeline {pipeline} stay, since it may run without registering"
+            )
+        return record is not None and record.state == RETIRED
+
+    def close(self) -> None:
+        self._stack.close()

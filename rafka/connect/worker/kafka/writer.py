@@ -1,0 +1,177 @@
+"""The producer with which a task writes its records and its dead letters."""
+
+import time
+from collections.abc import Iterator, Sequence
+from contextlib import ExitStack, suppress
+from itertools import groupby
+from math import inf
+from operator import attrgetter
+from typing import NamedTuple
+
+from rafka.client.errors import ClientError, NotAuthorized
+from rafka.client.producer.batches import BatchDelivery
+from rafka.connect.cluster import ConnectCluster, ensure_topic
+from rafka.connect.errors import FatalError
+from rafka.connect.records import EncodedRecord
+from rafka.connect.worker.ports import size_of
+from rafka.connect.worker.retention import time_bounds
+from rafka.connect.worker.task import LETTER_BYTES_MAX, ConnectTask
+
+TOPICS_MAX = 1000
+"""A route by a field with endless values would otherwise fill the cluster with topics."""
+OVERHEAD_BYTES = 40_000
+"""Room for a batch's header and a dead letter's headers."""
+HEAD_BYTES = 80
+"""A batch's header, and one record's length, time and offset."""
+MESSAGE_BYTES = "max.message.bytes"
+DEFAULT_MESSAGE_BYTES = 1 << 20
+"""A topic accepts this much with the default `max.message.bytes`."""
+CHUNK_RECORDS, CHUNK_BYTES = 5000, 4 << 20
+"""What is handed to the producer at once."""
+BUFFER_BYTES = 16 << 20
+DELIVERY_TIMEOUT_MS = 45_000
+
+
+class TopicLimits(NamedTuple):
+    """A topic's partition count, and the limits on the records that it accepts."""
+
+    partitions: int
+    record_bytes: int
+    """The largest total size of a record's key, value and headers."""
+    needs_keys: bool
+    """Whether the topic is compacted, and so refuses records without a key."""
+    past_ms: float = inf
+    """How far a record's timestamp may lie in the past."""
+    future_ms: float = inf
+    """How far a record's timestamp may lie in the future."""
+
+
+class TopicWriter:
+    """A producer that creates the topics that it writes to, and an admin client. `stack` closes both.
+
+    The task's `writes` has the settings of its output topics. It is None for a sink, which writes only dead letters.
+    """
+
+    def __init__(
+        self, cluster: ConnectCluster, task: ConnectTask, stack: ExitStack, transactional_id: str | None
+    ) -> None:
+        self._task = task
+        max_record = task.writes.max_record if task.writes else 0
+        self._message_bytes = max(LETTER_BYTES_MAX, max_record) + OVERHEAD_BYTES
+        """The `max.message.bytes` that the task's largest record or dead letter needs."""
+        self._existing_topics: set[str] = set()
+        """The topics that `create_topics` has found or created."""
+        self.admin = stack.enter_context(cluster.admin())
+        self.producer = cluster.producer(
+            transactional_id=transactional_id,
+            max_request_size=self._message_bytes,
+            buffer_memory=BUFFER_BYTES + self._message_bytes,
+            batch_size=256 << 10,
+            delivery_timeout_ms=DELIVERY_TIMEOUT_MS,
+            allow_auto_create_topics=False,
+        )
+        stack.callback(self._close_producer)
+
+    def _close_producer(self) -> None:
+        with suppress(ClientError):
+            self.producer.close()
+
+    def fence(self) -> None:
+        """Wait for the producer's epoch, which ends the transactions of its predecessors."""
+        with self.producer.transaction():
+            pass
+
+    def raise_link_topic_limit(self) -> None:
+        """Let the topic that links a source to a sink take a `max_record` that was raised after it was created."""
+        if self._task.is_linked and self._task.writes and self._message_bytes > DEFAULT_MESSAGE_BYTES:
+            topic = self._task.writes.topic
+            configs = {MESSAGE_BYTES: str(self._message_bytes)}
+            ensure_topic(self.admin, topic, 1, configs)
+            if int(self.admin.describe_configs(topic)[MESSAGE_BYTES].value or 0) < self._message_bytes:
+                self.admin.alter_configs(topic, configs)
+
+    def create_topics(self, records: Sequence[EncodedRecord]) -> None:
+        """Create those of the records' topics that are missing."""
+        new_topics = {record.topic for record in records} - self._existing_topics
+        if len(self._existing_topics) + len(new_topics) > TOPICS_MAX:
+            raise FatalError(f"the pipeline would write to more than {TOPICS_MAX:,} topics: check its routes")
+        for topic in sorted(new_topics):
+            settings = None if topic == self._task.dead_letters else self._task.writes
+            configs = {"cleanup.policy": "compact"} if settings and settings.compact else {}
+            if self._message_bytes > DEFAULT_MESSAGE_BYTES:
+                configs[MESSAGE_BYTES] = str(self._message_bytes)
+            partition_count = (settings and settings.partitions) or -1
+            ensure_topic(self.admin, topic, partition_count, configs, self._origins(topic))
+            self._existing_topics.add(topic)
+
+    def _origins(self, topic: str) -> Sequence[str]:
+        """Return the topics whose data a new topic will hold, and whose protections, such as encryption, it needs.
+
+        These are the task's input topics. A source has none, but its dead letters hold data of its output topics.
+        """
+        task = self._task
+        if task.reads:
+            return task.reads.topic
+        is_for_rejected = topic in (task.dead_letters, f"connect-{task.pipeline}-rejected")
+        return [task.writes.topic, *sorted(self._existing_topics)] if task.writes and is_for_rejected else ()
+
+    def limits(self, topic: str) -> TopicLimits:
+        """Return the limits of an output topic, after creating it if it is missing."""
+        settings = self._task.writes
+        assert settings is not None
+        self.create_topics([EncodedRecord(topic, None, None)])
+        record_bytes = int(settings.max_record)
+        needs_keys = settings.compact
+        past_ms = future_ms = inf
+        with suppress(NotAuthorized):
+            configs = self.admin.describe_configs(topic)
+            record_bytes = min(record_bytes, int(configs[MESSAGE_BYTES].value or record_bytes) - HEAD_BYTES)
+            needs_keys = "compact" in (configs["cleanup.policy"].value or "")
+            past_ms, future_ms, _ = time_bounds({name: entry.value for name, entry in configs.items()})
+        partition_count = len(self.admin.describe_topic(topic).partitions)
+        return TopicLimits(partition_count, record_bytes, needs_keys, past_ms, future_ms)
+
+    def write(self, records: Sequence[EncodedRecord]) -> None:
+        """Write records outside a transaction, and wait for their acknowledgements."""
+        self.create_topics(records)
+        deliveries = self.enqueue(records)
+        self.producer.flush()
+        for delivery in deliveries:
+            self.producer.confirmed(delivery)
+
+    def enqueue(self, records: Sequence[EncodedRecord]) -> list[BatchDelivery]:
+        """Hand records to the producer as columns, in the order of each topic, and return their deliveries."""
+        deliveries = []
+        now_ms = time.time_ns() // 1_000_000
+        by_topic = sorted(records, key=attrgetter("topic"))
+        for (topic, partition), run in groupby(by_topic, attrgetter("topic", "partition")):
+            for chunk in _chunks(list(run)):
+                _, keys, values, headers, times, _ = zip(*chunk, strict=True)
+                has_timestamps = times.count(None) < len(times)
+                delivery = self.producer.enqueue_batch(
+                    topic,
+                    values,
+                    keys=keys,
+                    headers=headers if any(headers) else None,
+                    partition=partition,
+                    timestamps=[now_ms if timestamp is None else timestamp for timestamp in times]
+                    if has_timestamps
+                    else now_ms,
+                )
+                deliveries.append(delivery)
+        return deliveries
+
+
+def _chunks(records: list[EncodedRecord]) -> Iterator[list[EncodedRecord]]:
+    """Halve a list of records until each part is small enough to be handed to the producer at once."""
+    if len(records) > CHUNK_RECORDS or (len(records) > 1 and size_of(records) > CHUNK_BYTES):
+        yield from _chunks(records[: len(records) // 2])
+        yield from _chunks(records[len(records) // 2 :])
+    else:
+        yield records
+
+
+def write_dead_letters(cluster: ConnectCluster, task: ConnectTask, letters: Sequence[EncodedRecord]) -> None:
+    """Write a task's dead letters from outside its worker."""
+    with ExitStack() as stack:
+        TopicWriter(cluster, task, stack, None).write(letters)
