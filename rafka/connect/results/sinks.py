@@ -127,9 +127,9 @@ class SinkResult:
         self, sink: UpsertSink, database: SqlDatabase, replay: SinkReplay
     ) -> dict[TopicPartition, int]:
         """Return the offset up to which the sink has written each partition."""
-        resumptions = self._resumptions(sink, database, replay.readers)
+        resumptions = self._resumptions(sink, database, replay.input.readers)
         ends = self._ends()
-        if ends.keys() != replay.readers.keys():
+        if ends.keys() != replay.input.readers.keys():
             raise RafkaError("the partitions of the sink's topics have changed meanwhile: try again")
         written = dict.fromkeys(ends, 0)
         for partition, resumption in resumptions.items():
@@ -304,7 +304,7 @@ class SinkResult:
                 replay = SinkReplay(self._session, self._task, database, ranges, display)
                 self._await_sink(lambda: self._written(sink, database, replay), ranges, outcome, limit)
                 for partition, offset in self._written(sink, database, replay).items():
-                    replay.readers[partition].offset = max(offset, ranges[partition].start)
+                    replay.input.readers[partition].offset = max(offset, ranges[partition].start)
                 for records in capture.scan(outcome, limit):
                     replay.stage_scanned(records)
                 database.begin_snapshot()
@@ -355,8 +355,10 @@ class SinkResult:
     def _compare_staged(
         self, replay: SinkReplay, tables: list[StagedTable], outcome: ComparisonOutcome
     ) -> None:
-        if replay.missing_tables:
-            raise RafkaError(f"there is no table {min(replay.missing_tables)}: `rafka rebuild` creates it")
+        if replay.writer.missing_tables:
+            raise RafkaError(
+                f"there is no table {min(replay.writer.missing_tables)}: `rafka rebuild` creates it"
+            )
         for table in tables:
             _compare_table(table, outcome)
         for rejection in replay.rejections.values():
@@ -394,7 +396,7 @@ class SinkResult:
 
     def _replay_doubts(self, replay: SinkReplay, written: Mapping[TopicPartition, int]) -> list[str]:
         """Return why the staged tables may be wrong."""
-        unordered = map(moved_keys_text, sorted(replay.order.doubtful_topics))
+        unordered = map(moved_keys_text, sorted(replay.input.order.doubtful_topics))
         return [*unordered, *self._unexplained_rejections(replay, written)]
 
     def _unexplained_rejections(self, replay: SinkReplay, written: Mapping[TopicPartition, int]) -> list[str]:
@@ -458,7 +460,7 @@ class SinkResult:
             ]
             if letters:
                 write_dead_letters(self._cluster, self._task, letters)
-            for partition, reader in replay.readers.items():
+            for partition, reader in replay.input.readers.items():
                 history = histories[partition.topic]
                 offset = SinkOffset(reader.offset, topic_tag(history.topic_id))
                 offset = offset.at_epoch(topic_tag(history.history_id), reader.leader_epoch)

@@ -1,0 +1,126 @@
+"""One batch of a replay (`replay.py`), and how its records are decoded and transformed.
+
+A record as it was read from the topic is an *origin* (`RecordOrigin`). Decoding and the transforms turn it into any
+number of *records* (`ConnectRecord`), each of which refers to its `origin`. Equal records may fare differently, so
+both kinds are looked up by their `id`.
+
+A record with a `KeyMark` writes no values. It only notes in the staged table why its key's row is unknown, for example
+because the sink rejects the record. Otherwise the staged table would keep the key's older row, as the real table does,
+and a comparison would find no difference.
+"""
+
+from collections import defaultdict
+from contextlib import suppress
+
+import attrs
+
+from rafka.connect.connectors.sql.rows import RowChange
+from rafka.connect.connectors.sql.staging import KeyMark
+from rafka.connect.errors import RejectedRecord
+from rafka.connect.pipeline.topics import PLACEHOLDER, TopicDecoder
+from rafka.connect.pipeline.transforms import deleting_old_rows
+from rafka.connect.records import ConnectRecord, RecordOrigin
+from rafka.connect.worker.task import ConnectTask
+from rafka.core.shape import evolve
+
+
+def table_name(task: ConnectTask, topic: str) -> str:
+    """Return the table to which a SQL sink writes the records of a topic."""
+    return str(task.settings.table.replace(PLACEHOLDER, topic or task.pipeline))
+
+
+class ReplayBatch:
+    """The records that a replay writes together, and what has become of each."""
+
+    def __init__(
+        self, origins: list[RecordOrigin], dead_lettered: set[int], *, is_pending: bool = False
+    ) -> None:
+        self.origins = origins
+        self.dead_lettered = dead_lettered
+        """The `id` of each origin that equals one of the running sink's dead letters."""
+        self.is_pending = is_pending
+        """Whether the sink has yet to write these records. They then only mark their keys."""
+        self.records_by_table: dict[str, list[ConnectRecord]] = {}
+        self.marks: dict[int, KeyMark] = {}
+        """By the `id` of a record."""
+        self.rejection_reasons: dict[int, str] = {}
+        """By the `id` of an origin."""
+        self.unmarked_rows: set[int] = set()
+        """The `id` of each rejected origin that is a row, but has no key that could be marked."""
+        self.changes: list[RowChange] = []
+        """The upserts and deletions that the records have become when they were written."""
+
+    def mark(self, records: list[ConnectRecord], mark: KeyMark) -> list[ConnectRecord]:
+        """Give records a mark, and return them."""
+        self.marks |= dict.fromkeys(map(id, records), mark)
+        return records
+
+    def reject(self, record: ConnectRecord, reason: str) -> None:
+        """Note that a record cannot be written. A row counts as unmarked until its key has been read for the mark."""
+        if id(record) not in self.marks:
+            self.rejection_reasons[id(record.origin)] = reason
+            if record.value is not None:
+                self.mark([record], KeyMark.REJECTED)
+                self.unmarked_rows.add(id(record.origin))
+
+
+class ReplayDecoder:
+    """Decodes and transforms records as the sink does, but keeps the keys of those that are rejected or filtered."""
+
+    def __init__(self, task: ConnectTask, *, is_rebuild: bool) -> None:
+        self._task = task
+        deleting = list(map(deleting_old_rows, task.transforms))
+        # A rebuild writes what the sink writes, and so keeps the older row of a key whose record a filter drops.
+        finds_old_rows = not is_rebuild and deleting != list(task.transforms)
+        self._deleting_task = attrs.evolve(task, transforms=deleting) if finds_old_rows else None
+        """In a comparison, the task with filters that turn dropped records into tombstones. None if not needed."""
+        self._decode = task.decoder()
+
+    def decode(self, batch: ReplayBatch) -> None:
+        """Fill a batch's `records_by_table` from its origins."""
+        task = self._task
+        records = self._records(batch)
+        if batch.is_pending:
+            batch.mark(records, KeyMark.PENDING)
+        has_one_table = PLACEHOLDER not in task.settings.table
+        by_topic = defaultdict(list)
+        for record in records:
+            by_topic["" if has_one_table else record.topic or task.pipeline].append(record)
+        batch.records_by_table = {table_name(task, topic): by_topic[topic] for topic in by_topic}
+
+    def _records(self, batch: ReplayBatch) -> list[ConnectRecord]:
+        decode = self._decode
+        if (
+            not self._task.transforms
+            and isinstance(decode, TopicDecoder)
+            and (records := decode.at_once(batch.origins))
+        ):
+            return records
+        records = []
+        for origin in batch.origins:
+            try:
+                decoded = decode(origin)
+                records += self._task.transformed(decoded) or self._filtered_keys(batch, decoded)
+            except RejectedRecord as error:
+                batch.rejection_reasons[id(origin)] = str(error)
+                records += self._rejected_keys(batch, origin)
+        return records
+
+    def _filtered_keys(self, batch: ReplayBatch, record: ConnectRecord) -> list[ConnectRecord]:
+        """Return the marked tombstones that a dropped record would become if the filters deleted old rows."""
+        if self._deleting_task:
+            with suppress(RejectedRecord):
+                return batch.mark(self._deleting_task.transformed(record), KeyMark.FILTERED)
+        return []
+
+    def _rejected_keys(self, batch: ReplayBatch, origin: RecordOrigin) -> list[ConnectRecord]:
+        """Return marked tombstones that name the rows of an origin which could not be decoded or transformed."""
+        if origin.value is None:
+            return []
+        with suppress(RejectedRecord):
+            self._decode(origin)  # if this succeeds, the origin is a row, and a transform has rejected it
+            batch.unmarked_rows.add(id(origin))
+        with suppress(RejectedRecord):
+            tombstone = attrs.evolve(self._decode(evolve(origin, value=None)), origin=origin)
+            return batch.mark(self._task.transformed(tombstone), KeyMark.REJECTED)
+        return []
