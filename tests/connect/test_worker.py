@@ -304,10 +304,13 @@ def test_avro_is_written_and_read_by_a_registry(broker):
     assert (broker.records(f"{name}.avro"), rows) == ([(None, b"\0\0\0\0\1\2")], [{"n": 1}])
 
 
-def test_two_instances_share_partitions_and_write_each_record_once(broker, tmp_path):
+@pytest.mark.parametrize("start", ["earliest", "latest"])
+def test_two_instances_share_partitions_and_write_each_record_once(broker, tmp_path, start):
     name, path, sent = unique(), tmp_path / "out.txt", []
     broker.create_topic(name, 2)
-    task = collecting(name, FileSinkSettings(path=path), FileSink)
+    task = collecting(name, FileSinkSettings(path=path), FileSink, start)
+    if start == "latest":
+        drain(broker, task)  # stores where the pipeline starts
 
     def send():
         for partition in (0, 1):

@@ -141,12 +141,16 @@ class AssignmentSeeker:
     def _resume_positions(
         self, stored: Mapping[TopicPartition, StoredPosition], offsets: _AssignedOffsets
     ) -> dict[TopicPartition, Position]:
-        """Return where partitions resume: at their stored position, or where the log was truncated below it.
+        """Return where the assigned partitions resume: at their stored position, or where the log was cut below it.
 
         A partition without a stored position has its start of `start = "latest"`, or else is left out.
         """
         context = self._context
-        starts = {partition: Position(start.offset) for partition, start in self._latest_starts.items()}
+        starts = {
+            partition: Position(start.offset)
+            for partition, start in self._latest_starts.items()
+            if partition in offsets.log_starts  # the other partitions belong to other instances
+        }
         for partition, resumption in self._topics.resumptions(stored, topic_tag).items():
             if partition in offsets.sink:
                 sink_position = offsets.sink[partition]
