@@ -13,7 +13,8 @@ from typing import Any
 
 from rafka.core.coordinator.extents.tails import Tails
 from rafka.core.log.log import Log
-from rafka.core.node.tiering.diskless.replay import BundleReader, TailReplay
+from rafka.core.node.tiering.diskless.bundle_reader import BundleReader
+from rafka.core.node.tiering.diskless.replay import TailReplay
 from rafka.core.node.tiering.diskless.writer import BundleWriter
 from rafka.core.replication.partition import Partition
 from rafka.core.store.bundles import BundleKey

@@ -29,7 +29,8 @@ from rafka.core.machine import bind
 from rafka.core.node.context import NodeContext
 from rafka.core.node.supervisor import SupervisedVisit
 from rafka.core.node.tiering.client import ExtentClient
-from rafka.core.node.tiering.diskless.replay import BundleReader, TailReplay
+from rafka.core.node.tiering.diskless.bundle_reader import BundleReader
+from rafka.core.node.tiering.diskless.replay import TailReplay
 from rafka.core.node.tiering.diskless.writer import BundleWriter
 from rafka.core.node.tiering.service import VISIT_NS, TieringService
 from rafka.core.node.validation.takeovers import Takeovers
