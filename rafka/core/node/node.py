@@ -1,6 +1,6 @@
 """The `Node`: the state machine of one broker or controller, without sockets, files or clocks.
 
-It builds all parts of the node, and runs them in a fixed order. A driver calls it in turns of the event loop. It
+It runs the node's parts (`parts.py`) in a fixed order. A driver calls it in turns of the event loop. The driver
 passes in events, and carries out the effects that come back, such as disk writes and responses:
 
     handle   requests go to the router; disk results and peers' responses go to the parts that wait for them
@@ -14,22 +14,16 @@ Most turns have only produces, fetches and the disk results of logs, and no dead
 it delivers commits, retries fetches and flushes logs, and leaves the rest of the node alone.
 
 The outbox (`out`) collects the effects. Its `moved` lists the logs whose state has changed, and the finished scripts.
-
-`routes.py` names the handler of each request, and `services.py` the optional parts. The node's state is only in
-memory: a restart reads everything from the logs again.
+An alarm is a timer. A `PlainProduce` is the compact form of the usual Produce request.
 """
 
-from collections import Counter
 from collections.abc import Iterable
 from typing import TYPE_CHECKING, cast, get_args
 
-from rafka.core import scheduler
 from rafka.core.api.fetch_response import FetchResponse
-from rafka.core.api_rules import FORWARDED, RULES
-from rafka.core.client_identity import ClientIdentity, identify
+from rafka.core.client_identity import identify
 from rafka.core.config.settings import Settings
-from rafka.core.coordinator.group.partitioner import partition_for
-from rafka.core.effects import Effect, Reply
+from rafka.core.effects import Effect
 from rafka.core.events import (
     Answered,
     Connected,
@@ -46,67 +40,23 @@ from rafka.core.events import (
     TokenFetched,
     Unanswered,
 )
-from rafka.core.history.store import HistoryStore
 from rafka.core.log.journal.journal import Journal
 from rafka.core.log.log import Log
 from rafka.core.log.write_behind import WriteBehind
-from rafka.core.machine import NEVER, Alarm, Entropy, Outbox
-from rafka.core.metadata.api_versions import served_versions
-from rafka.core.metadata.configs.encryption import keyring_of
-from rafka.core.metadata.controller import Controller
-from rafka.core.metadata.features import RELEASE
-from rafka.core.metadata.image import Image
-from rafka.core.node.broker_client import BrokerClient
-from rafka.core.node.clock_guard import ClockGuard
-from rafka.core.node.config.dynamic import DynamicConfig
-from rafka.core.node.context import NodeContext, PolicyContext
-from rafka.core.node.coordinators.table import Coordinators
-from rafka.core.node.datapath.delayed_produce import DelayedProduce
-from rafka.core.node.datapath.early_batches import EarlyBatches
-from rafka.core.node.datapath.fetch import FetchHandler
-from rafka.core.node.datapath.produce import ProduceHandler
-from rafka.core.node.disk_watchdog import DiskWatchdog
-from rafka.core.node.hooks import Hooks
-from rafka.core.node.log_events import LogEvents
-from rafka.core.node.log_manager import LogManager
-from rafka.core.node.metadata_publisher import MetadataPublisher
-from rafka.core.node.optional_parts import (
-    authorization_stage,
-    cluster_membership,
-    connection_classifier,
-    initial_quorum,
-    replica_selector,
-)
-from rafka.core.node.partition_events import PartitionEvents
-from rafka.core.node.partitions import Partitions
-from rafka.core.node.purgatory import Purgatory
+from rafka.core.machine import NEVER, Alarm, Entropy
+from rafka.core.node.parts import NodeIdentity, NodeParts
 from rafka.core.node.quorum.config import QuorumConfig
-from rafka.core.node.quorum.raft_manager import RaftManager
-from rafka.core.node.replicas.manager import replicas_of
-from rafka.core.node.replicas.reopener import LogReopener
-from rafka.core.node.requests.controller import ControllerRuntime
-from rafka.core.node.requests.groups import GroupCoordinatorService
-from rafka.core.node.requests.leader_hints import LeaderHints
-from rafka.core.node.requests.partition_queries import PartitionQueries
-from rafka.core.node.routes import add_routes
-from rafka.core.node.routing.router import Router
-from rafka.core.node.routing.stages import RequestStages
-from rafka.core.node.services import PolicyChooser, ServiceBuilder
-from rafka.core.node.shutdown import Shutdown
-from rafka.core.node.startup import Stage, Startup
-from rafka.core.node.supervisor import ServiceSupervisor
-from rafka.core.node.transactions.routes import TransactionRoutes
+from rafka.core.node.startup import Stage
 from rafka.core.plain_produce import PRODUCE, PlainProduce
 from rafka.core.record.compression import Codecs
-from rafka.core.replication.fetch_session import FetchSessions
 from rafka.core.script import StartedScript
-from rafka.core.shape import value
-from rafka.core.time_units import MS
-from rafka.core.types import SLICE_FAILED, ConnId, MonoNs, NodeId, Now, Uuid
+from rafka.core.types import SLICE_FAILED, ConnId, MonoNs, Now
 from rafka.speedups import hot
 
 if TYPE_CHECKING:
     from rafka.core.node.cluster.membership import ClusterMembership
+
+__all__ = ["Node", "NodeIdentity"]
 
 _DISK_EVENTS = frozenset(get_args(DiskEvent))
 _FETCH = 1
@@ -115,45 +65,16 @@ ALARMS_A_TURN = 100
 """The most alarms that fire in one turn. The others wait for the next turn: a thousand logs may be due at once."""
 
 
-@value
-class NodeIdentity:
-    """What a node learns about itself from its data directory before it starts."""
-
-    node_id: int
-    cluster_id: str
-    directory_id: Uuid
-    data_dir: str
-    """The path that DescribeLogDirs shows."""
-    allows_journal: bool = False
-    """Whether the node may write a journal, because releases that cannot replay one refuse this directory."""
-    is_upgrading: bool = False
-    """Whether a release without a journal may have used the directory last, or may use it again."""
-    created_by: int = RELEASE
-    """The release that wrote the file `.finalized`. Only this tells a single broker that it ran 0.2.0 before."""
-    saved_clock: bytes | None = None
-    """The content of the file in which `ClockGuard` keeps the time; empty if there is no such file.
-
-    None makes the node follow every leap of its clock. Test brokers and the simulator move their clocks on purpose.
-    """
-    ignores_case: bool = False
-    """Whether the disk takes names that differ only in case for the same file."""
-
-
 @hot
-class Node:
-    """The state machine of a broker or controller. Start-up begins with its first turn.
+class Node(NodeParts):
+    """The state machine of a broker or controller. `NodeParts` describes the parts that it runs.
 
-    The constructor builds the parts, with the help of `_add_handlers` and `_add_upkeep`. These are the main ones:
+    A node goes through these phases. A signal or a fatal error may also come during the start-up.
 
-        image         the cluster's metadata as this node knows it; `publisher` passes its changes to the other parts
-        quorum        this node's replica of the metadata log (Raft)
-        control       the controller, which writes to that log
-        member        the registration with the controller, and the clock that the cluster corrects
-        partitions    the local logs; `replicas` makes each a leader or a follower
-        router        passes requests to `produces`, `fetches`, `queries`, `coordinators`, `control` and `services`
-        brokers       sends requests to brokers, this one included
-
-    If `quorum_config` is None, the metadata quorum is derived from the settings.
+        starting    from the first turn, while `_is_starting`; `_tick_startup` starts the parts one by one
+        serving
+        leaving     a `_signal` has come, and a broker in a cluster hands over its partitions (controlled shutdown)
+        stopping    from `_end` on, when `shutdown.has_begun`; requests are dropped, and the logs are closed
     """
 
     def __init__(
@@ -164,181 +85,15 @@ class Node:
         codecs: Codecs,
         quorum_config: QuorumConfig | None = None,
     ) -> None:
-        self.settings = settings
-        self.identity = identity
-        self.entropy = entropy
         self._is_starting = True
+        """Whether the start-up still has work to do."""
         self._needs_full_turn = True
         """Whether something other than records has moved since the last full turn began."""
         self._signal = ""
-        """The signal that asked the node to stop."""
-        self.out = out = Outbox(scheduler=scheduler.Scheduler(scheduler.TURN_BUDGET_NS))
-        self.disk_watchdog = DiskWatchdog(self.out, settings.log_dir_hang_timeout_ms * MS)
-        self.clock_guard: ClockGuard | None = None
-        if identity.saved_clock is not None:
-            self.clock_guard = ClockGuard(out, settings.number("clock.leap.grace.ms"), identity.saved_clock)
-        self.hooks = Hooks()
-        self.purgatory = Purgatory()
-        clients: dict[ConnId, ClientIdentity] = {}
-        history = HistoryStore(settings.record_history_bytes, clients)
-        has_journal = identity.allows_journal and settings.has_journal
-        busy_rate = settings.log_write_behind_min_rate
-        journal = Journal(out, entropy, settings.log_journal_bytes, busy_rate) if has_journal else None
-        self.partitions = Partitions(out, keyring_of(settings), history=history, journal=journal)
-        if journal is not None and settings.log_write_behind:
-            self.partitions.space.behind_journal = journal.queue
-        self.image = Image(NodeId(identity.node_id), settings.given, identity.data_dir)
-        self.brokers = BrokerClient(out, self.image, settings.membership.inter_broker, self._serve_local)
-        self.coordinators = Coordinators(out, self.partitions, self.image, codecs, self.brokers)
-        self.groups = self.coordinators.add(GroupCoordinatorService(settings, self.image, entropy, out))
-        self.served: dict[int, tuple[int, int]] = {}
-        """The lowest and the highest version that ApiVersions reports, by API key."""
-        if quorum_config is None:
-            quorum_config = initial_quorum(
-                settings, identity.cluster_id, identity.node_id, identity.directory_id
-            )
-        self.quorum = RaftManager(out, self.image, quorum_config, entropy)
-        self._add_handlers(codecs, clients)
-        self.member = cluster_membership(settings, self.control, self.partitions, self.router, entropy)
-        """The parts that only a node in a cluster has; None on a single node."""
-        self.events = PartitionEvents(self.fetches, self.queries, self.coordinators, self.hooks)
-        self.replicas = replicas_of(
-            settings, out, self.partitions, self.image, self.events.leadership_changed
-        )
-        policies = PolicyChooser(PolicyContext(self.image, self.partitions, self.replicas.apply_role))
-        self.partitions.choose_policy = policies.choose
-        self.context = self._context(codecs)
-        self.services = ServiceBuilder(self.context)
-        add_routes(self)
-        self.served.update(served_versions(self.router.routes))
-        self._add_upkeep(settings, codecs)
+        """The signal that asked the node to stop; empty if none has."""
+        super().__init__(settings, identity, entropy, codecs, quorum_config)
 
-    def _add_handlers(self, codecs: Codecs, clients: dict[ConnId, ClientIdentity]) -> None:
-        """Build the request handlers that every node has, and the router that passes requests to them."""
-        settings, out, partitions, purgatory = self.settings, self.out, self.partitions, self.purgatory
-        stages, hints = RequestStages(out), LeaderHints(self.image, partitions)
-        errors: Counter[int] = Counter()
-        self.authorization = stage = authorization_stage(settings, stages, clients, self.quorum, errors)
-        self.transactions = TransactionRoutes(self.coordinators, settings)
-        self.produces: ProduceHandler = ProduceHandler(
-            out,
-            partitions,
-            purgatory,
-            codecs,
-            hints,
-            EarlyBatches(self.image, clients),
-            self.brokers,
-            self.transactions.produce,
-            self.transactions.is_verified,
-            self._open_logs,
-            errors,
-            stage,
-        )
-        if stage is not None:
-            stage.records.backlogged = self.produces.backlog.queues
-        sessions = FetchSessions(self.entropy, settings.max_incremental_fetch_session_cache_slots)
-        selector, access = replica_selector(settings, self.image), None if stage is None else stage.records
-        self.fetches: FetchHandler = FetchHandler(
-            out, partitions, purgatory, sessions, settings.fetch_max_bytes, hints, selector, access
-        )
-        self.fetches.idle_followers.configure(settings)
-        self.queries = PartitionQueries(
-            out,
-            partitions,
-            codecs,
-            self.image,
-            purgatory,
-            hints,
-            self.coordinators,
-            self.quorum,
-            self.disk_watchdog,
-        )
-        controller = self._controller(self.entropy)
-        self.control = ControllerRuntime(out, controller, self.quorum, self.hooks, stage, self._reply_decided)
-        classifier = connection_classifier(settings, out.scheduler, stage)
-        self.router: Router = Router(
-            self.produces.handle_plain,
-            stages,
-            clients,
-            settings,
-            classifier,
-            is_holding=self.quorum.has_peers,
-        )
-        self.produces.waiters.on_plain_failed = self.router.translate_errors
-
-    def _context(self, codecs: Codecs) -> NodeContext:
-        return NodeContext(
-            self.settings,
-            self.entropy,
-            codecs,
-            self.out,
-            self.image,
-            self.partitions,
-            self.replicas.is_opening,
-            self.purgatory,
-            self.router,
-            self.served,
-            self.produces,
-            self.fetches,
-            self.coordinators,
-            self.control,
-            self.brokers,
-            self.authorization,
-            self.hooks,
-            ServiceSupervisor(self.out, self.router.stages),
-        )
-
-    def _add_upkeep(self, settings: Settings, codecs: Codecs) -> None:
-        """Build the parts that run without requests: start-up, cleaning, shutdown, and the events of logs."""
-        out, partitions, member, events = self.out, self.partitions, self.member, self.events
-        replicas, produces, fetches = self.replicas, self.produces, self.fetches
-        self.startup = Startup(out, self.control, partitions, self.coordinators, settings, member)
-        self.log_manager = LogManager(
-            out,
-            partitions,
-            codecs,
-            settings.log_retention_check_interval_ms,
-            settings.log_cleaner_backoff_ms,
-            settings.log_cleaner_dedupe_buffer_size,
-            settings.producer_id_expiration_ms,
-            self.image,
-        )
-        epochs, ends, has_failed = self.startup.epochs, self.startup.ends, self.startup.has_failed
-        self.shutdown: Shutdown = Shutdown(
-            out, partitions, self.control, fetches, epochs, ends, self.hooks, has_failed
-        )
-        dynamic = DynamicConfig(settings, self.startup, self.log_manager, replicas, fetches, member)
-        self.publisher = MetadataPublisher(
-            out, self.image, partitions, replicas, self.coordinators, events, dynamic, self.services, member
-        )
-        self.log_events: LogEvents = LogEvents(
-            partitions, self.quorum, replicas, produces, fetches, self.queries, self.hooks, ends, member
-        )
-        if member is None:
-            self.log_events.reopener = LogReopener(out, self.control, replicas)
-        else:
-            self.disk_watchdog.on_check = member.disk_checked
-            fetches.idle_followers.allowed_until = member.needs_followers_from
-            replicas.join(self.quorum, settings.membership.inter_broker)
-            partitions.space.hand_over = member.offline_replicas.hand_over
-
-    def _controller(self, entropy: Entropy) -> Controller:
-        identity = self.identity
-        return Controller(
-            self.image,
-            self.settings,
-            entropy,
-            NodeId(identity.node_id),
-            identity.cluster_id,
-            self.served,
-            partition_for,
-            identity.directory_id,
-            is_upgrading=identity.is_upgrading,
-            created_by=identity.created_by,
-            ignores_case=identity.ignores_case,
-        )
-
-    # ---- the turn ----------------------------------------------------------------------------------
+    # ---- events ------------------------------------------------------------------------------------
 
     @hot
     def handle(self, event: Event, now: Now) -> None:
@@ -362,6 +117,7 @@ class Node:
 
     @hot
     def _handle_disk(self, event: DiskEvent, now: Now) -> None:
+        """Pass the result of a disk operation to the part that began it, which its token identifies."""
         token = event.token
         self.disk_watchdog.pending.pop(token, None)
         owner = self.out.owners.get(token)
@@ -371,6 +127,7 @@ class Node:
             self.out.note("error", "operation failed", op=event.op, file=event.file, text=event.text)
 
     def _handle_other(self, event: Event, now: Now) -> None:
+        """Handle the events that are not on the path of a produce or a fetch."""
         match event:
             case Answered() | Unanswered():
                 self.out.answer(event, now)
@@ -413,22 +170,7 @@ class Node:
             self.member.disconnected(conn)
         self.router.classifier.disconnected(conn)
 
-    def _reply_decided(self, replies: list[Reply]) -> None:
-        self.publisher.reply(replies)
-
-    def _open_logs(self, produce: DelayedProduce, now: Now) -> None:
-        self.publisher.open_for(produce, now)
-
-    def _serve_local(self, request: Requested, client: ClientIdentity, now: Now) -> bool:
-        """Pass this broker's own request to its handler, unless the node is starting or stopping."""
-        # A router "holds" requests back until the start-up has ended.
-        if self.router.is_holding or self.shutdown.has_begun or request.api_key not in self.router.routes:
-            return False
-        if self.member is not None and RULES[request.api_key].has(FORWARDED):
-            self.member.forwarder.forward(request, client if self.authorization is None else None, now)
-        else:
-            self.router.handle(request, client, now)
-        return True
+    # ---- the end of a turn ---------------------------------------------------------------------------
 
     @hot
     def tick(self, now: Now) -> None:
@@ -448,6 +190,7 @@ class Node:
 
     @hot
     def _is_turn_short(self, now: Now) -> bool:
+        """Return whether only produces, fetches and the logs have work in this turn."""
         if self._needs_full_turn or self._is_starting or self.shutdown.has_begun or self.brokers.is_busy:
             return False
         # The scheduler is "crowded" while work that exceeded a turn's budget waits there.
@@ -482,7 +225,35 @@ class Node:
         if self.shutdown.has_begun:
             self.shutdown.tick(now)  # logs with nothing to write have closed without an event
 
+    @hot
+    def _settle(self, now: Now) -> None:
+        """Deliver commits, log failures and script results until none is left; then publish metadata changes."""
+        out = self.out
+        quorum = self.quorum
+        while out.moved or quorum.is_due:
+            if quorum.is_due:
+                self._needs_full_turn = True
+                quorum.tick(now)
+                for hook in self.hooks.on_quorum:
+                    hook(now)
+                self.control.quorum_changed(now)
+            moved, out.moved = out.moved, []
+            # A log may be in the list several times, and is handled once.
+            for log_or_script in moved if len(moved) == 1 else dict.fromkeys(moved):
+                if isinstance(log_or_script, Log):
+                    self.log_events.moved(log_or_script, now)
+                else:
+                    assert isinstance(log_or_script, StartedScript)
+                    self._needs_full_turn = True
+                    log_or_script.deliver(now)
+        changes = self.image.changes
+        if changes.is_unseen and self.startup.has_open_logs:  # until then start-up reads the whole image
+            changes.is_unseen = False
+            self._needs_full_turn = True
+            self.publisher.publish(now)
+
     def _call_each(self, methods: Iterable[Alarm], now: Now) -> None:
+        """Call the alarms or the scheduled steps that are due."""
         for method in methods:
             try:
                 method(now)
@@ -521,6 +292,8 @@ class Node:
         if request_timeout == NEVER or (next_alarm is not None and next_alarm < request_timeout):
             return next_alarm
         return request_timeout
+
+    # ---- start-up and shutdown -----------------------------------------------------------------------
 
     def _tick_startup(self, now: Now) -> None:
         """Continue the start-up, and start the parts that its stage allows."""
@@ -578,33 +351,6 @@ class Node:
             # An unregistered broker has acknowledged nothing, so the previous clean shutdown still holds.
             epoch = member.broker_epoch if member.broker_epoch >= 0 else self.startup.last_epoch
         self.shutdown.begin(self._signal, epoch, now)
-
-    @hot
-    def _settle(self, now: Now) -> None:
-        """Deliver commits, log failures and script results until none is left; then publish metadata changes."""
-        out = self.out
-        quorum = self.quorum
-        while out.moved or quorum.is_due:
-            if quorum.is_due:
-                self._needs_full_turn = True
-                quorum.tick(now)
-                for hook in self.hooks.on_quorum:
-                    hook(now)
-                self.control.quorum_changed(now)
-            moved, out.moved = out.moved, []
-            # A log may be in the list several times, and is handled once.
-            for log_or_script in moved if len(moved) == 1 else dict.fromkeys(moved):
-                if isinstance(log_or_script, Log):
-                    self.log_events.moved(log_or_script, now)
-                else:
-                    assert isinstance(log_or_script, StartedScript)
-                    self._needs_full_turn = True
-                    log_or_script.deliver(now)
-        changes = self.image.changes
-        if changes.is_unseen and self.startup.has_open_logs:  # until then start-up reads the whole image
-            changes.is_unseen = False
-            self._needs_full_turn = True
-            self.publisher.publish(now)
 
 
 def _has_registered(member: "ClusterMembership") -> bool:
