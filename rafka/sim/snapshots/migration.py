@@ -88,7 +88,6 @@ from rafka.core.types import MonoNs
 from rafka.net.kafka.client_session import ClientSession
 from rafka.net.kafka.request_order import WRITES
 from rafka.net.kafka.session import KafkaSession
-from rafka.net.native.commands.command import NativeCommand
 from rafka.net.native.connection import NativeConnection
 from rafka.net.native.feed import Feed
 from rafka.net.native.protocol import NativeProtocol
@@ -383,7 +382,7 @@ def _migrate_third(server: StandIn, recorded: Settings | None) -> Machine:
     split_copiers(converter)
     renew_senders(converter, node)
     _add_new_parts(converter, node)
-    converter.complete(NativeCommand, PlainProduce)
+    converter.complete(PlainProduce)
     _renew_purgatory(node)
     return machine
 
@@ -403,7 +402,7 @@ def _migrate_second(server: StandIn, recorded: Settings | None) -> Machine:
             is_fetch = APIS[new.api_key].name in ("Fetch", "ShareFetch")
             new.key = CONSUMER_BYTE_RATE if is_fetch else _QUOTA_KEYS.get(new.api_key, REQUEST_PERCENTAGE)
     renew_senders(converter, node)
-    converter.complete(NativeCommand, PlainProduce)
+    converter.complete(PlainProduce)
     _renew_purgatory(node)
     return machine
 

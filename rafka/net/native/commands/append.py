@@ -28,7 +28,7 @@ from rafka.core.record.hashing import record_hash
 from rafka.core.record.reader import Headers, rows_of
 from rafka.net.native.append_scanner import ScannedAppend
 from rafka.net.native.arguments import Arguments, HashedPosition, PartitionName, text_of
-from rafka.net.native.commands.command import CommandContext, NativeCommand
+from rafka.net.native.commands.command import NO_PARTITION, CommandContext, NativeCommand
 from rafka.net.native.commands.proofs import PROOF_WAIT_MS, document_of
 from rafka.net.native.commands.reading import LogReader, ReadingCommand
 from rafka.net.native.plain_append import PlainAppender
@@ -39,20 +39,41 @@ from rafka.net.native.syntax import EPOCH_MAX, RECORDS_MAX, BadCommand, string
 
 
 class AppendCommand(ReadingCommand):
-    """Appends records to a partition. With AT, it does so only if the log ends at that position."""
+    """Appends records to a partition. With AT, it does so only if the log ends at that position.
+
+    start        builds the batch
+    _verify      only if AT names a hash: reads the log until that hash is verified
+    _produce     sends the batch; from here on the command overlaps with later APPENDs
+    _produced    takes the response, and passes a full ProduceResponse on to `_answered`
+    _compare     only for a repeat: compares the records with those that `_read_back` has read from the log
+    _proved      only with RECEIPT: sends the receipt that `_acknowledge` has asked for
+
+    An APPEND that the fast path has sent begins at `adopt` instead, and continues at `_answered`.
+    """
 
     usage = (
         'APPEND [partition] [AT position] [SEQUENCE id epoch n] [RECEIPT] record..., where a record is "value" or '
         '(KEY "key" VALUE "value" TIME time HEADERS ("name" "value"))'
     )
-    _producer = _epoch = _sequence = -1
-    _wants_receipt = False
-    _before: int | None = None
-    """The number of records before this APPEND's in a shared batch; None if it has a batch of its own."""
+
+    def __init__(self, context: CommandContext, tag: str) -> None:
+        super().__init__(context, tag)
+        self._partition = NO_PARTITION
+        self._at: HashedPosition | None = None
+        """The position at which the log must end; None without AT."""
+        self._producer = self._epoch = self._sequence = -1
+        """The producer's id and epoch, and the first record's sequence number; -1 without SEQUENCE."""
+        self._wants_receipt = False
+        self._records: list[Record] = []
+        self._last_timestamp = -1
+        """The timestamp of the last record, which is part of the hash in the acknowledgement."""
+        self._batch = bytearray()
+        """The encoded records, until they are sent."""
+        self._records_before: int | None = None
+        """The number of records before this APPEND's in a shared batch; None if it has a batch of its own."""
 
     def start(self, arguments: Arguments) -> None:
         self._partition = arguments.partition()
-        self._at: HashedPosition | None = None
         for option in arguments.options("AT", "SEQUENCE", "RECEIPT"):
             if option == "AT":
                 self._at = arguments.position()
@@ -64,7 +85,7 @@ class AppendCommand(ReadingCommand):
                 self._sequence = arguments.number("a number")
         records, now_ms = _records(arguments, need_time=self._producer >= 0), self.connection.now.wall
         self._records = records
-        self._time = now_ms if records[-1].timestamp is None else records[-1].timestamp
+        self._last_timestamp = now_ms if records[-1].timestamp is None else records[-1].timestamp
         self._batch = build_batch(
             records,
             timestamp=now_ms,
@@ -87,7 +108,7 @@ class AppendCommand(ReadingCommand):
         self._partition = PartitionName(target.head.topic, target.index)
         self._producer, self._epoch, self._sequence = target.producer, target.epoch, append.sequence
         self._records = [_unscanned(scanned) for scanned in append.records]
-        self._time, self._before = append.records[-1].time, before
+        self._last_timestamp, self._records_before = append.records[-1].time, before
         self.overlap()
         self.resume(self._answered, response)
 
@@ -96,6 +117,7 @@ class AppendCommand(ReadingCommand):
 
         `has_more` says whether the last fetch has brought records; it is None after a pause between two steps.
         """
+        assert self._reader is not None
         cursor = self._reader.cursor
         cursor.step()
         if cursor.is_verified:
@@ -118,27 +140,29 @@ class AppendCommand(ReadingCommand):
     def _produced(self, response: ProduceResponse | PlainProduce) -> None:
         if isinstance(response, PlainProduce):
             _, base_offset, log_append_time_ms, _ = response.results[0]
-            self._acknowledge(base_offset, self._time if log_append_time_ms < 0 else log_append_time_ms)
+            time = self._last_timestamp if log_append_time_ms < 0 else log_append_time_ms
+            self._acknowledge(base_offset, time)
         else:
             self._answered(response)
 
     def _answered(self, response: ProduceResponse) -> None:
+        """Refuse the APPEND, acknowledge it, or read its first attempt back if it is a repeat."""
         result = only(only(response.responses).partition_responses)
         if result.error_code == ErrorCode.OFFSET_OUT_OF_RANGE:
             raise _conflict(result.base_offset)
         if result.error_code == ErrorCode.OUT_OF_ORDER_SEQUENCE_NUMBER:
-            self._read_back(self._place_of_repeat())
+            self._read_back(self._offset_of_repeat())
             return
         cause = result.record_errors[0].batch_index_error_message if result.record_errors else None
         if not self.is_served(self._partition, result.error_code, cause or result.error_message):
             return
         first, log_append_time_ms = result.base_offset, result.log_append_time_ms
         if is_repeat(result):
-            self._read_back(first + (self._before or 0))
+            self._read_back(first + (self._records_before or 0))
         else:
-            self._acknowledge(first, self._time if log_append_time_ms < 0 else log_append_time_ms)
+            self._acknowledge(first, self._last_timestamp if log_append_time_ms < 0 else log_append_time_ms)
 
-    def _place_of_repeat(self) -> int:
+    def _offset_of_repeat(self) -> int:
         """Return the offset of a repeat that the log has refused as out of order.
 
         The first attempt may have been part of a shared batch, and the log recognises only repeats of whole
@@ -155,7 +179,7 @@ class AppendCommand(ReadingCommand):
                 if base_offset + before + count > partition.high_watermark:
                     raise Refused("UNAVAILABLE", "the records are not yet committed: try again shortly")
                 return base_offset + before
-        if self._before is not None:
+        if self._records_before is not None:
             raise Refused("UNAVAILABLE", "an earlier attempt has come in between: try again shortly")
         raise refusal_for(ErrorCode.OUT_OF_ORDER_SEQUENCE_NUMBER)
 
@@ -169,7 +193,7 @@ class AppendCommand(ReadingCommand):
         `batch` is None if the records are deleted.
         """
         if batch is None:
-            self._acknowledge(first, self._time)
+            self._acknowledge(first, self._last_timestamp)
             return
         if not isinstance(batch, memoryview):
             raise Refused("UNAVAILABLE", "the first attempt cannot be read from the log: try again shortly")
@@ -188,13 +212,14 @@ class AppendCommand(ReadingCommand):
             compared_time = sent_record.timestamp if has_log_append_time else time
             if sent_record != Record(key, value, headers, compared_time):
                 raise _numbers_in_use(offset)
-        self._acknowledge(first, header.max_timestamp if has_log_append_time else self._time)
+        self._acknowledge(first, header.max_timestamp if has_log_append_time else self._last_timestamp)
 
     def _unpacked_bytes_max(self) -> int:
         """Return an upper bound for the uncompressed size of the first attempt's batch, even if that was shared."""
         return len(build_batch(self._records, timestamp=0)) + SHARED_BYTES_MAX
 
     def _acknowledge(self, first: int, time: int) -> None:
+        """Complete with the offsets and the last record's timestamp and hash, after a receipt if one is wanted."""
         record, last = self._records[-1], first + len(self._records) - 1
         digits = record_hash(last, time, record.key, record.value, record.headers).hex()
         outcome = f"OK [APPENDED {first} {last} {time} {digits}]"
@@ -287,13 +312,16 @@ def _headers(items: Arguments) -> Headers:
 
 
 class ProducerCommand(NativeCommand):
-    """Obtains a producer id and epoch for idempotent appends."""
+    """Obtains a producer id and epoch for idempotent appends. It repeats `_ask` while the broker has no ids."""
 
     usage = "PRODUCER"
 
+    def __init__(self, context: CommandContext, tag: str) -> None:
+        super().__init__(context, tag)
+        self._tries_left = 20
+
     def start(self, arguments: Arguments) -> None:
         arguments.end()
-        self._tries = 20
         self._ask(None)
 
     def _ask(self, _: None) -> None:
@@ -302,8 +330,8 @@ class ProducerCommand(NativeCommand):
         )
 
     def _answered(self, response: InitProducerIdResponse) -> None:
-        self._tries -= 1
-        if response.error_code == ErrorCode.COORDINATOR_LOAD_IN_PROGRESS and self._tries:
+        self._tries_left -= 1
+        if response.error_code == ErrorCode.COORDINATOR_LOAD_IN_PROGRESS and self._tries_left:
             self.sleep(50, self._ask)  # the broker is getting a block of ids
             return
         check(response.error_code)

@@ -1,8 +1,11 @@
 """The base class of the commands of Rafka's native protocol, a text protocol in the style of IMAP.
 
 A client sends each command with a tag. The command may send data lines, and ends with exactly one completion line:
-OK, NO or BAD. It does its work by sending Kafka requests to its own node, and continues in a callback when the
-response arrives.
+OK, NO or BAD. It does its work by sending Kafka requests to its own node.
+
+A command runs in steps, each of which is a method. The first is `start`. A step either completes the command, or
+names the next step: `ask` runs that with the response to a request, and `sleep` runs it with None after a delay.
+The connection keeps the next step meanwhile. A command with several steps lists them in its class's docstring.
 
 A connection runs its commands one at a time, with two exceptions. APPENDs overlap each other. A "standing" command,
 such as IDLE or JOIN, keeps running in the background until it is stopped.
@@ -33,6 +36,8 @@ EARLIEST: Final = -2
 """ListOffsets' timestamps for the log's start and, in LATEST, its end."""
 LATEST: Final = -1
 STANDING_MAX: Final = 1024
+NO_PARTITION: Final = PartitionName("", -1)
+"""A command's partition until `start` has read the arguments."""
 
 
 @attrs.frozen(eq=False, repr=False)
@@ -42,7 +47,9 @@ class CommandContext:
     connection: NativeConnection
     transport: NativeTransport
     feed: Feed
+    """Fetches records for all IDLEs of the connection."""
     journal: TopicJournal
+    """The recent changes of topics, for LIST."""
     members: "dict[tuple[str, str], NativeCommand]"
     """The standing JOINs of all connections, by stored group and member id."""
     gate: LoginGate | None
@@ -56,7 +63,15 @@ class CommandContext:
 
 
 class NativeCommand:
-    """A running command. Its methods may raise Refused or BadCommand, which completes it."""
+    """A running command. Its steps may raise Refused or BadCommand, which completes it.
+
+    A command begins as exclusive, may change once to overlapping or standing, and is done after `complete`:
+
+        state         entered by    later commands         the connection has it in
+        exclusive     `__init__`    wait                   the count `others`
+        overlapping   `overlap`     start, if APPENDs      the count `appends`
+        standing      `stand`       start                  the dictionary `standing`
+    """
 
     usage: ClassVar[str]
     """Its name and arguments."""
@@ -66,10 +81,10 @@ class NativeCommand:
         self.connection = context.connection
         self.tag = tag
         self.is_done = False
-        self._is_standing = self._overlaps = False
+        self._is_standing = False
+        self._overlaps = False
         self._timer = 0
-        # The connection counts its running commands: APPENDs that may overlap in `appends`, and the rest in
-        # `others`.
+        """The connection's number for the timer of the latest `sleep`; 0 before the first."""
         self.connection.others += 1
 
     def start(self, arguments: Arguments) -> None:
@@ -80,7 +95,7 @@ class NativeCommand:
         """Release what the command holds; called once, however it ends."""
 
     def resume(self, then: Continuation, response: object) -> None:
-        """Call `then` with a response, and turn a refusal or a mistake that it raises into the completion."""
+        """Run the step `then` with a response, and turn a refusal or a mistake that it raises into the completion."""
         if self.is_done:
             return
         try:
@@ -139,11 +154,11 @@ class NativeCommand:
     # ---- asking the node ---------------------------------------------------------------------------
 
     def ask(self, request: Message, then: Continuation) -> None:
-        """Send a request to the node."""
+        """Send a request to the node, and continue at `then` with its response."""
         self.connection.ask(request, self, then)
 
     def sleep(self, delay_ms: int, then: Continuation) -> None:
-        """Start the command's one timer anew."""
+        """Continue at `then` after a delay. This replaces an earlier `sleep` that has not ended."""
         self.connection.cancel(self._timer)
         self._timer = self.connection.sleep(delay_ms, self, then)
 

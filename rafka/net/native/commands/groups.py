@@ -35,7 +35,7 @@ from rafka.core.machine import bind
 from rafka.core.time_units import MS
 from rafka.core.types import Uuid, uuid_text
 from rafka.net.native.arguments import Arguments, HashedPosition, PartitionName
-from rafka.net.native.commands.command import NativeCommand, referral
+from rafka.net.native.commands.command import NO_PARTITION, CommandContext, NativeCommand, referral
 from rafka.net.native.refusals import Refused, check, only
 
 SILENCE_MS_MAX: Final = 30_000
@@ -57,12 +57,20 @@ _STORED_HASH: Final = re.compile(r"@([0-9a-f]{64})")
 
 
 class _GroupCommand(NativeCommand):
-    """A command for a coordinator. It waits a while for one that is being created or is loading."""
+    """A command for a coordinator. It waits a while for one that is being created or is loading.
 
-    group: str
-    _tries = _TRIES
+    send         sends the subclass's request
+    _answered    in the subclass: takes the response, and checks it with `is_coordinated`
+    _located     only if no coordinator has answered: refers the client to another broker, or repeats `send`
+    """
+
+    def __init__(self, context: CommandContext, tag: str) -> None:
+        super().__init__(context, tag)
+        self.group = ""
+        self._tries_left = _TRIES
 
     def send(self, _: None) -> None:
+        """Send the command's request to the group's coordinator."""
         raise NotImplementedError
 
     def is_coordinated(self, error_code: int, message: str | None = None) -> bool:
@@ -71,13 +79,13 @@ class _GroupCommand(NativeCommand):
             self.ask(FindCoordinatorRequest(coordinator_keys=[self.group]), self._located)
             return False
         check(error_code, message)
-        self._tries = _TRIES
+        self._tries_left = _TRIES
         return True
 
     def retry(self, error_code: int) -> None:
         """Send the request again after a pause. Raises Refused with this error once the tries are used up."""
-        self._tries -= 1
-        check(0 if self._tries > 0 else error_code)
+        self._tries_left -= 1
+        check(0 if self._tries_left > 0 else error_code)
         self.sleep(RETRY_MS, self.send)
 
     def _located(self, response: FindCoordinatorResponse) -> None:
@@ -92,28 +100,22 @@ class _GroupCommand(NativeCommand):
 
 
 class JoinCommand(_GroupCommand):
-    """A command that keeps the client in a group, and sends it each new assignment. It runs in the background."""
+    """A command that keeps the client in a group, and sends it each new assignment. It runs in the background.
+
+    It alternates between `send`, which sends a heartbeat, and `_answered`, which starts the timer for the next one.
+    It becomes a standing command when the first heartbeat succeeds, and leaves the group in `ended`.
+    """
 
     usage = "JOIN group (topic...) [SHARE] [MEMBER id]"
-    epoch = 0
-    """The member epoch; 0 until the coordinator has admitted the member."""
-    _is_asking = False
-    """Whether a heartbeat is waiting for its answer."""
 
-    def start(self, arguments: Arguments) -> None:
-        self.group, topics = arguments.name("a group"), arguments.inner("topics")
-        self._topics = [topics.name("a topic")]
-        while topics:
-            self._topics.append(topics.name("a topic"))
+    def __init__(self, context: CommandContext, tag: str) -> None:
+        super().__init__(context, tag)
+        self._topics: list[str] = []
         self._is_share = False
         self.member = ""
-        for option in arguments.options("SHARE", "MEMBER"):
-            if option == "SHARE":
-                self._is_share = True
-            else:
-                self.member = arguments.name("a member's id")
-        arguments.end()
-        self.member = self.member or uuid_text(Uuid(self.connection.node.entropy.bytes(16)))
+        """The member id."""
+        self.epoch = 0
+        """The member epoch; 0 until the coordinator has admitted the member."""
         self.owned: dict[PartitionName, Uuid] = {}
         """The partitions that the client may still be reading, with their topic ids: all assigned since its last
         CONFIRM.
@@ -122,6 +124,23 @@ class JoinCommand(_GroupCommand):
         """The partitions of the latest assignment."""
         self._generation = 0
         """The number of the latest assignment that was sent to the client."""
+        self._is_heartbeat_pending = False
+        """Whether a heartbeat has been sent and has not succeeded yet."""
+        self._has_owned_changed = False
+        """Whether a CONFIRM has changed `owned` since the latest heartbeat, so that the next one is due at once."""
+
+    def start(self, arguments: Arguments) -> None:
+        self.group, topics = arguments.name("a group"), arguments.inner("topics")
+        self._topics = [topics.name("a topic")]
+        while topics:
+            self._topics.append(topics.name("a topic"))
+        for option in arguments.options("SHARE", "MEMBER"):
+            if option == "SHARE":
+                self._is_share = True
+            else:
+                self.member = arguments.name("a member's id")
+        arguments.end()
+        self.member = self.member or uuid_text(Uuid(self.connection.node.entropy.bytes(16)))
         self.send(None)
 
     def send(self, _: None) -> None:
@@ -129,9 +148,8 @@ class JoinCommand(_GroupCommand):
             raise Refused("FENCED", "the member has been silent: send a NOOP every 10 seconds")
         if self.epoch and self.context.members.get(self._key) is not self:
             raise Refused("FENCED", "the member has joined again on another connection")
-        self._is_asking = True
-        self._has_news = False
-        """Whether a CONFIRM has changed `owned` since this heartbeat was built."""
+        self._is_heartbeat_pending = True
+        self._has_owned_changed = False
         self.ask(self._heartbeat(self.epoch), self._answered)
 
     def confirm(self, generation: int) -> None:
@@ -139,14 +157,14 @@ class JoinCommand(_GroupCommand):
         if generation > self._generation:
             raise Refused("INVALID", f"the last generation is {self._generation}")
         if generation == self._generation and self.owned != self._assigned:
-            # `_has_news` makes the next heartbeat go out at once, to tell the coordinator.
-            self.owned, self._has_news = dict(self._assigned), True
-            if not self._is_asking:
+            self.owned = dict(self._assigned)
+            self._has_owned_changed = True
+            if not self._is_heartbeat_pending:
                 self.sleep(0, self.send)
 
     def ended(self) -> None:
         """See `NativeCommand`."""
-        has_joined = self.epoch or self._is_asking
+        has_joined = self.epoch or self._is_heartbeat_pending
         # A member that has come back on another connection stays in the group.
         if has_joined and self.context.members.get(self._key, self) is self:
             self.context.members.pop(self._key, None)
@@ -154,6 +172,7 @@ class JoinCommand(_GroupCommand):
 
     @property
     def _key(self) -> tuple[str, str]:
+        """The member's key in `context.members`."""
         return self.connection.client.tenant + self.group, self.member
 
     def _heartbeat(self, epoch: int) -> ConsumerGroupHeartbeatRequest | ShareGroupHeartbeatRequest:
@@ -182,13 +201,15 @@ class JoinCommand(_GroupCommand):
         if not self.epoch:
             self.context.members[self._key] = self
         self.epoch = response.member_epoch
-        self._is_asking = False
+        self._is_heartbeat_pending = False
         self.stand()
         if response.assignment is not None:
             self._assign({topic.topic_id: topic.partitions for topic in response.assignment.topic_partitions})
-        self.sleep(0 if self._has_news else min(response.heartbeat_interval_ms, HEARTBEAT_MS_MAX), self.send)
+        interval_ms = min(response.heartbeat_interval_ms, HEARTBEAT_MS_MAX)
+        self.sleep(0 if self._has_owned_changed else interval_ms, self.send)
 
     def _assign(self, partitions: dict[Uuid, list[int]]) -> None:
+        """Send the client its assignment, if that is the first or has changed."""
         image, tenant = self.connection.node.image, self.connection.client.tenant
         assigned = {
             PartitionName(topic.name.removeprefix(tenant), number): topic_id
@@ -222,6 +243,11 @@ class StoreCommand(_GroupCommand):
     """Commits a position: an offset, and optionally the hash of the record before it."""
 
     usage = "STORE [partition] group position"
+
+    def __init__(self, context: CommandContext, tag: str) -> None:
+        super().__init__(context, tag)
+        self._partition = NO_PARTITION
+        self._position = HashedPosition(0)
 
     def start(self, arguments: Arguments) -> None:
         self._partition, self.group = arguments.partition(is_before_name=True), arguments.name("a group")
@@ -269,6 +295,10 @@ class PositionCommand(_GroupCommand):
     """Reports a group's committed position."""
 
     usage = "POSITION [partition] group"
+
+    def __init__(self, context: CommandContext, tag: str) -> None:
+        super().__init__(context, tag)
+        self._partition = NO_PARTITION
 
     def start(self, arguments: Arguments) -> None:
         self._partition, self.group = arguments.partition(is_before_name=True), arguments.name("a group")

@@ -11,7 +11,7 @@ that has nothing left to push for the offset that it wants, passes it the fetche
 from rafka.core.api.fetch_response import PartitionData
 from rafka.core.share.acknowledgements import ACCEPT, REJECT, RELEASE, RENEW
 from rafka.net.native.arguments import Arguments, HashedPosition, PartitionName
-from rafka.net.native.commands.command import LATEST, NativeCommand
+from rafka.net.native.commands.command import LATEST, CommandContext, NativeCommand
 from rafka.net.native.commands.reading import LogReader
 from rafka.net.native.commands.share import ShareSubscription
 from rafka.net.native.cursor import cost_of, entry_line
@@ -20,14 +20,23 @@ from rafka.net.native.refusals import Refused
 
 
 class IdleCommand(NativeCommand):
-    """A standing command that pushes a partition's records to the client as they arrive."""
+    """A standing command that pushes a partition's records to the client as they arrive.
+
+    For a share group, `start` creates a `ShareSubscription`, which has the further steps. Otherwise it asks for the
+    end of the log, and `_begin` creates a `_LogSubscription`. From then on the feed calls the subscription.
+    """
 
     usage = "IDLE [partition] (position | * | SHARE group) [CREDIT n]"
-    share: ShareSubscription | None = None
-    """The subscription, if the command reads for a share group."""
-    partition: PartitionName | None = None
-    _log: "_LogSubscription | None" = None
-    """The subscription otherwise, once the offset to start at is known."""
+
+    def __init__(self, context: CommandContext, tag: str) -> None:
+        super().__init__(context, tag)
+        self.partition: PartitionName | None = None
+        self._start: HashedPosition | None = None
+        """The position to read from; None for the end of the log, and for a share group."""
+        self.share: ShareSubscription | None = None
+        """The subscription, if the command reads for a share group."""
+        self._log_subscription: _LogSubscription | None = None
+        """The subscription otherwise, once the offset to start at is known."""
 
     def start(self, arguments: Arguments) -> None:
         partition = arguments.partition()
@@ -37,14 +46,7 @@ class IdleCommand(NativeCommand):
         self._start = None if group or arguments.has("*") else arguments.position()
         credit += arguments.number("a credit") if arguments.has("CREDIT") else 0
         arguments.end()
-        others = [other for other in self.connection.standing.values() if isinstance(other, IdleCommand)]
-        if group:
-            similar_count = sum(bool(other.share) for other in others)
-        else:
-            similar_count = sum(other.partition == partition for other in others)
-        if similar_count >= SUBSCRIBERS_MAX:
-            what = "for share groups" if group else "of one partition"
-            raise Refused("LIMIT", f"a connection has at most {SUBSCRIBERS_MAX} IDLEs {what}: open another")
+        self._check_limit(partition, group)
         self.partition = partition
         self.context.feed.grant(credit)
         if group:
@@ -56,9 +58,20 @@ class IdleCommand(NativeCommand):
         """See `NativeCommand`."""
         if self.share is not None:
             self.share.close()
-        elif self._log is not None:
-            self.context.feed.remove(self._log)
-        self.share = self._log = None
+        elif self._log_subscription is not None:
+            self.context.feed.remove(self._log_subscription)
+        self.share = self._log_subscription = None
+
+    def _check_limit(self, partition: PartitionName, group: str | None) -> None:
+        """Raise Refused if the connection has too many IDLEs for share groups, or of this partition."""
+        others = [other for other in self.connection.standing.values() if isinstance(other, IdleCommand)]
+        if group:
+            similar_count = sum(bool(other.share) for other in others)
+        else:
+            similar_count = sum(other.partition == partition for other in others)
+        if similar_count >= SUBSCRIBERS_MAX:
+            what = "for share groups" if group else "of one partition"
+            raise Refused("LIMIT", f"a connection has at most {SUBSCRIBERS_MAX} IDLEs {what}: open another")
 
     def _begin(self, end: int) -> None:
         assert self.partition is not None
@@ -66,14 +79,18 @@ class IdleCommand(NativeCommand):
         self.stand()
         # The hint reminds a client that has granted no credit yet that no records will come.
         self.data(b"READY %d%b" % (start.offset, self.context.feed.hint))
-        self._log = _LogSubscription(LogReader(self, self.partition, start))
+        self._log_subscription = _LogSubscription(LogReader(self, self.partition, start))
         # End the waiting fetches, so that the next one includes this partition.
         self.context.feed.regroup()
-        self.context.feed.add(self._log)
+        self.context.feed.add(self._log_subscription)
 
 
 class _LogSubscription:
-    """The `FeedSubscriber` (see `feed.py`) of an IDLE that reads a partition's log directly, without a share group."""
+    """The `FeedSubscriber` (see `feed.py`) of an IDLE that reads a partition's log directly, without a share group.
+
+    The feed repeats three calls: `wanted` for the offset to fetch, `fetched` with the data, and `push` until the
+    subscription is drained. Work that may fail runs through the command's `resume`, so that a refusal completes it.
+    """
 
     def __init__(self, reader: LogReader) -> None:
         self._reader = reader

@@ -13,7 +13,7 @@ from rafka.core.config.setting import INT64_MAX
 from rafka.core.receipts.documents import ProofKind
 from rafka.core.receipts.requests import proof_request
 from rafka.net.native.arguments import Arguments, PartitionName
-from rafka.net.native.commands.command import NativeCommand
+from rafka.net.native.commands.command import CommandContext, NativeCommand
 from rafka.net.native.refusals import MOVED, Refused, check, only
 from rafka.net.native.syntax import string
 
@@ -34,6 +34,12 @@ def document_of(response: DescribeProducersResponse) -> bytes:
 
 
 class _ProofCommand(NativeCommand):
+    """A command that asks for one document in `request`, and sends it to the client in `_answered`."""
+
+    def __init__(self, context: CommandContext, tag: str) -> None:
+        super().__init__(context, tag)
+        self._request: DescribeProducersRequest | None = None
+
     def request(self, request: DescribeProducersRequest, arguments: Arguments) -> None:
         arguments.end()
         self._request = request
@@ -41,6 +47,7 @@ class _ProofCommand(NativeCommand):
         self.ask(request, self._answered)
 
     def _answered(self, response: DescribeProducersResponse) -> None:
+        assert self._request is not None
         errors = [partition.error_code for topic in response.topics for partition in topic.partitions]
         if errors and errors[0] in MOVED:
             topic = self._request.topics[0]

@@ -6,7 +6,6 @@ A command sends Kafka requests to its own node with `ask`, and continues in a ca
 (`cursor.py`) holds fetched batches, and each of its steps decodes some of them into `entries`.
 """
 
-from contextlib import suppress
 from typing import Final
 
 from rafka.core.api.fetch_response import FetchResponse, PartitionData
@@ -20,7 +19,7 @@ from rafka.net.native.arguments import (
     number_of,
     position_of,
 )
-from rafka.net.native.commands.command import EARLIEST, LATEST, NativeCommand
+from rafka.net.native.commands.command import EARLIEST, LATEST, NO_PARTITION, CommandContext, NativeCommand
 from rafka.net.native.connection import Continuation
 from rafka.net.native.cursor import (
     FETCH_BYTES,
@@ -99,34 +98,42 @@ class LogReader:
 class ReadingCommand(NativeCommand):
     """A command that may create a `LogReader`."""
 
-    _reader: LogReader
+    def __init__(self, context: CommandContext, tag: str) -> None:
+        super().__init__(context, tag)
+        self._reader: LogReader | None = None
 
     def ended(self) -> None:
         """Drop the reader. It refers back to the command, so only the garbage collector would free its batches."""
-        with suppress(AttributeError):
-            del self._reader
+        self._reader = None
 
 
 class FetchCommand(ReadingCommand):
-    """Sends the records of a range of offsets. If a limit ends the answer early, NEXT says where to go on."""
+    """Sends the records of a range of offsets. If a limit ends the answer early, NEXT says where to go on.
+
+    After `start` it repeats `_step`, each time after a fetch or a pause.
+    """
 
     usage = "FETCH [partition] position[:last] [LIMIT n], where last may be *"
+
+    def __init__(self, context: CommandContext, tag: str) -> None:
+        super().__init__(context, tag)
+        self._last_offset = INT64_MAX
+        self._records_left = INT64_MAX
+        """How many more records the answer may have."""
+        self._bytes_left = ANSWER_BYTES_MAX
+        """How many more bytes the answer may have."""
 
     def start(self, arguments: Arguments) -> None:
         partition = arguments.partition()
         first, colon, last = arguments.atom("a range such as 10:20").partition(":")
         start = position_of(first)
-        if last == "*":
-            self._last = INT64_MAX
-        else:
-            self._last = number_of(last, "the last offset") if colon else start.offset
-        self._records = arguments.number("a limit", 1) if arguments.has("LIMIT") else INT64_MAX
-        """How many more records the answer may have."""
+        if last != "*":
+            self._last_offset = number_of(last, "the last offset") if colon else start.offset
+        if arguments.has("LIMIT"):
+            self._records_left = arguments.number("a limit", 1)
         arguments.end()
-        if self._last < start.offset:
+        if self._last_offset < start.offset:
             raise BadCommand("the range ends before it begins")
-        self._bytes = ANSWER_BYTES_MAX
-        """How many more bytes the answer may have."""
         self._reader = LogReader(self, partition, start)
         self._reader.fetch(self._step)
 
@@ -135,48 +142,67 @@ class FetchCommand(ReadingCommand):
 
         `has_more` says whether a fetch has brought anything; it is None after a pause.
         """
-        reader, output, tag = self._reader, self.connection.output, self.tag.encode()
-        cursor, work = reader.cursor, 0
-        if not cursor.entries:
-            cursor.step()
-        while cursor.entries and work < STEP_ITEMS and not self._has_enough():
-            entry = cursor.entries.popleft()
-            # `Vanished` stands for a range of offsets that has no records.
-            if isinstance(entry, Vanished):
-                entry = entry._replace(last=min(entry.last, self._last))
-            else:
-                self._records -= 1
-            output.append(line := entry_line(tag, entry))
-            self._bytes -= len(line)
-            work += cost_of(line)
+        reader = self._reader
+        assert reader is not None
+        cursor = reader.cursor
+        self._send_entries(cursor)
         is_at_end = has_more is False or (cursor.is_empty and cursor.fetch_offset >= reader.end)
         is_end_known = reader.end < INT64_MAX
-        if is_end_known and (is_at_end or self._has_enough()):
-            self.complete(f"OK [NEXT {min(cursor.next_offset, self._last + 1)} END {reader.end}]")
+        if is_end_known and (is_at_end or self._has_enough(cursor)):
+            self.complete(f"OK [NEXT {min(cursor.next_offset, self._last_offset + 1)} END {reader.end}]")
         elif cursor.is_empty:
             reader.fetch(self._step)
         else:
             self.sleep(0, self._step)
 
-    def _has_enough(self) -> bool:
-        cursor = self._reader.cursor
-        return self._records <= 0 or self._bytes <= 0 or cursor.next_offset > self._last
+    def _send_entries(self, cursor: RecordCursor) -> None:
+        """Send decoded entries until the answer is full, or one step's work is done."""
+        output, tag, work = self.connection.output, self.tag.encode(), 0
+        if not cursor.entries:
+            cursor.step()
+        while cursor.entries and work < STEP_ITEMS and not self._has_enough(cursor):
+            entry = cursor.entries.popleft()
+            # `Vanished` stands for a range of offsets that has no records.
+            if isinstance(entry, Vanished):
+                entry = entry._replace(last=min(entry.last, self._last_offset))
+            else:
+                self._records_left -= 1
+            output.append(line := entry_line(tag, entry))
+            self._bytes_left -= len(line)
+            work += cost_of(line)
+
+    def _has_enough(self, cursor: RecordCursor) -> bool:
+        return self._records_left <= 0 or self._bytes_left <= 0 or cursor.next_offset > self._last_offset
 
 
 class SearchCommand(ReadingCommand):
-    """Scans the log for records with a key or in a range of times, and sends their offsets."""
+    """Scans the log for records with a key or in a range of times, and sends their offsets.
+
+    start     asks for the end of the log
+    _seek     asks for the first offset that is late enough for SINCE
+    _begin    fetches from there
+    _step     scans some records; it is repeated after a fetch or a pause
+    """
 
     usage = "SEARCH [partition] [KEY string] [SINCE time] [BEFORE time] [FROM offset] [LIMIT n]"
 
-    def start(self, arguments: Arguments) -> None:
-        self._partition = arguments.partition()
+    def __init__(self, context: CommandContext, tag: str) -> None:
+        super().__init__(context, tag)
+        self._partition = NO_PARTITION
         self._keys: list[bytes | None] = []
         """The key to look for; empty for any. It is a list because None is a key too."""
         self._since = EARLIEST
         """The earliest timestamp. It is also passed to ListOffsets, for which EARLIEST means the log's start."""
         self._before = INT64_MAX
+        """The first timestamp that is too late."""
         self._from = 0
+        """The lowest offset to look at."""
         self._limit = FOUND_MAX
+        self._found: list[int] = []
+        """The offsets of the matching records so far."""
+
+    def start(self, arguments: Arguments) -> None:
+        self._partition = arguments.partition()
         for option in arguments.options("KEY", "SINCE", "BEFORE", "FROM", "LIMIT"):
             if option == "KEY":
                 self._keys = [arguments.data("a key")]
@@ -189,7 +215,6 @@ class SearchCommand(ReadingCommand):
             else:
                 self._limit = min(arguments.number("a limit", 1), FOUND_MAX)
         arguments.end()
-        self._found: list[int] = []
         self.find_offset(self._partition, LATEST, self._seek)
 
     def _seek(self, end: int) -> None:
@@ -207,7 +232,9 @@ class SearchCommand(ReadingCommand):
         self._reader.fetch(self._step)
 
     def _step(self, has_more: bool | None) -> None:
+        """Scan some of the fetched records, and go on as `FetchCommand._step` does."""
         reader, offsets = self._reader, self._found
+        assert reader is not None
         cursor = reader.cursor
         cursor.step()
         while cursor.entries and len(offsets) < self._limit:
@@ -217,8 +244,8 @@ class SearchCommand(ReadingCommand):
             key, _, _, timestamp, offset = entry
             if self._since <= timestamp < self._before and (not self._keys or key in self._keys):
                 offsets.append(offset)
-        is_spent = cursor.fetch_offset >= reader.end or reader.fetched_bytes >= SEARCH_BYTES_MAX
-        if has_more is False or len(offsets) >= self._limit or (cursor.is_empty and is_spent):
+        is_last_fetch = cursor.fetch_offset >= reader.end or reader.fetched_bytes >= SEARCH_BYTES_MAX
+        if has_more is False or len(offsets) >= self._limit or (cursor.is_empty and is_last_fetch):
             self.data(b"FOUND" + b"".join([b" %d" % offset for offset in offsets]))
             self.complete(f"OK [NEXT {cursor.next_offset} END {reader.end}]")
         elif cursor.is_empty:

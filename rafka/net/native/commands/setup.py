@@ -11,6 +11,7 @@ from rafka.core.security.sasl.login import LoginDeferred, LoginFailure
 from rafka.net.login import POLL_MS
 from rafka.net.native.arguments import Arguments
 from rafka.net.native.commands.command import NativeCommand
+from rafka.net.native.login_gate import LoginGate
 from rafka.net.native.refusals import Refused
 from rafka.net.native.syntax import BadCommand
 
@@ -77,9 +78,19 @@ class AuthenticateCommand(NativeCommand):
 
     As in IMAP, a challenge is a line that begins with "+", and the client's next line answers it. The argument "="
     stands for an empty first message, and the answer "*" gives up. The `gate` has the connection's state of login.
+
+        start        chooses the mechanism
+        _answered    takes a message of the client
+        _evaluate    passes it to the mechanism, repeatedly if that has to wait; then sends a challenge, or completes
+        _refuse      only after a failure and its delay: ends the connection
     """
 
     usage = "AUTHENTICATE mechanism [base64]"
+
+    @property
+    def _gate(self) -> LoginGate:
+        assert self.context.gate is not None  # `start` refuses the command otherwise
+        return self.context.gate
 
     def start(self, arguments: Arguments) -> None:
         name = arguments.atom("a mechanism").upper()
@@ -92,8 +103,7 @@ class AuthenticateCommand(NativeCommand):
             raise Refused("CANNOT", f"the mechanism must be {' or '.join(gate.login.offered)}")
         if now.mono < gate.renews_from_ns:
             raise Refused("LIMIT", "a login is renewed at most once a second")
-        self._gate, self._login = gate, gate.login
-        self._login.begin(name)
+        gate.login.begin(name)
         gate.exchange_begun()
         if first is None:
             self._challenge(b"")
@@ -116,7 +126,7 @@ class AuthenticateCommand(NativeCommand):
 
     def _evaluate(self, message: bytes, _: None) -> None:
         try:
-            answer, subject = self._login.step(message, self.connection.now)
+            answer, subject = self._gate.login.step(message, self.connection.now)
         except LoginDeferred:
             self.sleep(POLL_MS, bind(self._evaluate, message))
         except LoginFailure as failure:
@@ -131,11 +141,11 @@ class AuthenticateCommand(NativeCommand):
             self.complete(f"OK [LIFETIME {lifetime_ms}] logged in")
 
     def _fail(self, failure: LoginFailure) -> None:
-        self._login.report("failed", failure.reason, self.connection.now)
+        self._gate.login.report("failed", failure.reason, self.connection.now)
         text = (
             failure.message or "the credentials are wrong, or the messages are not the mechanism's in base64"
         )
-        self.sleep(self._login.listener.failure_delay_ms, bind(self._refuse, text))
+        self.sleep(self._gate.login.listener.failure_delay_ms, bind(self._refuse, text))
 
     def _refuse(self, text: str, _: None) -> None:
         self.complete(f"NO [AUTHENTICATIONFAILED] {text}")

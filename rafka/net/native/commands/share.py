@@ -49,7 +49,15 @@ No share partition has more records in flight, so no record is forgotten while i
 
 
 class ShareSubscription:
-    """The `FeedSubscriber` (see `feed.py`) of an IDLE for a share group. Creating it opens the share session."""
+    """The `FeedSubscriber` (see `feed.py`) of an IDLE for a share group. Creating it opens the share session.
+
+    __init__        asks for the topic's id and the partition's leader
+    _described      opens the session, with a ShareFetch for no records
+    _acquired_by    takes the response to each ShareFetch; the first makes the IDLE a standing command
+    push, wanted    are called by the feed: they send the acquired records, and then the next ShareFetch
+
+    `acknowledge` and `_acknowledged` are the steps of an ACK, NACK or EXTEND, which runs beside these.
+    """
 
     def __init__(self, command: NativeCommand, partition: PartitionName, group: str) -> None:
         node = command.connection.node
@@ -59,6 +67,7 @@ class ShareSubscription:
         self._member = uuid_text(Uuid(node.entropy.bytes(16)))
         self._topic_id = ZERO_UUID
         self._epoch = OPENING_EPOCH
+        """The share session epoch of the next request."""
         self._cursor = RecordCursor(HashedPosition(0), node.codecs)
         self._acquired: deque[AcquiredRecords] = deque()
         """The ranges that are locked for the client, and not yet pushed."""
@@ -98,7 +107,7 @@ class ShareSubscription:
             if isinstance(entry, Vanished):
                 continue
             _, _, _, _, offset = entry
-            delivery_count = self._pass(offset)
+            delivery_count = self._move_past(offset)
             if delivery_count and not self._has_lost(offset):
                 self._hold(hash_of(entry), offset)
                 line = entry_line(command.tag.encode(), entry, b" %d" % delivery_count)
@@ -106,7 +115,7 @@ class ShareSubscription:
                 cost += cost_of(line)
         # All fetched records are pushed, so the remaining locked offsets have no record.
         if cursor.is_empty and self._acquired:
-            self._pass(self._acquired[-1].last_offset + 1)
+            self._move_past(self._acquired[-1].last_offset + 1)
         return cost
 
     def acknowledge(self, command: NativeCommand, hashes: list[bytes], kind: int) -> None:
@@ -187,7 +196,7 @@ class ShareSubscription:
         # Decode past an unreadable batch, because the locked records behind it would otherwise count as gaps.
         self._cursor.step(passes_unreadable=True)
 
-    def _pass(self, offset: int) -> int:
+    def _move_past(self, offset: int) -> int:
         """Move past a record's offset, and return its number of deliveries; 0 if it is not locked for the client.
 
         Locked offsets before it have no record, and are acknowledged as gaps with the next fetch.
@@ -228,6 +237,7 @@ class ShareSubscription:
         return not any(locked.state == ACQUIRED and locked.member_id == self._member for locked in ranges)
 
     def _hold(self, digest: bytes, offset: int) -> None:
+        """Remember a pushed record as the newest, and forget the oldest beyond HELD_MAX."""
         self._held.pop(digest, None)
         self._held[digest] = offset
         if len(self._held) > HELD_MAX:
@@ -241,6 +251,7 @@ class ShareSubscription:
     def _acknowledged(
         self, asked: tuple[NativeCommand, tuple[tuple[bytes, int], ...]], response: ShareAcknowledgeResponse
     ) -> None:
+        """Complete an acknowledgement. If the partition has refused it, its records are remembered again."""
         command, given_up = asked
         check(response.error_code, response.error_message)
         result = only(only(response.responses).partitions)

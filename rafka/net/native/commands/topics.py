@@ -21,6 +21,8 @@ from rafka.net.native.arguments import Arguments, PartitionName, number_of, part
 from rafka.net.native.commands.command import (
     EARLIEST,
     LATEST,
+    NO_PARTITION,
+    CommandContext,
     NativeCommand,
     list_offsets,
     metadata_of,
@@ -63,10 +65,28 @@ class ListCommand(NativeCommand):
     """Lists the brokers, the topics and their leaders. With FOLLOW it stays running and reports changes.
 
     It handles one page of topics per turn. A Metadata request decides what the client may see; the leaders come
-    from the node's metadata image.
+    from the node's metadata image. A *round* sends the whole list, or the changes since a version:
+
+        _begin            asks for the brokers
+        _brokers_known    sends them, and chooses the round's topics
+        _next_page        asks for the metadata of some of these topics
+        _described        sends them, and goes back to `_next_page`
+        _finish           completes, or with FOLLOW waits until `topics_changed` begins the next round
     """
 
     usage = "LIST [pattern] [SINCE version] [FOLLOW]"
+
+    def __init__(self, context: CommandContext, tag: str) -> None:
+        super().__init__(context, tag)
+        self._pattern: list[str] = []
+        """The pattern, split at its stars."""
+        self._follows = False
+        self._known_version = -1
+        """The version up to which the client knows the metadata, or -1. Each round advances it."""
+        self._changes: dict[str, list[int]] | None = None
+        """The changed partitions that this round reports, by topic; None if it sends the whole list."""
+        self._topics_left: list[str] = []
+        """The topics that this round has yet to look at, with the next one last."""
 
     def start(self, arguments: Arguments) -> None:
         first = arguments.peek()
@@ -75,11 +95,9 @@ class ListCommand(NativeCommand):
         )
         pattern = arguments.name("a pattern") if has_pattern else "*"
         self._pattern = pattern.split("*")
-        # `_since` is the version up to which the client knows the metadata. Each round of the list advances it.
-        self._since, self._follows = -1, False
         for option in arguments.options("SINCE", "FOLLOW"):
             if option == "SINCE":
-                self._since = arguments.number("a version", 0, INT64_MAX)
+                self._known_version = arguments.number("a version", 0, INT64_MAX)
             else:
                 self._follows = True
         arguments.end()
@@ -107,14 +125,12 @@ class ListCommand(NativeCommand):
         image = self.connection.node.image
         # A version is an offset of the metadata log. After a change of the ACLs the client may see other topics, so
         # it gets the whole list again, which RESET announces.
-        may_send_changes = image.acls.changed_at <= self._since <= image.offset
-        self._changes = self.context.journal.since(self._since) if may_send_changes else None
-        # `_changes` has the changed partitions by topic, or is None for the whole list.
-        self._since = image.offset
+        may_send_changes = image.acls.changed_at <= self._known_version <= image.offset
+        self._changes = self.context.journal.since(self._known_version) if may_send_changes else None
+        self._known_version = image.offset
         if self._changes is None:
             self.data(b"RESET")
-        self._names = sorted(image.topics if self._changes is None else self._changes, reverse=True)
-        """The topics that this round has yet to look at, with the next one last."""
+        self._topics_left = sorted(image.topics if self._changes is None else self._changes, reverse=True)
         for broker in response.brokers:
             self.data(f"BROKER {broker.node_id} {broker.host} {broker.port}".encode())
         self._next_page(None)
@@ -123,8 +139,8 @@ class ListCommand(NativeCommand):
         image, tenant = self.connection.node.image, self.connection.client.tenant
         page: list[str] = []
         work = 0
-        while self._names and work < PAGE_WORK:
-            name = self._names.pop()
+        while self._topics_left and work < PAGE_WORK:
+            name = self._topics_left.pop()
             work += TOPIC_WORK
             if (
                 name.startswith(tenant)
@@ -135,7 +151,7 @@ class ListCommand(NativeCommand):
                 work += len(topic.partitions) if (topic := image.topic(name)) else 0
         if page:
             self.ask(metadata_of(page), self._described)
-        elif self._names:
+        elif self._topics_left:
             self.sleep(0, self._next_page)
         else:
             self._finish()
@@ -174,13 +190,13 @@ class ListCommand(NativeCommand):
 
     def _finish(self) -> None:
         journal = self.context.journal
-        self.data(b"VERSION %d" % max(self._since, 0))
+        self.data(b"VERSION %d" % max(self._known_version, 0))
         if not self._follows:
             self.complete()
             return
         self.stand()
         journal.followers[self] = None
-        if journal.version > self._since:
+        if journal.version > self._known_version:
             self.topics_changed()
 
 
@@ -200,9 +216,16 @@ def _matches(name: str, parts: list[str]) -> bool:
 
 
 class SelectCommand(NativeCommand):
-    """Makes a partition the default for later commands, and reports its start and end offsets."""
+    """Makes a partition the default for later commands, and reports its start and end offsets.
+
+    It asks for one offset after the other: `start`, `_start_known`, `_end_known`.
+    """
 
     usage = "SELECT topic/partition"
+
+    def __init__(self, context: CommandContext, tag: str) -> None:
+        super().__init__(context, tag)
+        self._partition = NO_PARTITION
 
     def start(self, arguments: Arguments) -> None:
         # As in IMAP: the commands after a failed SELECT must not use the partition that was selected before.
@@ -220,22 +243,28 @@ class SelectCommand(NativeCommand):
 
 
 class StatusCommand(NativeCommand):
-    """Reports the offsets of several partitions. If one fails, the others are still reported before the refusal."""
+    """Reports the offsets of several partitions. If one fails, the others are still reported before the refusal.
+
+    It asks for all start offsets, and then for all end offsets: `start`, `_starts_known`, `_ends_known`.
+    """
 
     usage = "STATUS partition[:end]..."
 
-    def start(self, arguments: Arguments) -> None:
-        self._known: dict[PartitionName, int] = {}
+    def __init__(self, context: CommandContext, tag: str) -> None:
+        super().__init__(context, tag)
+        self._known_ends: dict[PartitionName, int] = {}
         """The end offset that the client knows for each partition, or -1. Unchanged partitions are not reported."""
-        while arguments or not self._known:
+
+    def start(self, arguments: Arguments) -> None:
+        while arguments or not self._known_ends:
             name, colon, end = arguments.atom("a partition such as orders/0").partition(":")
-            self._known[partition_of(name)] = number_of(end, "an offset") if colon else -1
-            if len(self._known) > STATUS_MAX:
+            self._known_ends[partition_of(name)] = number_of(end, "an offset") if colon else -1
+            if len(self._known_ends) > STATUS_MAX:
                 raise Refused("TOOBIG", f"a STATUS has at most {STATUS_MAX} partitions: split it")
-        self.ask(list_offsets(list(self._known), EARLIEST), self._starts_known)
+        self.ask(list_offsets(list(self._known_ends), EARLIEST), self._starts_known)
 
     def _starts_known(self, starts: ListOffsetsResponse) -> None:
-        self.ask(list_offsets(list(self._known), LATEST), bind(self._ends_known, starts))
+        self.ask(list_offsets(list(self._known_ends), LATEST), bind(self._ends_known, starts))
 
     def _ends_known(self, *responses: ListOffsetsResponse) -> None:
         starts, ends = (
@@ -247,7 +276,7 @@ class StatusCommand(NativeCommand):
             for response in responses
         )
         failures: list[tuple[PartitionName, int]] = []
-        for partition, known_end in self._known.items():
+        for partition, known_end in self._known_ends.items():
             start, end = (
                 only([results[partition]] if partition in results else []) for results in (starts, ends)
             )
