@@ -18,7 +18,7 @@ from rafka.sim.clients.library_driver import LibraryClient
 from rafka.sim.clients.scripted_client import Wait
 from rafka.sim.profile import profile_of
 from rafka.sim.stretch.run import StretchRun
-from rafka.sim.world.cluster import TIMES
+from rafka.sim.world.cluster import TIMES, node_of
 
 
 class SiteLoss(StretchRun):
@@ -36,7 +36,7 @@ class SiteLoss(StretchRun):
             self._write(index, times)
         world.run(lambda: all(acknowledged))
         world.pass_time(2000 + self.chance.below(2000))
-        had_controller = any(self._node(host).quorum.is_active for host in self.sites["west"])
+        had_controller = any(node_of(host).quorum.is_active for host in self.sites["west"])
         self.site_faults.cut_power("west")
         lost_ns = world.time_ns
         world.run(lambda: all(times[-1] > lost_ns + 1000 * MS for times in acknowledged))

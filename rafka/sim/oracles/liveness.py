@@ -13,7 +13,7 @@ They apply to the core, which is the set of nodes that are healthy and connected
     LV8  the number of events is bounded
     LV9  a node with a wrong clock uses the majority's time, if most clocks agree
     LV10 a starting node removes replicas that were moved or deleted while it was down, if they have their
-         topic's id (`sim/runs/cluster.py`)
+         topic's id (`stored_replicas.py`)
 
 Nodes outside the core can stay down, cut off or partly working. A partition is excused if a disk outside the core
 may have acknowledged records that the core's disks lack (`holders.py`).

@@ -7,6 +7,7 @@ IS11  each incarnation of a broker has a new epoch, greater than all earlier one
 
 from collections.abc import Callable
 
+from rafka.core.metadata.image import Image
 from rafka.sim.oracles.ledger import Violation
 
 
@@ -66,3 +67,13 @@ class MetadataOracle:
         self._newest = epoch
         self._epochs[node_id] = (epoch, incarnation_id)
         self.on_register(node_id)
+
+
+def summary_of(image: Image) -> object:
+    """Return the parts of a metadata image that are compared between nodes."""
+    return (
+        image.next_producer_id,
+        sorted(image.features.items()),
+        [(broker.node_id, broker.epoch, broker.fenced) for broker in image.brokers.values()],
+        {topic.name: tuple(topic.partitions) for topic in image.topics.values()},
+    )

@@ -331,6 +331,15 @@ def rules_of(image: Image, topic: str) -> Rules:
     return config.min_insync_replicas, is_unclean, config.min_insync_racks, racks
 
 
+def partition_states(image: Image, is_watched: Callable[[str], bool]) -> Iterator[PartitionView]:
+    """Yield the committed state of each partition of the topics that `is_watched` selects."""
+    for topic in image.topics.values():
+        if is_watched(topic.name):
+            rules = rules_of(image, topic.name)
+            for partition in topic.partitions:
+                yield state_of(key_of(topic.name, partition.index), partition, rules)
+
+
 def state_of(key: str, one: PartitionImage, rules: Rules) -> PartitionView:
     """Return a partition's committed state."""
     min_isr, allows_unclean, min_racks, racks = rules

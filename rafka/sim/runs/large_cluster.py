@@ -29,10 +29,10 @@ from rafka.sim.faults import LAYOUT_KINDS
 from rafka.sim.layout import CONTROLLER_GROUP, VOTERS_MAX
 from rafka.sim.oracles.ledger import Violation
 from rafka.sim.oracles.monitored_broker import MonitoredBroker
-from rafka.sim.oracles.node_probe import NodeProbe
-from rafka.sim.runs.cluster import ReplicatedRun, first_replica
+from rafka.sim.oracles.node_probe import NodeProbe, partition_states
+from rafka.sim.runs.cluster import ReplicatedRun
 from rafka.sim.workloads.interface import Wrap
-from rafka.sim.world.cluster import CONTROLLERS
+from rafka.sim.world.cluster import CONTROLLERS, node_of, running_nodes
 from rafka.sim.world.disk import SimDisk
 from rafka.sim.world.host import Host
 from rafka.sim.world.process import Boot
@@ -83,9 +83,8 @@ class LargeClusterRun(ReplicatedRun):
             for position in range(1, layout.controllers + 1)
         ]
         if layout.controllers:
-            voters = {settings.node_id: first_replica(settings) for settings in self._controller_settings}
-            self._replicas |= voters
-            self._first_voters = VoterSet(voters.values())
+            voters = [self.quorum_members.add(settings) for settings in self._controller_settings]
+            self.quorum_members.initial_voters = VoterSet(voters)
         return boots
 
     def _cluster_settings(self, number: int, address: str) -> dict[str, str]:
@@ -192,15 +191,14 @@ class LargeClusterRun(ReplicatedRun):
         return self.nemesis
 
     def _quorum_leaders(self) -> list[int]:
-        nodes = filter(None, map(self._node, self._voters()))
-        return [node.identity.node_id for node in nodes if node.quorum.is_active]
+        return [node.identity.node_id for node in running_nodes(self._voters()) if node.quorum.is_active]
 
     def _active_controller(self) -> Host | None:
         """Return the host of the active controller. A deposed one may not know of its successor yet."""
         epochs = {
             host: node.quorum.epoch
             for host in self._voters()
-            if (node := self._node(host)) is not None and node.quorum.is_active
+            if (node := node_of(host)) is not None and node.quorum.is_active
         }
         return max(epochs, key=epochs.__getitem__, default=None)
 
@@ -223,7 +221,7 @@ class LargeClusterRun(ReplicatedRun):
     def _check_placement(self, node: Node) -> None:
         """Check that the controller has spread the replicas of each partition over the racks (RK1)."""
         layout = self.knobs.layout
-        for state in self._states(node):
+        for state in partition_states(node.image, self.is_watched):
             self.ledger.count("RK1")
             racks = set(map(layout.rack_of, state.replicas))
             if len(racks) < min(layout.racks, len(state.replicas)):
@@ -235,7 +233,7 @@ class LargeClusterRun(ReplicatedRun):
 
     def _begin(self) -> None:
         super()._begin()
-        node = self._node(self.world.hosts[0])
+        node = node_of(self.world.hosts[0])
         if node is not None and self._rack_faults is not None:
             self._check_placement(node)
 

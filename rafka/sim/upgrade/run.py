@@ -31,7 +31,7 @@ from rafka.sim.runs.single_node import SETTLE_MS, Run
 from rafka.sim.upgrade.release import COMMITS, ReleasedBroker
 from rafka.sim.upgrade.rollout import Rollout, is_serving
 from rafka.sim.world.broker import IDENTITY, CheckedBroker, beyond_bounds, with_journal
-from rafka.sim.world.cluster import CLUSTER, PORT
+from rafka.sim.world.cluster import CLUSTER, PORT, running_nodes
 from rafka.sim.world.host import Host
 from rafka.sim.world.process import Boot, CheckedMachine
 
@@ -133,16 +133,14 @@ class ClusterUpgradeRun(_TwoReleases, ReplicatedRun):
         return self._either(settings, identity, quorum)
 
     def _build_ledger(self) -> Ledger:
-        lone = Run._build_ledger(self)  # noqa: SLF001 – a cluster's ledger needs the replication oracle
+        """Return a ledger with the options of a cluster's, which does not rely on the replication oracle."""
+        usual = super()._build_ledger()
         return _OutsideLedger(
-            lone.disk, {}, deletes=lone.deletes, expires=lone.expires, regroups=lone.regroups
+            usual.disk, {}, deletes=usual.deletes, expires=usual.expires, regroups=usual.regroups
         )
 
     def _crashed(self, host: Host, how: str) -> None:
         """Skip the check of the replicas."""
-
-    def _is_serving(self, host: Host) -> bool:
-        return is_serving(host)
 
     # ---- phases --------------------------------------------------------------------------------------
 
@@ -183,9 +181,9 @@ class ClusterUpgradeRun(_TwoReleases, ReplicatedRun):
     def _compare_disks(self, key: str, topic: str, state: Any) -> None:
         first, *others = hosts = [self.world.hosts[number - 1] for number in state.replicas]
         start = max(log.log_start_offset for log in self._logs(topic, state, hosts))
-        content = self._content(first.disk, key, start)
+        content = self._stored_replicas.values(first.disk, key, start)
         for host in others:
-            if self._content(host.disk, key, start) != content:
+            if self._stored_replicas.values(host.disk, key, start) != content:
                 raise Violation("IS6", f"{key}: the logs of {host.name} and {first.name} differ")
         self.ledger.ended(key, start, start + len(content), content)
 
@@ -193,11 +191,10 @@ class ClusterUpgradeRun(_TwoReleases, ReplicatedRun):
 
     def _nodes(self) -> list[Any]:
         """Return the running nodes, the one with the newest metadata first."""
-        nodes = [node for host in self.world.hosts if (node := self._node(host)) is not None]
-        return sorted(nodes, key=lambda node: -node.image.offset)
+        return sorted(running_nodes(self.world.hosts), key=lambda node: -node.image.offset)
 
     def _logs(self, topic: str, state: Any, hosts: list[Host]) -> Iterator[Any]:
-        for node in filter(None, map(self._node, hosts)):
+        for node in running_nodes(hosts):
             if (partition := node.partitions.find(topic, state.index)) is not None:
                 yield partition.log
 

@@ -1,20 +1,23 @@
 """A cluster of real brokers as a world boots it. Each node is a broker and a controller."""
 
-from collections.abc import Callable, Mapping, Sequence
+from collections.abc import Callable, Iterable, Mapping, Sequence
 
 import attrs
 
 from rafka.core.config.settings import Settings
 from rafka.core.machine import Entropy
+from rafka.core.metadata.image import Image
 from rafka.core.node.node import Node, NodeIdentity
 from rafka.core.node.quorum.bootstrap import controller_endpoints, quorum_config_of
 from rafka.core.node.quorum.config import QuorumConfig
+from rafka.core.node.startup import Stage
 from rafka.core.raft.voters import ReplicaKey, Voter, VoterSet
 from rafka.core.types import Now, Uuid
 from rafka.net.assembly import peers_of, protocol_of
 from rafka.net.compression import Compression
 from rafka.net.server import Limits
 from rafka.sim.world.broker import CheckedBroker, beyond_bounds
+from rafka.sim.world.host import Host
 from rafka.sim.world.process import Boot, CheckedMachine
 
 BrokerMaker = Callable[[Settings, NodeIdentity, Entropy, QuorumConfig], CheckedMachine]
@@ -81,6 +84,28 @@ def cluster(
         for settings in nodes
     )
     return [_boot(settings, voters, cluster_id, make_broker) for settings in nodes]
+
+
+def node_of(host: Host) -> Node | None:
+    """Return the node that runs on a host, or None if the host is down."""
+    broker = None if host.process is None else host.process.machine
+    return getattr(broker, "core", None)
+
+
+def running_nodes(hosts: Iterable[Host]) -> list[Node]:
+    """Return the nodes of those hosts that are not down."""
+    return [node for host in hosts if (node := node_of(host)) is not None]
+
+
+def is_serving(host: Host) -> bool:
+    """Return whether a host's node has completed its start."""
+    node = node_of(host)
+    return node is not None and node.startup.stage is Stage.SERVING
+
+
+def newest_image(hosts: Iterable[Host]) -> Image:
+    """Return the newest metadata that one of the hosts has applied. At least one must be running."""
+    return max((node.image for node in running_nodes(hosts)), key=lambda image: image.offset)
 
 
 def _disk(settings: Settings) -> Uuid:

@@ -7,6 +7,7 @@ from rafka.sim.oracles.committed_offsets import check_coordinators
 from rafka.sim.oracles.ledger import Violation
 from rafka.sim.profile import Profile, with_nodes
 from rafka.sim.runs.cluster import ReplicatedRun
+from rafka.sim.world.cluster import node_of
 
 KNOBS = {"groups": 1, "members": 1, "offsets_partitions": 2, "factor": 3}
 # The faults are switched on, so that the oracle follows the offsets topic, but `only=[]` lets none of them strike.
@@ -31,7 +32,7 @@ def cluster():
 
 
 def check_commits(run):
-    check_coordinators([run._node(host) for host in run.world.hosts], run.ledger)
+    check_coordinators([node_of(host) for host in run.world.hosts], run.ledger)
 
 
 def damage(hosts, key, suffix=".log"):
@@ -42,10 +43,10 @@ def damage(hosts, key, suffix=".log"):
 def test_a_lost_commit_is_found_until_the_last_copy_is_replaced(cluster):
     *first, last = cluster.world.hosts
     for host in first:
-        cluster._replaced(host)
+        cluster._disk_losses.on_replace(host)
         with pytest.raises(Violation, match="GR3"):
             check_commits(cluster)
-    cluster._replaced(last)
+    cluster._disk_losses.on_replace(last)
     check_commits(cluster)
     assert "lost-offsets-partition" in cluster.ledger.allowances.counts
 

@@ -9,8 +9,10 @@ from rafka.core.log.directory import IDENTITY
 from rafka.core.record.batch import patch
 from rafka.core.record.builder import build_batch
 from rafka.core.time_units import MS
+from rafka.sim.clients import recovery_pacing
+from rafka.sim.clients.recovery_pacing import LONG_REST_MS, REST_MS
+from rafka.sim.oracles import cluster_liveness
 from rafka.sim.runs import cluster
-from rafka.sim.runs.cluster import LONG_REST_MS, REST_MS
 from rafka.sim.world.disk import Inode
 from tests.sim.oracles.scenario import KEY, SEGMENT, alone_in_sync, breaks, leaderless
 from tests.sim.runs.cluster_runs import new_run, scenario_of
@@ -44,7 +46,7 @@ def test_the_followers_of_a_corrupt_replica_are_compared_as_far_as_both_reach(
     if is_corrupt:
         run.world.hosts[0].damaged[SEGMENT] = 0
     with breaks("IS6", "differ") if is_violation else nullcontext():
-        run._compare(run.monitor.replication.partition(KEY).state)
+        run._stored_replicas.compare(run.monitor.replication.partition(KEY).state)
 
 
 @pytest.mark.parametrize(
@@ -60,7 +62,7 @@ def test_a_leader_is_expected_unless_the_only_eligible_log_is_corrupt_and_does_n
     if is_corrupt:
         run.world.hosts[0].damaged[SEGMENT] = 0
     partition_state = run.monitor.replication.partition(KEY).state
-    assert run._can_be_served(partition_state, frozenset({1, 2, 3})) == is_expected
+    assert run._liveness._can_be_served(partition_state, frozenset({1, 2, 3})) == is_expected
 
 
 def test_a_replica_is_a_stray_only_if_its_removal_does_not_end(monkeypatch):
@@ -86,7 +88,7 @@ def test_producers_slow_down_further_if_a_follower_stays_behind(monkeypatch):
         rests_ms.append(run.shared.rest_ms)
         return [] if run.shared.rest_ms == LONG_REST_MS else ["LV3: a follower is behind"]
 
-    monkeypatch.setattr(cluster, "unmet", follower_is_slower_than_the_producers)
-    monkeypatch.setattr(cluster, "CATCH_UP_MS", 500)
+    monkeypatch.setattr(cluster_liveness, "unmet", follower_is_slower_than_the_producers)
+    monkeypatch.setattr(recovery_pacing, "CATCH_UP_MS", 500)
     run._check_core_liveness()
     assert (rests_ms[0], rests_ms[-1], run.shared.rest_ms) == (REST_MS, LONG_REST_MS, 0)

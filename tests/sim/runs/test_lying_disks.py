@@ -2,7 +2,7 @@
 
 from rafka.sim.profile import Profile, profile_of, with_nodes
 from rafka.sim.run import run
-from rafka.sim.runs.cluster import ReplicatedRun
+from rafka.sim.runs import cluster
 from rafka.sim.shrink import case_of
 from tests.sim.seed_search import search
 
@@ -27,5 +27,5 @@ def test_a_run_beyond_the_budget_is_replayed() -> None:
 
 
 def test_a_loss_without_a_lie_is_found(monkeypatch) -> None:
-    monkeypatch.setattr(ReplicatedRun, "_lost_by_lies", lambda *_: [])
+    monkeypatch.setattr(cluster, "mark_lost_syncs", lambda *_: [])
     assert search(range(1, 40), lambda seed: run(seed, LYING).violation.startswith("IS"))

@@ -26,8 +26,9 @@ def test_the_kept_site_is_judged_only_once_it_leads(leader, is_waited_for, monke
     run = StretchRun(
         1, PROFILES["stretch"], only=(), time_ms=0, clients=None, keep_trace=False, history=False, wrap=None
     )
-    run._kept, run._lost = "east", "west"
-    run._phase, run._must_move, run._promised = "core", True, {KEY: 1}
+    run._plan.kept_site, run._plan.lost_site = "east", "west"
+    run._phase, run._oracle._acknowledged_ends = "core", {KEY: 1}
+    run._oracle.on_site_lost()
     run.monitor.replication.partition(KEY).state = state(leader=leader)
     # The kept site's own metadata may be outdated, and then shows nothing wrong.
     monkeypatch.setattr(ReplicatedRun, "_unmet", lambda *_: [])
