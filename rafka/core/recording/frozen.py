@@ -25,6 +25,7 @@ RINGS = ("rafka.core.", "rafka.net.")
 """The packages whose classes a snapshot may contain."""
 CONTAINERS: dict[tuple[str, str], Any] = {
     ("builtins", "bytearray"): bytearray,
+    ("builtins", "range"): range,
     ("builtins", "set"): set,
     ("builtins", "frozenset"): frozenset,
     ("collections", "deque"): deque,
