@@ -40,7 +40,7 @@ class ReplayRejection(NamedTuple):
     has_letter: bool
     """Whether the record has a dead letter, because the running sink has rejected it too."""
     is_unmarked_row: bool
-    """Whether the record is a row, but has no key by which the staged table could note its rejection."""
+    """Whether the record has a decodable value, but no key by which the staged table could note its rejection."""
 
     def __str__(self) -> str:
         return f"offset {self.offset} of {self.partition}: {self.reason}"
@@ -140,6 +140,8 @@ class SinkReplay:
         `streams` are the names of the source's tables, in a pipeline between two databases.
         """
         task = self._task
+        # The topics determine the tables if there is only one table, or if records keep the name of their topic.
+        # A transform may change that name, and the topic between two databases has the records of many tables.
         do_topics_name_tables = PLACEHOLDER not in task.settings.table or not (
             task.transforms or task.is_linked
         )

@@ -46,7 +46,7 @@ class ReplayBatch:
         self.rejection_reasons: dict[int, str] = {}
         """By the `id` of an origin."""
         self.unmarked_rows: set[int] = set()
-        """The `id` of each rejected origin that is a row, but has no key that could be marked."""
+        """The `id` of each rejected origin that has a decodable value, but no key that could be marked."""
         self.changes: list[RowChange] = []
         """The upserts and deletions that the records have become when they were written."""
 
@@ -56,7 +56,10 @@ class ReplayBatch:
         return records
 
     def reject(self, record: ConnectRecord, reason: str) -> None:
-        """Note that a record cannot be written. A row counts as unmarked until its key has been read for the mark."""
+        """Note that a record cannot be written, and mark it unless it is a tombstone.
+
+        Its origin stays in `unmarked_rows` unless `replay_writer.py` can then read its key.
+        """
         if id(record) not in self.marks:
             self.rejection_reasons[id(record.origin)] = reason
             if record.value is not None:
@@ -118,7 +121,7 @@ class ReplayDecoder:
         if origin.value is None:
             return []
         with suppress(RejectedRecord):
-            self._decode(origin)  # if this succeeds, the origin is a row, and a transform has rejected it
+            self._decode(origin)  # if this succeeds, a transform has rejected the record
             batch.unmarked_rows.add(id(origin))
         with suppress(RejectedRecord):
             tombstone = attrs.evolve(self._decode(evolve(origin, value=None)), origin=origin)

@@ -101,9 +101,10 @@ class ReplayWriter:
         if self.tries_real_tables(batch):
             self._try_dead_lettered(batch, changes, sink_batch)
         apply_changes(database, staged.redirected(changes, batch.marks, batch.dead_lettered), sink_batch)
+        # For each row that the database refuses, `apply_changes` calls `batch.reject`, which adds a mark.
         has_refused_rows = len(batch.marks) > mark_count
         if has_refused_rows and staged.key:
-            # Upserts can be repeated, and this puts the new marks in their places among the other changes.
+            # Write the whole batch again, with the new marks, so that each key still ends with its last record.
             changes = _changes(batch, writer, records)
             apply_changes(database, staged.redirected(changes, batch.marks, batch.dead_lettered), sink_batch)
 

@@ -37,7 +37,7 @@ class SourceOutput(Protocol):
         """Store records and positions in one transaction."""
 
     def check_written(self) -> set[str]:
-        """Check now and then that the topics still have what any run has written, and return those topics."""
+        """Check now and then that no output is lost, and return the topics that were written before `take_over`."""
 
     def read_back(self, topic: str) -> Iterator[Sequence[RecordOrigin]]:
         """Yield all committed records of a topic, in portions that may be empty."""

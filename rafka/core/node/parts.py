@@ -85,11 +85,14 @@ class NodeIdentity:
     data_dir: str
     """The path that DescribeLogDirs shows."""
     allows_journal: bool = False
-    """Whether the node may write a journal, because releases that cannot replay one refuse this directory."""
+    """Whether the node may write a journal. If so, the directory is marked so that older releases refuse it."""
     is_upgrading: bool = False
     """Whether a release without a journal may have used the directory last, or may use it again."""
     created_by: int = RELEASE
-    """The release that wrote the file `.finalized`. Only this tells a single broker that it ran 0.2.0 before."""
+    """The release that created the data directory, as noted in its file `.finalized`.
+
+    A single broker needs it to notice an upgrade, because its registration names no release.
+    """
     saved_clock: bytes | None = None
     """The content of the file in which `ClockGuard` keeps the time; empty if there is no such file.
 
@@ -210,6 +213,7 @@ class NodeParts:
         journal = Journal(out, self.entropy, settings.log_journal_bytes, busy_rate) if has_journal else None
         partitions = Partitions(out, keyring_of(settings), history=history, journal=journal)
         if journal is not None and settings.log_write_behind:
+            # Batches may wait in memory for their segments only while the disk has plenty of space.
             partitions.space.behind_journal = journal.queue
         return partitions
 
@@ -231,6 +235,7 @@ class NodeParts:
             self.authorization,
         )
         if self.authorization is not None:
+            # A produce with acks=0 may still be queued after its connection has closed, and must be authorized.
             self.authorization.records.backlogged = produces.backlog.queues
         return produces
 
@@ -352,8 +357,10 @@ class NodeParts:
     def _connect_membership(self, member: "ClusterMembership") -> None:
         """Connect the parts that work differently in a cluster."""
         self.disk_watchdog.on_check = member.disk_checked
+        # Without an answer from a controller, only frequent fetches show that this broker still leads.
         self.fetches.idle_followers.allowed_until = member.needs_followers_from
         self.replicas.join(self.quorum, self.settings.membership.inter_broker)
+        # A broker that refuses producers for lack of disk space lets other replicas lead.
         self.partitions.space.hand_over = member.offline_replicas.hand_over
 
     # ---- callbacks from earlier parts to later ones --------------------------------------------------

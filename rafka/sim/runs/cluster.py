@@ -191,6 +191,7 @@ class ReplicatedRun(MultiHostRun):
             self.world.disk,
             {},
             deletes=self.knobs.retention_ms >= 0 or self.knobs.retention_bytes >= 0,
+            # Whether committed offsets expire, and whether empty groups are deleted, within the time of a run.
             expires=self.knobs.offsets_retention_minutes < SOON_MINUTES,
             regroups=self.knobs.offsets_check_ms < 60_000,
             offsets_partitions=self.knobs.offsets_partitions,

@@ -89,7 +89,7 @@ class GroupMember:
             partition for topic in self._topics.histories for partition in consumer.partitions_for(topic)
         }
         for partition in set(partitions) - existing:
-            consumer.seek(partition, 0)
+            consumer.seek(partition, 0)  # a partition without a position would make the poll raise NoOffset
         self._is_assigned = existing.issuperset(partitions)
         partitions = [partition for partition in partitions if partition in existing]
         sink_offsets = self._look_up_sink_offsets(partitions)

@@ -64,9 +64,11 @@ class KafkaOutput:
         checks = self._checks
         checks.start()
         stored_ends = self._position_records.output_notes
+        # A source has one worker, so the task's own end offsets are also those of the whole pipeline.
         checks.load(stored_ends, stored_ends)
         self._earlier_topics = set(checks.outputs.topics)
         if not positions and not self._earlier_topics:
+            # This is either the first start, or the positions were lost. The guard reports the latter.
             checks.perform(checks.guard.check_without_positions)
         checks.settle()
 
@@ -101,6 +103,10 @@ class KafkaOutput:
         return self._earlier_topics
 
     def read_back(self, topic: str) -> Iterator[Sequence[RecordOrigin]]:
+        """Yield a topic's committed records, from which the worker learns which rows the source has written.
+
+        A row whose records have all expired is not found, so it gets no tombstone if the source no longer has it.
+        """
         admin = self._writer.admin
         partitions = [
             TopicPartition(topic, index) for index in range(len(admin.describe_topic(topic).partitions))
@@ -127,6 +133,7 @@ class KafkaOutput:
         return self._checks.is_upgrade_finalized
 
     def is_retired(self, pipeline: str) -> bool:
+        """Return whether another pipeline is retired, so that its rows may be deleted. False if that is unknown."""
         try:
             record = self._checks.lineage_record(pipeline)
         except NotAuthorized:

@@ -160,6 +160,7 @@ class AssignmentSeeker:
                 # The ledger reports what is lost, and lets the sink overwrite an offset that is no longer valid.
                 context.ledger.accept(partition, sink_position, rewound, context.report_gap)
                 self._warn_if_unverified(partition, sink_position, rewound, group_position)
+                # There is no position if the topic was recreated. The sink then reads the new one from its start.
                 starts[partition] = rewound.position or Position(offsets.log_starts[partition])
             else:
                 if resumption.lost:
@@ -178,6 +179,7 @@ class AssignmentSeeker:
         """Say that records may be skipped, if a sink's offset has no leader epoch and the group does not confirm it."""
         if resumption.continuity is not Continuity.UNVERIFIED:
             return
+        # `stored.topic` identifies the topic by its id, which a sink that stores plain numbers does not have.
         if group is None and not stored.topic:
             self._context.log(
                 f"the sink has offset {stored.offset} of {partition}, and the group has none:"

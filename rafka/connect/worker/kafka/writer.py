@@ -112,6 +112,7 @@ class TopicWriter:
         task = self._task
         if task.reads:
             return task.reads.topic
+        # Without a dead-letter topic, a source saves a rejected message in `-rejected` if its server would drop it.
         is_for_rejected = topic in (task.dead_letters, f"connect-{task.pipeline}-rejected")
         return [task.writes.topic, *sorted(self._existing_topics)] if task.writes and is_for_rejected else ()
 

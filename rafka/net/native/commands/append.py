@@ -149,6 +149,7 @@ class AppendCommand(ReadingCommand):
         """Refuse the APPEND, acknowledge it, or read its first attempt back if it is a repeat."""
         result = only(only(response.responses).partition_responses)
         if result.error_code == ErrorCode.OFFSET_OUT_OF_RANGE:
+            # The log does not end where AT says. With this error, `base_offset` is the log end offset.
             raise _conflict(result.base_offset)
         if result.error_code == ErrorCode.OUT_OF_ORDER_SEQUENCE_NUMBER:
             self._read_back(self._offset_of_repeat())
@@ -180,6 +181,7 @@ class AppendCommand(ReadingCommand):
                     raise Refused("UNAVAILABLE", "the records are not yet committed: try again shortly")
                 return base_offset + before
         if self._records_before is not None:
+            # This APPEND shared a batch with others, which may have been refused for one of their records.
             raise Refused("UNAVAILABLE", "an earlier attempt has come in between: try again shortly")
         raise refusal_for(ErrorCode.OUT_OF_ORDER_SEQUENCE_NUMBER)
 
@@ -230,6 +232,7 @@ class AppendCommand(ReadingCommand):
             self.complete(outcome)
 
     def _proved(self, outcome: str, response: DescribeProducersResponse) -> None:
+        """Send the receipt, which the node returns in an extra field of a DescribeProducers response."""
         try:
             self.data(b"RECEIPT " + string(document_of(response)))
         except Refused as refusal:

@@ -210,7 +210,10 @@ def referral(node_id: int, host: str, port: int, role: str) -> Refused:
 
 
 def metadata_of(topics: list[str]) -> MetadataRequest:
-    """Return the request that describes the brokers, and these topics without their partitions."""
+    """Return the request that describes the brokers and these topics.
+
+    On a native listener the response omits the partitions, which `connection.partitions_of` has.
+    """
     return MetadataRequest(
         topics=[MetadataRequestTopic(name=topic) for topic in topics], allow_auto_topic_creation=False
     )

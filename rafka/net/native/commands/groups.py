@@ -269,7 +269,10 @@ class StoreCommand(_GroupCommand):
         self.ask(request, bind(self._answered, join is not None))
 
     def _member(self) -> JoinCommand | None:
-        """Return the member that has the partition; None if this connection has never joined the group."""
+        """Return the JOIN that owns the partition; None if this connection has no running JOIN of the group.
+
+        Raises Refused if it has some, but none owns the partition.
+        """
         standing = self.connection.standing.values()
         joins = [
             command

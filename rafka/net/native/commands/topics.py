@@ -277,6 +277,7 @@ class StatusCommand(NativeCommand):
         )
         failures: list[tuple[PartitionName, int]] = []
         for partition, known_end in self._known_ends.items():
+            # Authorization may have removed a partition from a response. `only` then refuses the command.
             start, end = (
                 only([results[partition]] if partition in results else []) for results in (starts, ends)
             )

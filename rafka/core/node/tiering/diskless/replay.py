@@ -54,7 +54,7 @@ class ReplayStep(Enum):
     LIST_MORE = 4
     """Ask for the next page, which leads back to APPEND_PIECES."""
     START_OVER = 5
-    """Go back to OPEN_LIST. This happens only if the log does not end where the committed records do."""
+    """Go back to OPEN_LIST. This step is skipped if the log ends where the committed records do."""
     RAISE_START = 6
     """Raise the log start offset to the list's."""
     COMPLETE = 7
@@ -143,7 +143,11 @@ class TailReplay:
 
     @property
     def is_writing(self) -> bool:
-        """Whether the replay waits only for the disk. A round that began without it would have to be read again."""
+        """Whether the replay waits only for its log to be synced.
+
+        The reader fetches each bundle once for all replays that are ready. It waits for this replay, for which it
+        would otherwise have to fetch the same bundles again.
+        """
         log = self.partition.log
         is_behind = log.durable_offset < log.log_end_offset and log.failed is None
         return is_behind and self.step is ReplayStep.APPEND_PIECES and self.is_current
@@ -302,6 +306,7 @@ class TailReplay:
     def _start_raised(self, refusal: ErrorCode | None, now: Now) -> None:
         self.is_busy = False
         if self.partition.log.remote is None:
+            # No archiver manages the hold yet, so restore it. From offset 0, it keeps all local records.
             self.partition.log.move_hold(TIER_HOLD, keep_from=0, compact_to=0)
         if refusal is not None:
             self.failed("the disk has not taken the log's start", now)
