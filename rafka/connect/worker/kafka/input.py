@@ -24,7 +24,7 @@ from rafka.connect.records import EncodedRecord, RecordOrigin
 from rafka.connect.worker.continuity import TaskContinuity
 from rafka.connect.worker.kafka.input_topics import InputTopics
 from rafka.connect.worker.kafka.member import GroupMember
-from rafka.connect.worker.kafka.writer import TopicLimits, TopicWriter
+from rafka.connect.worker.kafka.writer import TaskWriter, TopicLimits
 from rafka.connect.worker.ports import OffsetLookup
 from rafka.connect.worker.retention import RetentionGuard
 from rafka.connect.worker.task import ConnectTask
@@ -61,7 +61,7 @@ class KafkaInput:
         self._instance = instance
         self._stack = ExitStack()
         transactional_id = f"connect-{task.pipeline}/{instance}" if task.writes else None
-        self._writer = TopicWriter(cluster, task, self._stack, transactional_id)
+        self._writer = TaskWriter(cluster, task, self._stack, transactional_id)
         self._retention = RetentionGuard(self._writer.admin, task, log)
         """Replaces the timestamps that an output topic would refuse."""
         self._checks = TaskContinuity(guard, self._writer.admin, task)

@@ -14,7 +14,7 @@ from rafka.connect.errors import RetriableError
 from rafka.connect.records import EncodedRecord, RecordOrigin, SourcePositions
 from rafka.connect.worker.continuity import TaskContinuity
 from rafka.connect.worker.kafka.positions_topic import POSITIONS_CONFIGS, read_positions
-from rafka.connect.worker.kafka.writer import CHUNK_RECORDS, TopicWriter
+from rafka.connect.worker.kafka.writer import CHUNK_RECORDS, TaskWriter
 from rafka.connect.worker.position_records import PositionRecords
 from rafka.connect.worker.retention import RetentionGuard
 from rafka.connect.worker.task import ConnectTask
@@ -35,7 +35,7 @@ class KafkaOutput:
         self._is_linked = task.is_linked
         """Whether the output topic only carries the records to the same pipeline's sink."""
         self._stack = ExitStack()
-        self._writer = TopicWriter(cluster, task, self._stack, f"connect-{task.pipeline}")
+        self._writer = TaskWriter(cluster, task, self._stack, f"connect-{task.pipeline}")
         self._retention = RetentionGuard(self._writer.admin, task, context.log)
         """Replaces the timestamps that a topic would refuse, or for which it would soon delete a record."""
         self._checks = TaskContinuity(guard, self._writer.admin, task)

@@ -46,7 +46,7 @@ class TopicLimits(NamedTuple):
     """How far a record's timestamp may lie in the future."""
 
 
-class TopicWriter:
+class TaskWriter:
     """A producer that creates the topics that it writes to, and an admin client. `stack` closes both.
 
     The task's `writes` has the settings of its output topics. It is None for a sink, which writes only dead letters.
@@ -175,4 +175,4 @@ def _chunks(records: list[EncodedRecord]) -> Iterator[list[EncodedRecord]]:
 def write_dead_letters(cluster: ConnectCluster, task: ConnectTask, letters: Sequence[EncodedRecord]) -> None:
     """Write a task's dead letters from outside its worker."""
     with ExitStack() as stack:
-        TopicWriter(cluster, task, stack, None).write(letters)
+        TaskWriter(cluster, task, stack, None).write(letters)
