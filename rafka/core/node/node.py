@@ -209,7 +209,7 @@ class Node:
         self.quorum = RaftManager(out, self.image, quorum_config, entropy)
         """This node's replica of the metadata log."""
 
-        # Request handlers. Before its handler, a request passes the stages, such as quotas and authorization.
+        # Request handlers. Before its handler, a request passes the stages, such as throttling and authorization.
         stages, hints = RequestStages(out), LeaderHints(self.image, self.partitions)
         produce_errors: Counter[int] = Counter()
         self.authorization = authorization_stage(settings, stages, clients, self.quorum, produce_errors)
@@ -520,7 +520,7 @@ class Node:
     # ---- building the parts ------------------------------------------------------------------------
 
     def _build_partitions(self, clients: dict[ConnId, ClientIdentity]) -> Partitions:
-        """Build the set of logs, with the write-ahead journal that they share if it is enabled."""
+        """Build the set of logs, with their common write-ahead journal if it is enabled."""
         settings, out = self.settings, self.out
         history = HistoryStore(settings.record_history_bytes, clients)
         has_journal = self.identity.allows_journal and settings.has_journal
