@@ -328,6 +328,12 @@ def _pair(first: int, second: int) -> tuple[int, int]:
 
 
 @hot
+def truth_of_a_pair(account: Account) -> object:
+    found = "yes" if _pair(account.add(), 0) else "no"
+    return found, not _pair(0, 0), bool(_pair(0, 0)), account.total
+
+
+@hot
 def order_of_operands(account: Account) -> object:
     return account.total + account.add(), account.total < account.add(), min(account.total, account.add())
 

@@ -198,7 +198,10 @@ class Expressions:
         """Like `text`, for a value of which only the truth counts."""
         if isinstance(node, ast.BoolOp):
             return _unparsed(ast.BoolOp(node.op, [ast.Name(self.condition(part)) for part in node.values]))
-        return f"({self.typed(node)} != 0)" if self.scope.type_of(node) == INT else self.opaque(node)
+        kind = self.scope.type_of(node)
+        if kind.is_int_tuple:  # Cython takes every C tuple for false, and does not even evaluate it
+            return f"held({self.text(node)})"
+        return f"({self.typed(node)} != 0)" if kind == INT else self.opaque(node)
 
     def _with_translated_parts(self, node: ast.expr) -> ast.expr:
         result = copy.copy(node)
