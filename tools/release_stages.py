@@ -8,6 +8,9 @@ from tests.suites import ROOT, SUITES
 LONG_STAGES = 12
 """The long tests take hours, so they are divided into this many stages."""
 ENDURANCE_STAGES = {
+    "aiokafka": "tests/sim/users/test_aiokafka.py",
+    "stream-timing": "tests/streams/timing/test_promise.py",
+    "sequences": "tests/continuity/test_sequences.py",
     "power-cuts": "tests/power_cut",
     "sanitizers": "tests/speedups/test_sanitizers.py",
     "arm": "tests/speedups/test_arm.py",

@@ -134,4 +134,5 @@ def test_the_stages_cover_the_suites():
             assert (f"{name}-seeds" in stages) == bool(suite.simulations)
     for path in ENDURANCE_STAGES.values():
         assert (ROOT / path).exists()
-        assert f"{path}/".startswith(MARKS_BY_PREFIX["endurance"])
+        if not f"{path}/".startswith(MARKS_BY_PREFIX["endurance"]):
+            assert "pytest.mark.endurance" in (ROOT / path).read_text("utf-8")
