@@ -1,6 +1,8 @@
 """The tests that every SQL sink passes. `database` is a fixture with `sink`, `settings`, `run` and `quoted`."""
 
 import random
+from concurrent.futures import ThreadPoolExecutor, wait
+from contextlib import closing, contextmanager
 
 import pytest
 from hypothesis import HealthCheck, given
@@ -10,6 +12,8 @@ from hypothesis import strategies as st
 from rafka.client import TopicPartition
 from rafka.connect import ConnectorContext, ConnectRecord, FatalError, RetriableError, SinkBatch
 from rafka.connect.catalogue import settings_class
+from rafka.connect.connectors.sql.evolution import TableEvolution
+from rafka.connect.connectors.sql.table_checks import TableChecks
 from rafka.connect.settings import SettingsReader
 from rafka.connect.testing import SinkHarness, check_sink, check_sink_topics
 from rafka.formats.datatypes import DataType, NativeType, struct_type
@@ -28,6 +32,49 @@ def row(key, **fields):
 
 def rows(database, table, columns="*"):
     return [tuple(one) for one in database.run(f"SELECT {columns} FROM {database.quoted(table)} ORDER BY 1")]
+
+
+class TwoInstances:
+    """Instances 0 and 1 of a pipeline, each with the partition of its number. They keep their connections."""
+
+    def __init__(self, database):
+        self.table = unique()
+        self.marks = []
+        """The causes for which an instance has marked the pipeline as diverged."""
+        reader = SettingsReader(takes_plain_secrets=True)
+        settings = reader.read(settings_class(database.sink), database.settings | {"table": self.table})
+        context = ConnectorContext(
+            unique(), on_divergence=self.marks.append, is_upgrade_finalized=lambda: True
+        )
+        self._sinks = [database.sink(settings, context) for _ in range(2)]
+        self._offsets = [0, 0]
+
+    def write(self, instance, *records):
+        sink = self._sinks[instance]
+        covered = range(self._offsets[instance], self._offsets[instance] + len(records))
+        sink.open()
+        sink.write(SinkBatch(list(records), {TopicPartition("records", instance): covered}, None))
+        self._offsets[instance] = covered.stop
+
+    def close(self):
+        for sink in self._sinks:
+            sink.close()
+
+
+@contextmanager
+def interrupted(owner, method, interruption):
+    """Call `interruption` once, when the first call of a method has returned."""
+    original = getattr(owner, method)
+    with pytest.MonkeyPatch.context() as patch:
+
+        def call_and_interrupt(*arguments, **keywords):
+            patch.undo()
+            result = original(*arguments, **keywords)
+            interruption()
+            return result
+
+        patch.setattr(owner, method, call_and_interrupt)
+        yield
 
 
 class UpsertSinkTests:
@@ -216,9 +263,48 @@ class UpsertSinkTests:
         zombie.close()
         assert rows(database, table) == [(0,), (1,)]
 
+    def test_a_table_that_another_instance_has_just_created_has_lost_no_rows(self, database):
+        with closing(TwoInstances(database)) as pair:
+            with interrupted(TableEvolution, "check", lambda: pair.write(1, row(1, a="y"))):
+                pair.write(0, row(0, a="x"))
+            assert (rows(database, pair.table), pair.marks) == ([(0, "x"), (1, "y")], [])
+
+    @pytest.mark.parametrize("new", ["table", "column"])
+    def test_the_instance_that_is_second_to_add_a_table_or_column_tries_again(self, database, new):
+        with closing(TwoInstances(database)) as pair:
+            if new == "column":
+                pair.write(0, ConnectRecord({"id": 0}, {"id": 0}))
+            with (
+                interrupted(TableEvolution, "_column_definitions", lambda: pair.write(1, row(1, a="y"))),
+                pytest.raises(RetriableError),
+            ):
+                pair.write(0, row(0, a="x"))
+            pair.write(0, row(0, a="x"))
+            assert (rows(database, pair.table), pair.marks) == ([(0, "x"), (1, "y")], [])
+
 
 class ServerSinkTests(UpsertSinkTests):
     """For databases with real types and foreign keys. `local_time`: the name of a timestamp without a zone."""
+
+    @pytest.mark.parametrize("passing", [[], [row(2, a="z"), row(2)]])
+    def test_a_table_that_two_instances_empty_at_once_has_lost_no_rows(self, database, passing):
+        deletions = []
+
+        def delete_the_other_row():
+            deletions.append(threads.submit(pair.write, 1, row(1)))
+            wait(deletions, timeout=1)  # it may have to wait for the first instance's commit
+
+        with closing(TwoInstances(database)) as pair, ThreadPoolExecutor(1) as threads:
+            for instance in range(2):
+                pair.write(instance, row(instance, a="x"))
+            with interrupted(TableChecks, "after_write", delete_the_other_row):
+                pair.write(0, *passing, row(0))
+            deletions[0].result()
+            pair.write(0, row(4, a="x"))
+            assert (rows(database, pair.table), pair.marks) == ([(4, "x")], [])
+            database.run(f"DELETE FROM {pair.table}")
+            pair.write(0, row(6, a="x"))
+            assert len(pair.marks) == 1
 
     def test_nothing_is_rounded_unless_that_is_allowed_and_times_are_in_utc(self, database):
         columns = f"id INTEGER PRIMARY KEY, m DECIMAL(5, 2), t {self.local_time}(3), day DATE, clock TIME"

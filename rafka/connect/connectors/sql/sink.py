@@ -139,7 +139,10 @@ class UpsertSink(SinkConnector, ABC):
                 action.table for action in noted_actions.union(map(itemgetter(0), dropped)) if action.key
             )
             database.begin()
-            is_first_batch = self._claim(database, batch)
+            # A rebuild also locks the offsets before the notes. The other order could deadlock with it.
+            self._lock_partitions(database, batch.offsets)
+            checks.lock_notes(noted_actions, changes)
+            is_first_batch = self._advance_offsets(database, batch)
             first_topics = {partition.topic for partition in batch.offsets if is_first_batch}
             unsettled = checks.before_write(noted_actions, first_topics)
             apply_changes(database, changes, batch)
@@ -150,12 +153,14 @@ class UpsertSink(SinkConnector, ABC):
                 checks.check_moved_rows(changes, change_by_action.values())
             database.execute("COMMIT")
 
-    def _claim(self, database: SqlDatabase, batch: SinkBatch) -> bool:
-        """Advance the offsets, and return whether there were none.
+    def _lock_partitions(self, database: SqlDatabase, partitions: Iterable[TopicPartition]) -> None:
+        """Lock the rows of some offsets until the commit, so that two workers cannot both write a record."""
+        for partition in sorted(partitions):
+            self._upsert(database, *partition, 0, "part")
 
-        Their rows stay locked until the commit, so two workers cannot both write a record.
-        """
-        stored = self.lock_offsets(database, batch.offsets)
+    def _advance_offsets(self, database: SqlDatabase, batch: SinkBatch) -> bool:
+        """Advance the locked offsets of a batch, and return whether the pipeline had none."""
+        stored = self._offsets(database)
         for partition, covered in batch.offsets.items():
             advanced = self.context.ledger.advanced(partition, covered, stored[partition])
             self.store_offset(database, partition, stored[partition], advanced)
@@ -165,8 +170,7 @@ class UpsertSink(SinkConnector, ABC):
         self, database: SqlDatabase, partitions: Iterable[TopicPartition]
     ) -> dict[TopicPartition, SinkOffset]:
         """Lock the offsets of some partitions, and return all offsets. Call it before the transaction's first read."""
-        for partition in sorted(partitions):
-            self._upsert(database, *partition, 0, "part")
+        self._lock_partitions(database, partitions)
         return self._offsets(database)
 
     def store_offset(

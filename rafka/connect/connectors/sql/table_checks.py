@@ -107,7 +107,8 @@ class TableChecks:
 
     def before_creation(self, name: str) -> None:
         self._created.add(name)
-        if self._state(name, has_key=False).note is not None:
+        # The note may be that of another instance, which has just created the table.
+        if self._state(name, has_key=False).note is not None and not self._database.describe(name):
             self._report_loss(name, _Note.WRITTEN)
 
     def check_idle_tables(self) -> None:
@@ -121,6 +122,23 @@ class TableChecks:
                 with suppress(self._errors):  # the table may just have been dropped
                     if self._state(name, has_key=True) == (_Note.FILLED, False):
                         self._report_loss(name, _Note.UNWATCHED)
+
+    def lock_notes(self, actions: Collection[RowAction], changes: Iterable[RowChange]) -> None:
+        """Lock the notes on the tables that a batch may empty. Call it before the transaction's first read.
+
+        Two instances that delete a table's last rows at once would each see the other's rows, and note it as filled.
+        A batch that leaves a row of its own needs no lock, so most batches do not wait for each other.
+        """
+        tables = {action.table for action in actions if action.is_deletion}
+        if tables:
+            last_actions = {identity: action for action, identity, _, _ in changes}
+            tables -= {action.table for action in last_actions.values() if not action.is_deletion}
+        for name in sorted(tables):
+            self._database.execute(
+                f"UPDATE {self._offsets_table} SET next_offset = next_offset"
+                " WHERE pipeline = %s AND topic = %s AND part = %s",
+                [self._context.pipeline, name, NOTE_PART],
+            )
 
     def before_write(self, actions: Collection[RowAction], first_topics: Collection[str]) -> set[str]:
         """Check the tables of a batch within its transaction, and return those that `after_write` must note.

@@ -1,5 +1,6 @@
 """The sink `sqlite`."""
 
+import re
 import sqlite3
 from collections.abc import Iterator
 from contextlib import contextmanager
@@ -10,7 +11,10 @@ import attrs
 from rafka.connect.connectors.sql.database import SqlDatabase, UpsertSettings
 from rafka.connect.connectors.sql.sink import UpsertSink
 from rafka.connect.connectors.sqlite.database import SqliteDatabase, inode_of, is_passing
-from rafka.connect.errors import RetriableError
+from rafka.connect.errors import FatalError, RetriableError, UnexplainedError
+
+ALREADY_CREATED = re.compile("table .* already exists|duplicate column name: .*")
+"""The errors for a table or column that another worker may just have created. They have no codes of their own."""
 
 
 @attrs.frozen(kw_only=True)
@@ -53,3 +57,8 @@ class SqliteSink(UpsertSink):
 
     def is_retriable(self, error: Exception) -> bool:
         return is_passing(error)
+
+    def sorted_error(self, error: Exception) -> RetriableError | FatalError:
+        if ALREADY_CREATED.fullmatch(str(error)):
+            return UnexplainedError(str(error))
+        return super().sorted_error(error)
