@@ -62,6 +62,28 @@ def test_a_rejected_row_of_a_table_without_a_key_is_named_by_its_offset(shop):
     assert shop.differences("log") == [("missing", 0, 0)]
 
 
+@pytest.mark.parametrize("value", [b"{torn", b'"text"', b"[1]"])
+def test_a_rejected_record_without_a_key_or_fields_is_no_missing_row(shop, value):
+    shop.topic("orders", policy="delete")
+    shop.broker.produce("orders", b'{"id": 1}', value)
+    sink = shop.report.access | {"key": "id"}
+    drain(shop.broker, *shop.pipeline("report", "orders", sink, 'dead_letters = "letters"'))
+    assert "the sink rejects 1 record" in shop.command("compare", shop.folder / "report.toml").stderr
+    shop.rebuild("report")
+    assert (shop.report.rows("orders"), shop.diverged()) == ([(1,)], [])
+
+
+def test_a_rejected_row_without_a_key_is_missing_until_a_filter_drops_it(shop):
+    shop.topic("orders", policy="delete")
+    shop.broker.produce("orders", b'{"id": 1}', b'{"ident": 2}')
+    pipeline = ("report", "orders", shop.report.access | {"key": "id"}, 'dead_letters = "letters"')
+    drain(shop.broker, *shop.pipeline(*pipeline))
+    assert [kind for kind, *_ in shop.differences("report")] == ["missing"]
+    shop.pipeline(*pipeline, 'transform = [{type = "filter", field = "id", exists = true}]')
+    shop.rebuild("report")
+    assert (shop.differences("report"), shop.diverged()) == ([], [])
+
+
 def test_rows_that_are_too_large_for_a_captured_topic_are_named(shop):
     source = orders_in_source(shop)
     shop.source.run("UPDATE orders SET note = hex(zeroblob(9000)) WHERE id = 2")

@@ -19,7 +19,7 @@ from rafka.connect.connectors.sql.staging import KeyMark
 from rafka.connect.errors import RejectedRecord
 from rafka.connect.pipeline.topics import PLACEHOLDER, TopicDecoder
 from rafka.connect.pipeline.transforms import deleting_old_rows
-from rafka.connect.records import ConnectRecord, RecordOrigin
+from rafka.connect.records import ConnectRecord, RecordOrigin, fields_of
 from rafka.connect.worker.task import ConnectTask
 from rafka.core.shape import evolve
 
@@ -46,7 +46,7 @@ class ReplayBatch:
         self.rejection_reasons: dict[int, str] = {}
         """By the `id` of an origin."""
         self.unmarked_rows: set[int] = set()
-        """The `id` of each rejected origin that has a decodable value, but no key that could be marked."""
+        """The `id` of each rejected origin that would be a row, but has no key that could be marked."""
         self.changes: list[RowChange] = []
         """The upserts and deletions that the records have become when they were written."""
 
@@ -58,13 +58,15 @@ class ReplayBatch:
     def reject(self, record: ConnectRecord, reason: str) -> None:
         """Note that a record cannot be written, and mark it unless it is a tombstone.
 
-        Its origin stays in `unmarked_rows` unless `replay_writer.py` can then read its key.
+        If it has fields, its origin stays in `unmarked_rows` unless `replay_writer.py` can then read its key.
         """
         if id(record) not in self.marks:
             self.rejection_reasons[id(record.origin)] = reason
             if record.value is not None:
                 self.mark([record], KeyMark.REJECTED)
-                self.unmarked_rows.add(id(record.origin))
+                with suppress(RejectedRecord):
+                    fields_of(record)
+                    self.unmarked_rows.add(id(record.origin))
 
 
 class ReplayDecoder:
