@@ -14,6 +14,7 @@ from rafka.connect import ConnectRecord, FatalError, SourceBatch
 from rafka.connect.connectors.files.sink import FileSink, FileSinkSettings
 from rafka.connect.pipeline.registry import RegistrySettings
 from rafka.connect.pipeline.topics import TopicSinkSettings, TopicSourceSettings
+from rafka.connect.worker.task import ConnectTask
 from rafka.web.clients import ClusterAccess
 from rafka.web.registry.app import registry_app
 from tests.connect.services import wait_until
@@ -346,3 +347,20 @@ def test_a_source_and_a_sink_outlast_a_crash_of_the_broker(tmp_path):
         broker.start()
         wait_until(lambda: len(lines()) >= 30)
     assert [json.loads(line)["n"] for line in lines()] == list(range(30))
+
+
+@pytest.mark.parametrize("kind", ["sink", "copy"])
+def test_a_run_to_the_end_says_how_many_partitions_it_has_left_to_other_instances(broker, caplog, kind):
+    broker.create_topic(name := unique(), partitions=2)
+    task = collecting(name, [])
+    if kind == "copy":
+        task = ConnectTask(pipeline=name, reads=task.reads, writes=TopicSinkSettings(topic=unique()))
+    caplog.set_level("INFO")
+    drain(broker, task)
+    assert "other instances" not in caplog.text
+    with running(broker, task), running(broker, task, "1"), Admin(broker.bootstrap) as admin:
+        wait_until(
+            lambda: [len(one.partitions) for one in admin.describe_group(f"connect-{name}").members] == [1, 1]
+        )
+    drain(broker, task)
+    assert "leaves 1 partition to other instances" in caplog.text

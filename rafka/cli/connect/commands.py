@@ -144,7 +144,9 @@ def supervise(
 )
 @FILES
 @click.option(
-    "--once", is_flag=True, help="Stop a pipeline that reads topics once it has read all their records."
+    "--once",
+    is_flag=True,
+    help="Stop a pipeline that reads topics once it has read all records of this instance's partitions.",
 )
 @with_metrics
 @click.option(

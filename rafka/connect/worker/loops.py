@@ -33,6 +33,7 @@ from rafka.connect.worker.policy import FailurePolicy, closed_afterwards, connec
 from rafka.connect.worker.ports import SinkInput, SourceOutput, size_of
 from rafka.connect.worker.rebuilds import SourceRebuild
 from rafka.connect.worker.task import ConnectTask, TaskProgress
+from rafka.formats.units import counted
 
 POLL_S = 0.2
 LAG_EVERY_S = 2.0
@@ -435,4 +436,11 @@ def is_drained(run: TaskRun, topics: SinkInput, waiting: int, *, has_read: bool)
     if not waiting:
         topics.commit_skipped()
     run.progress.lag = {"records": lag + waiting}
-    return may_end and lag == 0
+    if not may_end or lag:
+        return False
+    if unassigned := topics.unassigned_partition_count():
+        run.context.log(
+            f"this run leaves {counted(unassigned, 'partition')} to other instances. If they have stopped, run it"
+            " again: they lose their partitions after 45 s"
+        )
+    return True

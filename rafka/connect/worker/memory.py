@@ -127,5 +127,8 @@ class MemoryInput:
     def lag(self) -> int | None:
         return len(self._unread)
 
+    def unassigned_partition_count(self) -> int:
+        return 0
+
     def close(self) -> None:
         pass

@@ -131,6 +131,9 @@ class KafkaInput:
     def lag(self) -> int | None:
         return self._member.lag()
 
+    def unassigned_partition_count(self) -> int:
+        return self._member.unassigned_partition_count()
+
     # ---- writing ---------------------------------------------------------------------------------------
 
     def set_aside(self, letters: Sequence[EncodedRecord]) -> None:

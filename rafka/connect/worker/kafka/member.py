@@ -81,13 +81,14 @@ class GroupMember:
         context.ledger.epoch_before = self.consumer.leader_epoch_before
         self.consumer.machine.commit_with(self._input_checks.metadata)
 
+    def _existing_partitions(self, consumer: Consumer) -> set[TopicPartition]:
+        return {partition for topic in self._topics.histories for partition in consumer.partitions_for(topic)}
+
     def _on_assign(self, consumer: Consumer, partitions: list[TopicPartition]) -> None:
         self._rebalance_count += 1
         # A static member first gets its old assignment. If the topic has since been recreated with fewer
         # partitions, some of them no longer exist.
-        existing = {
-            partition for topic in self._topics.histories for partition in consumer.partitions_for(topic)
-        }
+        existing = self._existing_partitions(consumer)
         for partition in set(partitions) - existing:
             consumer.seek(partition, 0)  # a partition without a position would make the poll raise NoOffset
         self._is_assigned = existing.issuperset(partitions)
@@ -159,6 +160,9 @@ class GroupMember:
         if self._checks.check_if_due():
             self._input_checks.check_tombstones(positions)
         return sum(max(0, end - positions[partition]) for partition, end in ends.items())
+
+    def unassigned_partition_count(self) -> int:
+        return len(self._existing_partitions(self.consumer).difference(self.consumer.assignment()))
 
     def close(self) -> None:
         # Close the consumer as if after an error, so that no revoke callback reaches the sink, which is closed.
