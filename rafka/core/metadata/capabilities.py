@@ -379,7 +379,7 @@ RESUMABLE_PROMOTIONS: Final = Capability("records of interrupted promotions", 40
 KEY_COUNTS: Final = Capability("counts of records by encryption key", 400)
 SHARE_LOG_EPOCHS: Final = Capability("log epochs in the state of share groups", 400)
 
-STRICTNESS: Final = Capability("the rules of strict mode", 500, is_required=_has_strict_mode)
+STRICTNESS: Final = Capability("rules of strict mode", 500, is_required=_has_strict_mode)
 
 CAPABILITIES: Final[tuple[Capability, ...]] = (
     *(ACLS, QUOTAS, SCRAM, TOKENS),
