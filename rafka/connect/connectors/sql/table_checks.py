@@ -123,16 +123,20 @@ class TableChecks:
                     if self._state(name, has_key=True) == (_Note.FILLED, False):
                         self._report_loss(name, _Note.UNWATCHED)
 
-    def lock_notes(self, actions: Collection[RowAction], changes: Iterable[RowChange]) -> None:
+    def lock_notes(self, actions: Collection[RowAction], changes: Sequence[RowChange]) -> None:
         """Lock the notes on the tables that a batch may empty. Call it before the transaction's first read.
 
         Two instances that delete a table's last rows at once would each see the other's rows, and note it as filled.
         A batch that leaves a row of its own needs no lock, so most batches do not wait for each other.
         """
         tables = {action.table for action in actions if action.is_deletion}
-        if tables:
-            last_actions = {identity: action for action, identity, _, _ in changes}
-            tables -= {action.table for action in last_actions.values() if not action.is_deletion}
+        changed_later: set[Hashable] = set()
+        for action, identity, _, _ in reversed(changes):
+            if not tables:
+                return
+            if not action.is_deletion and identity not in changed_later:
+                tables.discard(action.table)
+            changed_later.add(identity)
         for name in sorted(tables):
             self._database.execute(
                 f"UPDATE {self._offsets_table} SET next_offset = next_offset"
