@@ -65,7 +65,7 @@ class ReplayBatch:
             if record.value is not None:
                 self.mark([record], KeyMark.REJECTED)
                 with suppress(RejectedRecord):
-                    fields_of(record)
+                    fields_of(record)  # raises if the value is no row
                     self.unmarked_rows.add(id(record.origin))
 
 
