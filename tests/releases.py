@@ -13,6 +13,8 @@ import pytest
 from rafka.core.metadata.features import RELEASE_COMMITS, release_text
 
 ROOT = Path(__file__).parents[1]
+PREVIOUS = "18c328f06"
+"""The commit of the previous release."""
 RELEASES = tuple(RELEASE_COMMITS.values())
 FIRST, SECOND, THIRD, FOURTH, FIFTH = RELEASES
 """The commits of the two releases that call themselves 0.1.0, of 0.2.0, of 0.3.0 and of 0.4.0."""
