@@ -75,7 +75,7 @@ spec:
             matchLabels: {app: rafka}
       containers:
         - name: rafka
-          image: registry.example/rafka:0.5.0
+          image: registry.example/rafka:0.6.0
           command:
             - sh
             - -ec

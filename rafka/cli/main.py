@@ -21,7 +21,7 @@ from rafka.core.errors import RafkaError
 from rafka.hosting import client_logging
 from rafka.platforms import IS_WINDOWS, is_broken_pipe
 
-VERSION = "0.5.0"
+VERSION = "0.6.0"
 
 SIGNALLED = 128
 INTERRUPTED = 130
