@@ -2,7 +2,7 @@
 
 The server limits the number of connections (`connection_limit.py`), the size of a request's line and headers (its
 "head"), and the time for a request and for a response. A body is read only if the handler asks for it, so that the
-handler can refuse an unauthenticated client first. If h11 refuses a head, `loose_request.py` tries to repair it.
+handler can refuse an unauthenticated client first.
 """
 
 import socket
@@ -19,7 +19,6 @@ import h11
 from rafka.formats.http_error import HttpError
 from rafka.hosting.connection_limit import ConnectionLimit
 from rafka.hosting.listener import LINGER_S, ThreadedListener
-from rafka.hosting.loose_request import rewritten
 
 HEAD_BYTES_MAX: Final = 128 << 10
 RECEIVE_BYTES: Final = 64 << 10
@@ -81,8 +80,6 @@ class _Connection:
         self._limit = limit
         self._parser = h11.Connection(h11.SERVER, HEAD_BYTES_MAX)
         self._deadline = 0.0
-        self._wants_head = True
-        """False for an HTTP/0.9 client, whose response has no status line and no headers."""
 
     def serve(self, answer: _Answer, refuse: _Refuse) -> None:
         while self._exchange(answer, refuse):
@@ -97,7 +94,7 @@ class _Connection:
         self._deadline = time.monotonic() + REQUEST_S
         method = ""
         try:
-            if not isinstance(head := self._read_head(), h11.Request):
+            if not isinstance(head := self._next_event(), h11.Request):
                 return False
             self._limit.note_work(self._sock)
             method, headers = head.method.decode(), dict(head.headers)
@@ -110,20 +107,6 @@ class _Connection:
         self._limit.note_idle(self._sock)
         self._send(reply, has_body=method != "HEAD")
         return self._parser.our_state is h11.DONE and self._parser.their_state is h11.DONE
-
-    def _read_head(self) -> object:
-        received = bytearray(self._parser.trailing_data[0])
-        try:
-            while (event := self._parser.next_event()) is h11.NEED_DATA:
-                received += (data := self._receive())
-                self._parser.receive_data(data)
-        except h11.RemoteProtocolError:
-            if (request := rewritten(bytes(received), is_at_end=self._parser.trailing_data[1])) is None:
-                raise
-            self._parser, self._wants_head = h11.Connection(h11.SERVER, HEAD_BYTES_MAX), request.wants_head
-            self._parser.receive_data(request.data)
-            return self._parser.next_event()
-        return event
 
     def _read_body(self, announced: int, bytes_max: int) -> bytes:
         if announced <= bytes_max:
@@ -157,8 +140,7 @@ class _Connection:
         if has_body:
             data += parser.send(h11.Data(data=reply.body))
         self._sock.settimeout(REQUEST_S)
-        data += parser.send(h11.EndOfMessage())
-        self._sock.sendall(data if self._wants_head else reply.body)
+        self._sock.sendall(data + parser.send(h11.EndOfMessage()))
 
     def _next_event(self) -> object:
         while (event := self._parser.next_event()) is h11.NEED_DATA:
@@ -179,4 +161,4 @@ def _fault(error: h11.RemoteProtocolError) -> str:
     """Return what is wrong with a request. h11's own message is not used, because it would quote the request."""
     if error.error_status_hint == HTTPStatus.REQUEST_HEADER_FIELDS_TOO_LARGE:
         return f"a request's line and headers have at most {HEAD_BYTES_MAX} bytes"
-    return "this is not a whole request of HTTP/1.1"
+    return "send a whole request of HTTP/1.1, with one Host header and a percent-encoded path and query"

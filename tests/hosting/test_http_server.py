@@ -23,8 +23,6 @@ POST = b"POST / HTTP/1.1\r\n" + HOST
 def echo(request):
     if request.path == "/busy":
         raise HttpError(503, "later")
-    if request.path.startswith("/show"):
-        return text_reply(200, f"{request.target} at {request.headers[b'host'].decode()}")
     return text_reply(200, request.read_body(5).decode() if request.method == "POST" else "page")
 
 
@@ -72,9 +70,9 @@ def statuses(client):
         (POST + b"Transfer-Encoding: chunked\r\n\r\n3\r\n123\r\n3\r\n456\r\n", [413]),
         (GET.replace(HOST, HOST + b"Content-Length: %d\r\n" % len(GET)) + GET, [200]),
         (b"hello\r\n\r\n", [400]),
-        (GET.replace(HOST, b"") * 2 + LAST, [200, 200, 200]),
-        (POST.replace(HOST, b"") + b"Content-Length: 5\r\n\r\n1\n\n45" + LAST, [200, 200]),
-        (GET.replace(HOST, HOST + b"Content-Length : %d\r\n" % len(GET)) + GET, [200]),
+        (GET.replace(HOST, b"") * 2 + LAST, [400]),
+        (POST.replace(HOST, b"") + b"Content-Length: 5\r\n\r\n1\n\n45" + LAST, [400]),
+        (GET.replace(HOST, HOST + b"Content-Length : %d\r\n" % len(GET)) + GET, [400]),
         (POST + b"Content-Length : 5\r\n\r\n12345", [400]),
         (POST + b"Transfer-Encoding: gzip\r\n\r\n12345", [501]),
         (b"GET / one two\r\n\r\n", [400]),
@@ -87,47 +85,38 @@ def test_requests_get_their_statuses(server, connect, sent, expected):
 
 
 @pytest.mark.parametrize(
-    ("typed", "shown"),
+    "sent",
     [
-        (b"GET /show HTTP/1.1\r\n\r\n", "/show at localhost"),
-        (b"GET  /show\tHTTP/1.1 \nhost: a\n\n", "/show at a"),
-        (b"GET /show HTTP/1.1\r\nHost: a\r\nHost: b\r\n\r\n", "/show at a"),
-        (b"GET /show HTTP/1.1\r\nno colon\r\nHost:\r\n a\r\n\r\n", "/show at a"),
-        (
-            b"GET /show HTTP/1.1\r\nContent-Length:\r\nTransfer-Encoding: identity\r\n\r\n",
-            "/show at localhost",
-        ),
-        (b"GET /show HTTP/1.0\n", "/show at localhost"),
-        (b"GET /show HTTP/1.1\r\nHost: a\r\n", "/show at a"),
-        ("GET /show/à%20?é HTTP/1.1\r\nHost: a\r\n\r\n".encode(), "/show/%C3%A0%20?%C3%A9 at a"),
-        (b"GET /show/\xe9\x01 HTTP/1.1\r\nHost: a\r\n\r\n", "/show/%C3%A9%01 at a"),
+        b"GET /\r\n\r\n",
+        b"GET / HTTP/1.1\r\n\r\n",
+        b"GET  /\tHTTP/1.1 \nhost: a\n\n",
+        b"GET / HTTP/1.1\r\nHost: a\r\nHost: b\r\n\r\n",
+        b"GET / HTTP/1.1\r\nHost: a\r\nno colon\r\n\r\n",
+        b"GET / HTTP/1.1\r\nHost: a\r\nContent-Length:\r\n\r\n",
+        b"GET / HTTP/1.1\r\nHost: a\r\n",
+        "GET /?é HTTP/1.1\r\nHost: a\r\n\r\n".encode(),
+        POST,
     ],
 )
-def test_a_request_typed_by_hand_is_answered(server, connect, typed, shown):
+def test_a_malformed_request_is_refused_with_advice(server, connect, sent):
     server.serve(echo)
-    client = connect(typed)
+    client = connect(sent)
     client.shutdown(socket.SHUT_WR)
     head, body = received(client).decode().split("\r\n\r\n")
-    assert (head[:12], body) == ("HTTP/1.1 200", f"{shown}\n")
+    assert head.startswith("HTTP/1.1 400")
+    assert "one Host header and a percent-encoded path" in body
 
 
-def test_a_request_without_a_version_gets_only_the_body(server, connect):
+def test_a_probe_of_a_load_balancer_needs_no_host(server, connect):
     server.serve(echo)
-    assert received(connect(b"GET /\r\n\r\n")) == b"page\n"
+    assert statuses(connect(b"OPTIONS / HTTP/1.0\r\n\r\n")) == [200]
 
 
-def test_a_post_whose_head_is_cut_off_is_refused(server, connect):
-    server.serve(echo)
-    client = connect(POST)
-    client.shutdown(socket.SHUT_WR)
-    assert statuses(client) == [400]
-
-
-def test_a_commands_metrics_answer_a_bare_request_and_hang_up(monkeypatch):
+def test_a_commands_metrics_answer_and_hang_up(monkeypatch):
     monkeypatch.setattr(http_server, "REQUEST_S", 10 * PATIENCE_S)
     with serving_metrics(("127.0.0.1", 0), bytes, print) as port:
         client = socket.create_connection(("127.0.0.1", port), PATIENCE_S)
-        client.sendall(b"GET /metrics HTTP/1.1\r\n\r\n")
+        client.sendall(GET.replace(b"/ ", b"/metrics "))
         assert statuses(client) == [200]
 
 

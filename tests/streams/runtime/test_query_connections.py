@@ -20,7 +20,7 @@ from tests.cli.process import PATIENCE_S, until
 
 MOST = 3
 COUNTS = 200, [{"key": "word", "value": 1, "time": 0}]
-WITHOUT_BODY = f"POST {FORWARD_PATH} HTTP/1.1\r\nContent-Type: {FORWARD_TYPE}\r\nContent-Length: 9\r\n\r\n"
+WITHOUT_BODY = f"POST {FORWARD_PATH} HTTP/1.1\r\nHost: localhost\r\nContent-Type: {FORWARD_TYPE}\r\nContent-Length: 9\r\n\r\n"
 
 
 @pytest.fixture
@@ -150,12 +150,11 @@ def test_a_stalled_instance_holds_up_a_limited_number_of_queries_and_no_others(s
     assert ask(server) == COUNTS
 
 
-@pytest.mark.parametrize("key", [b"caf%C3%A9", "café".encode(), "café".encode("latin-1")])
-def test_a_key_is_found_however_a_script_spells_it(server, key):
+def test_a_key_is_percent_encoded_utf_8(server):
     router = Forwarder(server)
     router.rows = lambda _store, asked, *_: [StateRow(asked, 1, 0)]
     router.store = lambda _name: SimpleNamespace(key_bytes=str.encode)
     server.serve(router, lambda: None)
     with socket.create_connection(server.endpoint, PATIENCE_S) as client, client.makefile("rb") as file:
-        client.sendall(b"GET /stores/counts/%s HTTP/1.1\r\nConnection: close\r\n\r\n" % key)
+        client.sendall(b"GET /stores/counts/caf%C3%A9 HTTP/1.0\r\n\r\n")
         assert file.read().decode().endswith('[{"key":"café","value":1,"time":0}]')
