@@ -9,28 +9,19 @@ Keywords become strings, sets and lists become arrays, and `#tags` are dropped. 
     ?                at the end of a field name: dropped
     :time            dropped: it may go backwards, and only the line order matters
 
-Source: edn-format; jepsen.history, and the examples of Knossos and Elle.
+Source: jepsen.history, and the examples of Knossos and Elle.
 """
 
-import json
 import re
-from collections.abc import Iterator
+from collections.abc import Iterable, Mapping
+from decimal import Decimal
 from typing import Any
 
 from rafka.sim.check.history import History, HistoryError
 from rafka.sim.check.reader import HistoryEvent, Reader
 
 SUFFIX = ".edn"
-_PART = re.compile(
-    r"""[\s,]*(?:;[^\n]*(?:\n|$)[\s,]*)*"""
-    r"""(\#\{|\#[^\s,()\[\]{}";]*|[\[\](){}]|"(?:\\.|[^"\\])*"|[^\s,()\[\]{}";]+|"|$)"""
-)
-"""Skips whitespace, commas and comments, and captures one token.
-
-A token is `#{`, a tag, a bracket, a string, an atom, an unclosed quote, or the empty string at the end.
-"""
-_CLOSING = {"[": "]", "(": ")", "{": "}", "#{": "}"}
-_CONSTANTS = {"nil": None, "true": True, "false": False}
+_TAG = re.compile(r"#([A-Za-z][\w./-]*)")
 _WITHOUT_RESULT = ("write", "acquire", "release", "add", "enqueue")
 """Object operations without a return value."""
 
@@ -40,7 +31,7 @@ _IGNORED = ("crash", "debug-topic-partitions")
 
 def read_edn(text: str) -> History:
     """Read a Jepsen history, counting each operation as one line. Raises HistoryError."""
-    operations = list(things_in(text))
+    operations = things_in(text)
     if len(operations) == 1 and isinstance(operations[0], list):
         operations = operations[0]
     reader = Reader()
@@ -55,11 +46,19 @@ def read_edn(text: str) -> History:
     return reader.finish(len(operations))
 
 
-def things_in(text: str) -> Iterator[Any]:
-    """Yield the top-level values of an EDN text. Raises HistoryError with the line number."""
-    parts = _Parts(text)
-    while parts.next:
-        yield parts.thing()
+def things_in(text: str) -> list[Any]:
+    """Return the top-level values of an EDN text. Raises HistoryError."""
+    try:
+        import edn_format
+    except ImportError as error:
+        raise HistoryError(0, "reading EDN needs a library; run: pip install edn-format") from error
+    for tag in set(_TAG.findall(text)):  # the library refuses a tag that it does not know
+        edn_format.add_tag(tag, lambda tagged: tagged)
+    try:
+        return [_as_json(thing) for thing in edn_format.loads_all(text)]
+    # It lets through whatever the conversion of a ratio, an #inst or a #uuid raises.
+    except (ValueError, TypeError, AttributeError, ArithmeticError, RecursionError) as error:
+        raise HistoryError(0, f"this is not EDN: {error}") from error
 
 
 def _event(operation: dict[str, Any], invoked: int) -> HistoryEvent:
@@ -74,63 +73,17 @@ def _event(operation: dict[str, Any], invoked: int) -> HistoryEvent:
     return event
 
 
-class _Parts:
-    """A parser of EDN values, with one token of lookahead."""
-
-    def __init__(self, text: str) -> None:
-        self.next = ""
-        """The next token, or "" at the end of the text."""
-        self._text = text
-        self._at = 0
-        self._advance()
-
-    def _advance(self) -> str:
-        lexeme = self.next
-        match = _PART.match(self._text, self._at)
-        assert match is not None, "the last alternative takes whatever is left"
-        self.next, self._at = match[1], match.end()
-        return lexeme
-
-    def _bad(self, why: str) -> HistoryError:
-        return HistoryError(self._text.count("\n", 0, self._at) + 1, f"this is not EDN: {why}")
-
-    def thing(self) -> Any:
-        """Parse one value, including nested values."""
-        lexeme = self._advance()
-        if lexeme in _CLOSING:
-            return self._collection(lexeme)
-        if lexeme == "#_":
-            raise self._bad("#_ discards a value, which a history must not do")
-        if lexeme.startswith("#"):
-            return self.thing()
-        if lexeme in ("", '"', "]", ")", "}"):
-            raise self._bad(f"{lexeme or 'its end'} comes too early")
-        if lexeme[0] == '"':
-            try:
-                return json.loads(lexeme, strict=False)
-            except ValueError as error:
-                raise self._bad(f"{lexeme} has an escape that is none") from error
-        if lexeme[0] == ":":
-            return lexeme[1:]
-        return _CONSTANTS[lexeme] if lexeme in _CONSTANTS else _number(lexeme)
-
-    def _collection(self, opening: str) -> Any:
-        elements = []
-        while self.next != _CLOSING[opening]:
-            elements.append(self.thing())
-        self._advance()
-        if opening != "{":
-            return elements
-        if len(elements) % 2:
-            raise self._bad("a map has a key without a value")
-        return {str(key): value for key, value in zip(elements[::2], elements[1::2], strict=True)}
-
-
-def _number(part: str) -> int | float | str:
-    """Parse a number; a symbol is returned as its name."""
-    for number_type in (int, float):
-        try:
-            return number_type(part.removesuffix("N" if number_type is int else "M"))
-        except ValueError:
-            continue
-    return part
+def _as_json(thing: object) -> Any:
+    match thing:
+        case str() | int() | float() | None:
+            return thing
+        case Decimal():
+            return float(thing)
+        case Mapping():
+            return {str(_as_json(key)): _as_json(item) for key, item in thing.items()}
+        case frozenset():
+            return sorted(map(_as_json, thing), key=repr)  # its own order differs between runs
+        case Iterable():
+            return [_as_json(item) for item in thing]
+        case _:
+            return str(thing).removeprefix(":")

@@ -153,7 +153,7 @@ def test_json_output_has_the_same_exit_code(tmp_path):
         ("a.jsonl", '{"process": 0, "type": {}, "f": "send"}', "line 1: 'type' and 'f' are names, not {}"),
         ("a.jsonl", '{"process": 0, "type": "invoke", "f": ["read"]}', "line 1: 'type' and 'f' are names"),
         ("a.jsonl", '{"process": 0, "type": "invoke", "f": "append", "value": [1]}', "line 1: an append has"),
-        ("a.edn", r'{:type :ok, :error "a\q"}', r'line 1: this is not EDN: "a\q" has an escape that is none'),
+        ("a.edn", r'{:type :ok, :error "a\q"}', r"this is not EDN: Unsupported escape character: \q"),
         ("a.edn", "{:type :ok, :f {:a 1}}", "line 1: 'type' and 'f' are names, not 'ok' and {'a': 1}"),
     ],
 )

@@ -1,5 +1,6 @@
 """Histories that Porcupine, Knossos and Elle have published are judged as their authors do."""
 
+import sys
 from pathlib import Path
 
 import pytest
@@ -62,18 +63,28 @@ def test_edn_is_read() -> None:
     {:a 1, "b \\n" [nil true :c/d] :e #{2.5 -3N} 7 #inst "2026" :f (sym #jepsen.Op{:x "}"})} ; and the end
     """
     assert list(things_in(text)) == [
-        {"a": 1, "b \n": [None, True, "c/d"], "e": [2.5, -3], "7": "2026", "f": ["sym", {"x": "}"}]}
+        {"a": 1, "b \n": [None, True, "c/d"], "e": [-3, 2.5], "7": "2026-01-01", "f": ["sym", {"x": "}"}]}
     ]
     assert list(things_in(" ; nothing")) == []
 
 
-@pytest.mark.parametrize("text", ["[1", "\n]", "{:a}", '"open', "#_ 1", "(]", "{:type :invoke} 3"])
+@pytest.mark.parametrize(
+    "text",
+    ["[1", "\n]", "{:a}", '"open', "(]", "{:type :invoke} 3", "1/0", "#uuid 1", "[" * 5000 + "]" * 5000],
+    ids=range(9),
+)
 def test_text_that_is_not_a_history_is_refused(text, tmp_path) -> None:
     with pytest.raises(HistoryError):
         read_edn(text)
     path = tmp_path / "history.edn"
     path.write_text(text)
     assert CliRunner().invoke(rafka, ["check", str(path)]).exit_code == 2
+
+
+def test_without_the_library_the_error_names_it(monkeypatch) -> None:
+    monkeypatch.setitem(sys.modules, "edn_format", None)
+    answer = check("knossos-rollback.edn")
+    assert (answer.exit_code, answer.output.split("run: ")[1]) == (2, "pip install edn-format\n")
 
 
 def test_a_log_of_jepsen_has_numbers_for_keys_and_a_nemesis() -> None:
