@@ -35,5 +35,6 @@ def unpack(release: Release, part: str, directory: Path) -> Path:
     """Unpack one folder of a release's archive into a directory, and return the folder."""
     with tarfile.open(release.archive) as archive:
         members = [member for member in archive if member.name.partition("/")[0] == part]
-        archive.extractall(directory, members, filter="data")
+        archive.extraction_filter = getattr(tarfile, "data_filter", None)  # new in Python 3.11.4
+        archive.extractall(directory, members)
     return directory / part
