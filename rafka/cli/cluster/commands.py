@@ -3,16 +3,15 @@
 In production every machine runs `rafka run` under its own supervisor. Exit codes: 0 done, 1 failure, 2 usage error.
 """
 
-import json
 import os
 import signal
 import socket
 import time
-from collections.abc import Mapping
 from pathlib import Path
 from typing import TYPE_CHECKING
 
 import click
+import tomli_w
 
 from rafka.cli.lazy import LazyGroup
 from rafka.cli.options import read_pairs, with_json, with_settings
@@ -356,13 +355,7 @@ def _settings(local: "LocalCluster", node: "NodeProcess", overrides: dict[str, s
         "offsets.topic.replication.factor": replicas,
         "min.insync.replicas": max(1, replicas - 1),
     }
-    return toml_of(settings | overrides)
-
-
-def toml_of(settings: Mapping[str, object]) -> str:
-    """Write settings as a node's file has them."""
-    rows = settings.items()
-    return "".join(f"{name} = {json.dumps(value, ensure_ascii=False)}\n" for name, value in rows)
+    return tomli_w.dumps(settings | overrides)
 
 
 def _ports(first: int, count: int) -> list[int]:

@@ -5,8 +5,9 @@ from pathlib import Path
 from typing import TYPE_CHECKING
 
 import click
+import tomli_w
 
-from rafka.cli.cluster.commands import existing, show_bootstrap, toml_of, with_directory, with_node
+from rafka.cli.cluster.commands import existing, show_bootstrap, with_directory, with_node
 from rafka.cli.command import Command
 from rafka.cli.options import with_json
 from rafka.core.errors import RafkaError
@@ -104,5 +105,5 @@ def _prepared(cluster: "LocalCluster") -> "NodeProcess":
             f"{HOST}:{other.controller_port}" for other in (*cluster.nodes, node)
         ),
     }
-    (cluster.directory / f"node-{node.id}.toml").write_text(toml_of(settings), "utf-8")
+    (cluster.directory / f"node-{node.id}.toml").write_text(tomli_w.dumps(settings), "utf-8")
     return node

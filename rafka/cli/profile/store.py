@@ -8,12 +8,12 @@ the names that Kafka's clients give them, so a profile can hold those for TLS an
 these files, so no command rewrites one: it makes a file, reads it, or deletes it. Only the user may read them.
 """
 
-import json
 import os
 import re
 from pathlib import Path
 
 import click
+import tomli_w
 
 from rafka.cli.settings.client import CLIENT_ID, SERVERS, ClientFile, client_file
 from rafka.core.errors import RafkaError
@@ -67,19 +67,17 @@ def add(name: str, servers: str, settings: ClientFile | None = None) -> Path:
     if path.exists():
         raise RafkaError(f"there is a profile {name} already: edit {path}, or delete it first")
     settings = settings or ClientFile()
-    lines = [f"{SERVERS} = {_quoted(servers)}"]
-    lines += [f"{CLIENT_ID} = {_quoted(settings.client_id)}"] if settings.client_id else []
-    for key, text in settings.security.items():  # a key is quoted, because it may be the beginning of another
+    table = {SERVERS: servers, CLIENT_ID: settings.client_id} if settings.client_id else {SERVERS: servers}
+    for key, text in settings.security.items():
         # A relative path is made absolute, since commands run in other directories. "probe" is librdkafka's word
         # for the system's certificates, and "${" begins a reference to a config provider.
         is_path = key.endswith((".location", "file")) and text not in ("", "probe") and "${" not in text
-        lines.append(f"{_quoted(key)} = {_quoted(str(Path(text).absolute()) if is_path else text)}")
-    _write(path, "\n".join([*lines, ""]))
+        table[key] = str(Path(text).absolute()) if is_path else text
+    try:
+        _write(path, tomli_w.dumps(table))
+    except UnicodeEncodeError:
+        raise RafkaError("a profile's addresses and paths must be UTF-8 text") from None
     return path
-
-
-def _quoted(text: str) -> str:
-    return json.dumps(text, ensure_ascii=not text.isprintable())
 
 
 def delete(name: str) -> None:

@@ -4,7 +4,6 @@ A *project* is what `rafka up` runs from one TOML file (`file.py`): a broker, Ra
 *programs*. A `path` here is the sequence of keys that leads to a setting in that file, for error messages.
 """
 
-import json
 import os
 import re
 import shlex
@@ -14,7 +13,6 @@ import subprocess
 import sys
 from collections import ChainMap
 from collections.abc import Collection, Iterator, Mapping
-from functools import partial
 from importlib.machinery import PathFinder
 from importlib.util import find_spec
 from pathlib import Path
@@ -22,6 +20,7 @@ from string import Template
 from typing import Any
 
 import click
+import tomli_w
 
 from rafka.cli.up.file import ProgramTable, ProjectFile, TopologyTable
 from rafka.cli.up.process import OWN_NAME, ProjectCommand
@@ -89,9 +88,7 @@ class LaunchPlan:
         file = self.state_dir / BROKER_SETTINGS_FILE
         file.unlink(missing_ok=True)
         file.touch(mode=0o600)
-        quoted = partial(json.dumps, ensure_ascii=False)  # a string of JSON is also one of TOML
-        lines = [f"{quoted(name)} = {quoted(text)}\n" for name, text in self._broker_settings.items()]
-        file.write_text("".join(lines), "utf-8")
+        file.write_text(tomli_w.dumps(self._broker_settings), "utf-8")
 
     def check_files(self) -> None:
         """Check the project's files, and end the command if that has printed a mistake."""

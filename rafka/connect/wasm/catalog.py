@@ -18,6 +18,7 @@ from pathlib import Path
 from typing import Any, NamedTuple
 
 import attrs
+import tomli_w
 
 from rafka.client.blocking import Admin
 from rafka.client.catalogs import STATE_TOPICS, team_topic
@@ -106,19 +107,18 @@ class TransformDefinition:
 
     def pipeline_text(self, module: Path, registry: RegistryOptions, quote_prefix: str = "") -> str:
         """Return the pipeline file that runs it."""
-        text = (
-            f"name = {_toml(self.pipeline)}\ndead_letters = {_toml(self.dead_letters)}\n"
-            f"memory = {WORKER_BYTES + self.memory}\n"
-            f'source = {{ type = "topic", topic = {_toml(self.input)} }}\n'
-            f'sink = {{ type = "topic" }}\n'
-            f'[[transform]]\ntype = "wasm"\nmodule = {_toml(str(module.absolute()))}\ninput = {_toml(self.input)}\n'
-            f"outputs = {_toml(self.outputs)}\nenv = {_toml(self.env)}\nfuel = {self.fuel}\nmemory = {self.memory}\n"
-            f"quote_prefix = {_toml(quote_prefix)}\n"
-        )
+        transform: dict[str, Any] = {
+            "type": "wasm",
+            "module": str(module.absolute()),
+            "quote_prefix": quote_prefix,
+        }
+        transform |= {name: getattr(self, name) for name in ("input", "outputs", "env", "fuel", "memory")}
         # RAFKA_REGISTRY may be set for other commands, and must not affect a module that has no use for it.
         if registry.url and REGISTRY_INTERFACE.encode() in module.read_bytes():
-            text += f"registry = {_toml(registry.table())}\n"
-        return text
+            transform["registry"] = registry.table()
+        top = {"name": self.pipeline, "dead_letters": self.dead_letters, "memory": WORKER_BYTES + self.memory}
+        ends = {"source": {"type": "topic", "topic": self.input}, "sink": {"type": "topic"}}
+        return tomli_w.dumps({**top, **ends, "transform": [transform]})
 
 
 class TransformStart(NamedTuple):
@@ -128,13 +128,6 @@ class TransformStart(NamedTuple):
     """An offset, which is moved into the range that the partition has."""
     time_ms: int | None = None
     """The first record with this timestamp or a later one."""
-
-
-def _toml(content: str | tuple[str, ...] | dict[str, Any]) -> str:
-    if isinstance(content, dict):
-        pairs = ", ".join(f"{_toml(name)} = {_toml(child)}" for name, child in content.items())
-        return f"{{ {pairs} }}"
-    return json.dumps(content, ensure_ascii=False).replace("\x7f", "\\u007f")
 
 
 class _PlainReader(SettingsReader):

@@ -27,10 +27,15 @@ def refused(*words):
     return answer.stderr
 
 
+def test_an_address_that_is_no_text_is_refused():
+    assert "must be UTF-8" in refused("profile", "add", "prod", "--bootstrap", "a\udcff:1")
+    assert store.names() == []
+
+
 def test_from_the_first_profile_to_none(settings_folder):
     done("profile", "add", "prod", "--bootstrap", "a:1, b")
     done("profile", "add", "lab", "--bootstrap", "localhost")
-    assert (settings_folder / "profiles" / "prod.toml").read_text() == 'bootstrap.servers = "a:1,b:9092"\n'
+    assert (settings_folder / "profiles" / "prod.toml").read_text() == '"bootstrap.servers" = "a:1,b:9092"\n'
     assert done("profile", "use", "prod") == "commands talk to a:1,b:9092 now\n"
     rows = json.loads(done("profile", "list", "--json"))
     assert [(row["name"], row["in_use"], row["bootstrap"]) for row in rows] == [
