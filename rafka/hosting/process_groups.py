@@ -17,7 +17,7 @@ from pathlib import Path
 from subprocess import DEVNULL, PIPE, Popen
 from typing import Any, Final
 
-from rafka.hosting.process_state import group_members, is_group_alive, process_state, stop_signal
+from rafka.hosting.process_state import group_members, process_state, stop_signal
 from rafka.hosting.supervisor import QUICK_TURN_S
 from rafka.platforms import lock_file
 
@@ -53,7 +53,7 @@ class ProcessGroup:
         if time.monotonic() >= self._kill_rest_at:
             self.kill()
             return code
-        return None if is_group_alive(self.pid) else code
+        return None if group_members(self.pid) else code
 
     def terminate(self) -> None:
         self._leader.send_signal(stop_signal(self.pid))
@@ -107,7 +107,7 @@ def _stop_orphan(pid: int, deadline: float) -> None:
     while process_state(pid) and time.monotonic() < deadline:
         time.sleep(QUICK_TURN_S)
     _ask_group_to_stop(pid)
-    while is_group_alive(pid) and time.monotonic() < deadline:
+    while group_members(pid) and time.monotonic() < deadline:
         time.sleep(QUICK_TURN_S)
     _signal_group(pid, signal.SIGKILL)
 

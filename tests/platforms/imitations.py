@@ -75,8 +75,10 @@ def macos(root):
     import urllib.request  # noqa: F401
     import uuid  # noqa: F401
 
+    import psutil
     import trio  # noqa: F401
 
+    psutil.PROCFS_PATH = "//proc"  # which is not refused below: on macOS, psutil has system calls instead
     sysconfig.get_config_vars()
     tempfile._O_TMPFILE_WORKS = shutil._USE_CP_SENDFILE = False
     sys.modules["select"] = own_select = types.ModuleType("select")

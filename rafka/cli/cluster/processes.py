@@ -100,7 +100,7 @@ class LocalCluster:
         state_and_start = process_state(node.pid)
         if state_and_start is None or state_and_start[1] != node.began:
             return STOPPED
-        if state_and_start[0] in "Tt":  # stopped by a signal or by a debugger
+        if state_and_start[0]:  # by a signal or by a debugger
             return PAUSED
         return RUNNING if self._ready(node).exists() else STARTING
 

@@ -1,8 +1,10 @@
 import os
 import signal
 import subprocess
+from pathlib import Path
 from types import SimpleNamespace
 
+import psutil
 import pytest
 
 from rafka.cli.cluster import processes
@@ -10,10 +12,22 @@ from rafka.hosting import process_state
 from tests.cli.process import until
 
 
-@pytest.mark.parametrize("has_proc", [True, False])
-def test_a_process_is_followed_with_and_without_proc(tmp_path, monkeypatch, has_proc):
-    if not has_proc:
-        monkeypatch.setattr(process_state, "PROC", tmp_path)
+def test_a_start_time_is_the_kernels_and_stays_when_the_clock_is_set(tmp_path, monkeypatch):
+    pid = os.getpid()
+    ticks = int(Path(f"/proc/{pid}/stat").read_bytes().rpartition(b")")[2].split()[19])
+    assert process_state.process_state(pid) == (False, ticks)
+    (tmp_path / str(pid)).symlink_to(f"/proc/{pid}")
+    (tmp_path / "stat").write_text("btime 1000000000\n")
+    monkeypatch.setattr(psutil, "PROCFS_PATH", str(tmp_path))
+    assert process_state.process_state(pid) == (False, ticks)
+
+
+@pytest.mark.parametrize("pid", [0, -1, 1 << 30, 1 << 70])
+def test_an_id_of_no_process_has_no_state(pid):
+    assert process_state.process_state(pid) is None
+
+
+def test_a_process_is_followed_until_it_ends(tmp_path):
     with subprocess.Popen(["sleep", "60"]) as process:
         try:
             _, began = process_state.process_state(process.pid)

@@ -8,7 +8,7 @@ from rafka.core.errors import RafkaError
 
 
 def test_a_node_that_is_paused_while_it_starts_does_not_serve(tmp_path, monkeypatch):
-    monkeypatch.setattr(processes, "process_state", lambda _pid: ("T", 7))
+    monkeypatch.setattr(processes, "process_state", lambda _pid: (True, 7))
     monkeypatch.setattr(processes, "READY_S", 0)
     cluster = LocalCluster(tmp_path, "id", [NodeProcess(1, 0, 0, pid=1, began=7)])
     (tmp_path / "node-1.log").touch()
