@@ -17,6 +17,7 @@ from pathlib import Path
 from subprocess import DEVNULL, PIPE, Popen
 from typing import Any, Final
 
+from rafka.formats.replacing import replace_file
 from rafka.hosting.process_state import group_members, process_state, stop_signal
 from rafka.hosting.supervisor import QUICK_TURN_S
 from rafka.platforms import lock_file
@@ -76,12 +77,9 @@ class OrphanWatchdog:
     def watch(self, groups: Sequence[ProcessGroup]) -> None:
         """Replace the watched groups, which are given in the order in which to stop them."""
         if groups != self._groups:
-            draft = self._file.with_suffix(".draft")
+            entries = [(group.pid, group.identity, group.patience_s) for group in groups]
             with suppress(OSError):  # a full disk must not end the supervision
-                draft.write_text(
-                    json.dumps([(group.pid, group.identity, group.patience_s) for group in groups])
-                )
-                draft.replace(self._file)
+                replace_file(self._file, json.dumps(entries).encode(), None)
                 self._groups = groups
 
     def close(self) -> None:

@@ -8,8 +8,9 @@ from rafka.client.security import export
 from rafka.core.config.quorum import CONTROLLER_NAMES, EVERYWHERE
 from rafka.core.config.setting import entries
 from rafka.core.shape import value
+from rafka.formats.replacing import replace_file
 from rafka.io.secure_settings import listener_names
-from rafka.tls.authority import init_directory, replace_file
+from rafka.tls.authority import init_directory
 from rafka.tls.certificates import Certificate
 from rafka.tls.contexts import pem_text
 from rafka.tls.server_trust import ServerTrust, server_trust_of

@@ -27,6 +27,7 @@ from rafka.core.errors import RafkaError
 from rafka.core.security.sasl.scram import SCRAM_MECHANISMS
 from rafka.core.shape import mutable
 from rafka.formats.encoding import decode
+from rafka.formats.replacing import replace_file
 from rafka.io.entropy import SystemEntropy
 from rafka.io.secure_certificates import ClientTrust, add_development_certificates, prepare_client_trust
 from rafka.io.secure_settings import (
@@ -38,7 +39,6 @@ from rafka.io.secure_settings import (
     strongest_scram,
     with_security,
 )
-from rafka.tls.authority import replace_file
 from rafka.tls.stores import KEY_SOURCES
 
 JAVA_FILE = f"{ADMIN}.properties"

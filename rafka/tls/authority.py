@@ -5,7 +5,6 @@ Keys are ECDSA P-256. A server's certificate is also valid for a client, because
 
 import os
 import re
-import tempfile
 from collections.abc import Sequence
 from datetime import UTC, datetime, timedelta
 from ipaddress import ip_address
@@ -22,6 +21,7 @@ from cryptography.x509.oid import ExtendedKeyUsageOID, NameOID
 from rafka.clocks import wall_s
 from rafka.core.config.security.tls import CRL_LOCATION
 from rafka.core.errors import ConfigError, RafkaError
+from rafka.formats.replacing import replace_file
 from rafka.platforms import need_own_spelling
 from rafka.tls.revocation import encoded_lists
 from rafka.tls.stores import KEYSTORE, KeyPair, key_pair_of, read_store, read_stores
@@ -267,15 +267,6 @@ def as_pem(pair: KeyPair) -> bytes:
     """Return a PEM key store: the unencrypted key, then the chain."""
     key = pair.key.private_bytes(Encoding.PEM, PrivateFormat.PKCS8, NoEncryption())
     return key + b"".join(certificate.public_bytes(Encoding.PEM) for certificate in pair.chain)
-
-
-def replace_file(path: Path, content: bytes, mode: int = 0o600) -> None:
-    """Write a file so that a reader sees its old or its new content, never a part. Raises: OSError."""
-    with tempfile.TemporaryDirectory(dir=path.parent) as private:
-        draft = Path(private, path.name)
-        draft.write_bytes(content)
-        draft.chmod(mode)
-        draft.replace(path)
 
 
 def _builder(

@@ -15,8 +15,9 @@ from contextlib import suppress
 
 from rafka.cli.network.connection import BrokerConnection
 from rafka.core.api import APIS
+from rafka.formats.replacing import replace_file
 from rafka.hosting.ports import steady_ports
-from rafka.tls.authority import init_directory, replace_file
+from rafka.tls.authority import init_directory
 from rafka.tls.stores import KEYSTORE, key_pair_of, read_stores
 from tests.cli.command import in_process
 from tests.cli.process import ENVIRONMENT, PATIENCE_S

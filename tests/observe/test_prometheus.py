@@ -24,9 +24,10 @@ from rafka.core.api.delete_topics_request import DeleteTopicsRequest, DeleteTopi
 from rafka.core.api.fetch_request import FetchPartition, FetchRequest, FetchTopic
 from rafka.core.api.fetch_response import FetchResponse
 from rafka.core.api.find_coordinator_request import FindCoordinatorRequest
+from rafka.formats.replacing import replace_file
 from rafka.observe.alerts import ALERTS
 from rafka.sim.clients import requests
-from rafka.tls.authority import init_directory, replace_file
+from rafka.tls.authority import init_directory
 from tests.cli.command import in_process
 from tests.cli.process import until
 from tests.clients.support import producer_of, unique

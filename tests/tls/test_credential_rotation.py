@@ -17,10 +17,11 @@ from confluent_kafka.admin import (
 )
 
 from rafka.core.config.properties import write_properties
+from rafka.formats.replacing import replace_file
 from rafka.hosting.ports import steady_ports
 from rafka.io.storage.datadir import random_uuid, uuid_text
 from rafka.testing.nodes import QUICK
-from rafka.tls.authority import LOCAL_HOSTS, as_pem, issue, new_authority, replace_file
+from rafka.tls.authority import LOCAL_HOSTS, as_pem, issue, new_authority
 from rafka.tls.contexts import client_context
 from tests.cli.command import in_process
 from tests.clients.support import PATIENCE, consumer_of, only, producer_of, take, until

@@ -13,7 +13,8 @@ from starlette.routing import Route
 from rafka import testing
 from rafka.cli.web.options import HttpListener
 from rafka.client import Admin, AuthenticationFailed
-from rafka.tls.authority import LOCAL_HOSTS, as_pem, issue, replace_file
+from rafka.formats.replacing import replace_file
+from rafka.tls.authority import LOCAL_HOSTS, as_pem, issue
 from rafka.tls.contexts import client_context
 from rafka.web import https, serving
 from rafka.web.console.errors import explained

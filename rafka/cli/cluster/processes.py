@@ -23,6 +23,7 @@ from typing import Any, Final
 import attrs
 
 from rafka.core.errors import RafkaError
+from rafka.formats.replacing import replace_file
 from rafka.hosting.process_state import process_state
 from rafka.hosting.python_process import start_python
 
@@ -74,16 +75,8 @@ class LocalCluster:
 
     def save(self) -> None:
         """Replace cluster.json atomically."""
-        text = json.dumps(
-            {
-                "cluster_id": self.cluster_id,
-                "nodes": [attrs.asdict(node) for node in self.nodes],
-            },
-            indent=2,
-        )
-        new = self.directory / (STATE + ".tmp")
-        new.write_text(text + "\n", "utf-8")
-        new.replace(self.directory / STATE)
+        state = {"cluster_id": self.cluster_id, "nodes": [attrs.asdict(node) for node in self.nodes]}
+        replace_file(self.directory / STATE, f"{json.dumps(state, indent=2)}\n".encode(), None)
 
     def drop(self, node: NodeProcess) -> None:
         """Remove a stopped node and delete its files."""

@@ -57,7 +57,8 @@ def init(
     from pathlib import Path
 
     from rafka.core.config.properties import write_properties
-    from rafka.tls.authority import SERVER_NAME, init_directory, replace_file
+    from rafka.formats.replacing import replace_file
+    from rafka.tls.authority import SERVER_NAME, init_directory
 
     files = init_directory(directory, hosts, clients, days, renew=renew)
     roles = {

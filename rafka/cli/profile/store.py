@@ -8,7 +8,6 @@ the names that Kafka's clients give them, so a profile can hold those for TLS an
 these files, so no command rewrites one: it makes a file, reads it, or deletes it. Only the user may read them.
 """
 
-import os
 import re
 from pathlib import Path
 
@@ -17,6 +16,7 @@ import tomli_w
 
 from rafka.cli.settings.client import CLIENT_ID, SERVERS, ClientFile, client_file
 from rafka.core.errors import RafkaError
+from rafka.formats.replacing import replace_file
 
 NAME = re.compile(r"[A-Za-z0-9_][A-Za-z0-9._-]{0,99}", re.ASCII)
 
@@ -134,8 +134,4 @@ def _missing(name: str) -> RafkaError:
 def _write(path: Path, text: str) -> None:
     """Write a file that only its user may read, whole or not at all."""
     path.parent.mkdir(mode=0o700, parents=True, exist_ok=True)
-    draft = path.with_name(f".{path.name}.{os.getpid()}")
-    descriptor = os.open(draft, os.O_WRONLY | os.O_CREAT | os.O_EXCL, 0o600)
-    with os.fdopen(descriptor, "w", encoding="utf-8") as file:
-        file.write(text)
-    draft.replace(path)
+    replace_file(path, text.encode())

@@ -1,15 +1,15 @@
 """Prints results, or writes them to a file. With --follow, one output takes many results."""
 
-import os
 import sys
-from collections.abc import Iterable, Iterator, Sequence
-from contextlib import contextmanager
+from collections.abc import Iterable, Sequence
+from contextlib import AbstractContextManager, nullcontext
 from itertools import chain, islice
 from pathlib import Path
 from typing import BinaryIO
 
 from rafka.cli.terminal.output import show_table
 from rafka.cli.terminal.text import padded, printable, width_of
+from rafka.formats.replacing import replacing
 from rafka.sql.results import QueryResult, TextRow
 
 NULL = "NULL"
@@ -80,23 +80,11 @@ def _cells(row: TextRow) -> list[str]:
     return [NULL if cell is None else printable(cell) for cell in row]
 
 
-@contextmanager
-def _replacing(path: Path) -> Iterator[Path]:
-    """Yield a temporary path that replaces `path` once the block succeeds. A pipe or a device is written directly."""
-    if path.exists() and not path.is_file():  # a pipe or a device
-        yield path
-        return
-    path = path.resolve()
-    draft = path.with_name(f".{path.name}.{os.getpid()}")
-    try:
-        if is_replacement := path.exists():
-            draft.touch(0o600)
-        yield draft
-        if is_replacement:
-            draft.chmod(path.stat().st_mode & 0o777)
-        draft.replace(path)
-    finally:
-        draft.unlink(missing_ok=True)
+def _replacing(path: Path) -> AbstractContextManager[Path]:
+    """Replace a file once the block succeeds, and keep its permissions. A pipe or a device is written directly."""
+    if path.exists() and not path.is_file():
+        return nullcontext(path)
+    return replacing(path.resolve(), path.stat().st_mode & 0o777 if path.exists() else None)
 
 
 def write_whole(result: QueryResult, form: str, path: Path | None) -> None:

@@ -27,6 +27,7 @@ from rafka.cli.up.process import OWN_NAME, ProjectCommand
 from rafka.cli.web.options import listen_address
 from rafka.core.errors import RafkaError
 from rafka.formats.address import join_address
+from rafka.formats.replacing import replace_file
 from rafka.formats.settings.reader import suggestion
 from rafka.hosting.ports import HOST, steady_port
 from rafka.hosting.process_groups import PYTHON_MODULE
@@ -85,10 +86,7 @@ class LaunchPlan:
 
     def write_broker_settings(self) -> None:
         """Write the local broker's settings to a private file. On its command line, `ps` would show the passwords."""
-        file = self.state_dir / BROKER_SETTINGS_FILE
-        file.unlink(missing_ok=True)
-        file.touch(mode=0o600)
-        file.write_text(tomli_w.dumps(self._broker_settings), "utf-8")
+        replace_file(self.state_dir / BROKER_SETTINGS_FILE, tomli_w.dumps(self._broker_settings).encode())
 
     def check_files(self) -> None:
         """Check the project's files, and end the command if that has printed a mistake."""

@@ -16,6 +16,7 @@ from rafka.cli.up.failure_reports import FailureReporter
 from rafka.cli.up.launch_plan import LaunchPlan
 from rafka.cli.up.process import ProjectCommand, ProjectLog, ProjectProcess
 from rafka.core.errors import RafkaError
+from rafka.formats.replacing import replace_file
 from rafka.hosting.ports import HOST
 from rafka.hosting.process_groups import OrphanWatchdog
 from rafka.hosting.project_folder import login_variables
@@ -102,9 +103,8 @@ class ProjectSupervisor(Supervisor):
         ]
         self._log.write(f"the project is up: {', '.join(addresses)}; Ctrl-C stops it")
         if ready_file is not None:
-            draft = ready_file.with_name(f".{ready_file.name}.draft")
-            draft.write_text(json.dumps({"bootstrap": bootstrap, "ports": ports}) + "\n")
-            draft.replace(ready_file)
+            content = json.dumps({"bootstrap": bootstrap, "ports": ports}) + "\n"
+            replace_file(ready_file, content.encode(), None)
 
     def _await_port(self, name: str, port: int) -> None:
         quiet_until = time.monotonic() + QUIET_WAIT_S

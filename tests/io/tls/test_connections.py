@@ -13,8 +13,9 @@ from rafka.core.config.settings import Settings
 from rafka.core.effects import Close, Dial, Fill, Pause, Resume, Send
 from rafka.core.events import Connected, Dialled, Disconnected, Filled
 from rafka.core.types import FileSlice
+from rafka.formats.replacing import replace_file
 from rafka.io.tls.listeners import TlsListeners
-from rafka.tls.authority import LOCAL_HOSTS, issue, new_authority, replace_file
+from rafka.tls.authority import LOCAL_HOSTS, issue, new_authority
 from rafka.tls.contexts import client_context
 from tests.io.support import DRIVERS, KIB, MIB, REAL, Client, echo, pattern, play
 from tests.tls.support import ALICE, AUTHORITY, SERVER, inline, revocation_list

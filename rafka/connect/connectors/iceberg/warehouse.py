@@ -9,7 +9,6 @@ from contextlib import suppress
 from io import BytesIO
 from pathlib import Path
 from typing import Any, Self
-from uuid import uuid4
 
 import attrs
 from obstore.store import S3Store
@@ -17,9 +16,10 @@ from pyiceberg.io import FileIO, InputFile, OutputFile
 
 from rafka.connect import FatalError
 from rafka.connect.connectors.s3.errors import connector_errors
+from rafka.formats.replacing import replace_file
 from rafka.objects.bucket import BucketSettings
 from rafka.platforms import need_own_spelling
-from rafka.syncs import sync_directory, sync_file
+from rafka.syncs import sync_directory
 
 WAREHOUSE_PROPERTY = "rafka.warehouse"
 """The property of a catalog by which `WarehouseIO` gets its warehouse."""
@@ -51,15 +51,7 @@ class FolderWarehouse:
         except FileExistsError as error:
             raise FatalError(f"{error.strerror}: choose another name for the table") from None
         # The version hint is replaced while others read it, so a file gets its name only when it is complete.
-        draft = path.with_name(f".{uuid4().hex}")
-        try:
-            with draft.open("wb") as file:
-                file.write(data)
-                file.flush()
-                sync_file(file.fileno())
-            draft.replace(path)
-        finally:
-            draft.unlink(missing_ok=True)
+        replace_file(path, data, None, is_synced=True)
         for folder in path.resolve().parents:
             if folder.is_relative_to(self._folder):
                 sync_directory(folder)
