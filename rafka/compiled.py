@@ -12,10 +12,6 @@ MANIFEST_NAME = f"{LIBRARY_NAME.rpartition('.')[0]}.txt"
 """The file beside the library with a line for each of its sources: path, time of the last change, checksum."""
 
 
-class PureBuildRequired(RuntimeError):
-    """The work inspects or changes classes in a way that compiled classes do not allow."""
-
-
 def read_manifest() -> list[str]:
     """Return the lines of the C module's manifest. Raises OSError or ValueError."""
     with open(os.path.join(ROOT, "rafka", MANIFEST_NAME), encoding="utf-8") as manifest:

@@ -13,7 +13,7 @@ from importlib import import_module
 from types import GenericAlias, MemberDescriptorType, ModuleType
 from typing import Any, Generic, TypeVar, cast
 
-from rafka.compiled import PureBuildRequired, first_changed, read_manifest
+from rafka.compiled import first_changed, read_manifest
 
 T = TypeVar("T", bound=Callable[..., Any])
 
@@ -104,12 +104,6 @@ def is_patched() -> bool:
         if getattr(found, "fget", found) is not function:
             return True
     return False
-
-
-def require_python_classes(purpose: str) -> None:
-    """Raise PureBuildRequired if the C module is in use. The command line then restarts without it."""
-    if MODULE is not None:
-        raise PureBuildRequired(f"{purpose} does not work with the C module: set RAFKA_PURE=1")
 
 
 def _completed(compiled: Any, source: type, field_names: list[str]) -> Any:

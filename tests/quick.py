@@ -41,7 +41,6 @@ ESSENTIAL_PATHS = (
     "tests/docs/test_guarantees.py",
     "tests/docs/test_rendering.py",
     "tests/observe/test_page.py::test_names_follow_the_rules_of_prometheus",
-    "tests/sim/snapshots/test_samples.py",
     "tests/test_tidy.py",
     "tests/tools/test_ci_times.py::test_the_projects_budget_covers_every_stage_of_the_script",
     "tests/tools/test_quick.py",

@@ -78,11 +78,12 @@ class RealNode:
     ) -> None:
         self.network, self.node_id, self._cpu_ns = network, node_id, cpu_ns
         is_controller = node_id in voters.voters
+        self._listener = "CONTROLLER" if is_controller else "PLAINTEXT"
         settings = Settings.from_pairs(
             {
                 "node.id": str(node_id),
                 "process.roles": "controller" if is_controller else "broker",
-                "listeners": f"{'CONTROLLER' if is_controller else 'PLAINTEXT'}://{node_id}:{PORT}",
+                "listeners": f"{self._listener}://{node_id}:{PORT}",
                 "controller.listener.names": "CONTROLLER",
                 "controller.quorum.bootstrap.servers": ",".join(f"{voter}:{PORT}" for voter in voters.voters),
                 **overrides,
@@ -115,7 +116,7 @@ class RealNode:
         """Queue a request for the next turn."""
         if call.conn not in self._conns:
             self._conns.add(call.conn)
-            self._deliver(Connected(call.conn, "127.0.0.1:1", "127.0.0.1", PORT))
+            self._deliver(Connected(call.conn, "127.0.0.1:1", "127.0.0.1", PORT, self._listener))
         self._deliver(call)
 
     def disconnected(self, conn: ConnId) -> None:

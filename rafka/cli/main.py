@@ -16,7 +16,6 @@ from typing import Any
 import click
 
 from rafka.cli.lazy import LazyGroup
-from rafka.compiled import PureBuildRequired
 from rafka.core.errors import RafkaError
 from rafka.hosting import client_logging
 from rafka.platforms import IS_WINDOWS, is_broken_pipe
@@ -264,17 +263,6 @@ def use_unix_text() -> None:
             )
 
 
-def rerun_pure() -> int:
-    """Run the same command on the pure build, and return its exit code."""
-    os.environ["RAFKA_PURE"] = "1"
-    command = [sys.executable, *sys.orig_argv[1:]]
-    if os.name == "posix":
-        os.execv(sys.executable, command)  # noqa: S606 – this process's own command
-    import subprocess
-
-    return subprocess.call(command)  # noqa: S603 – Windows cannot replace a process
-
-
 def end_at_sigterm() -> None:
     """Let SIGTERM end the process at once, until a command installs a handler of its own.
 
@@ -298,8 +286,6 @@ def main() -> None:
     try:
         # On Windows, click would expand `*`, `~` and variables in every argument, even in a record or a query.
         code = rafka.main(prog_name="rafka", standalone_mode=False, windows_expand_args=False)
-    except PureBuildRequired:
-        code = rerun_pure()
     except click.Abort:
         code = INTERRUPTED
     except click.ClickException as error:

@@ -4,7 +4,6 @@ The listener decides which APIs a client may use and which addresses it is given
 listener, those of controllers on a controller listener (KIP-919). Source: Kafka's `RequestContext`.
 """
 
-from collections.abc import Sequence
 from typing import Final
 
 from rafka.core.config.native import native_listeners
@@ -16,8 +15,6 @@ from rafka.speedups import hot
 
 _SOFTWARE_LENGTH_MAX: Final = 100
 ANONYMOUS: Final = "User:ANONYMOUS"
-UNKNOWN_LISTENER: Final = "CLIENTS"
-"""Stands for the name of a listener that the settings do not have."""
 
 UserGroups = tuple[str, ...] | None
 """Principals such as `Group:finance`, from a bearer token. None: the login does not tell the user's groups."""
@@ -87,18 +84,16 @@ FORWARDED_CLIENT: Final = ClientIdentity(ClientListener("", 0), "")
 """A client without a connection to this node. An Envelope adds the principal and the address."""
 
 
-def identify(event: Connected, settings: Settings, ports: Sequence[int]) -> ClientIdentity:
-    """Return the identity of a new connection. `ports` are the bound ports, in the order of `settings.listeners`."""
-    name = event.listener or _name_by_port(event.local_port, settings, ports)
+def identify(event: Connected, settings: Settings) -> ClientIdentity:
+    """Return the identity of a new connection."""
+    name = event.listener
     host, port = event.server_name or event.local_host, event.local_port  # certificates rarely name addresses
     for advertised in settings.advertised_listeners:
         if advertised.name == name:
             host, port = advertised.host, advertised.port or event.local_port
     is_controller = name in settings.membership.controller_names
     is_native = name in native_listeners(settings.given)
-    listener = ClientListener(
-        host, port, name or UNKNOWN_LISTENER, is_controller, event.server_name, is_native
-    )
+    listener = ClientListener(host, port, name, is_controller, event.server_name, is_native)
     peer_host, _, peer_port = event.peer.rpartition(":")
     return ClientIdentity(
         listener,
@@ -106,8 +101,3 @@ def identify(event: Connected, settings: Settings, ports: Sequence[int]) -> Clie
         event.principal or ANONYMOUS,
         port=int(peer_port) if peer_port.isdecimal() else 0,
     )
-
-
-def _name_by_port(port: int, settings: Settings, ports: Sequence[int]) -> str:
-    """Find the listener of an event that names none, as in recordings of earlier versions."""
-    return settings.listeners[ports.index(port)].name if port in ports else ""

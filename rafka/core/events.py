@@ -110,8 +110,8 @@ class Connected:
     local_host: str
     """With `local_port`, the address to which the client connected."""
     local_port: int
-    listener: str = ""
-    """The name given in Listen; empty in recordings of earlier versions."""
+    listener: str = "PLAINTEXT"
+    """The name given in Listen."""
     principal: str = ""
     """From the client's verified certificate, such as "User:alice". With TLS the event follows the handshake."""
     server_name: str = ""

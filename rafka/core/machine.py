@@ -312,8 +312,6 @@ class Outbox:
     def note_limited(self, note: LimitedNote, now: Now) -> None:
         """Log a line that clients can cause at any rate, unless there have been too many like it."""
         limit = self.note_limit
-        if limit.is_muted:
-            return
         if now.mono >= limit.period_end:
             self.report_suppressed(now)
         if (admitted := limit.admit(note)) is not None:
@@ -335,10 +333,9 @@ class Outbox:
     def _note_once(self, note: Note, content: Hashable) -> None:
         """Log a line unless this period has had one of its kind with this content."""
         limit = self.note_limit
-        if limit.is_muted or limit.admit_distinct(note.name, content):  # earlier releases logged every line
+        if limit.admit_distinct(note.name, content):
             self.effects.append(note)
-        if not limit.is_muted:
-            self.alarms.set(self.report_suppressed, limit.period_end)
+        self.alarms.set(self.report_suppressed, limit.period_end)
 
     def report_suppressed(self, now: Now) -> None:
         """Log how many lines `note_limited` has suppressed, and begin a new period."""

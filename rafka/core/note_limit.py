@@ -74,8 +74,6 @@ class NoteLimit:
     """Counts the limited log lines of one node, and decides which are written."""
 
     period_end: MonoNs = MonoNs(0)
-    is_muted: bool = False
-    """Set to replay a recording of a release that wrote none of these lines."""
     _kinds: dict[str, LineAllowance] = field(factory=dict)
     _sources: dict[tuple[str, str], LineAllowance] = field(factory=dict)
     """By kind and source. It has no entry for a source whose lines were all suppressed, which bounds its size."""

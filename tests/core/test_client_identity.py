@@ -9,10 +9,10 @@ from tests.core.node.world import PORT, Client, World
 REGISTRATION, HEARTBEAT, PRODUCE = 62, 63, 0
 
 
-def told(world, port):
+def told(world, listener):
     conn = ConnId(1 + len(world.clients))
     client = world.clients[conn] = Client(world, conn)
-    world.server.handle(Connected(conn, "127.0.0.1:5", "127.0.0.1", port), world.now)
+    world.server.handle(Connected(conn, "127.0.0.1:5", "127.0.0.1", PORT, listener), world.now)
     world.run()
     request = ApiVersionsRequest(client_software_name="a", client_software_version="1")
     return {one.api_key for one in client.ask(request).api_keys}
@@ -23,7 +23,7 @@ def test_brokers_find_the_controllers_apis_at_the_controllers_listener_alone() -
         listeners=f"PLAINTEXT://127.0.0.1:{PORT},CONTROLLER://127.0.0.1:{PORT + 1}",
         controller_listener_names="CONTROLLER",
     )
-    clients, brokers = told(world, PORT), told(world, PORT + 1)
+    clients, brokers = told(world, "PLAINTEXT"), told(world, "CONTROLLER")
     assert {REGISTRATION, HEARTBEAT} <= brokers
     assert not {REGISTRATION, HEARTBEAT} & clients
     assert PRODUCE in clients - brokers
@@ -32,4 +32,4 @@ def test_brokers_find_the_controllers_apis_at_the_controllers_listener_alone() -
 
 
 def test_without_listeners_of_controllers_every_listener_is_for_clients() -> None:
-    assert REGISTRATION not in told(World(), PORT)
+    assert REGISTRATION not in told(World(), "PLAINTEXT")

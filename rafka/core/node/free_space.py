@@ -72,8 +72,6 @@ class FreeSpaceGuard:
     """The journal whose logs may write behind while there is plenty of space; None if they never may."""
     setting: int = AUTOMATIC
     """The value of log.min.free.bytes."""
-    is_enabled: bool = True
-    """False in the replay of an earlier release's recording, in which nothing was measured."""
     is_low: bool = False
     """Whether the last measurement left no room, or too little for a batch that was recently refused."""
     _room_bytes: int = UNLIMITED
@@ -97,8 +95,7 @@ class FreeSpaceGuard:
     def configure(self, setting: int, now: Now) -> None:
         """Apply log.min.free.bytes. The first call starts the guard."""
         self.setting = setting
-        if self.is_enabled:
-            self._measure(now)
+        self._measure(now)
 
     @hot
     def has_room(self, log: Log, size_bytes: int) -> bool:

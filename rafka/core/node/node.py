@@ -297,7 +297,7 @@ class Node:
             case Answered() | Unanswered():
                 self.out.answer(event, now)
             case Connected():
-                client = identify(event, self.settings, self.startup.ports)
+                client = identify(event, self.settings)
                 self.router.connected(event.conn, client)
                 self.services.connected(event.conn, client, now)
             case Disconnected():

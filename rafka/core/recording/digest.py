@@ -98,7 +98,7 @@ def effect_text(effect: Effect) -> str:
         return f"Fill({effect.conn}, {len(effect.buffer)} bytes)"
     if isinstance(effect, Unread):
         return f"Unread({effect.conn}, {len(effect.data)} bytes)"
-    if isinstance(effect, Listen):  # without the listener's name, which earlier recordings lack
+    if isinstance(effect, Listen):  # the port identifies the listener
         return f"Listen(host={effect.host!r}, port={effect.port}, token={effect.token})"
     if isinstance(effect, Dial):  # likewise
         return f"Dial(conn={effect.conn}, host={effect.host!r}, port={effect.port})"

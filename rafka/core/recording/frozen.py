@@ -74,7 +74,7 @@ def freeze(machine: Machine, entropy: Entropy) -> bytes:
 def thaw(data: bytes | memoryview, entropy: Entropy) -> Machine:
     """Rebuild a machine from the output of `freeze`. Raises: RecordingError."""
     try:
-        machine = SnapshotUnpickler(data, entropy).load()
+        machine = _Unpickler(data, entropy).load()
     except BROKEN as error:
         raise RecordingError(f"incompatible state: {error}") from error
     return machine  # type: ignore[no-any-return]
@@ -143,7 +143,7 @@ class _Pickler(pickle.Pickler):
         return NotImplemented
 
 
-class SnapshotUnpickler(pickle.Unpickler):
+class _Unpickler(pickle.Unpickler):
     """Loads only the classes and functions that a snapshot may refer to."""
 
     def __init__(self, data: bytes | memoryview, entropy: Entropy | None) -> None:
@@ -175,19 +175,6 @@ class SnapshotUnpickler(pickle.Unpickler):
 def _is_part(kind: type) -> bool:
     """Return whether a class is from one of the packages that a snapshot may contain."""
     return kind.__module__.startswith(RINGS)
-
-
-def instance_of(kind: type) -> object:
-    """Rebuild an object without its fields. The compiled builds up to Rafka 0.3 wrote their objects in this way."""
-    return object.__new__(kind)
-
-
-def set_fields(instance: object, fields: dict[str, object]) -> None:
-    """Fill the result of `instance_of`. It is a second step, because the fields may refer to the instance."""
-    if not _is_part(type(instance)):
-        raise RecordingError(f"forbidden change of a {type(instance).__name__}")
-    for name, content in fields.items():
-        setattr(instance, name, content)
 
 
 def view_of(data: bytes | bytearray) -> memoryview:
@@ -231,8 +218,6 @@ def unwrapped(machine: Machine) -> Machine:
 
 OURS: dict[str, Any] = {
     "unwrapped": unwrapped,
-    "instance_of": instance_of,
-    "set_fields": set_fields,
     "view_of": view_of,
     "method_of": method_of,
     "struct_of": struct_of,

@@ -24,8 +24,6 @@ from struct import pack
 
 import attrs
 
-from rafka.core.config.broker import AUTO_UPGRADE
-from rafka.core.config.observability import LAG_INTERVAL
 from rafka.core.config.settings import Settings
 from rafka.core.effects import Effect, Fill
 from rafka.core.errors import RafkaError
@@ -46,14 +44,12 @@ from rafka.core.recording.format import (
     stream_of,
 )
 from rafka.core.recording.frozen import thaw
-from rafka.core.scheduler import UNLIMITED
 from rafka.core.shape import value
 from rafka.core.types import ConnId, Uuid
 from rafka.net.assembly import limits_of, peers_of, protocol_of
 from rafka.net.compression import Compression
 from rafka.net.kafka.session import KafkaProtocol
 from rafka.net.server import Server
-from rafka.sim.snapshots.migration import MIGRATED_SOURCES, RELEASED_SOURCE, migrate
 from rafka.sim.world.broker import CheckedBroker
 
 HEADER_BYTES_MAX = 4 << 20
@@ -344,7 +340,7 @@ class Replay:
         if entries.frozen is None:
             raise RecordingError(f"{segment.path} lacks the machine that it begins with")
         try:
-            self._restore(entries.frozen, header.source)
+            self._restore(entries.frozen)
         except (RecordingError, AttributeError) as error:  # AttributeError: a snapshot without a newer field
             command = shlex.join(["rafka", "replay", str(segment.path.parent), "--life", str(header.life)])
             earlier = f", or add --until {self.turn} to replay the turns before it" if self.turn else ""
@@ -355,22 +351,14 @@ class Replay:
             ) from error
         self.thawed = turn.number
 
-    def _restore(self, snapshot: memoryview, source: str) -> None:
-        """Make the machine from a snapshot. `source` identifies the code that took it; known older ones are
-        migrated.
-        """
-        # A snapshot hides the secrets of its settings.
-        recorded = None if self.chain.cipher is None else Settings.from_pairs(self.chain.header.settings)
-        if source in MIGRATED_SOURCES:
-            server = migrate(snapshot, self.chance, source, recorded)
-        else:
-            server = thaw(snapshot, self.chance)
+    def _restore(self, snapshot: memoryview) -> None:
+        """Make the machine from a snapshot."""
+        server = thaw(snapshot, self.chance)
         if not isinstance(server, Server) or not isinstance(server.node, Node):
             raise RecordingError("not a broker")
-        if recorded is not None:
+        if self.chain.cipher is not None:  # a snapshot hides the secrets of its settings
+            recorded = Settings.from_pairs(self.chain.header.settings)
             object.__setattr__(server.node.settings, "secrets", recorded.secrets)
-        # The older releases did not write today's rate-limited log lines, so their recordings lack those effects.
-        server.node.out.note_limit.is_muted = source in MIGRATED_SOURCES
         self.broker = _checked(server, server.node)
         self._lent = _lent_by(server)
 
@@ -454,16 +442,8 @@ def broker_of(header: RecordingHeader, chance: Entropy) -> CheckedBroker:
         saved_clock=bytes.fromhex(str(recorded["saved_clock"])) if "saved_clock" in recorded else None,
         ignores_case=bool(recorded.get("ignores_case")),
     )
-    # That release neither raised feature levels by itself nor measured lag, so a replay must not either.
-    held_back = {AUTO_UPGRADE: "false", LAG_INTERVAL: "0"} if header.source == RELEASED_SOURCE else {}
-    if header.source in MIGRATED_SOURCES:  # those followers never interrupted a fetch
-        held_back["replica.fetch.idle.wait.max.ms"] = "0"
-    settings = Settings.from_pairs({**header.settings, **held_back})
+    settings = Settings.from_pairs(header.settings)
     node = Node(settings, identity, chance, Compression())
-    if header.source in MIGRATED_SOURCES:  # the new effects would not be in the recording
-        node.out.note_limit.is_muted = True
-        node.out.scheduler.budget_ns = UNLIMITED
-        node.startup.ends.is_enabled = node.partitions.space.is_enabled = False
     peers = peers_of(settings, identity.node_id, chance)
     return CheckedBroker(node, protocol_of(node.served), limits_of(settings), peers)
 

@@ -20,6 +20,7 @@ from tests.core.metadata.world import Chance
 from tests.core.node.world import KEYS, MS
 
 CLIENTS, CONTROLLERS = 9092, 9093
+LISTENERS = {CLIENTS: "PLAINTEXT", CONTROLLERS: "CONTROLLER"}
 
 
 def key(node_id):
@@ -77,7 +78,7 @@ class Host:
     def connect(self, port):
         self.conns += 1
         conn = ConnId(self.conns)
-        self.node.handle(Connected(conn, "127.0.0.1:5", "127.0.0.1", port), self.now)
+        self.node.handle(Connected(conn, "127.0.0.1:5", "127.0.0.1", port, LISTENERS[port]), self.now)
         return conn
 
     def ask(self, body, origin=None, port=CLIENTS):

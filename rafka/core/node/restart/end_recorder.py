@@ -52,8 +52,6 @@ class EndRecorder:
 
     It is None on a single node, whose logs have no other replica to get the records from.
     """
-    is_enabled: bool = True
-    """False in the replay of an earlier release's recording, in which no ends were recorded."""
     awaits_move: bool = False
     """Whether no save is scheduled, so that the next log that moves must call `schedule`."""
     _committed_before: dict[TopicIdPartition, int] = field(factory=dict)
@@ -117,9 +115,8 @@ class EndRecorder:
                 self._report(partition, committed, state.leader_epoch)
                 if self.shortened is not None:
                     self.shortened[key] = committed
-        if self.is_enabled:
-            self._has_begun = True
-            self.schedule(now)
+        self._has_begun = True
+        self.schedule(now)
 
     def _report(self, partition: Partition, committed: int, last_epoch: int) -> None:
         end = partition.log.log_end_offset

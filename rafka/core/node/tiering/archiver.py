@@ -71,12 +71,7 @@ class ArchiveTools:
     codecs: Codecs
     wake: Callable[[Partition, MonoNs], None]
     """Retries a partition's waiting fetches at the given time; 0 means now."""
-    store_check: StoreCheck | None = None
-    """None only in a flight recording of a version that did not check its store."""
-
-    def store_refusal(self) -> str:
-        """Return why nothing may be uploaded: the node's store is not known to be the cluster's. Otherwise ""."""
-        return "" if self.store_check is None else self.store_check.refusal()
+    store_check: StoreCheck
 
 
 @value
@@ -150,7 +145,7 @@ class Archiver:
     @property
     def is_settled(self) -> bool:
         """Whether no change of the list is under way, and the node's store is known to be the cluster's."""
-        return self._list_head is not None and self._call is None and not self.tools.store_refusal()
+        return self._list_head is not None and self._call is None and not self.tools.store_check.refusal()
 
     def close(self, now: Now) -> None:
         """Stop all work. An upload in flight becomes garbage."""
@@ -512,7 +507,7 @@ class Archiver:
     def _erase(self, eraser: StoreEraser) -> Script[_UploadResult]:
         if self._list_head is None or not self._must_rewrite:
             return None
-        if refusal := self.tools.store_refusal():  # an erasure would look complete in a wrong store
+        if refusal := self.tools.store_check.refusal():  # an erasure would look complete in a wrong store
             eraser.problem = refusal
             return refusal
         return (yield from eraser.step(self.extents, self._list_head, self.tools.entropy.below(1 << 32)))
@@ -527,7 +522,7 @@ class Archiver:
         log = self.partition.log
         tools = self.tools
         head = self._list_head
-        if refusal := tools.store_refusal():
+        if refusal := tools.store_check.refusal():
             return refusal
         excerpt = yield from log.excerpt(due.start, due.stop, self.reader.cache.chunk_bytes, tools.codecs)
         if head is None or due.start < max(self.end_offset, log.log_start_offset):

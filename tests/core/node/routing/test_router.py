@@ -1,7 +1,5 @@
 """The router: client identities, the chain of checks, and requests held during start-up."""
 
-import pytest
-
 from rafka.core.api_rules import API_KEYS, FORWARDED, RULES, Family
 from rafka.core.client_identity import ClientIdentity, ClientListener, identify
 from rafka.core.config.settings import Settings
@@ -101,13 +99,12 @@ def test_a_starting_node_holds_all_but_early_and_forwarded_requests():
     assert found == [("ApiVersions", False), ("CreateTopics", True), ("Metadata", False)]
 
 
-@pytest.mark.parametrize(("name", "ports"), [("INSIDE", []), ("", [7001, 7002])])
-def test_the_listener_is_found_by_name_or_in_old_recordings_by_port(name, ports):
+def test_a_client_gets_the_listener_that_accepted_it():
     pairs = {
         "listeners": "PLAINTEXT://127.0.0.1:0,INSIDE://127.0.0.1:0",
         "listener.security.protocol.map": "PLAINTEXT:PLAINTEXT,INSIDE:PLAINTEXT",
     }
-    client = identify(Connected(1, "[::1]:5", "127.0.0.1", 7002, name), Settings.from_pairs(pairs), ports)
+    client = identify(Connected(1, "[::1]:5", "127.0.0.1", 7002, "INSIDE"), Settings.from_pairs(pairs))
     assert client == ClientIdentity(
         ClientListener("127.0.0.1", 7002, "INSIDE"), "::1", "User:ANONYMOUS", port=5
     )
