@@ -66,7 +66,8 @@ LEFT_OUT = (
 )
 STRIPPED_PACKAGES = ("rafka", "cramjam", "cryptography", "fastcrc", "zstandard")
 SELDOM_IMPORTED = (
-    r"rafka/(sim|testing|cli/(sim|init|up))/|/packages/(cffi|pycparser|trio/testing)/|/python3\.\d+/("
+    r"rafka/(sim|testing|cli/(sim|init|up))/|/packages/(cffi|pycparser|trio/testing)/|"
+    r"/packages/(rich|pygments|markdown_it|mdurl)/|/python3\.\d+/("
     "unittest|xml|wsgiref|multiprocessing|email/mime|encodings/(cp|iso|mac|koi)|_pydecimal|_pyio|"
     "pydoc|doctest|pdb|bdb|pstats|profile|modulefinder|pickletools|optparse|webbrowser|mailbox|plistlib|"
     "imaplib|smtp|nntplib|ftplib|telnetlib|poplib|cgi|aifc|wave|sunau|asyncore|asynchat)"

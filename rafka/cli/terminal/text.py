@@ -3,7 +3,6 @@
 import os
 import sys
 from collections.abc import Iterable
-from unicodedata import category, east_asian_width
 
 import click
 
@@ -16,11 +15,9 @@ def width_of(text: str) -> int:
     """Return the number of cells that a text takes."""
     if text.isascii():
         return len(text)
-    return sum(
-        2 if east_asian_width(char) in "WF" else 1
-        for char in text
-        if category(char) not in ("Mn", "Me", "Cf")
-    )
+    from rich.cells import cell_len  # most commands print only ASCII, and need not wait for this import
+
+    return cell_len(text)
 
 
 def padded(text: str, width: int, *, right: bool = False) -> str:

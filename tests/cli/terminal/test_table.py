@@ -62,6 +62,12 @@ def test_wide_and_control_characters_keep_columns_aligned(draw, width):
     assert set(map(width_of, lines)) == {13}
 
 
+@pytest.mark.parametrize("width", [None, 80])
+@pytest.mark.parametrize("emoji", ["\U0001f468\u200d\U0001f469\u200d\U0001f467", "\u2764\ufe0f"])
+def test_an_emoji_of_several_code_points_takes_two_cells(draw, width, emoji):
+    assert draw(width, ["group", "n"], [[emoji, 1], ["a", 2]])[-2:] == [f"{emoji}     1", "a      2"]
+
+
 def test_a_pipe_gets_exact_values(draw):
     assert draw(None, ["a", "b", "c"], [[output.Size(12_345_678), [1, 2], None]])[1] == "12345678  [1, 2]  -"
 
