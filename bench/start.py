@@ -7,7 +7,6 @@ nothing of it is measured: it polls the ready file each millisecond, then asks M
 a leader is there and sends one Produce with acks=1. CPU seconds and resident memory are the broker's own.
 
 `fresh` starts have no data, `again` starts reuse their data. --imports lists the import times.
-The first start of a checkout also writes the cache of bytecode (rafka/cli/imports.py).
 """
 
 import argparse

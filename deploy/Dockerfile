@@ -10,8 +10,6 @@ ARG COMPILE=
 RUN python -m venv /builder && /builder/bin/pip install --constraint /source/requirements.lock uv
 RUN python -m venv /opt/rafka
 RUN RAFKA_COMPILE="$COMPILE" /builder/bin/python /source/tools/build_image.py --into /opt/rafka --extra "$EXTRAS"
-# The image's user cannot write the caches of bytecode, which shorten the broker's start.
-RUN /opt/rafka/bin/python -c "from rafka.cli.imports import load; load('rafka.cli.node.run'); load('rafka.io.broker')"
 
 FROM python:3.14-slim
 COPY --from=build /opt/rafka /opt/rafka

@@ -41,7 +41,7 @@ def image(tmp_path_factory):
     for script in instructions(BUILD_STAGE, "RUN"):
         local = f" {script}".replace(" /", f" {root}/").replace(" python ", f" {sys.executable} ")
         run("sh", "-c", ";".join([*instructions(BUILD_STAGE, "ARG"), "COMPILE=0", local]), cwd=root)
-    assert list(root.glob("opt/rafka/lib/*/site-packages/__pycache__/rafka.io.broker-*"))
+    assert list(root.glob("opt/rafka/lib/*/site-packages/rafka/io/__pycache__/broker.*.pyc"))
     return root
 
 
