@@ -201,7 +201,6 @@ CALLED_BY_LIBRARIES += ["pytest_configure", "pytest_cmdline_main", "pytest_runte
 CALLED_BY_LIBRARIES += ["pytest_collection_finish", "pytest_collection_modifyitems", "pytest_plugins"]
 CALLED_BY_LIBRARIES += ["pytest_addoption", "pytest_runtest_logstart"]
 CALLED_BY_LIBRARIES += ["emit"]  # logging's
-CALLED_BY_LIBRARIES += ["create_module"]  # importlib's
 CALLED_BY_LIBRARIES += dir(trio.abc.Clock)
 CALLED_BY_LIBRARIES += ["new_data_location", "new_input", "new_output", "to_input_file"]  # pyiceberg's
 CALLED_BY_LIBRARIES += dir(KafkaContainer)  # the suites that were written for Testcontainers
@@ -252,11 +251,7 @@ def ambiguous_types(modules):
 def test_a_type_name_means_one_thing(package):
     # Users import names such as Producer from the public modules, and each driver has its own.
     internal = {name: tree for name, tree in package.items() if name not in PUBLIC_MODULES}
-    assert ambiguous_types(internal) == {
-        # The first of each pair is an alias that keeps an import of version 0.1.0 working.
-        "Admin": ["rafka.client.admin", "rafka.client.asynchronous.admin"],
-        "Ask": ["rafka.client.script", "rafka.core.effects"],
-    }
+    assert ambiguous_types(internal) == {}
 
 
 @pytest.mark.parametrize("source", ["LIMIT = 1", "_Key = int", "KeyT = TypeVar('KeyT')"])

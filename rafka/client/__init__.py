@@ -9,9 +9,6 @@ Role: clients.
 from typing import TYPE_CHECKING
 
 from rafka.client.exports import lazy_exports
-from rafka.client.old_paths import keep_old_paths
-
-keep_old_paths()
 
 if TYPE_CHECKING:
     from rafka.client.admin import BROKER, GROUP

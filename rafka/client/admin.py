@@ -526,7 +526,3 @@ def _deleted(once: Callable[[], Steps[None]]) -> Callable[[], Steps[None]]:
                 raise
 
     return again
-
-
-Admin = AdminMachine
-"""The name in version 0.1.0."""

@@ -93,7 +93,3 @@ def persist(
                 raise
             failures += 1
             yield Sleep(None, failures, error, limit_ms)
-
-
-Ask = RequestStep
-"""The name in version 0.1.0."""

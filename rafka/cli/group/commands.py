@@ -191,8 +191,6 @@ def show_group(name: str, report: GroupLag, *, as_json: bool) -> None:
         rebalances = [_rebalance_json(rebalance) for rebalance in described.rebalances]
         show_json(facts | {"members": members, "partitions": rows, "rebalances": rebalances})
         return
-    if described.type == "classic":
-        del facts["type"]  # scripts count on the lines of version 0.1.0
     for fact, text in facts.items():
         click.echo(printable(f"{fact:<12} {'-' if text is None else text}"))
     if described.type == SHARE:

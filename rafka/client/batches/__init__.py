@@ -7,14 +7,3 @@ fetcher.py   fills readers from a machine, with one fetch in flight for each lea
 produce.py   the Produce request, what its results mean, producer ids and sequence numbers
 writer.py    `BatchWriter`: numbers and sends batches, with one in flight for each partition
 """
-
-from typing import TYPE_CHECKING
-
-from rafka.client.exports import lazy_exports
-
-if TYPE_CHECKING:
-    from rafka.client.producer.batches import Delivery
-else:
-    __getattr__ = lazy_exports("rafka.client", {"producer.batches": "Delivery"})  # its path in version 0.1.0
-
-__all__ = ["Delivery"]
