@@ -1,4 +1,4 @@
-"""The modules whose `__all__` is the public Python API. Tests keep them compatible, and the site documents them."""
+"""The modules whose `__all__` is the public Python API. A change needs an upgrade step, and the site documents them."""
 
 PUBLIC = [
     "rafka.client",
