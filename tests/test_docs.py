@@ -29,60 +29,21 @@ import sys
 import pytest
 
 from tests.docs.pages import (
-    DATABASE_TO_DATABASE,
-    DOCUMENTED,
-    MIGRATING,
-    PROVIDER,
     ROOT,
-    RUNBOOKS,
+    WITH_OWN_TESTS,
     blocks,
     links,
+    page_parameter,
     reader,  # noqa: F401 – a fixture
 )
 
 PAGES = [*sorted(ROOT.glob("*.md")), *sorted((ROOT / "docs").rglob("*.md"))]
 INDEX = ROOT / "docs/README.md"
-LONG_PAGES = [
-    ROOT / "docs/recovery/backup.md",
-    ROOT / "docs/recovery/directory-copies.md",
-    ROOT / "docs/operate/balancing.md",
-    ROOT / "docs/recovery/disaster-recovery.md",
-    ROOT / "docs/internals/replication-bugs.md",
-    ROOT / "docs/internals/simulation.md",
-    ROOT / "docs/testing/simulate.md",
-    ROOT / "docs/testing/testing-recipes.md",
-]
-"""Their examples start clusters or run many simulations, which takes up to a minute for each page."""
 
 
-def uses_a_broker(page):
-    found = blocks(page)
-    starts_one = any(block.kind == "bash background" or "rafka cluster up" in block.code for block in found)
-    return not starts_one and any(
-        DOCUMENTED in block.code
-        or re.search(
-            r"rafka (apply|top|topic|produce|consume|group|bench|connect run|health --strict)", block.code
-        )
-        for block in found
-        if block.kind in ("bash", "python")
-    )
-
-
-@pytest.mark.parametrize(
-    "page",
-    [
-        pytest.param(page, marks=[pytest.mark.long] if page in LONG_PAGES else [])
-        for page in PAGES
-        if page not in (RUNBOOKS, PROVIDER, MIGRATING, DATABASE_TO_DATABASE)
-    ],
-    ids=lambda page: str(page.relative_to(ROOT)),
-)
+@pytest.mark.parametrize("page", [page_parameter(page) for page in PAGES if page not in WITH_OWN_TESTS])
 def test_the_examples_of_a_page_print_what_it_shows(page, reader):  # noqa: F811
-    if uses_a_broker(page):
-        reader.serve("exec rafka run --data-dir data")
-    for block in blocks(page):
-        reader.follow(block)
-    reader.leave()
+    reader.follow_page(blocks(page))
 
 
 def test_the_first_three_pages_are_followed_in_a_row_against_one_broker(reader):  # noqa: F811

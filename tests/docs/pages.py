@@ -1,12 +1,13 @@
 """The fenced blocks of the manual's pages, and a reader who runs them in a shell."""
 
+import ast
 import json
 import os
 import re
 import signal
 import subprocess
 import sys
-from contextlib import suppress
+from contextlib import nullcontext, suppress
 from pathlib import Path
 from typing import NamedTuple
 
@@ -26,6 +27,19 @@ DATABASE_TO_DATABASE = ROOT / "docs/connect/database-to-database.md"
 """tests/docs/test_database_to_database.py follows it with a PostgreSQL server."""
 MIGRATING = ROOT / "docs/operate/migrating.md"
 """tests/jvm/test_migration_page.py follows it with Apache Kafka."""
+WITH_OWN_TESTS = (RUNBOOKS, PROVIDER, DATABASE_TO_DATABASE, MIGRATING)
+LONG_PAGES = [
+    ROOT / "docs/recovery/backup.md",
+    ROOT / "docs/recovery/directory-copies.md",
+    ROOT / "docs/operate/balancing.md",
+    ROOT / "docs/recovery/disaster-recovery.md",
+    ROOT / "docs/internals/replication-bugs.md",
+    ROOT / "docs/internals/simulation.md",
+    ROOT / "docs/testing/simulate.md",
+    ROOT / "docs/testing/testing-recipes.md",
+]
+"""Their examples start clusters or run many simulations, which takes up to a minute for each page."""
+IMPORT = re.compile(r"^ *from (rafka[\w.]*) import (\([^)]*\)|[\w, ]+)", re.MULTILINE)
 FENCE = re.compile(r"^```([\w ]*)\n(.*?)^```$", re.MULTILINE | re.DOTALL)
 READY = re.compile(r"^Rafka is ready: bootstrap\.servers=(\S+)$", re.MULTILINE)
 BLOCK_PATIENCE_S = 180
@@ -41,6 +55,10 @@ class Block(NamedTuple):
     kind: str
     code: str
 
+    def followed(self):
+        """Return the context in which a reader follows the block, and which decides what a failure means."""
+        return nullcontext()
+
 
 def blocks(page):
     return [Block(kind, code) for kind, code in FENCE.findall(page.read_text("utf-8"))]
@@ -50,6 +68,34 @@ def links(page):
     """The files that a page links to, each with the heading, if the link names one."""
     found = re.findall(r"\]\((?!https?:)([^)#]*)#?([^)]*)\)", FENCE.sub("", page.read_text("utf-8")))
     return [((page.parent / path).resolve() if path else page, heading) for path, heading in found]
+
+
+def imports_in(text):
+    """Return each module of Rafka and name that the examples in a text import."""
+    return {
+        (module, alias.name)
+        for module, names in IMPORT.findall(text)
+        for alias in ast.parse(f"from _ import {names}").body[0].names
+    }
+
+
+def page_parameter(page):
+    marks = [pytest.mark.long] if page in LONG_PAGES else []
+    return pytest.param(page, marks=marks, id=str(page.relative_to(ROOT)))
+
+
+def uses_a_broker(page_blocks):
+    starts_one = any(
+        block.kind == "bash background" or "rafka cluster up" in block.code for block in page_blocks
+    )
+    return not starts_one and any(
+        DOCUMENTED in block.code
+        or re.search(
+            r"rafka (apply|top|topic|produce|consume|group|bench|connect run|health --strict)", block.code
+        )
+        for block in page_blocks
+        if block.kind in ("bash", "python")
+    )
 
 
 class Reader:
@@ -89,7 +135,18 @@ class Reader:
         # The directory has no source from which to build the C module.
         self.environment["MAKEFLAGS"] = self.environment.get("MAKEFLAGS", "") + " C_MODULE="
 
+    def follow_page(self, page_blocks):
+        if uses_a_broker(page_blocks):
+            self.serve("exec rafka run --data-dir data")
+        for block in page_blocks:
+            self.follow(block)
+        self.leave()
+
     def follow(self, block):
+        with block.followed():
+            self._follow(block)
+
+    def _follow(self, block):
         for documented, actual in self.addresses.items():
             block = Block(block.kind, block.code.replace(documented, actual))
         if NODE_AT.search(block.code) or "--set listeners=" in block.code:

@@ -1,17 +1,20 @@
 """The page that leads from a database through a view into another is followed on a real PostgreSQL server."""
 
+import pytest
+
 from tests.connect.postgres.server import PASSWORD, postgres_server
 from tests.connect.services import MARKS
 from tests.docs.pages import (
     DATABASE_TO_DATABASE,
-    blocks,
     reader,  # noqa: F401 – a fixture
 )
+from tests.previous_manual.manual import editions
 
 pytestmark = MARKS
 
 
-def test_the_report_follows_changes_and_a_migration(reader):  # noqa: F811
+@pytest.mark.parametrize("page_blocks", editions(DATABASE_TO_DATABASE))
+def test_the_report_follows_changes_and_a_migration(page_blocks, reader):  # noqa: F811
     with postgres_server(()) as database:
         service = database.service
         (reader.work.parent / "bin" / "psql").symlink_to(service.prefix / "bin" / "psql")
@@ -23,6 +26,6 @@ def test_the_report_follows_changes_and_a_migration(reader):  # noqa: F811
             "PGPASSWORD": PASSWORD,
         }
         reader.serve("exec rafka run --data-dir data")
-        for block in blocks(DATABASE_TO_DATABASE):
+        for block in page_blocks:
             reader.follow(block)
         reader.leave()

@@ -1,6 +1,7 @@
 """Each runbook is followed from the page's own commands, on a new cluster."""
 
 import re
+from collections import defaultdict
 from contextlib import ExitStack, closing
 
 import pytest
@@ -13,6 +14,7 @@ from tests.docs.pages import (
     reader,  # noqa: F401 – a fixture
 )
 from tests.io.brokers import Ballast
+from tests.previous_manual.manual import anchor, edited_pages
 
 SECTIONS = {
     title: [Block(*one) for one in FENCE.findall(text)]
@@ -33,17 +35,31 @@ def practise(reader):  # noqa: F811
     reader.environment["RAFKA_BOOTSTRAP"] = reader.printed.splitlines()[-1]
 
 
+def edited_runbooks():
+    """Return the previous manual's blocks of each runbook whose commands have been edited since."""
+    sections = defaultdict(list)
+    for block in edited_pages().get(RUNBOOKS, ()):
+        sections[block.section.partition("#")[2]].append(block)
+    today = {anchor(title): blocks for title, blocks in SECTIONS.items()}
+    return [
+        pytest.param(blocks, id=name)
+        for name, blocks in sections.items()
+        if blocks != today.get(name) and name not in (anchor(PRACTICE), anchor(FULL))
+    ]
+
+
 @pytest.mark.parametrize(
-    "title",
+    "blocks",
     [
-        pytest.param(title, marks=() if title == QUICK else pytest.mark.long)
-        for title in SECTIONS
+        pytest.param(blocks, marks=() if title == QUICK else pytest.mark.long, id=title)
+        for title, blocks in SECTIONS.items()
         if title not in (PRACTICE, FULL)
-    ],
+    ]
+    + edited_runbooks(),
 )
-def test_a_runbook_brings_the_cluster_back_with_its_records(title, reader):  # noqa: F811
+def test_a_runbook_brings_the_cluster_back_with_its_records(blocks, reader):  # noqa: F811
     practise(reader)
-    follow(reader, SECTIONS[title])
+    follow(reader, blocks)
 
 
 @pytest.mark.long

@@ -9,19 +9,20 @@ from tests.cli.command import in_process
 from tests.clients.support import create, producer_of, read, send
 from tests.docs.pages import (
     MIGRATING,
-    blocks,
     reader,  # noqa: F401 – a fixture
 )
 from tests.io.kafka_files import old_messages
 from tests.jvm.apache import kafka
 from tests.jvm.support import MARKS
+from tests.previous_manual.manual import editions
 
 pytestmark = [*MARKS, pytest.mark.long]
 SETTINGS = "log.cleaner.enable=true\nlog.cleaner.dedupe.buffer.size=4000000\nnum.io.threads=2\n"
 
 
-def test_the_page_leads_from_the_check_to_the_rollback(java, reader):  # noqa: F811
-    check, start, wait, roll_back = blocks(MIGRATING)
+@pytest.mark.parametrize("page_blocks", editions(MIGRATING))
+def test_the_page_leads_from_the_check_to_the_rollback(page_blocks, java, reader):  # noqa: F811
+    check, start, wait, roll_back = page_blocks
     ports = steady_ports(2)
     del reader.environment["RAFKA_LISTEN"]
     with kafka(reader.work, ports, SETTINGS) as bootstrap:

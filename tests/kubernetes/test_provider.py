@@ -10,16 +10,24 @@ from tests.connect.services import MARKS
 from tests.docs.pages import (
     PROVIDER,
     ROOT,
-    blocks,
     reader,  # noqa: F401 – a fixture
 )
 from tests.kubernetes.kubelet import NETWORK
 from tests.kubernetes.real_site import RealSite
+from tests.previous_manual.manual import editions
 
 pytestmark = [*MARKS, pytest.mark.long]
 
 
-def test_from_an_empty_namespace_to_a_bill(with_definitions, control_plane, s3, reader, tmp_path):  # noqa: F811
+@pytest.mark.parametrize("page_blocks", editions(PROVIDER))
+def test_from_an_empty_namespace_to_a_bill(
+    page_blocks,
+    with_definitions,
+    control_plane,
+    s3,
+    reader,  # noqa: F811
+    tmp_path,
+):
     (reader.work / "deploy").symlink_to(ROOT / "deploy")
     reader.environment |= {
         "PYTHONPATH": f"{ROOT}:{NETWORK}",
@@ -31,7 +39,7 @@ def test_from_an_empty_namespace_to_a_bill(with_definitions, control_plane, s3, 
     for name in ("kubectl", "helm"):  # before any that the machine has
         (tmp_path / "bin" / name).symlink_to(control_plane.programs / name)
     with RealSite(control_plane, "streaming", tmp_path) as site:
-        for block in blocks(PROVIDER):
+        for block in page_blocks:
             reader.follow(block)
         reader.leave()
         assert (
