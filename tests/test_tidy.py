@@ -12,6 +12,7 @@ import pytest
 import trio
 import uvicorn
 
+from rafka.core.metadata.features import RELEASE
 from rafka.testing.kafka_container import KafkaContainer
 from tools.source_tree import ROOT, forget_trees, import_graph, nodes, parse, tree_of
 
@@ -398,6 +399,49 @@ def test_a_private_record_request_is_found():
         "rafka.web": "api.ProduceRequest(acks=1)",
     }
     assert private_record_requests(trees(**sources)) == ["rafka.cli.benchmark", "rafka.web"]
+
+
+OLD_RELEASE = re.compile(
+    r"(?<![\w.])0\.(?P<minor>[1-9]\d*)\.0(?!\.?\w)|(?:[Rr]elease|Rafka) 0\.[1-9]|\b[A-Z_]*(?:RELEASE|LATE)_0_\d|\bFIRST_RELEASE\b"
+)
+MAY_NAME_RELEASES = ("migrations.py", "core/metadata/capabilities.py", "core/metadata/features.py")
+
+
+def old_releases_in(text):
+    """Return the mentions of releases before this one. A greater number belongs to this one, or to another product."""
+    found = OLD_RELEASE.finditer(text)
+    return [match[0] for match in found if not match["minor"] or int(match["minor"]) * 100 < RELEASE]
+
+
+def test_only_the_migrations_the_capabilities_and_the_changelog_name_an_earlier_release():
+    paths = [ROOT / "README.md", ROOT / "ARCHITECTURE.md", ROOT / "CONTRIBUTING.md"]
+    for pattern in (
+        "rafka/**/*.py",
+        "rafka/**/*.html",
+        "rafka/**/*.toml",
+        "docs/**/*.md",
+        "tools/messages/**/*.json",
+    ):
+        paths += ROOT.glob(pattern)
+    assert [
+        f"{path.relative_to(ROOT)}: {mention}"
+        for path in paths
+        if not path.as_posix().endswith(MAY_NAME_RELEASES)
+        for mention in old_releases_in(path.read_text("utf-8"))
+    ] == []
+
+
+@pytest.mark.parametrize(
+    ("text", "count"),
+    [
+        ("as in 0.2.0.", 1),
+        ("up to Rafka 0.3 wrote", 1),
+        ("level >= RELEASE_0_4", 1),
+        ("10.0.1.0, 0.1.0.5, 0.0.0.0, 0.5 s and redis 0.300.0", 0),
+    ],
+)
+def test_the_name_of_an_earlier_release_is_found(text, count):
+    assert len(old_releases_in(text)) == count
 
 
 # ---- rules for the tests ---------------------------------------------------------------------------------
