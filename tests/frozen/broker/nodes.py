@@ -44,6 +44,7 @@ class Node:
         self.host = "127.0.0.1" if source == ROOT else WRITERS_HOST
         self.bootstrap = self.new_address()
         self.login_address = self.controller_address = ""
+        self.python_options = ["-m", "rafka"]
         self.settings: dict[str, object] = SETTINGS | {"listeners": f"PLAINTEXT://{self.bootstrap}"}
         if level >= 101:
             self.settings |= COORDINATOR_SETTINGS
@@ -90,7 +91,7 @@ class Node:
             options.append("--console=none")
         with self._output.open("w") as output:
             self.process = subprocess.Popen(
-                [sys.executable, "-m", "rafka", "run", *options],
+                [sys.executable, *self.python_options, "run", *options],
                 cwd=self.source,
                 env=ENVIRONMENT,
                 stdout=output,

@@ -33,7 +33,15 @@ from confluent_kafka.admin import (
 
 from tests.cli.process import until
 from tests.frozen.archives import RELEASES, Release
-from tests.frozen.broker.contents import Contents, client_settings, login, password_of, producing, results
+from tests.frozen.broker.contents import (
+    FIRST_TIMESTAMP_MS,
+    Contents,
+    client_settings,
+    login,
+    password_of,
+    producing,
+    results,
+)
 from tests.frozen.broker.nodes import PATIENCE_S, Node, cluster_in, serving
 from tests.frozen.write import unpack_source
 from tests.process.programs import command_of
@@ -45,6 +53,15 @@ TIERED = "remote.storage.enable=true segment.ms=1 local.retention.ms=1"
 FOLLOWER_FETCH_S = 2
 """A follower learns of the last commit only with its next fetch."""
 CENTURY_MS = 36_500 * 86_400_000
+BACKDATED_RAFKA = f"""
+import runpy, time
+from rafka.io import clock
+real_ns = time.time_ns
+age_ns = real_ns() - {FIRST_TIMESTAMP_MS} * 1_000_000
+time.time_ns = clock.wall_ns = lambda: real_ns() - age_ns
+runpy.run_module("rafka", run_name="__main__")
+"""
+"""Runs a broker on the date of the records, so that a time which it stores is long past whenever it is read."""
 
 
 def write(release: Release, source: Path, folder: Path) -> None:
@@ -314,6 +331,7 @@ def write_restored_cluster(folder: Path, source: Path, level: int) -> None:
 def write_compacted(folder: Path, source: Path, level: int) -> None:
     folder.mkdir()
     node, contents = Node(folder / "data", source, level), Contents(level)
+    node.python_options = ["-c", BACKDATED_RAFKA]
     with serving(node):
         write_prices(node, contents, 20_000)
     assert any(b"cake" in path.read_bytes() for path in node.directory.glob("prices-0/*.log")), (
