@@ -17,6 +17,7 @@ import click
 
 from rafka.cli.lazy import LazyGroup
 from rafka.core.errors import RafkaError
+from rafka.formats.migrations import refuse_compatibility_variable
 from rafka.hosting import client_logging
 from rafka.platforms import IS_WINDOWS, is_broken_pipe
 
@@ -225,10 +226,7 @@ def show_version(ctx: click.Context, _param: click.Parameter, is_given: bool) ->
 )
 def rafka() -> None:
     """Rafka is a Kafka-compatible streaming platform in Python, from a broker inside a test to a replicated cluster."""
-    if os.environ.get("RAFKA_COMPATIBILITY"):
-        from rafka.formats.compatibility import selected_release
-
-        selected_release()  # refuses a bad value here, where a worker process would be restarted again and again
+    refuse_compatibility_variable()
 
 
 def forget_output() -> None:

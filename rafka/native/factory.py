@@ -6,6 +6,7 @@ from rafka.client.drivers.system import SYSTEM, ClientEnvironment
 from rafka.client.receipts.verification import MalformedProof, key_set
 from rafka.client.settings import settings_from
 from rafka.core.errors import ConfigError
+from rafka.formats.migrations import refuse_compatibility_variable
 from rafka.native.machine.client import NativeMachine
 from rafka.native.settings import NativeClientOptions, NativeClientSettings
 
@@ -14,6 +15,7 @@ def make_native(
     servers: str | Sequence[str], options: Mapping[str, object], environment: ClientEnvironment = SYSTEM
 ) -> NativeMachine:
     """Make a client's machine. Raises ConfigError."""
+    refuse_compatibility_variable()
     if options.get("trusted_keys") is not None:
         try:
             options = {**options, "trusted_keys": key_set(options["trusted_keys"])}

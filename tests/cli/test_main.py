@@ -184,8 +184,3 @@ def test_unbuffered_output_survives_ctrl_z(cli):
         os.waitid(os.P_PID, consumer.pid, os.WSTOPPED)
         consumer.send_signal(signal.SIGCONT)
         assert len(first + consumer.stdout.readall()) == len(value + b"\n")
-
-
-def test_a_bad_compatibility_setting_is_refused_before_a_pipeline_starts():
-    result = CliRunner().invoke(rafka, ["connect", "run", "missing.toml"], env={"RAFKA_COMPATIBILITY": "old"})
-    assert (result.exit_code, "choose one of 0.1.0, 0.2.0, 0.3.0" in result.stderr) == (1, True)

@@ -18,6 +18,7 @@ from rafka.client.settings import (
     ShareConsumerSettings,
     settings_from,
 )
+from rafka.formats.migrations import refuse_compatibility_variable
 from rafka.net.compression import Compression
 
 if TYPE_CHECKING:
@@ -41,6 +42,7 @@ def make_consumer(
     """Make a consumer's machine. Raises ConfigError."""
     from rafka.client.consumer.machine import ConsumerMachine
 
+    refuse_compatibility_variable()
     names = ConsumerOptions.__annotations__
     settings, consuming = settings_from(ConsumerSettings, names, bootstrap, options)
     return ConsumerMachine(settings, consuming, environment.entropy, Compression())
@@ -52,6 +54,7 @@ def make_share_consumer(
     """Make a share consumer's machine. Raises ConfigError."""
     from rafka.client.share.machine import ShareConsumerMachine
 
+    refuse_compatibility_variable()
     names = ShareConsumerOptions.__annotations__
     settings, sharing = settings_from(ShareConsumerSettings, names, bootstrap, options)
     return ShareConsumerMachine(settings, sharing, environment.entropy, Compression())
