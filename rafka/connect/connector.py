@@ -17,7 +17,6 @@ from rafka.connect.cluster import ConnectCluster
 from rafka.connect.errors import RetriableError
 from rafka.connect.positions import OffsetLedger, SinkOffset
 from rafka.connect.records import ConnectRecord, SinkBatch, SourceBatch, SourcePositions
-from rafka.formats.compatibility import behaves_like_0_2
 
 
 @attrs.frozen
@@ -49,8 +48,6 @@ class ConnectorContext:
 
     It returns whether the pipeline has written rows of that table before. The snapshot must then renew and sweep it.
     """
-    is_upgrade_finalized: Callable[[], bool] = attrs.field(default=lambda: False, kw_only=True)
-    """Whether a sink may store what release 0.5.0 has added to its destination."""
     last_rebuild_ms: Callable[[], int] = attrs.field(default=lambda: 0, kw_only=True)
     """For a sink: the time of the last `rafka rebuild` that has corrected its rows, or 0."""
     is_in_use: Callable[[str], bool] = attrs.field(default=lambda _: True, kw_only=True)
@@ -126,22 +123,9 @@ class SourceConnector(ConnectorBase, ABC):
     needs_dead_letters: ClassVar[bool] = False
     """Whether the pipeline must have a dead-letter topic, because any stray sender could stop it otherwise."""
 
-    def adds_table_headers(self) -> bool:
-        """Whether rows that are written as plain JSON get a header with their types. It is asked after `open`."""
-        return not behaves_like_0_2()
-
     def marks_rows(self) -> bool:
         """Whether keyed records get a generation header, so that a batch's `swept_tables` can delete them later."""
         return False
-
-    @staticmethod
-    def basic_position(position: Any) -> Any:
-        """Return a position in the form that the connector's first release stored, and leave that form unchanged.
-
-        Override it when the form of the positions changes. Both forms are then stored, so that a pipeline can return
-        to the earlier release. `open` gets the full form, unless the earlier release has stored a position since.
-        """
-        return position
 
     def open(self, positions: SourcePositions) -> None:
         """Connect, and go to the committed positions. At the first start there are none."""

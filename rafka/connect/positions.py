@@ -39,6 +39,8 @@ _EPOCH_MAX: Final = (1 << 31) - 1
 
 RECREATED_PHRASE = "was made anew, and is read from its beginning"
 """Ends the report of an input that was deleted and created again. A rebuild looks for it in the stored marks."""
+CATALOGUE: Final = "catalogue"
+"""The entry among a PostgreSQL source's positions that describes its tables, with the keys that it has used."""
 
 
 def position_in(identity: Any, at: Any) -> dict[str, Any]:
@@ -103,8 +105,8 @@ class SinkOffset(_OffsetAndTag):
     def with_history(self, history_tag: int, sealed_epoch: int) -> "SinkOffset":
         """Return this offset with the `history` that was stored beside it.
 
-        A history that was stored with another offset is left out. That happens when an earlier version of Rafka has
-        advanced the pair, and the old epoch would then look like a cut.
+        A history that was stored with another offset is left out. If only the pair has been advanced, the old epoch
+        would look like a cut.
         """
         offset = SinkOffset(*self)
         if sealed_epoch & _CHECKSUM_MASK == self._checksum():

@@ -5,7 +5,7 @@ their rows, and `rafka sql`, and the SQL, Iceberg and S3 sinks read it. The head
 
     {"columns":{"city":"string","total":"decimal(38,2)","last":"timestamptz(6)"},"key":["city"]}
 
-A capture adds the field "traits", which `column_traits.py` explains. Releases before 0.5.0 ignore it.
+A capture adds the field "traits", which `column_traits.py` explains.
 """
 
 import json
@@ -80,22 +80,23 @@ def _parsed_type(text: str) -> DataType | None:
     return DataType(kind, has_zone=bool(match[2]), precision=precision, scale=scale)
 
 
-def header_for_rows(row: DataType, key: DataType | None, *, has_traits: bool) -> tuple[str, bytes] | None:
+def header_for_rows(row: DataType, key: DataType | None) -> tuple[str, bytes] | None:
     """Return the header for values of the type `row`.
 
     Return None if they are not the rows of a keyed table, and JSON keeps all their types.
     """
-    return _header_for_rows(row, key, row.field_traits if has_traits else None)
+    return _header_for_rows(row, key, row.field_traits)
 
 
 @lru_cache(_CACHED_HEADERS)
-def _header_for_rows(row: DataType, key: DataType | None, traits: Hashable) -> tuple[str, bytes] | None:
+def _header_for_rows(row: DataType, key: DataType | None, _traits: Hashable) -> tuple[str, bytes] | None:
+    """`_traits` belongs to the key of the cache, because types that differ only in their traits are equal."""
     has_key_columns = key is not None and bool(key.fields) and key.by_name.keys() <= row.by_name.keys()
     loses_types = any(field.kind in KINDS_LOST_IN_JSON for _, field in row.fields)
     if row.kind != "struct" or not (has_key_columns or loses_types):
         return None
     columns = {name: type_name(field) for name, field in row.fields}
-    return TableHeader(columns, traits=None if traits is None else TableTraits.of(row)).encode()
+    return TableHeader(columns, traits=TableTraits.of(row)).encode()
 
 
 def table_header(headers: Iterable[tuple[str, bytes | None]]) -> TableHeader | None:

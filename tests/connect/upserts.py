@@ -43,9 +43,7 @@ class TwoInstances:
         """The causes for which an instance has marked the pipeline as diverged."""
         reader = SettingsReader(takes_plain_secrets=True)
         settings = reader.read(settings_class(database.sink), database.settings | {"table": self.table})
-        context = ConnectorContext(
-            unique(), on_divergence=self.marks.append, is_upgrade_finalized=lambda: True
-        )
+        context = ConnectorContext(unique(), on_divergence=self.marks.append)
         self._sinks = [database.sink(settings, context) for _ in range(2)]
         self._offsets = [0, 0]
 
@@ -148,7 +146,7 @@ class UpsertSinkTests:
         stored = sorted(rows(database, table))
         assert (len(stored), stored[:4]) == (450, [(0, "a", 0), (1, "a", 5), (2, "b", 6), (3, "a", 0)])
 
-    def test_an_update_without_a_key_is_not_taken_for_a_new_row(self, database, monkeypatch):
+    def test_an_update_without_a_key_is_not_taken_for_a_new_row(self, database):
         envelopes = [{"op": op, "after": {"id": 1, "n": n}} for n, op in enumerate("cu")]
         records = [transformed('type = "unwrap"', one)[0] for one in envelopes]
         for settings, kept, rejected in [
@@ -159,9 +157,6 @@ class UpsertSinkTests:
             (harness := harness_of(database, table := unique(), **settings)).write(records)
             assert [n for (n,) in rows(database, table, "n")] == kept
             assert len(harness.dead_letters) == rejected
-        monkeypatch.setenv("RAFKA_COMPATIBILITY", "0.1.0")
-        harness_of(database, table := unique()).write(records)
-        assert [n for (n,) in rows(database, table, "n")] == [0, 1]
 
     def test_names_and_values_stay_text(self, database):
         table, column, text = unique('a"`; --%s?'), "b'\"`) %s %(x)s ? $1", "'); DROP TABLE x; -- \\' %s ☃😀"

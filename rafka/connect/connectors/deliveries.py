@@ -17,7 +17,6 @@ import attrs
 
 from rafka.connect.connector import ConnectorContext, SourceConnector
 from rafka.connect.errors import FatalError, RetriableError, SettingError, UnexplainedError
-from rafka.connect.older_releases import position_without_identity
 from rafka.connect.positions import position_in, split_position
 from rafka.connect.records import ConnectRecord, SourceBatch, SourcePositions
 from rafka.formats.address import split_address
@@ -93,8 +92,6 @@ class ListeningSource(SourceConnector):
             socket.create_server((host, 0), family=socket.AF_INET6 if ":" in host else socket.AF_INET).close()
         except OSError as error:
             raise FatalError(f"cannot listen on {host}: {error.strerror}") from error
-
-    basic_position = staticmethod(position_without_identity)
 
     def listen(self, kind: type[ListenerT], positions: SourcePositions) -> ListenerT:
         """Restore the remembered deliveries, and return a listener that is closed together with the source."""

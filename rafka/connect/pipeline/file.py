@@ -18,7 +18,6 @@ import attrs
 from rafka.connect.catalogue import TOPIC, ConnectorRole, find_connector, settings_class
 from rafka.connect.connectors.debezium.settings import DebeziumSettings
 from rafka.connect.errors import SettingError
-from rafka.connect.older_releases import with_selected_defaults
 from rafka.connect.pipeline.topics import (
     NAME_RULE,
     PLACEHOLDER,
@@ -128,7 +127,7 @@ def _within(*tables: str | int) -> Iterator[None]:
         raise error.within(*tables) from None
 
 
-def _type_of(role: str, table: Mapping[str, Any]) -> tuple[str, dict[str, Any]]:
+def _type_of(table: Mapping[str, Any]) -> tuple[str, dict[str, Any]]:
     """Split a table into its `type` and its other settings. Raises SettingError."""
     rest = dict(table)
     if not isinstance(name := rest.pop("type", None), str):
@@ -136,13 +135,13 @@ def _type_of(role: str, table: Mapping[str, Any]) -> tuple[str, dict[str, Any]]:
             if get_close_matches(other.lower(), ["type"], cutoff=0.7):
                 raise SettingError(other, f"{UNKNOWN}; did you mean type?")
         raise SettingError("type", "this setting is required; `rafka connect list` shows the types")
-    return name, with_selected_defaults(role, name, rest)
+    return name, rest
 
 
 def _end(role: ConnectorRole, table: Mapping[str, Any], reader: SettingsReader) -> dict[str, Any]:
     """Return the ConnectTask arguments that come from the table [source] or [sink]."""
     with _within(role):
-        name, rest = _type_of(role, table)
+        name, rest = _type_of(table)
         if name == TOPIC and role == "source":
             return {"reads": reader.read(TopicSourceSettings, rest)}
         if name == TOPIC:
@@ -190,7 +189,7 @@ def _tasks(top: _TopLevel, name: str, reader: SettingsReader) -> tuple[ConnectTa
     transforms: list[RecordTransform] = []
     for index, table in enumerate(top.transform):
         with _within("transform", index):
-            transforms.append(read_transform(*_type_of("transform", table), reader))
+            transforms.append(read_transform(*_type_of(table), reader))
     sink = _end("sink", top.sink, reader)
     if getattr(source.get("connector"), "writes_topics", False):
         if transforms:

@@ -32,7 +32,6 @@ from rafka.connect.typed.conversions import converted
 from rafka.connect.typed.embedded import read_embedded, write_embedded
 from rafka.connect.typed.link import link_reading, link_writing
 from rafka.connect.typed.view_keys import view_key, with_decimals_of_key
-from rafka.formats.compatibility import behaves_like_0_2
 from rafka.formats.datatypes import DataType
 from rafka.formats.table_header import TABLE_HEADER, header_for_rows, table_header
 from rafka.schemas.wire import ID_HEADERS
@@ -316,9 +315,7 @@ class TopicEncoder:
         self._is_link = is_link
         self._has_types = has_types
         self._registry = _registry_format(settings.registry)
-        self.adds_table_headers = not behaves_like_0_2()
-        self.adds_traits = False
-        """Whether table headers have the columns' traits, which must wait until the upgrade to 0.5.0 is finalized."""
+        self.adds_table_headers = True
         self.topic_of = lru_cache(TOPICS_KEPT)(self._checked_topic)
 
     def _checked_topic(self, stream: str) -> str:
@@ -358,7 +355,7 @@ class TopicEncoder:
         is_plain_json = self._settings.format in ("auto", "json") and isinstance(record.value, dict)
         if self._is_link or not is_plain_json or record.value_schema is None or table_header(record.headers):
             return None
-        return header_for_rows(record.value_schema, record.key_schema, has_traits=self.adds_traits)
+        return header_for_rows(record.value_schema, record.key_schema)
 
     def __call__(self, record: ConnectRecord) -> EncodedRecord:
         """Encode one record. Raises RejectedRecord."""

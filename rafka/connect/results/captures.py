@@ -16,15 +16,15 @@ from typing import Any
 
 import attrs
 
-from rafka.client.capabilities import REBUILD_REQUESTS, may_store
 from rafka.client.offsets import TopicPartition
 from rafka.client.protections import need_topic_permissions
 from rafka.client.reports.lineage.graph import LineageGraph, LineageNode
 from rafka.connect.cluster import ConnectCluster, ensure_state_topic
 from rafka.connect.connector import ConnectorContext
 from rafka.connect.errors import RejectedRecord
-from rafka.connect.older_releases import CATALOGUE, capture_defaults
+from rafka.connect.migrations import default_truncate
 from rafka.connect.pipeline.topics import TopicDecoder, TopicSourceSettings
+from rafka.connect.positions import CATALOGUE
 from rafka.connect.records import (
     ConnectRecord,
     EncodedRecord,
@@ -153,7 +153,7 @@ class CaptureResult:
         settings = self.task.settings
         if not hasattr(settings, "deletes_gone_rows"):
             return []
-        truncate = settings.truncate or capture_defaults(without_rebuilds(self._positions())).truncate
+        truncate = settings.truncate or default_truncate(without_rebuilds(self._positions()))
         if truncate == "skip":
             return ['the topics keep rows that are gone from the tables, unless you set truncate = "delete"']
         return (
@@ -166,8 +166,6 @@ class CaptureResult:
 
     def plan(self) -> str:
         self._session.perform(need_topic_permissions, [self._positions_topic], AclOperation.WRITE)
-        if not self._session.perform(lambda _: may_store(REBUILD_REQUESTS)):
-            raise RafkaError("the rebuild of a source needs brokers of this release, and a finalized upgrade")
         return "read the tables again, and delete the rows that are gone from their topics"
 
     def losses(self, rebuilt_topics: Collection[str], rewritten_topics: Collection[str]) -> list[str]:

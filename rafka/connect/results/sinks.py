@@ -16,7 +16,6 @@ from contextlib import closing, contextmanager, suppress
 from itertools import chain
 from typing import NamedTuple
 
-from rafka.client.capabilities import PIPELINE_NOTES, may_store
 from rafka.client.errors import NotAuthorized
 from rafka.client.network.topology import Topology
 from rafka.client.offsets import TopicPartition, ask_leaders
@@ -426,7 +425,6 @@ class SinkResult:
         self, limit: WaitLimit, progress: ProgressFactory, *, allows_loss: bool = False
     ) -> str | None:
         del limit
-        may_store_notes = self._session.perform(lambda _: may_store(PIPELINE_NOTES))
         possible_writers = self._other_writers().possible
         histories = self._session.perform(look_up_histories, self._reads.topic)
         ranges = stored_ranges(self._session, self._reads.topic)
@@ -468,22 +466,21 @@ class SinkResult:
             checks = sink.table_checks(database)
             # 0 if no row was corrected. Otherwise it is later than the last rebuild's, even if the clock is behind.
             rebuilt_ms = max(self._session.wall_ms(), checks.rebuilt_ms() + 1) if any(corrections) else 0
-            if may_store_notes:
-                has_key_by_table = {table.name: bool(table.key) for table in replay.tables()}
-                for name in _unreached_tables(sink, database, replay.tables()):
-                    if self._is_routed(name, self._task):
-                        has_key_by_table[name] = True
-                    else:
-                        remarks.append(_former_table_text(name))
-                checks.after_rebuild(has_key_by_table)
-                if rebuilt_ms:
-                    checks.note_rebuild(rebuilt_ms)
+            has_key_by_table = {table.name: bool(table.key) for table in replay.tables()}
+            for name in _unreached_tables(sink, database, replay.tables()):
+                if self._is_routed(name, self._task):
+                    has_key_by_table[name] = True
+                else:
+                    remarks.append(_former_table_text(name))
+            checks.after_rebuild(has_key_by_table)
+            if rebuilt_ms:
+                checks.note_rebuild(rebuilt_ms)
             database.execute("COMMIT")
-        if may_store_notes and rebuilt_ms:
+        if rebuilt_ms:
             with suppress(NotAuthorized):  # such a user cannot mark the sink either
                 self._session.perform(note_rebuild, group_of(self._program), rebuilt_ms)
         # A running sink may still have an earlier file, and notes its definition itself.
-        if may_store_notes and self._task.definition and self._program.state in ENDED:
+        if self._task.definition and self._program.state in ENDED:
             self._session.perform(note_definition, group_of(self._program), self._task.definition)
         if self._replaced_inputs():
             note_inputs(self._session, self._program, self._reads.topic)

@@ -2,8 +2,7 @@
 
 The key NAME has a definition as JSON, and the keys NAME/VERSION/N have its module, compressed and in pieces. A
 definition is written after its pieces, and the old pieces are removed after that, so a reader never lacks one.
-The key NAME/paused exists while a transform is paused. It is no field of the definition, because earlier versions
-refuse a definition with a field that they do not know.
+The key NAME/paused exists while a transform is paused.
 """
 
 import json

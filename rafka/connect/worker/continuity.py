@@ -12,7 +12,6 @@ from contextlib import suppress
 from typing import TypeVar
 
 from rafka.client.blocking import Admin, Producer
-from rafka.client.capabilities import PIPELINE_NOTES, may_store
 from rafka.client.continuity.compaction import growth_text, tombstone_retention_ms
 from rafka.client.continuity.guard import CHECK_MS, ContinuityGuard
 from rafka.client.continuity.notes import OffsetNotes
@@ -51,8 +50,6 @@ class TaskContinuity:
         self.guard = guard
         self.outputs = OutputEnds()
         """Where the records that the task has written end. A log that no longer has them has lost output."""
-        self.is_upgrade_finalized = False
-        """Whether the cluster's upgrade is finalized far enough to store what PIPELINE_NOTES names."""
         self.has_sink_output = False
         """Whether the task has ever written records to its sink."""
         self._admin = admin
@@ -70,10 +67,6 @@ class TaskContinuity:
         reads = self._task.reads
         inputs = reads.topic if reads and reads.start != "latest" else ()
         self.perform(lambda topology: self.guard.start(topology, inputs))
-        self.perform(self._check_upgrade)
-
-    def _check_upgrade(self, _topology: Topology) -> Steps[None]:
-        self.is_upgrade_finalized = self.is_upgrade_finalized or (yield from may_store(PIPELINE_NOTES))
 
     def lineage_record(self, pipeline: str) -> ProgramRecord | None:
         _, copies = self.perform(lambda topology: fetch_copies(topology, record_group(f"connect-{pipeline}")))
@@ -119,7 +112,7 @@ class TaskContinuity:
     def settle(self) -> None:
         """Check the outputs whose logs have changed, and store the findings. This must precede each commit."""
         task = self._task
-        if task.definition and task.keeps_table and self.is_upgrade_finalized:
+        if task.definition and task.keeps_table:
             self.guard.check_definition(
                 task.definition, has_output=self.has_sink_output or bool(self.outputs.topics)
             )
@@ -141,15 +134,12 @@ class TaskContinuity:
     def _try_checks(self, topology: Topology) -> Steps[None]:
         with suppress(ClientError):  # a broker that the task does not need at present must not hold it up
             yield from self.guard.refresh(topology)
-            yield from self._check_upgrade(topology)
             yield from self.guard.check_outputs(topology, [self.outputs])
 
     def await_writes(self, producer: Producer, deliveries: Iterable[BatchDelivery]) -> list[str]:
         """Within a transaction, wait for its records, and note where they end. Return the topics with new ends."""
         rejected = self._task.dead_letters, f"connect-{self._task.pipeline}-rejected"
-        results = [
-            delivery for delivery in deliveries if delivery.topic not in rejected and self.guard.is_enabled
-        ]
+        results = [delivery for delivery in deliveries if delivery.topic not in rejected]
         topics = list(dict.fromkeys(delivery.topic for delivery in results))
         if new := set(topics) - self._identified:
             self.outputs.identify(self.perform(lambda topology: look_up_histories(topology, new)).values())
@@ -303,8 +293,6 @@ class InputContinuity:
 
     def metadata(self, partition: TopicPartition, position: Position) -> str:
         """Return the metadata to commit with an offset."""
-        if not self._guard.is_enabled:
-            return ""
         notes = self._notes_of(partition)._replace(
             outputs=self._checks.outputs.newest(),
             end_offsets=self._checks.outputs.offsets.to_store(),

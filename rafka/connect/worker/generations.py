@@ -351,7 +351,7 @@ class RowGenerations:
         if unmarked:
             self._context.report_gap(
                 f"{topic} keeps {unmarked:,} rows that may be gone from {table}: they lack the header"
-                f" {GENERATION_HEADER}, so another producer or an earlier version of Rafka has written them"
+                f" {GENERATION_HEADER}, so another producer has written them, or the pipeline before it marked its rows"
             )
 
 

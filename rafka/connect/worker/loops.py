@@ -188,8 +188,6 @@ def _run_source_instance(run: TaskRun, output: SourceOutput) -> bool:
         dead_letters = [dead_letter(record, reason) for record, reason in batch.rejected]
         records: list[EncodedRecord] = []
         marks_rows = source.marks_rows()
-        encode.adds_table_headers = source.adds_table_headers()
-        encode.adds_traits = output.is_upgrade_finalized()
         for record in batch.records:
             try:
                 encoded = list(map(encode, task.transformed(record))) if task.transforms else [encode(record)]
@@ -199,8 +197,6 @@ def _run_source_instance(run: TaskRun, output: SourceOutput) -> bool:
             except RejectedRecord as error:
                 dead_letters.append(dead_letter(record, str(error)))
                 source.note_rejection(batch, record, task.scrub(str(error)))
-        if not run.guard.is_enabled:  # tombstones announce new columns only once the upgrade is finalized
-            batch.new_columns = {}
         generations.check_first_snapshots(run.progress.topics)
         generations.follow(batch)
         moved = {**batch.positions, **generations.changed_positions()}
@@ -255,7 +251,6 @@ class _Gathering:
             run.new_context(),
             on_wait=self._stay_in_group,
             on_divergence=self._mark,
-            is_upgrade_finalized=topics.is_upgrade_finalized,
             is_in_use=topics.is_in_use,
             last_rebuild_ms=lambda: run.guard.rebuilt_ms,
         )

@@ -50,9 +50,6 @@ class MemoryOutput:
         del pipeline
         return True
 
-    def is_upgrade_finalized(self) -> bool:
-        return True
-
     def is_retired(self, pipeline: str) -> bool:
         del pipeline
         return False
@@ -110,9 +107,6 @@ class MemoryInput:
 
     def store_marks(self) -> None:
         pass
-
-    def is_upgrade_finalized(self) -> bool:
-        return True
 
     def commit(self, offsets: Mapping[TopicPartition, int]) -> None:
         self.step("between a write and its commit")

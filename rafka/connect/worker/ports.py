@@ -45,9 +45,6 @@ class SourceOutput(Protocol):
     def is_in_use(self, pipeline: str) -> bool:
         """Whether another pipeline runs or has finished its last run. Also true if the lineage hides it."""
 
-    def is_upgrade_finalized(self) -> bool:
-        """Whether the cluster may store what only release 0.5.0 knows."""
-
     def is_retired(self, pipeline: str) -> bool:
         """Whether `rafka lineage --forget` has retired a pipeline. One that is merely not registered may be running."""
 
@@ -74,9 +71,6 @@ class SinkInput(Protocol):
 
     def store_marks(self) -> None:
         """Store the causes for which the pipeline has diverged."""
-
-    def is_upgrade_finalized(self) -> bool:
-        """Whether a sink may store what this release has added."""
 
     def commit(self, offsets: Mapping[TopicPartition, int]) -> None:
         """Commit the group's offsets."""

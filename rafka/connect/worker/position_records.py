@@ -1,41 +1,37 @@
 """The records in which a pipeline's positions are stored."""
 
 import json
-from collections.abc import Callable, Iterable
+from collections.abc import Iterable
 from typing import Any
 
 from rafka.client.continuity.notes import OffsetNotes
 from rafka.client.continuity.outputs import OutputEnds
 from rafka.client.offsets import TopicPartition
 from rafka.connect.errors import FatalError
-from rafka.connect.older_releases import PositionForm
+from rafka.connect.migrations import full_position
 from rafka.connect.records import EncodedRecord, RecordOrigin, SourcePositions, to_bytes
 
 OUTPUT_HEADER = "rafka.output"
-"""Has the ends of an output topic. Its record has an empty value, so that no release takes it for a position."""
+"""Has the ends of an output topic. Its record has an empty value, which tells it from a position."""
 
 
 class PositionRecords:
-    """Converts between the positions of one pipeline and the records of its positions topic.
+    """Converts between the positions of one pipeline and the records of its positions topic."""
 
-    `to_basic` is the source's `basic_position`.
-    """
-
-    def __init__(self, pipeline: str, to_basic: Callable[[Any], Any] | None = None) -> None:
+    def __init__(self, pipeline: str) -> None:
         self._pipeline = pipeline
-        self._form = PositionForm(to_basic)
         self.partition = TopicPartition(f"connect-{pipeline}-offsets", 0)
         self.output_notes: list[OffsetNotes] = []
         """The ends that `decode` has found, with one entry for each topic."""
 
     def decode(self, records: Iterable[RecordOrigin]) -> SourcePositions:
-        """Return the positions, given the last record of each key, and adopt their form. Raises FatalError."""
+        """Return the positions, given the last record of each key. Raises FatalError."""
         positions = {}
         self.output_notes = []
         try:
             for record in records:
                 if record.key and record.value:
-                    positions[json.loads(record.key)[1]["stream"]] = self._form.read(record)
+                    positions[json.loads(record.key)[1]["stream"]] = full_position(record)
                 elif notes := OffsetNotes.decode(dict(record.headers).get(OUTPUT_HEADER) or b""):
                     self.output_notes.append(notes)
         except (ValueError, LookupError, TypeError, AttributeError) as error:
@@ -57,7 +53,5 @@ class PositionRecords:
 
     def _record(self, stream: str, position: Any) -> EncodedRecord:
         topic, key = self.partition.topic, to_bytes([self._pipeline, {"stream": stream}])
-        if position is None:
-            return EncodedRecord(topic, key, None, partition=0)
-        value, headers = self._form.write(position)
-        return EncodedRecord(topic, key, value, headers, partition=0)
+        value = None if position is None else json.dumps(position).encode()
+        return EncodedRecord(topic, key, value, partition=0)

@@ -13,6 +13,7 @@ from rafka.connect.errors import FatalError, RejectedRecord, RetriableError
 from rafka.connect.pipeline.field_types import without_wrappers
 from rafka.connect.pipeline.topics import TopicDecoder, TopicEncoder, TopicSinkSettings, TopicSourceSettings
 from rafka.connect.records import ConnectRecord, EncodedRecord, RecordOrigin, to_bytes
+from rafka.formats.migrations import refuse_compatibility_variable
 
 RecordTransform: TypeAlias = Callable[[ConnectRecord], Iterable[ConnectRecord]]
 """Returns what becomes of a record: none, one or several. Raises RejectedRecord."""
@@ -127,6 +128,9 @@ class ConnectTask:
             return self.links_table
         # A database source's `wanted` has the operations that become records.
         return self.writes.compact or "update" in getattr(self.settings, "wanted", ())
+
+    def __attrs_post_init__(self) -> None:
+        refuse_compatibility_variable()
 
     def instantiate(self, context: ConnectorContext) -> Any:
         """Return a new instance of the connector."""

@@ -124,25 +124,21 @@ def test_a_first_snapshot_gives_way_to_a_migration_that_waits_behind_an_index_bu
     assert said(harness, "may be delivered twice")
 
 
-@pytest.mark.parametrize(
-    ("releases", "has_headers", "default_truncate"),
-    [
-        (["0.2.0", "", ""], [False, False, False], None),
-        (["0.2.0", "0.3.0", ""], [False, True, True], "skip"),
-        (["", "0.2.0"], [True, True], "delete"),
-    ],
-)
-def test_a_pipeline_keeps_the_behavior_with_which_it_began(
-    database, monkeypatch, releases, has_headers, default_truncate
-):
+@pytest.mark.parametrize(("stored", "kept"), [(None, "skip"), ("skip", "skip"), ("delete", "delete")])
+def test_a_pipeline_keeps_its_default_for_truncate_and_without_one_deletes_nothing(database, stored, kept):
     table = database.table()
     harness = database.source(table, pipeline=table)
-    for count, release in enumerate(releases, 1):
-        monkeypatch.setenv("RAFKA_COMPATIBILITY", release)
-        database.run(f"INSERT INTO {table} VALUES ({count}, 0)")
-        records = harness.read(count)
-    assert ["rafka.table" in dict(record.headers) for record in records] == has_headers
-    assert harness.output.positions.get("default_truncate") == default_truncate
+    database.run(f"INSERT INTO {table} VALUES (1, 0)")
+    harness.read(1)
+    assert harness.output.positions.pop("default_truncate") == "delete"
+    if stored:
+        harness.output.positions["default_truncate"] = stored
+    database.run(f"TRUNCATE {table}")
+    database.run(f"INSERT INTO {table} VALUES (2, 0)")
+    records = harness.read(3 if kept == "delete" else 2)
+    assert [record.value is None for record in records].count(True) == (kept == "delete")
+    assert "rafka.table" in dict(records[-1].headers)
+    assert harness.output.positions["default_truncate"] == kept
 
 
 def test_a_pipeline_of_an_earlier_version_keeps_the_rows_of_a_dropped_partition(database):

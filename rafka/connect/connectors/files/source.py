@@ -19,7 +19,6 @@ from rafka.connect.connectors.files.names import suffix_of
 from rafka.connect.connectors.files.packed import PackingError
 from rafka.connect.connectors.files.reader import FileEntry, FileRound, FileSourceSettings
 from rafka.connect.errors import FatalError
-from rafka.connect.older_releases import basic_file_position
 from rafka.connect.records import ConnectRecord, SourceBatch, SourcePositions
 from rafka.connect.settings import suggestion
 
@@ -62,8 +61,6 @@ class FileSource(SourceConnector):
         if not self.settings.follow:
             raise FatalError(f"there is no file {path}{hint}")
         self.context.log(f"waiting for a file at {path}{hint}")
-
-    basic_position = staticmethod(basic_file_position)
 
     def open(self, positions: SourcePositions) -> None:
         self.check()

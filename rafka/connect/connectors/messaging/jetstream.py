@@ -72,7 +72,7 @@ from rafka.connect.connectors.messaging.messages import (
     text_or_bytes,
 )
 from rafka.connect.errors import rebuild_advice
-from rafka.connect.older_releases import basic_jetstream_position
+from rafka.connect.migrations import jetstream_position
 from rafka.connect.positions import split_position
 from rafka.formats.address import join_address
 
@@ -311,8 +311,6 @@ class NatsSource(SourceConnector):
     def _name(self) -> str:
         return "rafka-" + self.context.pipeline.replace(".", "~")
 
-    basic_position = staticmethod(basic_jetstream_position)
-
     def open_for_rebuild(self, positions: SourcePositions) -> None:
         del positions
         self.settings = attrs.evolve(self.settings, start="earliest")
@@ -324,7 +322,7 @@ class NatsSource(SourceConnector):
         self._is_position_unsaved = False
         self._fetch_count = FIRST_FETCH
         self._fetch_count_max = BATCH_MESSAGES
-        link.run(self._bind(link, positions.get(self.settings.stream)))
+        link.run(self._bind(link, jetstream_position(positions.get(self.settings.stream))))
 
     async def _bind(self, link: _Link, stored: Any) -> None:
         """Work out where to resume, report any gap, and create the consumer."""
@@ -343,7 +341,7 @@ class NatsSource(SourceConnector):
             self._is_position_unsaved = True
         else:
             last = position["sequence"]
-            self._seen_sequence = position.get("seen", last)
+            self._seen_sequence = position["seen"]
         if self._can_replay and last > info.state.last_seq:
             raise FatalError(
                 f"the stream {stream} ends at {info.state.last_seq}, but was read up to {last}:"
@@ -357,14 +355,12 @@ class NatsSource(SourceConnector):
 
     async def _valid_progress(self, link: _Link, info: StreamInfo, stored: Any) -> Any:
         """Return the progress of a stored position; None if there is none, or if the stream was recreated."""
-        identity, progress = split_position(stored)
+        position_time, progress = split_position(stored)
         if progress is None or not self._can_replay:
             return progress
-        # A position in the earlier format has no identity, and keeps the time in its progress.
-        position_time = progress["time"] if identity is None else identity
         is_new = await self._was_recreated(link, info, progress["sequence"], position_time)
         return resumed(
-            position_in(position_time, progress),
+            stored,
             lambda _: not is_new,
             f"the stream {self.settings.stream}",
             self.context.report_gap,

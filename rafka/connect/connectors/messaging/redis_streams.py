@@ -56,7 +56,6 @@ from rafka.connect.connectors.messaging.messages import (
     MessagingServer,
     fitting,
 )
-from rafka.connect.older_releases import basic_redis_position
 from rafka.connect.positions import split_position
 from rafka.connect.settings import check_range
 
@@ -323,8 +322,6 @@ class RedisSource(SourceConnector):
             ]
         _check_permissions(self.settings, self.settings.streams, commands)
 
-    basic_position = staticmethod(basic_redis_position)
-
     def open(self, positions: SourcePositions) -> None:
         self._client = self.settings.client()
         self._group = f"rafka-{self.context.pipeline}"
@@ -364,7 +361,7 @@ class RedisSource(SourceConnector):
             fresh.advance([], info)
             return fresh
         if identity is None:
-            # A position in the earlier format is only the id of the last entry.
+            # A position without an identity is only the id of the last entry.
             cursor = attrs.evolve(fresh, last=progress)
         else:
             cursor = _StreamPlace(mark=identity[0], digest=identity[1], last=progress[0], passed=progress[1])

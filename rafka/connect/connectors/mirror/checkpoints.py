@@ -25,7 +25,7 @@ from rafka.client.positions import (
     look_up_resumptions,
 )
 from rafka.client.script import Steps
-from rafka.connect.older_releases import checkpoint_epoch
+from rafka.connect.migrations import checkpoint_epoch
 
 
 def checkpoint_position(checkpoint: Mapping[str, Any]) -> StoredPosition:

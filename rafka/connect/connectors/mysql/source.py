@@ -21,7 +21,7 @@ import ssl
 import time
 from collections.abc import Callable, Iterator, Mapping
 from contextlib import contextmanager
-from typing import Any, ClassVar
+from typing import Any, ClassVar, Literal
 
 import attrs
 import pymysql
@@ -42,7 +42,7 @@ from rafka.connect.connectors.sql.gaps import gap_id
 from rafka.connect.connectors.sql.selection import TableSelection
 from rafka.connect.connectors.sql.snapshots import GoneRows
 from rafka.connect.errors import ConnectionBroken, FatalError, RetriableError, UnexplainedError
-from rafka.connect.older_releases import capture_defaults
+from rafka.connect.migrations import DEFAULT_TRUNCATE, binlog_progress, default_truncate
 from rafka.connect.positions import position_in, split_position
 from rafka.connect.records import SourceBatch, SourcePositions
 from rafka.connect.settings import suggestion
@@ -84,6 +84,7 @@ class MysqlSource(SourceConnector):
     """When `_check_stall` next looks for the reason, if the snapshot still waits for that point."""
 
     # `open` sets the other fields.
+    _default_truncate: Literal["delete", "skip"]
     _capture: MysqlCapture
     _decoder: BinlogDecoder
     """Its `done` has the transactions that have been read from the log."""
@@ -91,9 +92,6 @@ class MysqlSource(SourceConnector):
     """The entries of the position as they were at `open`, or as the last batch has left them."""
     _heartbeat_at: float
     """The time from which a move of the log position alone is worth a commit."""
-
-    def adds_table_headers(self) -> bool:
-        return self._defaults.has_table_headers
 
     def marks_rows(self) -> bool:
         return self.settings.deletes_gone_rows
@@ -126,10 +124,8 @@ class MysqlSource(SourceConnector):
 
     @_translated_errors()
     def open(self, positions: SourcePositions) -> None:
-        self._defaults = capture_defaults(positions)
-        self.settings = attrs.evolve(
-            self.settings, truncate=self.settings.truncate or self._defaults.truncate
-        )
+        self._default_truncate = default_truncate(positions)
+        self.settings = attrs.evolve(self.settings, truncate=self.settings.truncate or self._default_truncate)
         self._stored = dict(positions)
         self._heartbeat_at = 0.0
         earlier = TableSelection(*positions[SELECTION]) if SELECTION in positions else None
@@ -138,7 +134,7 @@ class MysqlSource(SourceConnector):
         has_position = BINLOG in positions
         if has_position:
             identity, saved = split_position(positions[BINLOG])
-            if self._resume(identity, saved):
+            if self._resume(identity, binlog_progress(saved)):
                 return
         self._start_at_present(is_first_start=not has_position)
 
@@ -359,7 +355,7 @@ class MysqlSource(SourceConnector):
             GONE_ROWS: dict(self._snapshots.gone_rows),
             REQUESTS: dict(settings.requested_snapshots),
             SELECTION: [list(settings.tables), list(settings.exclude), settings.database],
-            **self._defaults.positions,
+            DEFAULT_TRUNCATE: self._default_truncate,
         }
         batch.positions = {
             name: position for name, position in positions.items() if position != self._stored.get(name)

@@ -3,7 +3,7 @@
 The log says nothing about a table that was replaced or was temporarily out of its publication, about a partition that
 was attached, detached or truncated, or about rows that an ALTER has changed. So the source's position holds a
 description of each table, which is compared with the system catalogue at every start and every heartbeat. A
-description that an earlier version has stored may lack every entry but the table's oid.
+stored description may lack every entry but the table's oid. What it lacks counts as unchanged.
 """
 
 from collections.abc import Iterator, Mapping
@@ -21,7 +21,6 @@ from rafka.connect.connectors.sql.gaps import GONE_ROWS_ADVICE, gap_id, needs_sn
 from rafka.connect.connectors.sql.keys import KeyForm, is_same_key, key_form
 from rafka.connect.connectors.sql.snapshots import GoneRows
 from rafka.connect.errors import FatalError
-from rafka.connect.older_releases import has_other_key_columns
 
 
 class SnapshotOrder(NamedTuple):
@@ -91,7 +90,7 @@ class TableComparison:
     def _has_other_key(self, table: CapturedTable, earlier: Mapping[str, Any]) -> bool:
         """Return whether the bytes of a table's keys have changed."""
         if "key_form" not in earlier:
-            return has_other_key_columns(earlier, table.key)
+            return tuple(earlier.get("keys", [table.key])[0]) != table.key
         has_schema = self._context.keys_have_schema or self._settings.adds_key_schemas
         return not is_same_key(earlier["key_form"], self._key_form(table), has_schema=has_schema)
 

@@ -1,7 +1,7 @@
 """Chooses the keys of a source with `[source.debezium]`.
 
-Debezium takes a table's primary key, or else its first unique index, whatever the replica identity is. Releases before
-0.5.0 took `CapturedTable.own_key`. A table that a pipeline has read with that key keeps it, since its topic has it.
+Debezium takes a table's primary key, or else its first unique index, whatever the replica identity is. A table that a
+pipeline has already read with `CapturedTable.own_key` keeps that key, since its topic has it.
 """
 
 from collections.abc import Mapping

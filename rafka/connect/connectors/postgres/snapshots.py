@@ -68,11 +68,6 @@ class TableSnapshots(ChunkedSnapshots[str, list[str], bytes]):
         for table in self.capture.tables.values():
             self.request(SnapshotOrder(table, gone_rows=GoneRows.DELETE_LAST))
 
-    def finished_tables(self) -> dict[str, int]:
-        """Return the oids of the tables for which no snapshot is due, by label."""
-        unfinished = {_table_label(entry) for entry in self.due}
-        return {label: table.oid for label, table in self.capture.tables.items() if label not in unfinished}
-
     def fit(self, keys: dict[int, tuple[str, ...]]) -> None:
         """Drop the snapshots of tables that are no longer read, and restart those whose key differs from `keys`."""
         for label in dict.fromkeys(_table_label(entry) for entry in self.due):

@@ -17,7 +17,7 @@ are read again, and "sweeps" it to delete the rows that have not come again.
 import time
 from collections.abc import Callable, Iterator, Mapping
 from contextlib import ExitStack, closing, contextmanager
-from typing import Any
+from typing import Any, Literal
 
 import attrs
 import psycopg
@@ -44,7 +44,8 @@ from rafka.connect.connectors.postgres.snapshots import TableSnapshots
 from rafka.connect.connectors.postgres.tables import TableCatalogue
 from rafka.connect.connectors.sql.snapshots import GoneRows
 from rafka.connect.errors import FatalError, RetriableError, rebuild_advice
-from rafka.connect.older_releases import CATALOGUE, CaptureDefaults, capture_defaults, snapshot_entries
+from rafka.connect.migrations import DEFAULT_TRUNCATE, default_truncate, postgres_catalogue
+from rafka.connect.positions import CATALOGUE
 from rafka.connect.records import SourceBatch, SourcePositions
 from rafka.core.backoff import Backoff
 
@@ -60,16 +61,6 @@ def _sorted_errors() -> Iterator[None]:
         yield
     except psycopg.Error as error:
         raise sorted_error(error) from error
-
-
-def _known_tables(positions: SourcePositions) -> Mapping[str, Any]:
-    """Return the stored description of the tables. Without the stream "catalogue", only their oids are known."""
-    if positions.get(CATALOGUE):
-        return dict(positions[CATALOGUE])
-    oids = positions.get(WAL, {}).get("tables")
-    if not oids:
-        return {}
-    return {"tables": {label: {"oid": oid} for label, oid in oids.items()}}
 
 
 class PostgresSource(SourceConnector):
@@ -89,7 +80,7 @@ class PostgresSource(SourceConnector):
     _capture: TableCapture
 
     # `open` sets these.
-    _defaults: CaptureDefaults
+    _default_truncate: Literal["delete", "skip"]
     _stored: dict[str, Any]
     """The positions as the last batch has left them, so that only changed ones are stored again."""
     _server: dict[str, Any]
@@ -106,9 +97,6 @@ class PostgresSource(SourceConnector):
     """The next pause of `_read_log`, which grows from UNSEEN_S while the same wait lasts."""
     _logged_blockers = ""
     """The transactions for which the creation of the slot was last reported to wait."""
-
-    def adds_table_headers(self) -> bool:
-        return self._defaults.has_table_headers
 
     def marks_rows(self) -> bool:
         return self.settings.deletes_gone_rows
@@ -145,14 +133,12 @@ class PostgresSource(SourceConnector):
 
     @_sorted_errors()
     def open(self, positions: SourcePositions) -> None:
-        self._defaults = capture_defaults(positions)
-        self.settings = attrs.evolve(
-            self.settings, truncate=self.settings.truncate or self._defaults.truncate
-        )
+        self._default_truncate = default_truncate(positions)
+        self.settings = attrs.evolve(self.settings, truncate=self.settings.truncate or self._default_truncate)
         settings = self.settings
         self._stored = dict(positions)
         wal = positions.get(WAL, {})
-        self._connect(_known_tables(positions))
+        self._connect(postgres_catalogue(positions.get(CATALOGUE), wal))
         # An unfinished transaction: its commit LSN, and the number of its messages that were delivered.
         partial = tuple(wal["partial"]) if wal.get("partial") else None
         reached_lsn = partial[0] if partial else self._stored_lsn()
@@ -189,12 +175,12 @@ class PostgresSource(SourceConnector):
         try:
             self.open(positions)
         except OtherLog:
-            defaults = self._defaults
+            stored_default = self._default_truncate
             self.close()
             self.open(
                 {stream: at for stream, at in positions.items() if stream not in (WAL, SERVER, CATALOGUE)}
             )
-            self._defaults = defaults
+            self._default_truncate = stored_default
         if self._is_in_first_snapshot:  # only a snapshot beside the log can delete rows
             self._end_first_snapshot()
         for table in self._capture.tables.values():
@@ -368,13 +354,12 @@ class PostgresSource(SourceConnector):
             "snapshot": dict(self._snapshots.due),
             "gone_rows": dict(self._snapshots.gone_rows),
             "unseen": list(self._snapshots.unseen_xids),
-            **snapshot_entries(self._snapshots.finished_tables()),
         }
         positions = {
             WAL: wal,
             SERVER: self._server,
             CATALOGUE: self._capture.known,
-            **self._defaults.positions,
+            DEFAULT_TRUNCATE: self._default_truncate,
         }
         for stream, position in positions.items():
             if position != self._stored.get(stream):

@@ -22,7 +22,6 @@ from rafka.connect.errors import RejectedRecord
 from rafka.connect.pipeline.fields import NUMBER, text_of_field
 from rafka.connect.records import UPDATE_HEADER, ConnectRecord, fields_of
 from rafka.connect.typed.view_keys import PrimaryKey
-from rafka.formats.compatibility import behaves_like_0_1
 from rafka.formats.datatypes import INTEGER_BITS
 from rafka.formats.table_header import MOVED_HEADER
 
@@ -128,7 +127,7 @@ class TableWriter:
             plan = plans[layout] = self._plan(layout, is_deletion)
         action, cells, key_cells, table = plan
         is_keyless_update = not action.key and UPDATE_HEADER in record.headers
-        if is_keyless_update and self._settings.mode == "upsert" and not behaves_like_0_1():
+        if is_keyless_update and self._settings.mode == "upsert":
             raise RejectedRecord(
                 f"it is an update, and no key says of which row of {self._table.name}:"
                 ' set key, or mode = "insert" to keep every version'

@@ -134,19 +134,19 @@ class UpsertSink(SinkConnector, ABC):
             )
             dropped = checks.dropped_changes(self.settings, batch.dropped)
             change_by_action = dict(zip(map(itemgetter(0), changes), changes, strict=True))
-            noted_actions = set(change_by_action) if self.context.is_upgrade_finalized() else set()
+            actions = set(change_by_action)
             checks.learn_privileges(
-                action.table for action in noted_actions.union(map(itemgetter(0), dropped)) if action.key
+                action.table for action in actions.union(map(itemgetter(0), dropped)) if action.key
             )
             database.begin()
             # A rebuild also locks the offsets before the notes. The other order could deadlock with it.
             self._lock_partitions(database, batch.offsets)
-            checks.lock_notes(noted_actions, changes)
+            checks.lock_notes(actions, changes)
             is_first_batch = self._advance_offsets(database, batch)
             first_topics = {partition.topic for partition in batch.offsets if is_first_batch}
-            unsettled = checks.before_write(noted_actions, first_topics)
+            unsettled = checks.before_write(actions, first_topics)
             apply_changes(database, changes, batch)
-            checks.after_write(noted_actions, unsettled)
+            checks.after_write(actions, unsettled)
             if dropped:
                 checks.check_outdated_rows(dropped, changes)
             if self.settings.old_rows is None:

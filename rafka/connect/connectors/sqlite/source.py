@@ -25,7 +25,6 @@ from rafka.connect.connectors.sql.changes import topic_of_table
 from rafka.connect.connectors.sqlite.database import SqliteDatabase, inode_of, is_passing
 from rafka.connect.connectors.sqlite.witnesses import OrderedTable, RowPlace, TableIdentity, place_of
 from rafka.connect.errors import FatalError, RetriableError, UnexplainedError
-from rafka.connect.older_releases import position_without_identity
 from rafka.connect.positions import position_in, split_position
 from rafka.connect.records import ConnectRecord, SourceBatch, SourcePositions
 from rafka.connect.settings import check_range, suggestion
@@ -133,8 +132,6 @@ class SqliteSource(SourceConnector):
         # A query for no rows, which fails if the table lacks something that the order needs, such as a rowid.
         with self._connection():
             self._table.rows("1", "", [], 0)
-
-    basic_position = staticmethod(position_without_identity)
 
     def open(self, positions: SourcePositions) -> None:
         self._stream = f"{self.settings.table} by {self.settings.cursor or 'rowid'}"

@@ -180,6 +180,3 @@ class KafkaInput:
 
     def is_in_use(self, pipeline: str) -> bool:
         return self._checks.is_in_use(pipeline)
-
-    def is_upgrade_finalized(self) -> bool:
-        return self._checks.is_upgrade_finalized

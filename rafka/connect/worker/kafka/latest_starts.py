@@ -10,8 +10,9 @@ from rafka.client.positions import Continuity, StoredPosition, TopicAncestry, be
 from rafka.connect.cluster import ConnectCluster, ensure_state_topic
 from rafka.connect.connector import ConnectorContext
 from rafka.connect.errors import RetriableError
-from rafka.connect.older_releases import start_entries, stored_starts
-from rafka.connect.positions import RECREATED_PHRASE
+from rafka.connect.migrations import start_history
+from rafka.connect.positions import RECREATED_PHRASE, position_in, split_position
+from rafka.connect.records import SourcePositions
 from rafka.connect.worker.kafka.input_topics import InputTopics
 from rafka.connect.worker.kafka.positions_topic import POSITIONS_CONFIGS, stored_positions
 from rafka.connect.worker.position_records import PositionRecords
@@ -45,11 +46,11 @@ def _load_and_update(
     changed_entries: dict[str, object] = {}
     starts: dict[TopicPartition, Position] = {}
     for topic, history in topics.histories.items():
-        if (stored := stored_starts(stored_entries, topic)) is None:
+        if (stored := _stored_starts(stored_entries, topic)) is None:
             positions = _end_positions(cluster, topic, history)
         else:
             positions = _checked_starts(topics, topic, stored, context)
-        entries = start_entries(topic, history, positions)
+        entries = _start_entries(topic, history, positions)
         changed_entries |= {key: entry for key, entry in entries.items() if entry != stored_entries.get(key)}
         starts |= {TopicPartition(topic, index): position for index, position in enumerate(positions)}
     if changed_entries:
@@ -57,6 +58,28 @@ def _load_and_update(
             for record in position_records.encode(changed_entries):
                 producer.send(record.topic, record.value, key=record.key, partition=0)
     return starts
+
+
+def _start_entries(topic: str, history: TopicAncestry, starts: list[Position]) -> SourcePositions:
+    """Return a topic's two entries: its id with the offsets, and its history id with their leader epochs."""
+    start = position_in(history.topic_id.hex(), [position.offset for position in starts])
+    epochs = [position.leader_epoch for position in starts]
+    return {
+        f"start of {topic}": start,
+        f"history of {topic}": {"start": start, "history": history.history_id.hex(), "epochs": epochs},
+    }
+
+
+def _stored_starts(stored: SourcePositions, topic: str) -> list[StoredPosition] | None:
+    """Return the start of each partition of a topic; None if the pipeline has not seen the topic before."""
+    if (start := stored.get(f"start of {topic}")) is None:
+        return None
+    topic_id, offsets = split_position(start)
+    history = start_history(start, stored.get(f"history of {topic}"))
+    return [
+        StoredPosition(offset, topic_id, history["history"], leader_epoch)
+        for offset, leader_epoch in zip(offsets, history["epochs"], strict=True)
+    ]
 
 
 def _end_positions(cluster: ConnectCluster, topic: str, history: TopicAncestry) -> list[Position]:

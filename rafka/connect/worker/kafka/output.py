@@ -9,7 +9,7 @@ from rafka.client.offsets import LATEST, TopicPartition
 from rafka.client.positions import look_up_histories
 from rafka.client.reports.lineage.record import RETIRED, record_group
 from rafka.connect.cluster import ConnectCluster, ensure_state_topic
-from rafka.connect.connector import ConnectorContext, SourceConnector
+from rafka.connect.connector import ConnectorContext
 from rafka.connect.errors import RetriableError
 from rafka.connect.records import EncodedRecord, RecordOrigin, SourcePositions
 from rafka.connect.worker.continuity import TaskContinuity
@@ -40,9 +40,7 @@ class KafkaOutput:
         """Replaces the timestamps that a topic would refuse, or for which it would soon delete a record."""
         self._checks = TaskContinuity(guard, self._writer.admin, task)
         """Looks for lost output. Its `settle` runs the checks that are due, and stores their findings."""
-        assert task.connector is not None
-        assert issubclass(task.connector, SourceConnector)
-        self._position_records = PositionRecords(context.pipeline, task.connector.basic_position)
+        self._position_records = PositionRecords(context.pipeline)
         self._earlier_topics: set[str] = set()
         """The topics that the pipeline had written before the last `take_over`."""
 
@@ -128,9 +126,6 @@ class KafkaOutput:
 
     def is_in_use(self, pipeline: str) -> bool:
         return self._checks.is_in_use(pipeline)
-
-    def is_upgrade_finalized(self) -> bool:
-        return self._checks.is_upgrade_finalized
 
     def is_retired(self, pipeline: str) -> bool:
         """Return whether another pipeline is retired, so that its rows may be deleted. False if that is unknown."""
