@@ -7,8 +7,6 @@ queries are in the compacted topic `_rafka_views`, the catalog, or in a team's o
     NAME/next        a new version of the query, while that is being built
     retired/PREFIX   a version that is no longer needed, until its group and its topics have been deleted
     NAME/unfinished  a query whose topics are being created or deleted, so that the statement can be repeated
-
-Release 0.2.0 ignores all but the first kind.
 """
 
 import json
@@ -54,7 +52,7 @@ RETIRED_PREFIX: Final = "retired/"
 JSON_FORMAT, AVRO_FORMAT = "json", "avro"
 ANY_FIELD: Final = "*"
 _CONVERTED: Final = "_column_needs_rafka_0_5"
-"""The end of the stored type of a column that has a conversion. An older runner fails, and shows this unknown type."""
+"""The end of the stored type of a column that has a conversion. It is stored, so it must not change."""
 _FAILURE_OFFSETS: Final = 20
 """How far from the end the last failed record is looked for. Transaction markers take offsets too."""
 
@@ -142,10 +140,7 @@ class SourceSchemas:
 
 @attrs.frozen
 class ViewDetails:
-    """The parts of a definition that release 0.2.0 does not know.
-
-    They are stored in a header of the definition's record, because that release ignores a value with unknown fields.
-    """
+    """The parts of a definition that are stored in a header of its record."""
 
     query: str
     """The query as the user wrote it."""
@@ -160,18 +155,19 @@ class ViewDetails:
     """Whether the query's rows can change or disappear."""
     traits: TableTraits | None = None
     """Those of the result's columns, for the queries that read them."""
+    is_stored: bool = True
+    """False if the record lacks the header. Nothing is then known of the rows' key, so they get no table header."""
 
-    def without_traits(self) -> "ViewDetails":
-        """Return the details without the fields that release 0.5.0 has added."""
-        schemas = {
-            table: attrs.evolve(known, traits=None, guesses=[]) for table, known in self.schemas.items()
-        }
-        return attrs.evolve(self, schemas=schemas, traits=None)
+    @classmethod
+    def missing(cls, query: str) -> "ViewDetails":
+        """Return the details of a definition that has none."""
+        return cls(query, 0, {}, is_stored=False)
 
     def header(self) -> tuple[str, bytes]:
         fields = attrs.asdict(
             self, filter=lambda field, value: value or field.name not in ("traits", "guesses")
         )
+        del fields["is_stored"]
         return DETAILS_HEADER, json.dumps(fields, default=sorted).encode()
 
     @classmethod
@@ -244,8 +240,7 @@ class ViewDefinition:
     lineage: ViewLineage
     topic_ids: dict[str, str] = attrs.Factory(dict)
     """The ids of the topics that the query's state was computed from, as they were when the query was created."""
-    details: ViewDetails | None = None
-    """None for a query that release 0.2.0 has created."""
+    details: ViewDetails = attrs.Factory(lambda view: ViewDetails.missing(view.query), takes_self=True)
     format: str = JSON_FORMAT
     """The format of the result's keys and values."""
     key_scales: dict[str, int | None] = attrs.Factory(dict)
@@ -281,11 +276,11 @@ class ViewDefinition:
     @property
     def written_query(self) -> str:
         """The query as the user wrote it."""
-        return self.details.query if self.details else self.query
+        return self.details.query
 
     @property
     def primary_key(self) -> list[str]:
-        return self.details.key if self.details else []
+        return self.details.key
 
     @property
     def failed_topic(self) -> str:
@@ -296,7 +291,6 @@ class ViewDefinition:
         fields = attrs.asdict(self)
         del fields["details"], fields["is_staged"], fields["erasure"], fields["table_partitions"]
         fields["sources"] = {name: source.as_json() for name, source in self.sources.items()}
-        # A query that needs one of these fields stays unreadable for release 0.2.0, which would write wrong records.
         for name, default in (("format", JSON_FORMAT), ("key_scales", {}), ("has_sorted_state", False)):
             if fields[name] == default:
                 del fields[name]
@@ -315,9 +309,8 @@ class ViewDefinition:
             fields["table_partitions"] = {
                 topic: count for topic, count in counts.items() if type(count) is int
             }
-            view = cls(
-                **fields, details=ViewDetails.of(headers), is_staged=False, erasure=ViewErasure.of(headers)
-            )
+            details = ViewDetails.of(headers) or ViewDetails.missing(fields["query"])
+            view = cls(**fields, details=details, is_staged=False, erasure=ViewErasure.of(headers))
             is_own = re.fullmatch(
                 f"{APPLICATION_PREFIX}{re.escape(view.name)}-[0-9a-f]{{8}}", view.application
             )

@@ -3,10 +3,9 @@
 from collections.abc import Iterator
 from datetime import date, datetime, time
 from decimal import Decimal
-from functools import cached_property, partial
+from functools import partial
 from typing import Any
 
-from rafka.formats.compatibility import behaves_like_0_1
 from rafka.formats.datatypes import INTEGER_BITS, DataType
 
 FIELDS_MAX = 500
@@ -191,12 +190,7 @@ class ValueShape:
         else:
             self._column.is_mixed |= self.kind is not None
             is_scalar = self.kind not in (None, *_CONTAINERS) and kind not in _CONTAINERS
-            self.kind = "VARCHAR" if is_scalar and not self._mixes_as_json else "JSON"
-
-    @cached_property
-    def _mixes_as_json(self) -> bool:
-        """Whether scalars of different types become JSON, as in release 0.1, which RAFKA_COMPATIBILITY can select."""
-        return behaves_like_0_1()
+            self.kind = "VARCHAR" if is_scalar else "JSON"
 
     def _add_fields(self, value: dict[Any, Any]) -> None:
         fields = self.fields

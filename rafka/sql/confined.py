@@ -158,9 +158,10 @@ def _run(orders: Mapping[str, Any]) -> dict[str, object]:
     lookup = cast("SchemaLookup", SimpleNamespace(source=_schema_source))
     choices = TableChoices(SchemaReaders(lookup) if orders["has_registry"] else None)
     session.choose_topics(orders["topics"], choices, orders["queries"])
-    _fill(session, orders["rows_max"])
-    answer: dict[str, object] = {"records": sum(spool.rows for spool in session.spools.values())}
-    session.write_result(lambda result: answer.update(_shown(result, orders["rows_max"])))
+    with session.advising_casts():
+        _fill(session, orders["rows_max"])
+        answer = _shown(session.result(), orders["rows_max"])
+    answer["records"] = sum(spool.rows for spool in session.spools.values())
     warnings = []
     for topic, spool in session.spools.items():
         warnings += [f"{topic} has {problem}" for _, problem in spool.warnings()]

@@ -4,14 +4,13 @@ Records have both as plain strings: "gold    " and "PT30M". A query that only co
 which is also the database's. Any other reads the column through a "conversion", which is named after its trait.
 """
 
-from collections.abc import Container, Iterable, Mapping
+from collections.abc import Container, Iterable, Iterator, Mapping
 from functools import cached_property
 from typing import Any, NamedTuple
 
 from rafka.formats.column_traits import Trait
 from rafka.sql.columns import quoted
 from rafka.sql.statement import nodes_of
-from rafka.sql.text_columns import is_comparison, literal_text, operands_of
 
 _DATE_PART = (
     "split_part({0}, 'T', 1)[2:].replace('Y', ' years ').replace('M', ' months ').replace('D', ' days ')"
@@ -19,6 +18,7 @@ _DATE_PART = (
 _TIME_PART = (
     "split_part({0}, 'T', 2).replace('H', ' hours ').replace('M', ' minutes ').replace('S', ' seconds')"
 )
+_LIST_OPERATORS = ("COMPARE_IN", "COMPARE_NOT_IN", "OPERATOR_COALESCE")
 _NULL_TESTS = ("OPERATOR_IS_NULL", "OPERATOR_IS_NOT_NULL")
 SEES_PADDING = frozenset({
     "~~", "!~~", "~~*", "!~~*", "like_escape", "not_like_escape", "ilike_escape", "not_ilike_escape",
@@ -70,9 +70,9 @@ class ColumnUses:
     def _compared_with_padding(self) -> set[str]:
         """The names that are compared with a literal such as 'gold    ', which no value without padding equals."""
         names = set()
-        for node in filter(is_comparison, self._nodes):
-            operands = list(operands_of(node))
-            if any(text.endswith(" ") for text in filter(None, map(literal_text, operands))):
+        for node in filter(_is_comparison, self._nodes):
+            operands = list(_operands_of(node))
+            if any(text.endswith(" ") for text in filter(None, map(_literal_text, operands))):
                 names |= _names(operands)
         return self._with_origins(names)
 
@@ -145,3 +145,25 @@ def _copied_by(node: dict[str, Any]) -> list[dict[str, Any]]:
     if function in SEES_PADDING or (function in ("trim", "rtrim") and len(node["arguments"]) == 1):
         return [argument["expression"] for argument in node["arguments"]]
     return [*node.get("select_list", ()), *_keys_of(node)]
+
+
+def _is_comparison(node: dict[str, Any]) -> bool:
+    """Return whether a node converts its operands to one type, to compare them or to choose among them."""
+    return node.get("class") in ("COMPARISON", "BETWEEN") or node.get("type") in _LIST_OPERATORS
+
+
+def _operands_of(node: dict[str, Any]) -> Iterator[dict[str, Any]]:
+    """Yield the nodes directly inside a node."""
+    for branch in node.values():
+        for child in branch if isinstance(branch, list) else [branch]:
+            if isinstance(child, dict):
+                yield child.get("expression") or child  # a function's argument wraps its expression
+
+
+def _literal_text(node: dict[str, Any]) -> str | None:
+    """Return the text of a node that is a string literal."""
+    match node:
+        case {"literal": {"kind": "STRING", "text": str(text)}}:
+            return text
+        case _:
+            return None

@@ -4,8 +4,7 @@ Each topic's records are first written to a "spool": a file of JSON lines, which
 Its columns are inferred from the records. All files are in one temporary directory.
 
 Decimals, dates and times are strings in JSON. A record's "table header" can declare their real types, which makes them
-"typed strings". A query may have been written for the strings, as in `substr(placed_at, 1, 10)`. So the session reads
-as few of these columns as text as the query needs to work.
+"typed strings".
 
 A continuous query does not run here, but it gets its column types here when it is created. The spools then see only
 a sample, and `sources` and `source_schemas` return what was inferred from it.
@@ -15,7 +14,7 @@ record. LATEST matches the name of the second kind.
 """
 
 import os
-from collections.abc import Callable, Collection, Container, Iterator, Mapping
+from collections.abc import Collection, Iterator, Mapping
 from contextlib import contextmanager, suppress
 from difflib import get_close_matches
 from glob import glob
@@ -29,7 +28,6 @@ import duckdb
 from rafka.client.dead_letters.letters import VIEW_SUFFIX
 from rafka.client.views import SourceSchemas, ViewDefinition, ViewSource, only_views
 from rafka.core.errors import RafkaError
-from rafka.formats.compatibility import behaves_like_0_2
 from rafka.formats.shown_text import printable_lines
 from rafka.sql.columns import quoted
 from rafka.sql.conversions import ColumnUses
@@ -38,7 +36,7 @@ from rafka.sql.records import SchemaReaders
 from rafka.sql.results import QueryResult
 from rafka.sql.spool import SpoolFormat, TopicSpool
 from rafka.sql.statement import LATEST, MACROS, SqlStatement
-from rafka.sql.text_columns import fewest_text_columns, has_impossible_cast, used_as_text
+from rafka.sql.typed_columns import cast_advice, try_literal_casts
 
 THREAD_BYTES = 250_000_000
 """The memory that one of DuckDB's threads needs to read and sort, however little data there is."""
@@ -49,8 +47,8 @@ _UNKNOWN_FIELD = (
     "Referenced table",
 )
 """Parts of DuckDB's error messages for an unknown column or field."""
-_VALUE_ERRORS = (duckdb.DataError, duckdb.InvalidInputException)
-"""DuckDB's errors for a value that a cast or a function cannot take."""
+_TYPE_ERRORS = (duckdb.BinderException, duckdb.DataError, duckdb.InvalidInputException)
+"""DuckDB's errors for a type or a value that a cast or a function cannot take."""
 
 
 class UnknownField(RafkaError):
@@ -66,8 +64,6 @@ class TableChoices:
     """The key format by topic. The entry "" applies to all other topics."""
     columns: Mapping[str, str] = attrs.Factory(dict)
     """Declared SQL types, by TOPIC.FIELD or by FIELD."""
-    may_convert: bool = True
-    """Whether columns may be read through the conversions of `conversions.py`."""
 
     def types_in(self, topic: str, topics: Collection[str]) -> dict[str, str]:
         """Return the declared fields of one of a query's topics."""
@@ -115,10 +111,6 @@ class SqlSession:
         """The spool of each topic."""
         self.tables: dict[str, str] = {}
         """The topic behind each table of the query, by the table's name in lower case."""
-        self.text_columns: set[str] = set()
-        """The columns that the query reads as text, despite their table headers. Names are in lower case."""
-        self._failing_columns: set[str] = set()
-        """Those of the `text_columns` with whose types the query binds, but fails when it runs."""
 
     def choose_topics(
         self, topics: Collection[str], choices: TableChoices, queries: Mapping[str, ViewDefinition]
@@ -137,21 +129,18 @@ class SqlSession:
         if unused := sorted(choices.keys.keys() - {"", *used}):
             raise RafkaError(f"--key-format names {unused[0]}, which is no topic of the query")
         read_whole = {topic for table, topic in self.tables.items() if not LATEST.fullmatch(table)}
-        uses = ColumnUses(self.statement.root) if choices.may_convert else None
+        uses = ColumnUses(self.statement.root)
         for topic in used:
-            details = views[topic].details if topic in views else None
             types = views[topic].columns if topic in views else choices.types_in(topic, used)
             form = SpoolFormat(
                 {name: self._database.sqltype(kind) for name, kind in types.items()},
                 "text" if topic in views else choices.keys.get(topic) or choices.keys.get("", "text"),
                 is_view=topic in views,
-                # RAFKA_COMPATIBILITY can ask for the answers of release 0.2, which ignored table headers.
-                reads_table_headers=not behaves_like_0_2(),
                 # A view that the user may not see is read as a plain topic, with a row for each change. The spool
                 # warns of that, unless the topic belongs to a known query or is read only through `latest`.
                 may_be_hidden_view=topic in read_whole and topic.removesuffix(VIEW_SUFFIX) not in queries,
                 # Traits say how the source database compares a column, as an enum or with a collation.
-                traits=details.traits if details else None,
+                traits=views[topic].details.traits if topic in views else None,
                 uses=uses,
             )
             file = self._directory / f"{len(self.spools)}.jsonl"
@@ -165,10 +154,7 @@ class SqlSession:
         """
         return {
             table: self.spools[topic].source(
-                topic,
-                is_latest=bool(LATEST.fullmatch(table)),
-                navigated=self.statement.navigated,
-                as_text=self.text_columns,
+                topic, is_latest=bool(LATEST.fullmatch(table)), navigated=self.statement.navigated
             )
             for table, topic in self.tables.items()
         }
@@ -177,7 +163,7 @@ class SqlSession:
         """Return what is known of each table from its sampled records, or from its definition if it is a view."""
         schemas = {}
         for table, topic in self.tables.items():
-            known = self.spools[topic].schemas(self.text_columns)
+            known = self.spools[topic].schemas()
             schemas[table] = (
                 SourceSchemas([], [], views[topic].primary_key, known.traits) if topic in views else known
             )
@@ -191,82 +177,56 @@ class SqlSession:
             return False
         return True
 
-    def choose_text_columns(self) -> None:
-        """Set `text_columns` for the columns that are known so far."""
-        if not (types := self._typed_strings()):
-            self.text_columns = set()
+    def check_casts(self) -> None:
+        """Refuse a continuous query that treats a typed string as text. It could otherwise fail for every row."""
+        if not self._typed_strings():
             return
-        as_text = used_as_text(self._database, self.statement.root, types) | self._failing_columns
-        if not self._binds(as_text):
-            as_text |= fewest_text_columns(types, lambda more: self._binds(as_text | more))
-        self.text_columns = as_text
-
-    def avoid_impossible_casts(self) -> None:
-        """Read columns as text if the query would fail for some rows otherwise. A continuous query cannot try first."""
-
-        def is_safe(as_text: set[str]) -> bool:
-            return self._binds(as_text) and not has_impossible_cast(
-                self._database, self.statement.text, self.tables
-            )
-
-        self._add_text_columns(is_safe)
-
-    def _add_text_columns(self, works: Callable[[set[str]], bool]) -> bool:
-        """Read as few further columns as text as make the query work. Return whether there are such columns."""
-        self.choose_text_columns()
-        types = self._typed_strings()
-        if not types or works(self.text_columns):
-            return False
-        columns = fewest_text_columns(types, lambda more: works(self.text_columns | more))
-        self._failing_columns |= columns
-        return bool(columns)
-
-    def _binds(self, as_text: set[str]) -> bool:
-        """Return whether DuckDB accepts the query's names and types if these columns are read as text."""
-        return bool(self._column_types(as_text))
-
-    def _runs(self, as_text: set[str]) -> bool:
         try:
-            QueryResult(self._database, self._relation(as_text)).try_out()
-        except (*_VALUE_ERRORS, duckdb.BinderException, UnknownField):
-            return False
-        return True
-
-    def write_result(self, write: Callable[[QueryResult], None]) -> None:
-        """Call `write` with the result. If the types of a table header make the query fail, call it again with text."""
-        try:
-            write(self.result())
-        except _VALUE_ERRORS:
-            if not self._add_text_columns(self._runs):
+            self._relation()
+        except (duckdb.Error, UnknownField) as error:
+            if isinstance(error, duckdb.Error) and self._cast_advice(error):
                 raise
-            write(self.result())
+            return  # the planner explains any other error
+        try_literal_casts(self._database, self.statement.text, self.tables)
+
+    @contextmanager
+    def advising_casts(self) -> Iterator[None]:
+        """Turn an error that a typed string may have caused into a RafkaError, which names the cast to write."""
+        try:
+            yield
+        except duckdb.Error as error:
+            if advice := self._cast_advice(error):
+                raise RafkaError(printable_lines(f"{error}{advice_for(error)}{advice}")) from None
+            raise
+
+    def _cast_advice(self, error: duckdb.Error) -> str:
+        if not isinstance(error, _TYPE_ERRORS):
+            return ""
+        types = self._typed_strings()
+        return cast_advice(error, {name: types[name] for name in types.keys() & self.statement.columns})
 
     def _typed_strings(self) -> dict[str, str]:
         return {name: kind for spool in self.spools.values() for name, kind in spool.typed_strings().items()}
 
     def result(self) -> QueryResult:
         """Return the query's result over what the spools hold. It is computed as it is fetched."""
-        self.choose_text_columns()
-        types = self._typed_strings()
-        # A result column that is text without the headers is still printed as a string, for the scripts that parse it.
-        strings = [kind == "VARCHAR" for kind in self._column_types(types)] if types else []
-        # With typed strings, `write_result` may try again. An atomic result yields no row before it is complete.
-        return QueryResult(self._database, self._relation(self.text_columns), strings, is_atomic=bool(types))
+        strings = self._string_results() if self._typed_strings() else []
+        return QueryResult(self._database, self._relation(), strings)
 
-    def _column_types(self, as_text: Container[str]) -> list[str]:
-        """Return the types of the result if some columns are read as text, or none if the query then does not bind."""
+    def _string_results(self) -> list[bool]:
+        """Return for each result column whether it would be text without table headers, and so prints as a string."""
         try:
-            return [str(kind) for kind in self._relation(as_text).types]
+            return [str(kind) == "VARCHAR" for kind in self._relation(as_text=True).types]
         except (duckdb.Error, UnknownField):
             return []
 
-    def _relation(self, as_text: Container[str]) -> duckdb.DuckDBPyRelation:
+    def _relation(self, *, as_text: bool = False) -> duckdb.DuckDBPyRelation:
         with suppress(duckdb.BinderException, UnknownField):
-            return self._bound(as_text, has_untyped_nulls=False)
+            return self._bound(as_text=as_text, has_untyped_nulls=False)
         # A field that has only been null was taken for text, but the query may use it as a number or an object.
-        return self._bound(as_text, has_untyped_nulls=True)
+        return self._bound(as_text=as_text, has_untyped_nulls=True)
 
-    def _bound(self, as_text: Container[str], *, has_untyped_nulls: bool) -> duckdb.DuckDBPyRelation:
+    def _bound(self, *, as_text: bool, has_untyped_nulls: bool) -> duckdb.DuckDBPyRelation:
         """Define each table as a view of its spool, and bind the query to those views. Raises UnknownField."""
         for table, topic in self.tables.items():
             is_latest = bool(LATEST.fullmatch(table))
@@ -289,10 +249,6 @@ class SqlSession:
             return self.result().count() == self.statement.limit
         except (UnknownField, duckdb.BinderException):
             return False  # later records may bring the field, or its type
-        except _VALUE_ERRORS:
-            if not self._add_text_columns(self._runs):
-                raise
-            return self.has_reached_limit()
 
 
 @contextmanager
@@ -310,7 +266,9 @@ def sql_session(text: str, memory_bytes: int) -> Iterator[SqlSession]:
             with duckdb.connect(config=settings) as database:
                 database.execute("SET TimeZone = 'UTC'; SET enable_progress_bar = false")
                 database.execute(MACROS)
-                yield SqlSession(database, Path(directory), text)
+                session = SqlSession(database, Path(directory), text)
+                with session.advising_casts():
+                    yield session
         except duckdb.OutOfMemoryException:
             raise RafkaError("the query needs more memory: raise --memory, or read fewer records") from None
         except duckdb.Error as error:

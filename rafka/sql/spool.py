@@ -100,7 +100,6 @@ class SpoolFormat:
     """The format of the keys."""
     is_view: bool = False
     """Whether the topic is a view. Then `types` are all of its columns, and each key's last record is a row."""
-    reads_table_headers: bool = True
     may_be_hidden_view: bool = False
     """Whether each record becomes a row, and the user has found no continuous query that writes the topic."""
     traits: TableTraits | None = None
@@ -201,7 +200,7 @@ class TopicSpool:
         kept = {name: found for name, found in traits.fields.items() if name not in self._form.types}
         return attrs.evolve(traits, fields=kept)
 
-    def _conversions(self, as_text: Container[str] = ()) -> dict[str, str]:
+    def _conversions(self) -> dict[str, str]:
         """Return the conversion of each column that the query needs one for."""
         traits, uses = self._traits(), self._form.uses
         if not traits or not uses:
@@ -210,27 +209,24 @@ class TopicSpool:
         for name, field in self._fields().items():
             conversion = uses.conversion_of(name, traits.fields.get(field, ()))
             kind = str(self._form.types.get(field) or self._shape.fields[field].sql())
-            if conversion and kind == "VARCHAR" and name.lower() not in as_text:
+            if conversion and kind == "VARCHAR":
                 conversions[name] = conversion
         return conversions
 
-    def schemas(self, as_text: Container[str] = ()) -> SourceSchemas:
-        """Return what the sampled records say about their fields and keys. `as_text` is as in `select`."""
+    def schemas(self) -> SourceSchemas:
+        """Return what the sampled records say about their fields and keys."""
         fields = {name for schema in self._declared for name in schema.names} - self._form.types.keys()
         columns = {field: name for name, field in self._fields().items()}
         key_fields = self._key_fields or ()
         key = [columns[field] for field in key_fields] if set(key_fields) <= columns.keys() else []
         fingerprints = sorted({schema.fingerprint for schema in self._declared})
-        if traits := self._traits():
-            texts = [field for field, name in columns.items() if self._is_text(name, field, as_text)]
-            traits = traits.with_trait(Trait.OPAQUE, texts)
         guesses = [
             [field, *path]
             for field, shape in self._shape.fields.items()
             if field in columns and field not in self._form.types
             for path in shape.guesses()
         ]
-        return SourceSchemas(sorted(fields), fingerprints, key, traits, guesses)
+        return SourceSchemas(sorted(fields), fingerprints, key, self._traits(), guesses)
 
     def add(self, partition: int, rows: Sequence[RecordRow]) -> None:
         """Append records. Raises RegistryUnavailable."""
@@ -250,7 +246,7 @@ class TopicSpool:
         if self._wants_text or min(times) < 0 or max(times) > _LATEST_TIME:
             raise ValueError("the lines need more than the values' fields")
         decoded, objects = read_all_fields(rows, self._schemas)
-        table = decoded.header if self._form.reads_table_headers and not self._form.is_view else None
+        table = None if self._form.is_view else decoded.header
         cells = columns_with_header_types(decoded.cells, table) if table else decoded.cells
         keys = [
             None if row[0] is None else key_text(row[0], row[2], self._form.key, self._schemas)
@@ -324,14 +320,14 @@ class TopicSpool:
         self, line: dict[str, Any], value: dict[str, Any], data: bytes, headers: Headers, *, has_schema: bool
     ) -> None:
         """Add an object's fields to its line, and widen the columns for them. `data` is the object before parsing."""
-        may_have_header = self._form.reads_table_headers and not (has_schema or self._form.is_view)
+        may_have_header = not (has_schema or self._form.is_view)
         table = table_header(headers) if headers and may_have_header else None
         line["f"] = fields = value
         if table:
             self._declare(RowSchema.of(table), line["t"], table)
             fields = with_header_types(value, data, table)
             strings = {name: field for name, field in value.items() if type(field) is str}
-            line["f"] = fields | strings  # a column that is read as text keeps the record's spelling
+            line["f"] = fields | strings  # DuckDB casts these from the record's spelling
             self._typed_strings.update(
                 name
                 for name, declared in table.row_type.fields
@@ -417,16 +413,11 @@ class TopicSpool:
         }
         return {name: kind for name, kind in types.items() if kind != "VARCHAR"}
 
-    def _is_text(self, column: str, field: str, as_text: Container[str]) -> bool:
-        return field in self._typed_strings and column.lower() in as_text
-
-    def source(
-        self, topic: str, *, is_latest: bool, navigated: Container[str] = (), as_text: Container[str] = ()
-    ) -> ViewSource:
+    def source(self, topic: str, *, is_latest: bool, navigated: Container[str] = ()) -> ViewSource:
         """Return the table with the types that it has now, for a continuous query.
 
         A field that is declared as JSON stays JSON, so that later documents lose nothing, unless it is among the
-        `navigated` names, which the query needs as structs. `as_text` is as in `select`.
+        `navigated` names, which the query needs as structs.
         """
         built_in = OWN_TYPES | {"_key": KEY_TYPES[self._form.key]}
         fields = self._fields()
@@ -435,24 +426,20 @@ class TopicSpool:
         for name, field in fields.items():
             if field in declared:
                 columns[name] = str(declared[field])
-            elif self._is_text(name, field, as_text):
-                columns[name] = "VARCHAR"
             elif self._shape.fields[field].is_declared_json and name.lower() not in navigated:
                 columns[name] = "JSON"
             else:
                 columns[name] = self._shape.fields[field].sql(has_maps=True)
         is_table = is_latest or self._form.is_view
-        return ViewSource(
-            topic, columns, fields, self._form.key, is_table, conversions=self._conversions(as_text)
-        )
+        return ViewSource(topic, columns, fields, self._form.key, is_table, conversions=self._conversions())
 
     def select(
-        self, *, has_untyped_nulls: bool = False, is_latest: bool = False, as_text: Container[str] = ()
+        self, *, has_untyped_nulls: bool = False, is_latest: bool = False, as_text: bool = False
     ) -> str:
         """Return the query for the table.
 
         A field that has only ever been null is VARCHAR, or an untyped NULL with `has_untyped_nulls`. With
-        `is_latest`, the table has only the last record of each key. The `typed_strings` that `as_text` names are
+        `is_latest`, the table has only the last record of each key. With `as_text`, the `typed_strings` are
         VARCHAR.
         """
         built_in = _OWN_COLUMNS | {"_key": f"CAST(line.k AS {KEY_TYPES[self._form.key]})"}
@@ -460,14 +447,14 @@ class TopicSpool:
         for name, field in self._fields().items():
             if field in self._form.types:
                 columns[name] = uncarried(f"line.d -> {_pointer(field)}", self._form.types[field])
-            elif self._is_text(name, field, as_text):
+            elif as_text and field in self._typed_strings:
                 columns[name] = _extraction(_pointer(field), "VARCHAR", is_lenient=False)
             else:
                 kind = self._shape.fields[field].sql(_NULL if has_untyped_nulls else "VARCHAR")
                 columns[name] = _extraction(
                     _pointer(field), kind, is_lenient=self._shape.fields[field].has_misfits
                 )
-        for name, conversion in self._conversions(as_text).items():
+        for name, conversion in () if as_text else self._conversions().items():
             columns[name] = CONVERSIONS[conversion].template.format(columns[name])
         return (
             f"SELECT {', '.join(f'{source} AS {quoted(name)}' for name, source in columns.items())} "

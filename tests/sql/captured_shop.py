@@ -109,8 +109,7 @@ class CapturedShop:
         with self._session(query) as (query, session):
             for topic, spool in session.spools.items():
                 spool.learn(self.records[topic])
-            session.avoid_impossible_casts()
-            session.choose_text_columns()
+            session.check_casts()
             return definition_of(
                 "v", query, session.sources(), 2, {}, is_view=True, schemas=session.source_schemas({})
             )

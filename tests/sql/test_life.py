@@ -204,29 +204,42 @@ def test_a_captured_table_keeps_its_key_and_types_until_a_view_cannot_follow(tmp
             assert cause in health.stdout
 
 
-def test_a_query_that_treats_captured_columns_as_text_keeps_its_result():
+def test_a_query_that_treats_a_typed_column_as_text_is_told_the_cast():
     paid = "2026-01-31T10:00:00Z"
     with rafka.testing.broker() as broker:
         broker.create_topic("sales", 1)
         capture(broker, [(1, "9.50", b"{}"), (2, "100.00", b"{}")])
+        for column, condition in [
+            ("paid", "substr({}, 1, 7) = '2026-01'"),
+            ("paid", "{} LIKE '2026-%'"),
+            ("paid", "{} <> ''"),
+            ("day", "year(strptime({}, '%Y-%m-%d')) = 2026"),
+            ("day", "{} >= '2026-01'"),
+            ("total", "length({}) > 3"),
+            ("total", "nullif({}, '') IS NOT NULL"),
+        ]:
+            query = f"SELECT count(*) AS n FROM sales WHERE total > 0 AND {condition}"
+            cast = f"{column}::VARCHAR"
+            for statement in (query, f"CREATE MATERIALIZED VIEW v AS {query}"):
+                error = sql(broker, statement.format(column), code=1)
+                assert (error.count("To use it as text"), f"write {cast}" in error) == (1, True), error
+            assert sql(broker, query.format(cast)) == [[2]], query
         for query, row in {
             "SELECT total, day, paid FROM sales ORDER BY total LIMIT 1": ["9.50", "2026-01-31", paid],
-            "SELECT substr(paid, 1, 13), max(total) FROM sales GROUP BY ALL": ["2026-01-31T10", "100.00"],
-            "SELECT count(*) FROM sales WHERE paid LIKE '2026-%Z' AND total > 50": [1],
-            "SELECT DISTINCT year(strptime(day, '%Y-%m-%d')), length(paid) FROM sales": [2026, 20],
-            "SELECT count(*) FROM sales WHERE day >= '2026-01' AND paid <> ''": [2],
-            "SELECT DISTINCT paid::VARCHAR FROM sales": [paid],
-            "SELECT DISTINCT 'at ' || paid FROM sales": [f"at {paid}"],
+            "SELECT DISTINCT 'at ' || paid FROM sales": ["at 2026-01-31 10:00:00+00"],
             "SELECT sum(total::DECIMAL(9, 2)) FROM sales": [109.5],
         }.items():
             assert sql(broker, query) == [row], query
-        assert "uses paid as text" in warnings_of(broker, "SELECT left(paid, 4), total, day FROM sales")
-        assert warnings_of(broker, "FROM sales WHERE day = '2026-01-31'") == ""
-        assert "lower(BIGINT)" in sql(broker, "SELECT lower(id) FROM sales", code=1)
+        assert sql(broker, "SELECT DISTINCT 'at ' || paid FROM sales", "--column", "paid=VARCHAR") == [
+            [f"at {paid}"]
+        ]
+        error = sql(broker, "SELECT lower(id), paid, total FROM sales", code=1)
+        assert "lower(BIGINT)" in error
+        assert "as text" not in error
         view = (
             "CREATE MATERIALIZED VIEW v AS SELECT left(paid, 7) AS month, max(total) FROM sales GROUP BY ALL"
         )
-        assert "uses paid as text" in warnings_of(broker, view)
+        assert "as text" not in warnings_of(broker, view, "--column", "paid=VARCHAR")
         assert [row[1] for row in sql(broker, "DESCRIBE v")] == ["VARCHAR", "DECIMAL(38,2)"]
 
 

@@ -4,17 +4,18 @@ import json
 import subprocess
 import sys
 
+import attrs
 import pytest
 from click.testing import CliRunner
 
 import rafka.testing
 from rafka.cli.main import rafka as command
 from rafka.client import Admin, Producer
-from rafka.client.capabilities import COLUMN_TRAITS
 from rafka.connect import ConnectRecord, DataType, struct_type
 from rafka.connect.pipeline.registry import RegistrySettings
 from rafka.connect.pipeline.topics import TopicEncoder, TopicSinkSettings
 from rafka.formats.datatypes import NativeType
+from rafka.formats.table_header import table_header
 from rafka.sql.guesses import GuessWatch, TypeGuess
 from rafka.sql.views.catalog import ViewCatalog
 from rafka.web.clients import ClusterAccess
@@ -57,14 +58,16 @@ def catalog(broker):
 
 
 def capture(broker, rows, *, has_traits=True, **settings):
-    """Write rows as a capture does. Without `has_traits`, the records are those of release 0.4.0."""
+    """Write rows as a capture does. Without `has_traits`, their table headers have only the types."""
     encode = TopicEncoder(TopicSinkSettings(topic="tickets", **settings), "")
-    encode.adds_traits = has_traits
     with Producer(broker.bootstrap) as producer:
         for cells in rows:
             row = dict(zip(TICKET.by_name, cells, strict=True))
             record = encode(ConnectRecord(row, {"id": row["id"]}, value_schema=TICKET, key_schema=KEY))
-            producer.send("tickets", record.value, key=record.key, headers=record.headers)
+            headers = record.headers
+            if not has_traits:
+                headers = [attrs.evolve(table_header(headers), traits=None).encode()]
+            producer.send("tickets", record.value, key=record.key, headers=headers)
 
 
 def test_create_and_explain_name_the_expression_and_the_remedy(broker):
@@ -101,7 +104,7 @@ def test_the_traits_pass_through_a_view_that_copies_the_columns(broker, catalog,
         assert (result.exit_code, "no differences" in result.output) == (0, True), result.output
 
 
-def test_a_query_that_was_written_for_the_text_of_an_interval_keeps_its_answer(broker):
+def test_an_interval_is_the_text_of_its_record_on_request(broker):
     capture(broker, TICKETS)
     for condition in (
         "spent LIKE 'PT%'",
@@ -109,7 +112,9 @@ def test_a_query_that_was_written_for_the_text_of_an_interval_keeps_its_answer(b
         "substr(spent, 2, 1) = 'T'",
         "spent || '' = 'PT9H'",
     ):
-        assert sql(broker, f"SELECT spent FROM tickets WHERE {condition}") == [["PT9H"]]
+        query = f"SELECT spent FROM tickets WHERE {condition}"
+        assert sql(broker, query, "--column", "spent=VARCHAR") == [["PT9H"]]
+    assert "--column spent=VARCHAR" in sql(broker, "FROM tickets WHERE spent = 'PT9H'", code=1)
     copy = "SELECT tier, spent FROM tickets WHERE id = 1"
     assert sql(broker, f"{copy} UNION ALL {copy}") == [["gold    ", "PT9H"]] * 2
 
@@ -131,16 +136,6 @@ def test_a_stored_view_keeps_its_results_when_the_capture_begins_to_write_traits
     with runner(broker, catalog, tmp_path):
         until(lambda: sql(broker, "FROM old") == [[3, "PT9H", 0]], "the view has the third row")
     assert catalog.definitions() == stored
-
-
-def test_nothing_new_is_stored_before_the_upgrade_is_finalized(broker, catalog, monkeypatch):
-    monkeypatch.setattr(ViewCatalog, "may_store", lambda _, capability: capability != COLUMN_TRAITS)
-    capture(broker, TICKETS)
-    statement = "CREATE MATERIALIZED VIEW gold AS SELECT id FROM latest(tickets) WHERE tier = 'gold'"
-    assert "`tier = 'gold'` may give another answer" in warnings_of(broker, statement)
-    view = catalog.definitions()["gold"]
-    assert view.sources["latest(tickets)"].conversions == {}
-    assert b"traits" not in view.details.header()[1]
 
 
 @pytest.mark.long

@@ -7,17 +7,14 @@ import subprocess
 import sys
 from collections import Counter
 from random import Random
-from types import SimpleNamespace
 
 import attrs
 import duckdb
 import pytest
 
-from rafka.client.views import ViewDefinition, ViewLineage
-from rafka.core.api.api_versions_response import ApiVersionsResponse
+from rafka.client.views import ViewDefinition
 from rafka.core.errors import RafkaError
-from rafka.core.metadata.features import RELEASE_FEATURE
-from rafka.sql.views.catalog import ViewCatalog, view_statement
+from rafka.sql.views.catalog import view_statement
 from rafka.sql.views.growth import Growth
 from rafka.sql.views.key_expressions import sort_key
 from rafka.sql.views.planner import ViewPlanner, definition_of
@@ -167,27 +164,6 @@ def test_views_of_release_0_2_go_on_with_their_state(tmp_path_factory):
         deliver(driver, records[25:])
         rows.update(driver.read("v", "text"))
         assert Counter(comparable(row) for row in rows.values() if row) == once(query, records), query
-
-
-@pytest.mark.parametrize(
-    ("release", "finalized", "is_sorted"),
-    [(200, None, False), (400, 200, False), (400, 300, True), (400, None, True), (None, None, True)],
-)
-def test_state_is_sorted_only_once_the_upgrade_is_finalized(release, finalized, is_sorted):
-    levels = [SimpleNamespace(name=RELEASE_FEATURE, max_version_level=finalized)] if finalized else []
-    supported = [SimpleNamespace(name=RELEASE_FEATURE, min_version=0, max_version=release)] if release else []
-    versions = ApiVersionsResponse(supported_features=supported, finalized_features=levels)
-
-    def perform(start, _description):
-        steps = start(None)
-        next(steps)
-        with pytest.raises(StopIteration) as end:
-            steps.send(versions)
-        return end.value.value
-
-    catalog = ViewCatalog(SimpleNamespace(perform=perform), "")
-    view = ViewDefinition("v", True, "", "", 1, {}, {}, ViewLineage([], {}), has_sorted_state=True)
-    assert catalog.with_allowed_state(view).has_sorted_state == is_sorted
 
 
 def test_explain_goes_before_a_statement_that_has_a_query():

@@ -5,7 +5,6 @@ import sqlite3
 from contextlib import closing
 from random import Random
 
-import attrs
 import duckdb
 import pytest
 
@@ -337,9 +336,9 @@ def test_a_record_without_a_key_is_a_dead_letter_of_latest():
     assert [letter["error"] for letter in running.letters] == ["the record has no key, which latest() needs"]
 
 
-def test_a_view_of_the_previous_release_leaves_out_a_record_without_a_key():
+def test_a_view_without_stored_details_leaves_out_a_record_without_a_key():
     running = RunningView("SELECT note FROM latest(orders)")
-    running.start(attrs.evolve(running.view, details=None))
+    running.start(ViewDefinition.decode(running.view.encode()))
     running.send("orders", [{"note": "a"}], times=[1])
     assert (running.records, running.letters) == ([], [])
 

@@ -15,7 +15,6 @@ from rafka.cli.terminal.signals import exit_on_sigterm
 from rafka.cli.timestamps import read_duration, read_moment
 from rafka.cli.web.options import registry_login, with_registry
 from rafka.core.errors import RafkaError
-from rafka.formats.compatibility import behaves_like_0_1
 from rafka.formats.units import without_unit
 from rafka.serdes.errors import RegistryUnavailable
 
@@ -208,9 +207,6 @@ def schema_readers(
     from rafka.serdes.lookup import SchemaLookup
     from rafka.sql.records import SchemaReaders
 
-    # RAFKA_COMPATIBILITY can ask for the column types of release 0.1.
-    if not as_text and behaves_like_0_1():
-        as_text = ("bytes", "times")
     return SchemaReaders(SchemaLookup(url, token, tls, patience_s=2, unknown_s=10), as_text=as_text)
 
 
@@ -258,9 +254,6 @@ def _run(
                     )
                 SpoolFiller(cluster, session, bounds).follow(ResultPrinter(form, sys.stdout.buffer))
                 return
-            filler = SpoolFiller(cluster, session, bounds) if session.spools else None
-            if filler:
-                filler.fill()
-        session.write_result(lambda result: write_whole(result, form, output))
-        if filler:
-            filler.warn_of_text_columns()
+            if session.spools:
+                SpoolFiller(cluster, session, bounds).fill()
+        write_whole(session.result(), form, output)

@@ -115,7 +115,7 @@ class SpoolFiller:
         """Read no rows, but enough records to know the columns of a continuous query."""
         self._sample(list(self._session.spools), VIEW_SAMPLE_OFFSETS)
         self._sample_until_bound(16 * VIEW_SAMPLE_OFFSETS)
-        self._session.avoid_impossible_casts()
+        self._session.check_casts()
         self._warn_of_values()
 
     def fill(self) -> None:
@@ -166,29 +166,15 @@ class SpoolFiller:
                 continue
             self._warn_of_values()
             try:
-                session.write_result(
-                    lambda result: printer.show(
-                        result if limit is None else result.first(limit - printer.rows)
-                    )
-                )
+                result = session.result()
+                printer.show(result if limit is None else result.first(limit - printer.rows))
             except UnknownField as error:
                 self._warn("field", f"waiting for a record with every field of the query. {error}")
                 continue
-            self.warn_of_text_columns()
             spool.clear()
             spool.fix_types()
 
-    def warn_of_text_columns(self) -> None:
-        if names := ", ".join(sorted(self._session.text_columns)):
-            self._warn(
-                f"text {names}",
-                f"the query uses {names} as text, so the type in the table header is ignored:"
-                " to choose a type yourself, give --column FIELD=TYPE",
-            )
-
     def _warn_of_values(self) -> None:
-        self._session.choose_text_columns()
-        self.warn_of_text_columns()
         for topic, spool in self._session.spools.items():
             for about, problem in spool.warnings():
                 self._warn(f"{about} {topic}", f"{topic} has {problem}")

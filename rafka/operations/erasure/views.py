@@ -95,7 +95,7 @@ class QueryEraser:
     @property
     def only_appends(self) -> bool:
         """Whether this is an INSERT that cannot take back a row, and therefore cannot be rebuilt."""
-        return not self._view.is_view and not (self._view.details and self._view.details.can_retract)
+        return not self._view.is_view and not self._view.details.can_retract
 
     def correct_appending(self, *, erases_outputs: bool) -> CopyOutcome:
         """Clean an INSERT that only appends, apart from its topic. That is erased by key, as a pipeline's output is."""

@@ -93,18 +93,17 @@ class TopicDifference:
     def count(self) -> int:
         return int(self._database.execute(f"SELECT count(*) FROM ({_CHANGED})").fetchone()[0])
 
-    def write(self, producer: Producer, *, marks_moves: bool = True) -> None:
+    def write(self, producer: Producer) -> None:
         """Send the difference to the output topic, and wait for the acknowledgements.
 
-        With `marks_moves`, the tombstone of a row that has moved to another partition gets the MOVED_HEADER.
+        The tombstone of a row that has moved to another partition gets the MOVED_HEADER.
         """
         has_moved_rows = False
         for partition, key, value, packed_headers, timestamp in self._database.execute(_CHANGED):
             headers = _decode_headers(packed_headers)
             if value is None and self._is_in_new_version(key):
                 has_moved_rows = True
-                if marks_moves:
-                    headers = (*headers, MOVED_HEADER)
+                headers = (*headers, MOVED_HEADER)
             # A moved row gets the present time, so that it is newer than its copy in the old partition.
             time = None if has_moved_rows else timestamp
             producer.enqueue(

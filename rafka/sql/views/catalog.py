@@ -11,7 +11,6 @@ from typing import Any, NamedTuple
 import attrs
 
 from rafka.client.blocking import Admin, Producer
-from rafka.client.capabilities import COLUMN_TRAITS, CONTINUITY_RECORDS, SORTED_VIEW_STATE, may_store
 from rafka.client.catalogs import team_topic
 from rafka.client.continuity.guard import ContinuityGuard
 from rafka.client.errors import BrokerError, NotAuthorized, NotThere
@@ -37,7 +36,6 @@ from rafka.client.views import (
     stable_offsets,
 )
 from rafka.core.errors import ErrorCode, RafkaError
-from rafka.core.metadata.capabilities import Capability
 from rafka.core.security.acl.model import AclOperation
 from rafka.net.compression import Compression
 from rafka.operations.session import AdminSession, ClusterSession
@@ -102,7 +100,9 @@ class CatalogRecord(NamedTuple):
 
     @classmethod
     def of(cls, view: ViewDefinition) -> "CatalogRecord":
-        headers = [part.header() for part in (view.details, view.erasure) if part]
+        headers = [view.details.header()] if view.details.is_stored else []
+        if view.erasure:
+            headers.append(view.erasure.header())
         if view.table_partitions:
             headers.append((PARTITIONS_HEADER, json.dumps(view.table_partitions).encode()))
         return cls(view.name, view.encode(), tuple(headers))
@@ -240,7 +240,7 @@ class ViewCatalog:
             raise RafkaError(f"there is no continuous query {name}")
         replacement = contents.replacements.get(name)
         view = replacement.version if replacement else contents.definitions[name]
-        if not view.is_view and not (view.details and view.details.can_retract):
+        if not view.is_view and not view.details.can_retract:
             raise RafkaError(
                 f"INSERT INTO {name} only adds records, so it cannot replace those that it has written"
             )
@@ -281,27 +281,11 @@ class ViewCatalog:
                     topics.add(source.topic)
         return sorted(topics)
 
-    def with_allowed_state(self, view: ViewDefinition) -> ViewDefinition:
-        """Return a new query with stores that release 0.2.0 can read, if the cluster may still return to it."""
-        if not view.has_sorted_state:
-            return view
-        return attrs.evolve(view, has_sorted_state=self.may_store(SORTED_VIEW_STATE))
-
-    def may_store(self, capability: Capability) -> bool:
-        """Whether the upgrade that has brought a capability is finalized."""
-        return self.admin.perform(lambda _: may_store(capability), "the cluster's release")
-
     def as_stored(self, view: ViewDefinition) -> ViewDefinition:
-        view = self._with_topic_ids(self.with_allowed_state(view))
-        if (
-            view.details
-            and view.details != view.details.without_traits()
-            and not self.may_store(COLUMN_TRAITS)
-        ):
-            view = attrs.evolve(view, details=view.details.without_traits())
-        tables = view.table_topics if self.may_store(CONTINUITY_RECORDS) else []
+        view = self._with_topic_ids(view)
         counts = {
-            topic: view.table_partitions.get(topic) or len(self.partitions([topic])) for topic in tables
+            topic: view.table_partitions.get(topic) or len(self.partitions([topic]))
+            for topic in view.table_topics
         }
         return attrs.evolve(view, table_partitions=counts)
 

@@ -10,7 +10,6 @@ from math import inf
 
 import attrs
 
-from rafka.client.capabilities import UNFINISHED_VIEWS
 from rafka.client.catalogs import STATE_TOPICS
 from rafka.client.errors import BrokerError, NotAuthorized, NotThere
 from rafka.client.offsets import LATEST
@@ -70,7 +69,7 @@ def create_query(catalog: ViewCatalog, view: ViewDefinition, *, is_compacted: bo
     warnings = _tolerated_warnings(catalog, view)
 
     catalog.ensure_topic(catalog.topic, 1, COMPACTED, ())
-    begun, finished = _progress_records(catalog, attrs.evolve(view, topic_ids={}))
+    begun, finished = _progress_records(attrs.evolve(view, topic_ids={}))
     catalog.write(*begun)
     is_new = catalog.ensure_topic(view.name, view.partitions, settings, view.source_topics)
     if view.is_view and not is_new and view.name not in leftovers:
@@ -78,7 +77,7 @@ def create_query(catalog: ViewCatalog, view: ViewDefinition, *, is_compacted: bo
         raise name_is_taken
     catalog.ensure_topic(view.failed_topic, 1, {}, view.source_topics)
     catalog.write(CatalogRecord.of(catalog.as_stored(view)), *finished)
-    # Brokers of earlier releases do not pass a key on to the new topics.
+    # Only now is it certain whether the new topics have inherited their sources' key.
     return list(dict.fromkeys([*warnings, *_encryption_warnings(catalog, view)]))
 
 
@@ -136,7 +135,7 @@ def drop_query(catalog: ViewCatalog, name: str) -> list[str]:
 
     histories = session.perform(look_up_histories, topics)
     topic_ids = {topic: history.topic_id.hex() for topic, history in histories.items()}
-    begun, finished = _progress_records(catalog, attrs.evolve(view, topic_ids=topic_ids))
+    begun, finished = _progress_records(attrs.evolve(view, topic_ids=topic_ids))
     catalog.write(*begun, CatalogRecord(name, None))
     session.sleep(2 * LOOK_S)  # a runner that has just read the definition is not in the group yet
     if (restored := catalog.definitions().get(name)) and restored.application in applications:
@@ -224,12 +223,8 @@ def _leftovers(catalog: ViewCatalog, unfinished: ViewDefinition) -> list[str]:
     return list(filter(is_unused, histories))
 
 
-def _progress_records(
-    catalog: ViewCatalog, view: ViewDefinition
-) -> tuple[list[CatalogRecord], list[CatalogRecord]]:
+def _progress_records(view: ViewDefinition) -> tuple[list[CatalogRecord], list[CatalogRecord]]:
     """Return the records that mark a query as unfinished, and those that remove the mark."""
-    if not catalog.may_store(UNFINISHED_VIEWS):
-        return [], []
     key = view.name + UNFINISHED_SUFFIX
     return [CatalogRecord.of(view)._replace(key=key)], [CatalogRecord(key, None)]
 

@@ -83,7 +83,6 @@ def _version_after_change(
         version = retyped(view, change, definitions)
     except RafkaError as error:
         raise RafkaError(f"{change.change}, and the query is not valid with that type: {error}") from None
-    assert version.details is not None
     changes_earlier_rows = version.details.can_retract
     # An update in place is stored as the query's current version, which a staged version must not become yet.
     needs_rebuild = view.is_staged or changes_earlier_rows or _has_state(version)
@@ -96,7 +95,6 @@ def _version_after_change(
 
 def _rebuild_obstacle(catalog: ViewCatalog, view: ViewDefinition, version: ViewDefinition) -> str | None:
     """Return why computing a query again as `version` would harm its result, or None if that is safe."""
-    assert version.details is not None
     # A switch can replace the rows of a table, but cannot take back records that were appended as events.
     only_appends = not view.is_view and not version.details.can_retract
     if only_appends:
@@ -122,8 +120,6 @@ def retyped(
     now_ms = time.time_ns() // 1_000_000
     sources = {table: _retyped_source(source, change, now_ms) for table, source in view.sources.items()}
     views = {name: other for name, other in definitions.items() if other.is_view}
-    # `details` has a query's primary key, its creation time and its sources' schemas at that time. Only queries
-    # that release 0.2.0 has created lack them.
     version = definition_of(
         view.name,
         view.written_query,
@@ -132,11 +128,11 @@ def retyped(
         views,
         is_view=view.is_view,
         primary_key=view.primary_key,
-        schemas=view.details.schemas if view.details else None,
-        derives_key=view.details is None,  # otherwise `primary_key` has the key, if there is one
+        schemas=view.details.schemas,
+        derives_key=not view.details.is_stored,  # otherwise `primary_key` has the key, if there is one
     )
     version = attrs.evolve(version, format=view.format)
-    if view.details and version.details:
+    if view.details.is_stored:
         # Only records from `created_ms` on are checked for changed columns (`SchemaWatch`). With a new creation
         # time, the new version would skip that check for all existing records.
         details = attrs.evolve(version.details, created_ms=view.details.created_ms)
@@ -240,7 +236,7 @@ def check_readers(catalog: ViewCatalog, contents: CatalogContents, version: View
 def _may_rely_on_source_key(reader: ViewDefinition) -> bool:
     """Return whether a query was rewritten to group by a key that the planner has derived."""
     is_rewritten = reader.query != reader.written_query
-    return is_rewritten and reader.details is not None and reader.details.is_key_proven
+    return is_rewritten and reader.details.is_key_proven
 
 
 @lru_cache(_QUERIES_CACHED)

@@ -129,7 +129,7 @@ def grouped_by_key(query: str, columns: Columns, key: Sequence[str]) -> str:
     """Return a query that has the same rows as `query`, and ends with a GROUP BY of the key.
 
     The grouping brings all changes of one key to one task, so that an update is written as one record. Of several rows
-    with one key, the least is kept. Since this is ordinary SQL, release 0.2.0 runs it with the same state and keys.
+    with one key, the least is kept.
     """
     others = [name for name in columns if name not in key]
     fields = ", ".join(f"c{index} := {quoted(name)}" for index, name in enumerate(others))

@@ -96,7 +96,7 @@ class ViewResult:
         schemas: SchemaReaders | None,
         derived_topics: Collection[str],
     ) -> None:
-        if not view.is_view and not (view.details and view.details.can_retract):
+        if not view.is_view and not view.details.can_retract:
             raise UnsupportedResult(
                 f"it only appends records: to start again, run DROP INSERT INTO {view.name}, delete its topic,"
                 " and create the query again"

@@ -23,7 +23,6 @@ from typing import Final
 import attrs
 
 from rafka.client.blocking import Producer
-from rafka.client.capabilities import CONTINUITY_RECORDS
 from rafka.client.errors import Fenced, NotThere, TransactionAborted
 from rafka.client.views import LINEAGE_HEADER, NEXT_SUFFIX, ReplacementPhase, ViewReplacement
 from rafka.operations.results.difference import TRANSACTION_MS_MIN, TopicDifference, switch_timeout_ms
@@ -165,7 +164,7 @@ class ViewSwitch:
             difference.mark_erased(history.outdated)
             with self._transaction(switch_timeout_ms(difference.count())) as producer:
                 history.erase()
-                difference.write(producer, marks_moves=self._catalog.may_store(CONTINUITY_RECORDS))
+                difference.write(producer)
                 # A runner that was slow to notice the phase may have run one of the versions meanwhile.
                 self._wait_until_stopped(*applications)
                 if offsets != list(map(self._admin.group_offsets, applications)):

@@ -374,17 +374,17 @@ def amounts(cli):
 
 @pytest.mark.usefixtures("amounts")
 @pytest.mark.parametrize("options", [[], ["--follow", "--from-beginning"]])
-def test_a_query_that_needs_text_only_for_its_last_row_prints_each_row_once(sql, options):
-    # The wide column makes DuckDB deliver the first rows before it has computed the last.
-    columns = "id, CASE WHEN id = 9999 THEN 'n/a' ELSE total END, tax * 2, repeat('x', 2000) || id"
-    query = f"SELECT {columns} FROM amounts" + (" LIMIT 10000" if options else "")
-    result = sql(query, "--format", "csv", *options)
-    _, *rows = csv.reader(io.StringIO(result.stdout))
-    assert [int(row[0]) for row in rows] == list(range(10_000))
-    assert [row[:3] for row in rows[-2:]] == [["9998", "9.50", "2.00"], ["9999", "n/a", "2.00"]]
-    assert "uses total as text" in result.stderr
+def test_a_query_that_needs_text_only_for_its_last_row_fails_and_names_the_cast(sql, options):
+    query = "SELECT id, CASE WHEN id = 9999 THEN 'n/a' ELSE {} END FROM amounts LIMIT 10000"
+    assert "write total::VARCHAR" in sql(query.format("total"), "--format", "csv", *options, code=1).stderr
+    _, *rows = csv.reader(
+        io.StringIO(sql(query.format("total::VARCHAR"), "--format", "csv", *options).stdout)
+    )
+    assert rows[-2:] == [["9998", "9.50"], ["9999", "n/a"]]
 
 
 @pytest.mark.usefixtures("amounts")
 def test_an_error_that_text_does_not_cure_is_reported(sql):
-    assert "Could not convert" in sql("SELECT total, ('x' || id)::INT FROM amounts", code=1).stderr
+    error = sql("SELECT total, ('x' || id)::INT FROM amounts", code=1).stderr
+    assert "Could not convert" in error
+    assert "as text" not in error
