@@ -18,7 +18,7 @@ from rafka.sql.views.catalog import ViewCatalog
 from rafka.sql.views.runner import ViewRunner
 from rafka.streams import Application, table
 
-STREAM_OPTIONS = {"commit_interval_ms": 100, "idle_ms": 0, "watermarks": "off", "fetch_wait_ms": 2000}
+STREAM_OPTIONS = {"commit_interval_ms": 100, "idle_ms": 0, "fetch_wait_ms": 2000}
 SPENDING = (
     table("orders")
     .group_by(lambda order: str(order["customer"]))

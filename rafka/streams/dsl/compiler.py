@@ -143,7 +143,7 @@ class _Compiler:
         """Return the vertex that an operation's output comes from. All that read one topic share a subtopology."""
         return self._topics[operation] if operation.intake else operation
 
-    def plan(self, *, has_watermarks: bool) -> TopologyPlan:
+    def plan(self) -> TopologyPlan:
         links: list[list[Operation | str]] = []
         for operation in self._order:
             if operation.inputs:
@@ -153,7 +153,7 @@ class _Compiler:
             if operation.intake:
                 links.append([self._output_vertex(operation)])
         parts = [self._subtopology(str(index), part) for index, part in enumerate(_components(links))]
-        return TopologyPlan(self._application, with_order(parts, has_watermarks=has_watermarks))
+        return TopologyPlan(self._application, with_order(parts))
 
     def _subtopology(self, name: str, vertices: set[Operation | str]) -> SubtopologyPlan:
         """Return the plan of one connected component, whose vertices are operations and the topics that they read."""
@@ -229,8 +229,6 @@ class _Compiler:
         )
 
 
-def compile_plan(ends: Iterable[Operation], application: str, *, has_watermarks: bool = True) -> TopologyPlan:
+def compile_plan(ends: Iterable[Operation], application: str) -> TopologyPlan:
     """Return the plan of all that leads to these operations, or raise `TopologyError`."""
-    return _Compiler(ends, checked_name(application, "The name of the application")).plan(
-        has_watermarks=has_watermarks
-    )
+    return _Compiler(ends, checked_name(application, "The name of the application")).plan()

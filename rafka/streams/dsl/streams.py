@@ -10,7 +10,6 @@ from typing import Any, Generic, TypeVar
 
 import attrs
 
-from rafka.formats.compatibility import behaves_like_0_1
 from rafka.serdes.plain import JSON, TEXT
 from rafka.serdes.serde import Serde
 from rafka.streams.calls.queue import CallOrder
@@ -222,7 +221,6 @@ class Stream(Aggregations[V, "Table[K, Any]"], Generic[K, V]):
         if on_timer is not None:
             checked_function(on_timer, "on_timer=", "key", "context")
         ttl_ms = 0 if ttl is None else span_ms(ttl, "ttl")
-        save_in_place = save_in_place and not behaves_like_0_1()
         build = partial(
             processor.process,
             processor.ProcessorRule(handle, punctuations, on_timer, ttl_ms, ordered, save_in_place),

@@ -4,6 +4,7 @@ from typing import Any
 
 import attrs
 
+from rafka.formats.migrations import refuse_compatibility_variable
 from rafka.streams.calls.resources import StreamResource
 from rafka.streams.dsl.compiler import compile_plan
 from rafka.streams.errors import TopologyError
@@ -53,6 +54,7 @@ class StreamTopology:
             StreamTopology(self.ends, tuple(dict.fromkeys(self.resources + resources))) if resources else self
         )
 
-    def plan(self, application: str, *, has_watermarks: bool = True) -> TopologyPlan:
+    def plan(self, application: str) -> TopologyPlan:
         """Return the subtopologies, topics and stores, with the internal topics named for an application."""
-        return compile_plan(self.ends, application, has_watermarks=has_watermarks)
+        refuse_compatibility_variable()
+        return compile_plan(self.ends, application)

@@ -20,7 +20,6 @@ from rafka.formats.address import join_address
 from rafka.net.compression import Compression
 from rafka.streams.calls.host import FunctionHost
 from rafka.streams.dsl.topology import StreamTopology
-from rafka.streams.older_releases import selected_defaults, writes_watermarks
 from rafka.streams.operators.state import END_OF_TIME
 from rafka.streams.operators.topics import milliseconds
 from rafka.streams.query import StateRow
@@ -81,10 +80,10 @@ class Application:
             StreamsSettings,
             STREAMS_OPTIONS,
             bootstrap_servers,
-            {"client_id": name} | selected_defaults() | options,
+            {"client_id": name} | options,
         )
         """The pair of the settings that all clients have, and the StreamsSettings."""
-        self._plan = topology.plan(name, has_watermarks=writes_watermarks(self._settings[1].watermarks))
+        self._plan = topology.plan(name)
         self._admin_factory = partial(
             Admin, bootstrap_servers, **client_options({"client_id": name} | options)
         )

@@ -19,7 +19,6 @@ from typing import Any
 import attrs
 
 from rafka.client.blocking import Producer
-from rafka.client.capabilities import CONTINUITY_RECORDS, may_store
 from rafka.client.errors import NotThere
 from rafka.client.offsets import TopicPartition
 from rafka.client.protections import create_derived_topic, need_topic_permissions
@@ -120,10 +119,6 @@ class ApplicationResult:
             raise RafkaError(
                 f"{self._program.title} uses the topic {min(unused)}, but the given topology does not:"
                 " give the topology that has run last"
-            )
-        if not session.perform(lambda _: may_store(CONTINUITY_RECORDS)):
-            raise RafkaError(
-                "the rebuild of an application needs brokers of this release, and a finalized upgrade"
             )
         if missing := set(self._outputs).difference(session.admin.list_topics(internal=True)):
             raise RafkaError(

@@ -7,7 +7,7 @@ control records called marks. The first byte of a tag never begins an ordinary p
     0xFD  task         a record without a key
     0xFC  task         a mark: how far that task has come. Each partition gets it, with the task's records.
 
-A release without watermarks can read none of these. It stops at the first, and so never takes one for data.
+A topic may also hold records without a tag, from a time when its topology needed no watermarks.
 """
 
 from collections.abc import Callable

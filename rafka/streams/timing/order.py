@@ -81,13 +81,8 @@ def _is_feedback(topic: str, parts: Sequence[SubtopologyPlan]) -> bool:
     return topic in reached
 
 
-def with_order(
-    parts: Sequence[SubtopologyPlan], *, has_watermarks: bool = True
-) -> tuple[SubtopologyPlan, ...]:
-    """Return the subtopologies with their `order` filled in.
-
-    Without watermarks, the records of a repartition topic are processed in the order in which they arrive.
-    """
+def with_order(parts: Sequence[SubtopologyPlan]) -> tuple[SubtopologyPlan, ...]:
+    """Return the subtopologies with their `order` filled in."""
     topics = {
         operation: topic
         for part in parts
@@ -102,7 +97,7 @@ def with_order(
         outlet.operation: topics[outlet.operation]
         for operation in order_dependent
         for outlet in above(operation, is_local=False)
-        if has_watermarks and outlet.operation.is_repartition
+        if outlet.operation.is_repartition
     }
     # Those of them whose records may come later than their event times.
     held = {

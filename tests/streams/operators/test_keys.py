@@ -12,7 +12,7 @@ import pytest
 
 from rafka.client.partitioner import partition_of
 from rafka.streams import ProcessingFailed, TestDriver, hopping, session, sliding, stream, table
-from rafka.streams.older_releases import rekey
+from rafka.streams.migrations import rekey
 from rafka.streams.operators import packing
 from rafka.streams.stores import MemoryStore
 from rafka.streams.task import StreamTask

@@ -9,7 +9,9 @@ from contextlib import contextmanager
 import pytest
 
 from rafka.client import ClientError, Producer
-from rafka.streams import table, tumbling, upgrade
+from rafka.core.errors import RafkaError
+from rafka.streams import Application, table, tumbling, upgrade
+from rafka.streams.operators.packing import pack
 from rafka.streams.runtime.engine.errors import StateUnusable
 from tests.cli.command import in_process
 from tests.cli.process import ENVIRONMENT, until
@@ -113,33 +115,22 @@ def test_marks_that_were_not_read_are_no_obstacle_to_an_upgrade(site):
     assert any(topic.endswith("repartition") for topic in report.deleted_topics)
 
 
-@pytest.mark.long
-@pytest.mark.timeout(300)
-def test_without_watermarks_an_application_is_upgraded_one_instance_at_a_time_and_goes_back(
-    site, tmp_path_factory
-):
-    source = source_of(SECOND, tmp_path_factory.getbasetemp())
-    send(site, range(4))
-    with released_instance(site, source, site.folder) as old:
-        until(lambda: counts(site) == {0: 4}, "the old instance has counted")
-        with site.app(
-            minutes(site).to(site.sink), state_dir=site.folder / "new", quiet_ms=0, watermarks="off", **SOON
-        ):
-            send(site, range(4, 8))
-            until(lambda: counts(site) == {0: 8}, "both instances have counted")
-        send(site, range(8, 10))
-        until(lambda: counts(site) == {0: 10}, "the old instance has counted on alone")
-        assert old.poll() is None
-    assert [count for _, count in site.output()] == list(range(1, 11))
-
-
-def test_an_application_stops_writing_watermarks_without_losing_its_state(site):
+def test_records_without_a_tag_in_a_topic_with_watermarks_are_counted(site):
     topology = minutes(site).to(site.sink)
-    assert not any(part.order.writes for part in topology.plan("a", has_watermarks=False).subtopologies)
-    for step, watermarks in enumerate(["on", "off", "on"]):
-        send(site, [2 * step, 2 * step + 1])
-        with site.app(topology, watermarks=watermarks, **SOON):
-            until(lambda step=step: counts(site) == {0: 2 * step + 2}, "both are counted")
+    send(site, [0, 1])
+    with site.app(topology, **SOON):
+        until(lambda: counts(site) == {0: 2}, "the tagged records are counted")
+    (topic,) = (topic for part in topology.plan(site.name).subtopologies for topic in part.order.writes)
+    with Producer(site.broker.bootstrap) as producer:
+        producer.send(topic, pack(1), key=b"all", timestamp=3000)
+    send(site, [4])
+    with site.app(topology, **SOON):
+        until(lambda: counts(site) == {0: 4}, "the untagged record is counted too")
+
+
+def test_watermarks_cannot_be_switched_off(site):
+    with pytest.raises(RafkaError, match="watermarks"):
+        Application(minutes(site).to(site.sink), site.broker.bootstrap, name=site.name, watermarks="off")
 
 
 @contextmanager

@@ -151,7 +151,7 @@ class TaskChecks:
         yield from guard.check_outputs(topology, [replica.outputs for replica in replicas])
         for replica in replicas:
             yield from self._check_opening(replica)
-            replica.commits_notes = guard.is_enabled
+            replica.commits_notes = True
         yield from guard.store(topology)
 
     def _check_failover(self, replicas: list[TaskReplica]) -> Steps[None]:
@@ -192,8 +192,8 @@ class TaskChecks:
                 yield from self.guard.check_copied_table(self._topology, partition, unread)
         notes = [stamped.notes for stamped in opening.committed.values()]
         written = {end.topic for entry in notes if entry for end in entry.outputs}
-        if self.guard.is_enabled and (None in notes or not written <= replica.result_topics):
-            # An earlier release has written the output, or a view's switch has copied it from the staged topic.
+        if None in notes or not written <= replica.result_topics:
+            # The output was written without notes, or a view's switch has copied it from the staged topic.
             partitions = [
                 TopicPartition(topic, index)
                 for topic in sorted(replica.result_topics)

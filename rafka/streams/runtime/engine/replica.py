@@ -23,7 +23,7 @@ from rafka.client.outputs import Pending
 from rafka.client.positions import loss_message
 from rafka.client.script import Steps
 from rafka.core.types import Now
-from rafka.streams.older_releases import rekey
+from rafka.streams.migrations import rekey
 from rafka.streams.operators.operation import OutputRow
 from rafka.streams.plan import SubtopologyPlan
 from rafka.streams.runtime.engine.environment import TaskEnvironment
@@ -111,7 +111,7 @@ class TaskReplica:
         self.removal_offsets: dict[TopicPartition, int] = {}
         """For each partition of a table, the offset below which tombstones may be gone, as of the last check."""
         self.commits_notes = False
-        """Whether the offsets are committed with `OffsetNotes`, which has to wait for a finalized upgrade."""
+        """Whether the offsets are committed with `OffsetNotes`, which begins after the task's first checks."""
         self.has_new_notes = False
         """Whether the offsets must be committed again for the sake of their notes."""
         self.has_committed_output = False

@@ -44,8 +44,6 @@ class StreamsSettings:
     """After an operator has had no record for this long, its event time advances with the clock. 0 for never."""
     ahead_records: int = 50_000
     """How many records a task may repartition ahead of the event time of the slowest task in its subtopology."""
-    watermarks: str = "on"
-    """With "off", repartition topics carry no watermarks, so more records may be late. An upgrade can need this."""
 
     @property
     def beat_ms(self) -> int:
@@ -55,14 +53,10 @@ class StreamsSettings:
     def __attrs_post_init__(self) -> None:
         for name, value in attrs.asdict(self).items():
             minimum = 0 if name in ("replication_factor", "idle_ms", "quiet_ms") else 1
-            if name not in ("compression_type", "watermarks") and (
-                type(value) is not int or not minimum <= value < 1 << 31
-            ):
+            if name != "compression_type" and (type(value) is not int or not minimum <= value < 1 << 31):
                 raise ConfigError(name, str(value), "invalid value", f"a whole number, {minimum} or more")
         if self.compression_type not in CODECS:
             raise ConfigError("compression_type", self.compression_type, "no such codec", ", ".join(CODECS))
-        if self.watermarks not in ("on", "off"):
-            raise ConfigError("watermarks", str(self.watermarks), "invalid value", "on or off")
 
 
 STREAMS_OPTIONS: Final = tuple(attrs.fields_dict(StreamsSettings))

@@ -1,12 +1,9 @@
-"""The defaults and formats that stream applications keep from earlier releases."""
+"""Converts the state that earlier releases have stored for a stream application, as it is loaded."""
 
 from collections.abc import Callable
-from enum import Enum
 from typing import Any, Final
 
-from rafka.formats.compatibility import behaves_like_0_1
 from rafka.streams.errors import ProcessingFailed
-from rafka.streams.operators.keys import key_as_json, natural_bytes
 from rafka.streams.operators.operation import StoreLayout
 from rafka.streams.operators.packing import pack, pack_key, unpack_key, unpack_row
 from rafka.streams.operators.state import ROWS, ROWS_END, entries
@@ -18,7 +15,7 @@ CHECKPOINTS_QUERY: Final = (
 )
 """Reads the checkpoints of a state file.
 
-Version 0.2.0 needs the table `copies` as it is. It does not update `epochs`, so a row counts only if it still matches.
+Release 0.2.0 updated the table `copies` without `epochs`, so a row of `epochs` counts only if it still matches.
 """
 _SIZED: Final = 0
 """Used in place of an offset if the record's key is not at the end: it follows the first byte and a 4-byte length."""
@@ -30,24 +27,6 @@ _OFFSETS: Final = {
 """The offset of the record's key within a store key, by the store key's first byte."""
 _ROW_OFFSETS: Final = {"table": 1, "private": 1, "windows": 17, "sessions": _SIZED, "sliding": _SIZED}
 """The offset of the record's key within the store key of a row, by the store's layout."""
-
-
-def selected_defaults() -> dict[str, Any]:
-    """Return the options of an application whose defaults RAFKA_COMPATIBILITY changes."""
-    return {"quiet_ms": 0} if behaves_like_0_1() else {}
-
-
-def with_quoted_members(key: Any) -> bytes:
-    """Return `natural_bytes`, but a member of a StrEnum as JSON, which is how release 0.2.0 wrote it."""
-    return key_as_json(key) if isinstance(key, Enum) else natural_bytes(key)
-
-
-def writes_watermarks(setting: str) -> bool:
-    """Whether repartition topics carry watermarks, given the option `watermarks`.
-
-    Version 0.1.0 stops at a tagged key (`timing/marks.py`), so "off" writes the untagged keys that it can read.
-    """
-    return setting == "on"
 
 
 def _converted_key(store_key: bytes, offset: int) -> bytes:
@@ -78,9 +57,9 @@ def _merged_rows(first: bytes, second: bytes, merge: Callable[[Any, Any], Any] |
 
 
 def rekey(store: ByteStore, layout: StoreLayout, merge: Callable[[Any, Any], Any] | None) -> int:
-    """Convert the keys of a store that version 0.1.0 has written, and return how many have changed.
+    """Convert the keys of a store that release 0.1.0 has written, and return how many have changed.
 
-    That version kept the order of a dict, told a set from a frozenset, and named the program's own classes after
+    That release kept the order of a dict, told a set from a frozenset, and named the program's own classes after
     `__main__`. None of this affected a key's partition, so each store partition can be converted on its own. A second
     run changes nothing.
 
