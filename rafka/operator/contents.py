@@ -44,11 +44,8 @@ from rafka.operator.declarations import CONTENT_KINDS, Declaration, declare, nam
 from rafka.operator.managed_names import read_managed_names
 from rafka.operator.manifests import identity_name
 from rafka.operator.metrics import resource_samples
+from rafka.operator.migrations import deletes_users
 from rafka.operator.nodes import once
-from rafka.operator.older_clusters import (
-    deletes_users,
-    needs_new_operator,
-)
 from rafka.operator.resources import (
     CLUSTER_LABEL,
     DELETE,
@@ -310,15 +307,8 @@ class ContentsPass:
         self._states[resource["kind"], resource["metadata"]["name"]] = reason
         # A cluster that is starting or growing refuses a topic for which it will soon have enough brokers.
         may_pass = reason_of(self.cluster.resource) in (None, "Working", "Waiting")
-        # The operator of 0.2.0 crashes on a Stalled condition, so none is written while a rollback is possible.
         yield from report_status(
-            self.api,
-            resource,
-            reason,
-            with_unit_advice(message),
-            fields,
-            may_pass=may_pass,
-            may_stall=needs_new_operator(self.cluster.resource),
+            self.api, resource, reason, with_unit_advice(message), fields, may_pass=may_pass
         )
 
 

@@ -117,7 +117,7 @@ _STATUS_FIELDS: Final[Mapping[str, Mapping[str, object]]] = {
 """The further fields in the status of each kind.
 
 `spreadOverNodes` is the number of nodes over which replicas were last spread. `secretVersions` is a digest of the
-versions of the Secrets that were last applied. `minOperatorVersion` is explained in `status.py`.
+versions of the Secrets that were last applied. `minOperatorVersion` is explained in `migrations.py`.
 """
 
 

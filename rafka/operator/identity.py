@@ -13,8 +13,8 @@ from rafka.operator import manifests
 from rafka.operator.api import at
 from rafka.operator.cluster import ManagedCluster
 from rafka.operator.manifests import CLUSTER_ID, LOGINS, ClusterIdentity
+from rafka.operator.migrations import deletes_users
 from rafka.operator.objects import check_managed
-from rafka.operator.older_clusters import deletes_users, new_cluster_deletes_users
 from rafka.operator.resources import Obstacle, is_marked
 from rafka.operator.steps import ApiObject
 
@@ -58,7 +58,8 @@ def identity_of(
         )
     is_new = volumes_id is None
     voters = manifests.first_voters(cluster, new_id) if is_new else ""
-    deletes_by_default = is_new and new_cluster_deletes_users(found if restore else None)
+    # A cluster that is restored under its former name has its former users, and so keeps its former default.
+    deletes_by_default = is_new and (deletes_users(found) if restore and found else True)
     volumes_id = volumes_id or new_id
     if data.get("VOLUMES_ID") != volumes_id:
         # No ConfigMap describes these volumes yet. A restored cluster's id is unknown until its nodes report it.

@@ -49,7 +49,7 @@ class ClusterIdentity:
     restored_nodes: str = ""
     """The ids of the nodes that get their replicas from the backup, with commas; empty once all have joined."""
     deletes_users: bool = False
-    """The default of `spec.deleteUsers`. It is false for a cluster that the operator of Rafka 0.2.0 has created."""
+    """The default of `spec.deleteUsers`. It is false if the ConfigMap lacks the entry DELETE_USERS."""
 
 
 def digest(content: object) -> str:

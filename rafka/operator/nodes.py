@@ -46,12 +46,7 @@ from rafka.operator.cluster import PORTS, ManagedCluster, client_settings
 from rafka.operator.identity import advanced, identity_of
 from rafka.operator.managed_names import ManagedNames, read_managed_names
 from rafka.operator.manifests import GENERATION
-from rafka.operator.older_clusters import (
-    NEW_OPERATOR_ONLY,
-    has_finalized_upgrade,
-    needs_new_operator,
-    with_defaults_of_creation,
-)
+from rafka.operator.migrations import MIN_OPERATOR_VERSION, with_defaults_of_creation
 from rafka.operator.pod_template import PodTemplate
 from rafka.operator.resources import StatusReason
 from rafka.operator.services import ensure_bootstrap_service, ensure_external, ingress_warning
@@ -116,9 +111,7 @@ class NodesPass:
             at(cluster.resource, "status", "spreadOverNodes") or cluster.spec.nodes, cluster.spec.nodes
         )
         self.fields |= {"clusterId": identity.cluster_id, "spreadOverNodes": spread_over_nodes}
-        # The status records that a new or fully upgraded cluster cannot go back to the operator of 0.2.0.
-        if needs_new_operator(cluster.resource):
-            self.fields |= NEW_OPERATOR_ONLY
+        self.fields["minOperatorVersion"] = MIN_OPERATOR_VERSION
         if existing_set is None:
             yield from objects.ensure_login(api, cluster, self.entropy)
         settings = yield from client_settings(api, cluster)
@@ -255,8 +248,6 @@ class NodesPass:
             facts = f"the nodes answer for the cluster {observed.facts.cluster_id}, not for {cluster_id}"
         else:
             facts = observed.facts
-            if has_finalized_upgrade(facts):
-                self.fields |= NEW_OPERATOR_ONLY
             self._warn(FULL_DISK, full_disk_warning(cluster, observed.full_nodes))
         self._warn("scarce_topics", scarce_topic_warning(cluster, facts))
         self._warn("shared_machine", shared_machine_warning(cluster, pods))

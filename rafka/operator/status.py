@@ -49,17 +49,15 @@ def report_status(
     fields: ApiObject | None = None,
     *,
     may_pass: bool = False,
-    may_stall: bool = True,
 ) -> OperatorSteps[bool]:
     """Write a resource's status if it has changed, and return whether it was written.
 
     `fields` are further fields of the status; an empty value removes one. `may_pass` says that a refusal may end
-    without any change to the resource, so that a pipeline should keep waiting. Without `may_stall`, the status has
-    only one condition.
+    without any change to the resource, so that a pipeline should keep waiting.
     """
     generation = resource["metadata"]["generation"]
     conditions = []
-    for condition_type, is_true in _conditions(reason, may_pass=may_pass, may_stall=may_stall).items():
+    for condition_type, is_true in _conditions(reason, may_pass=may_pass).items():
         condition = {"type": condition_type, "status": str(is_true)}
         condition["lastTransitionTime"] = _true_since(resource, condition) or (yield from _now())
         conditions.append(
@@ -74,12 +72,12 @@ def report_status(
     return is_written
 
 
-def _conditions(reason: StatusReason, *, may_pass: bool, may_stall: bool) -> dict[str, bool]:
+def _conditions(reason: StatusReason, *, may_pass: bool) -> dict[str, bool]:
     """Return the conditions of a state, by type."""
     if reason == "Paused":
         # The operator does not know whether a paused resource is ready, and a false Ready would hold up a pipeline.
         return {"Paused": True}
-    if may_stall and (reason == "Invalid" or (reason == "Refused" and not may_pass)):
+    if reason == "Invalid" or (reason == "Refused" and not may_pass):
         return {"Ready": False, "Stalled": True}
     return {"Ready": reason in ("Ready", "Deleted")}
 

@@ -22,9 +22,6 @@ from rafka.operator.contents import ContentsPass
 from rafka.operator.declarations import CONTENT_KINDS
 from rafka.operator.metrics import RESOURCES, WARNINGS, resource_samples
 from rafka.operator.nodes import NodesPass
-from rafka.operator.older_clusters import (
-    needs_new_operator,
-)
 from rafka.operator.resources import (
     CLUSTER_LABEL,
     PAUSE,
@@ -152,11 +149,7 @@ def _nodes(api: NamespaceApi, name: str, entropy: Entropy) -> OperatorSteps[None
         if message and reason != "Working":
             message = "; ".join([message, *warnings.values()])
         repetitions += 1
-        # The operator of 0.2.0 crashes on a Stalled condition, so none is written while a rollback is possible.
-        may_stall = needs_new_operator(resource)
-        if message and (
-            yield from report_status(api, resource, reason, message, fields, may_stall=may_stall)
-        ):
+        if message and (yield from report_status(api, resource, reason, message, fields)):
             repetitions = 0
             if reason != "Working":
                 yield TaskNote(f"{name}: {reason.lower()}: {message}")

@@ -72,10 +72,8 @@ def test_a_cluster_that_is_restored_under_its_name_keeps_its_default_for_deleted
     assert identity_of(restored, former, {}, has_nodes=False).deletes_users is deletes
 
 
-@pytest.mark.parametrize(("release", "deletes"), [("", True), ("0.3.0", True), ("0.2.0", False)])
-def test_a_new_cluster_gets_the_defaults_of_the_selected_release(monkeypatch, release, deletes):
-    monkeypatch.setenv("RAFKA_COMPATIBILITY", release)
-    assert identity_of(cluster(), None, {}, has_nodes=False).deletes_users is deletes
+def test_a_new_cluster_deletes_users_by_default():
+    assert identity_of(cluster(), None, {}, has_nodes=False).deletes_users
 
 
 def test_clients_do_not_reach_the_metrics():

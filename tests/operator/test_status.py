@@ -4,9 +4,6 @@ import pytest
 
 from rafka.contents.observer import observe_contents
 from rafka.contents.state import WantedContents
-from rafka.core.metadata.features import RELEASE, RELEASE_0_2, RELEASE_FEATURE
-from rafka.core.shape import evolve
-from rafka.operator import nodes as operator_nodes
 from rafka.operator.metrics import ALIVE_MS, READY_MS, OperatorMetrics
 from rafka.operator.objects import ONLINE_RESIZE_MS
 from rafka.operator.resources import DELETE, PAUSE
@@ -64,29 +61,17 @@ def test_a_pipeline_waits_fails_and_goes_on_with_the_state(site):
     assert conditions(site, "RafkaTopic", "wide") == {"Paused": "True"}
 
 
-def test_a_status_has_one_condition_while_the_released_operator_may_return(site, monkeypatch):
-    """The operator of 0.2.0 crashes on a second condition."""
-    observe, release_level = operator_nodes.observe_cluster, RELEASE_0_2
-
-    def upgraded_cluster(topology):
-        facts = yield from observe(topology)
-        return evolve(facts, levels={**facts.levels, RELEASE_FEATURE: release_level})
-
-    monkeypatch.setattr(operator_nodes, "observe_cluster", upgraded_cluster)
+def test_a_cluster_without_a_minimum_operator_version_gets_one_and_its_resources_can_stall(site):
     resource = site.get("RafkaCluster", "shop")
     resource["status"].pop("minOperatorVersion", None)
     assert site.request("PUT", site.path("RafkaCluster", "shop") + "/status", resource)[0] == 200
     site.create("RafkaTopic", "wide", spec={"replicas": 9})
     site.reaches("RafkaTopic", "wide", "Refused")
-    assert conditions(site, "RafkaTopic", "wide") == {"Ready": "False"}
-    site.edit_cluster(config={"node.id": 1})
-    site.settles("Invalid")
-    assert conditions(site, "RafkaCluster", "shop") == {"Ready": "False"}
-    site.edit_cluster(config={"node.id": None})
-    site.settles()
-    assert "minOperatorVersion" not in site.get("RafkaCluster", "shop")["status"]
-    release_level = RELEASE
-    site.until(lambda: "Stalled" in conditions(site, "RafkaTopic", "wide"), "the finalization to be seen")
+    assert conditions(site, "RafkaTopic", "wide") == {"Ready": "False", "Stalled": "True"}
+    site.until(
+        lambda: site.get("RafkaCluster", "shop")["status"].get("minOperatorVersion") == "0.3.0",
+        "the version to be recorded",
+    )
 
 
 def test_a_new_cluster_with_a_mistake_fails_a_pipeline():
