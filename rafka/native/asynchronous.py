@@ -309,7 +309,7 @@ class Reader(Generic[R]):
         The last poll does not count as processed if this is called during an exception or a cancellation, or
         after a loop over the poll's records has ended early. A member of a group then logs a warning.
         """
-        holds_back = self._progress.should_hold_back()
+        holds_back = self._progress.is_interrupted()
         if holds_back and not self._is_closed and self._reader.would_store_taken:
             self._calls.driver.log.warning(self._progress.warning("store"))
         await self._close(is_clean=not holds_back)

@@ -327,7 +327,7 @@ class Reader(Generic[R]):
         The last poll does not count as processed if this is called during an exception, in a signal handler, or
         after a loop over the poll's records has ended early. A member of a group then logs a warning.
         """
-        holds_back = self._progress.should_hold_back()
+        holds_back = self._progress.is_interrupted()
         is_open = not self._is_closed and self._pid == os.getpid()
         warns = holds_back and is_open and self._reader.would_store_taken
         try:

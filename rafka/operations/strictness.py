@@ -32,7 +32,7 @@ def unsafe_refusal(topology: Topology, dangers: list[str]) -> Steps[str | None]:
 
 
 def tolerated(session: ClusterSession, dangers: list[str]) -> list[str]:
-    """Return the dangers of a change that an earlier release accepted, for warnings. Raises UnsafeChange."""
+    """Return the dangers of a change that is accepted outside strict mode, for warnings. Raises UnsafeChange."""
     if refusal := session.perform(unsafe_refusal, dangers):
         raise UnsafeChange(refusal)
     return dangers

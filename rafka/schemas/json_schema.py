@@ -53,7 +53,7 @@ class JsonSchema:
         _check_references(self.root)
 
     def texts(self, *, normalize: bool) -> list[str]:
-        """Return the text that a registry stores, and then any other that earlier releases would have stored."""
+        """Return the text that a registry stores, and then any other spelling that a stored schema may have."""
         usual = compact_json(self._text, normalize=normalize)
         if normalize:
             rounded = load_json(usual)

@@ -33,7 +33,7 @@ class ParsedSchema(Protocol):
     """A valid schema of one format. The methods raise ValueError, or an error of the format's library."""
 
     def texts(self, *, normalize: bool) -> list[str]:
-        """Return the text that a registry stores, and then those that earlier releases would have stored."""
+        """Return the text that a registry stores, and then the other spellings that a stored schema may have."""
 
     def identities(self, *, normalize: bool) -> list[str]:
         """Return canonical texts for comparison. Two spellings of the same schema have at least one in common."""

@@ -11,9 +11,8 @@ time do not overwrite each other: that person then has several keys.
 
 A missing key may have been deleted ("forgotten"), but the reader may also have the wrong topic, or a mirror's copy
 that lags. Tombstones cannot tell these cases apart, because compaction removes them. So each key is followed by a
-marker, which is never deleted: a key is forgotten if the topic has its marker, but not the key. Versions up to 0.2.0
-take a marker for one more person's key. They write no markers, so an id begins with _MARKED_PREFIX to show that it
-has one, and a missing key with any other id counts as forgotten.
+marker, which is never deleted: a key is forgotten if the topic has its marker, but not the key. An id begins with
+_MARKED_PREFIX to show that its key has a marker. A missing key with any other id counts as forgotten.
 """
 
 import os

@@ -21,7 +21,7 @@ HELD: Final = {
 """The amounts at one moment, and the names of their integrals."""
 _NUMBERS: Final = ("id", "broker", "since_ms", "time_ms", *TOTALS, *HELD)
 _OPTIONAL: Final = ("discarded_bytes", "tenant_since_ms", "crashed_since_ms", "interval_ms", "is_last")
-"""The fields that releases before 0.3.0 did not write. They count as 0 then."""
+"""The fields that a stored record may lack. They count as 0 then."""
 _GROWING: Final = (*TOTALS, "discarded_bytes")
 
 

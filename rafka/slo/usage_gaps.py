@@ -28,7 +28,7 @@ class _BrokerRun:
     last_ms: int = 0
     """The time of its latest record."""
     interval_ms: int = 0
-    """The time between its records; 0 for releases before 0.3.0, which also wrote no last records."""
+    """The time between its records; 0 if the records do not tell. Such a broker writes no last record either."""
     crashed_since_ms: int = 0
     """The start of an earlier run that did not stop cleanly, and may have written no record at all; or 0."""
     tenants: set[int] = field(factory=set)

@@ -23,7 +23,7 @@ from rafka.tls.asn1 import first_element
 from rafka.tls.certificates import Certificate
 from rafka.tls.failures import explain
 from rafka.tls.renewal import DelegatingContext, Renewal
-from rafka.tls.stores import KEYSTORE, KeyEntry, Stores, default_of, key_entry_of, read_stores, trusted_of
+from rafka.tls.stores import KEYSTORE, KeyEntry, Stores, key_entry_of, read_stores, trusted_of
 
 _SUITES: Final = "ssl.cipher.suites"
 _DEFAULT_SUITES: Final = "ECDHE+AESGCM:ECDHE+CHACHA20"
@@ -79,7 +79,7 @@ def pinned(certificate: Certificate) -> dict[str, str]:
 
 def _canonical(properties: Mapping[str, str]) -> dict[str, str]:
     return {
-        row.name: row.parse(properties[row.name]) if row.name in properties else default_of(row) or ""
+        row.name: row.parse(properties[row.name]) if row.name in properties else row.default or ""
         for row in TLS_ROWS
     }
 

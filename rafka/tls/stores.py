@@ -27,9 +27,7 @@ from cryptography.hazmat.primitives.serialization import (
 from rafka.core.config.security.listeners import override_name
 from rafka.core.config.security.secret import HIDDEN
 from rafka.core.config.security.tls import KEY_CHAINS, TLS_ROWS
-from rafka.core.config.setting import Setting
 from rafka.core.errors import ConfigError
-from rafka.formats.compatibility import behaves_like_0_1
 from rafka.tls.asn1 import first_element
 from rafka.tls.certificates import Certificate, read_certificate
 from rafka.tls.pkcs12 import entry_certificates, key_count
@@ -86,11 +84,6 @@ class Stores(NamedTuple):
     trust: StoreContent | None
 
 
-def default_of(row: Setting) -> str | None:
-    """Return the default of an ssl.* setting, which RAFKA_COMPATIBILITY may change."""
-    return "trust" if row.name == KEY_CHAINS and behaves_like_0_1() else row.default
-
-
 def listener_properties(settings: Mapping[str, str], listener: str) -> dict[str, str]:
     """Return a listener's ssl.* settings. A store of its own replaces the general one, in whichever form."""
     overrides = {
@@ -98,9 +91,7 @@ def listener_properties(settings: Mapping[str, str], listener: str) -> dict[str,
     }
     stores = (KEY_SOURCES, CHAIN_SOURCES, TRUST_SOURCES)
     replaced = {name for sources in stores if overrides.keys() & sources for name in sources}
-    general = {
-        row.name: settings.get(row.name, default_of(row)) for row in TLS_ROWS if row.name not in replaced
-    }
+    general = {row.name: settings.get(row.name, row.default) for row in TLS_ROWS if row.name not in replaced}
     return {name: text for name, text in general.items() if text is not None} | overrides
 
 

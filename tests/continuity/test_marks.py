@@ -12,11 +12,10 @@ from rafka.client.reports.lineage.divergence import (
     DivergenceKind,
     ProgramDivergence,
     clear_divergences,
-    continuity_group,
     mark_diverged,
     read_divergences,
 )
-from rafka.client.reports.lineage.record import RECORD_CHARS_MAX, fetch_copies, texts_in
+from rafka.client.reports.lineage.record import RECORD_CHARS_MAX
 from rafka.connect import ConnectRecord, SourceBatch, SourceConnector
 from rafka.connect.pipeline.file import parse_pipeline
 from rafka.connect.records import GENERATION_HEADER, NEW_COLUMNS_HEADER
@@ -150,17 +149,6 @@ def test_retention_is_noticed_while_a_new_version_waits_for_a_runner(broker, cat
     assert cause == "offsets 0 to 3 of orders-0 were deleted before they were read"
 
 
-def test_nothing_new_is_stored_before_the_upgrade_is_finalized(broker, catalog, tmp_path, monkeypatch):
-    monkeypatch.setattr("rafka.client.capabilities.is_unfinalized", lambda *_: True)
-    drain(broker, sink_in(tmp_path))
-    broker.produce("orders", *orders([10]))
-    command(broker, "topic", "trim", "orders", "--all")
-    assert drain(broker, sink_in(tmp_path)).gaps == 1
-    for group in ("connect-copy", continuity_group("connect-copy")):
-        _, offsets = catalog.session.perform(fetch_copies, group)
-        assert texts_in(offsets) == []
-
-
 class RenamingSource(SourceConnector):
     """Writes a row, and deletes it because its key column has been renamed."""
 
@@ -180,11 +168,9 @@ class RenamingSource(SourceConnector):
         return self._batches.pop(0)
 
 
-@pytest.mark.parametrize("is_finalized", [False, True])
-def test_a_source_writes_new_headers_only_after_the_upgrade(broker, tmp_path, monkeypatch, is_finalized):
-    monkeypatch.setattr("rafka.client.capabilities.is_unfinalized", lambda *_: not is_finalized)
+def test_a_source_announces_new_columns_and_the_ends_of_its_output(broker, tmp_path):
     text = 'source.type = "tests.continuity.test_marks:RenamingSource"\nsink = { type = "topic", topic = "rows" }'
     drain(broker, parse_pipeline(tmp_path / "load.toml", text).tasks[0])
     records = broker.wait_for("rows", 2, details=True) + broker.records("connect-load-offsets", details=True)
     new_headers = {name for record in records for name, _ in record.headers} - {GENERATION_HEADER}
-    assert new_headers == ({NEW_COLUMNS_HEADER, "rafka.output"} if is_finalized else set())
+    assert new_headers == {NEW_COLUMNS_HEADER, "rafka.output"}

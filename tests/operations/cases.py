@@ -56,7 +56,6 @@ def erase(session, topic, key=b"ada", *, erases_outputs=True):
         allows_loss=False,
         counts_records=True,
         confirmed=(),
-        only_warns_of_other_copies=False,
         wait_ms=60_000,
     )
     matcher = KeyMatcher([WantedKey(key, "the key")], None, is_exact=True)

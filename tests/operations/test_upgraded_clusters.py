@@ -41,7 +41,6 @@ def upgraded_site(release, world=None):
         (RELEASE_0_2, {}, 3, False),
         (RELEASE_0_2, {}, 2, True),
         (RELEASE_0_2, {"RAFKA_REFUSE_UNSAFE": "1"}, 3, True),
-        (RELEASE_0_2, {"RAFKA_COMPATIBILITY": "0.3.0"}, 3, True),
         (RELEASE_0_3, {}, 3, True),
     ],
 )

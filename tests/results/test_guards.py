@@ -127,14 +127,6 @@ def test_a_snapshot_is_refused_if_readers_would_count_its_rows_twice(shop):
     assert "it would process the rewritten records twice" in reasons
 
 
-def test_no_rebuild_is_requested_before_the_upgrade_is_finalized(shop, monkeypatch):
-    capture(shop)
-    options = application(shop, "COUNTS")
-    monkeypatch.setattr("rafka.client.capabilities.is_unfinalized", lambda *_: True)
-    assert "the rebuild of a source needs" in refusal(shop, "capture")
-    assert "the rebuild of an application needs" in refusal(shop, "app", *options)
-
-
 # ---- views and applications ----------------------------------------------------------------------------
 
 

@@ -6,7 +6,7 @@ import shutil
 import pytest
 
 from rafka.client import Producer
-from rafka.client.reports.lineage.divergence import read_continuity, read_divergences
+from rafka.client.reports.lineage.divergence import read_divergences
 from tests.connect.services import wait_until
 from tests.connect.support import committed, drain
 
@@ -148,13 +148,3 @@ def test_a_sink_is_marked_if_its_database_goes_back_to_before_a_rebuild(shop, lo
     assert ("before its last rebuild" in run(shop)) == (loss == "restored")
     shop.command("lineage", "--accept", "copy", code=None)
     assert not run(shop)
-
-
-def test_the_time_of_a_rebuild_waits_for_the_upgrade(shop, monkeypatch):
-    monkeypatch.setattr("rafka.client.capabilities.is_unfinalized", lambda _, level: level >= 500)
-    write(shop, (1, OPEN))
-    run(shop)
-    shop.report.run("DELETE FROM orders")
-    shop.rebuild("copy")
-    assert "rebuilt" not in shop.catalog.session.perform(read_continuity, "connect-copy").encode()
-    assert not shop.report.run("SELECT * FROM rafka_offsets WHERE topic = ''")

@@ -245,15 +245,11 @@ def test_a_sink_that_starts_at_the_latest_records_reports_a_lost_destination(sho
 
 
 @pytest.mark.usefixtures("orders")
-@pytest.mark.parametrize("is_finalized", [False, True])
-def test_notes_and_definitions_wait_for_the_upgrade(shop, monkeypatch, is_finalized):
-    monkeypatch.setattr(
-        "rafka.client.capabilities.is_unfinalized", lambda _, level: level >= 500 and not is_finalized
-    )
+def test_a_sink_stores_its_definition_and_a_note_on_its_table(shop):
     drain(shop.broker, task_of(shop, "copy", "orders", shop.report.access))
     shop.rebuild("copy")
-    assert bool(shop.catalog.session.perform(read_continuity, "connect-copy").definition) == is_finalized
-    assert len(shop.report.run("SELECT * FROM rafka_offsets WHERE part = -2147483648")) == is_finalized
+    assert shop.catalog.session.perform(read_continuity, "connect-copy").definition
+    assert len(shop.report.run("SELECT * FROM rafka_offsets WHERE part = -2147483648")) == 1
 
 
 @pytest.mark.usefixtures("orders")

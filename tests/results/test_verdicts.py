@@ -5,7 +5,7 @@ import json
 import pytest
 
 from rafka.client.errors import Unanswered
-from rafka.client.reports.lineage.divergence import ContinuityRecord, read_continuity
+from rafka.client.reports.lineage.divergence import ContinuityRecord
 from rafka.client.reports.lineage.record import PIPELINE, ProgramRecord, register_program
 from rafka.operations.results.model import ComparisonOutcome, DifferenceKind, RowDifference
 from tests.connect.services import wait_until
@@ -175,17 +175,6 @@ def test_a_chain_is_compared_from_any_of_its_programs_and_health_shows_who_has_p
     shop.rebuild("capture", code=3)  # the export cannot be rebuilt
     assert shop.report.rows("notes") == [(1, "unseen"), (2, "")]
     assert all(comparison_times(shop)[title] > passed[title] for title in passed)
-
-
-def test_no_time_is_stored_before_the_upgrade_is_finalized(shop, monkeypatch):
-    shop.topic("orders")
-    shop.write("orders", {1: {}})
-    drain(shop.broker, *shop.pipeline("report", "orders", shop.report.access))
-    monkeypatch.setattr("rafka.client.capabilities.is_unfinalized", lambda _, level: level >= 500)
-    assert (shop.differences("report"), shop.totals["has_passed"]) == ([], True)
-    record = shop.catalog.session.perform(read_continuity, "connect-report")
-    assert record.revision
-    assert "passed" not in record.encode()
 
 
 @pytest.mark.parametrize("stored", [-1, 1 << 62])

@@ -100,17 +100,11 @@ def test_of_a_key_entry_in_a_trust_store_only_its_own_certificate_is_trusted(tmp
         handshake(client_context(inline(ALICE)), server)
 
 
-@pytest.mark.parametrize(
-    ("release", "setting"), [("", {"ssl.truststore.key.chains": "trust"}), ("0.1.0", {})]
-)
-def test_the_chain_of_a_key_entry_in_a_trust_store_is_trusted_on_request(
-    tmp_path, monkeypatch, release, setting
-):
-    monkeypatch.setenv("RAFKA_COMPATIBILITY", release)
+def test_the_chain_of_a_key_entry_in_a_trust_store_is_trusted_on_request(tmp_path):
     server = server_context(
         stored(tmp_path, "truststore", KEYSTORES["PKCS#12"])
         | stored(tmp_path, "keystore", KEYSTORES["PKCS#12"])
-        | {"ssl.client.auth": "required", **setting}
+        | {"ssl.client.auth": "required", "ssl.truststore.key.chains": "trust"}
     )
     handshake(client_context(inline(ALICE)), server)
 

@@ -100,16 +100,16 @@ class LocalCluster:
     def start(self, node: NodeProcess) -> None:
         """Start a stopped node in a process that outlives this one.
 
-        Variables such as RAFKA_LISTEN are meant for a single broker, and are not passed on. Those that choose the
-        build are.
+        Variables such as RAFKA_LISTEN are meant for a single broker, and are not passed on. The one that chooses
+        the build is.
         """
         self._ready(node).unlink(missing_ok=True)
         command = ["-m", "rafka", "run", "--config", str(self.directory / f"node-{node.id}.toml")]
         command += ["--data-dir", str(self.data_dir(node))]
         command += ["--ready-file", str(self._ready(node))]
         environment = {name: text for name, text in os.environ.items() if not name.startswith("RAFKA_")}
-        for name in os.environ.keys() & {"RAFKA_PURE", "RAFKA_COMPATIBILITY"}:
-            environment[name] = os.environ[name]
+        if "RAFKA_PURE" in os.environ:
+            environment["RAFKA_PURE"] = os.environ["RAFKA_PURE"]
         with (self.directory / f"node-{node.id}.log").open("ab") as log:
             process = start_python(command, environment, stdin=subprocess.DEVNULL, stdout=log, stderr=log)
         state_and_start = process_state(process.pid)

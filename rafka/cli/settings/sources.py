@@ -38,11 +38,10 @@ def read_settings(
     A later source replaces a setting even if it uses another alias of the setting's name.
     """
     from rafka.core.config.settings import ALIASES, REFERENCE_OF
-    from rafka.formats.compatibility import selected_broker_defaults
     from rafka.tls.references import exposed_secrets, with_references_resolved
 
     overrides = dict(pairs)
-    merged = selected_broker_defaults()
+    merged: dict[str, str] = {}
     for layer in [*(_read(source, warn) for source in sources), overrides]:
         named = {ALIASES.get(name, name) for name in layer}
         merged = {name: text for name, text in merged.items() if ALIASES.get(name, name) not in named} | layer

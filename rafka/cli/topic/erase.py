@@ -35,13 +35,12 @@ from rafka.cli.terminal.output import json_of, show_json
 from rafka.cli.terminal.text import printable
 from rafka.cli.web.options import registry_login, with_registry
 from rafka.core.errors import RafkaError
-from rafka.formats.compatibility import behaves_like_0_2
 from rafka.formats.stream import InputError
 from rafka.formats.timestamps import duration_ms
 from rafka.hosting.extras import missing_extra
 from rafka.operations.erasure.lists import export_list, import_list
 from rafka.operations.erasure.matching import KeyMatcher, WantedKey
-from rafka.operations.erasure.outcome import UNCHECKED, ErasureOutcome
+from rafka.operations.erasure.outcome import ErasureOutcome
 from rafka.operations.erasure.status import topic_status
 from rafka.operations.erasure.topics import await_copies
 from rafka.operations.erasure.walk import ErasureChoices, LineageErasure
@@ -195,7 +194,6 @@ def erase(  # noqa: PLR0913 – one parameter for each option
     if len(topics) != 1:
         raise click.UsageError("--status, --export and --import take one TOPIC")
     (topic,) = topics
-    is_like_0_2 = behaves_like_0_2()
     listed = None if saved is None else read_list(saved)
     with session_of(bootstrap, [topic]) as cluster:
         if is_export:
@@ -204,8 +202,6 @@ def erase(  # noqa: PLR0913 – one parameter for each option
         count = 0 if listed is None else import_list(cluster, topic, listed)
         count, copies = await_copies(cluster, topic, count, WaitLimit(cluster, wait_ms))
         outcome = topic_status(cluster, topic, copies, partial(_catalog, cluster))
-    if is_like_0_2:
-        outcome.only_warn_of(copy.name for copy in outcome.remaining if copy.state == UNCHECKED)
     _show_status(topic, count, outcome, as_json=as_json)
 
 
@@ -257,13 +253,6 @@ def _erase_keys(  # noqa: PLR0913 – one parameter for each option
     else:
         earlier_runs(report_path)  # refuses a file that is no report, before anything is erased
         need_writable(str(report_path))
-    # For scripts of release 0.2.0, keys match only by their bytes, and most copies downstream only cause warnings.
-    # A command with --follow or --registry was not written for 0.2.0, which has neither option.
-    has_registry = (
-        click.get_current_context().get_parameter_source("registry_url") is ParameterSource.COMMANDLINE
-    )
-    is_like_0_2 = behaves_like_0_2() and not (follows or has_registry)
-    is_exact = is_exact or is_like_0_2
     registry = _registry(registry_url, registry_ca) if registry_url and not is_exact else None
     matcher = KeyMatcher(keys, registry, is_exact=is_exact)
     choices = ErasureChoices(
@@ -273,7 +262,6 @@ def _erase_keys(  # noqa: PLR0913 – one parameter for each option
         allows_loss=allows_loss,
         counts_records=report_path is not None,
         confirmed=confirmed,
-        only_warns_of_other_copies=is_like_0_2,
         wait_ms=wait_ms,
     )
     with session_of(bootstrap, topics) as cluster:

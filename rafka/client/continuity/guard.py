@@ -16,7 +16,6 @@ from typing import Final
 
 import attrs
 
-from rafka.client.capabilities import CONTINUITY_RECORDS, is_usable
 from rafka.client.continuity.compaction import tombstone_retention_ms
 from rafka.client.continuity.failovers import FETCH_BYTES, find_split, highest_offsets
 from rafka.client.continuity.notes import OffsetNotes
@@ -56,8 +55,6 @@ class ContinuityGuard:
     def __init__(
         self, group_id: str, topics: Sequence[str], log: Callable[[str], None], wall_ms: Callable[[], int]
     ) -> None:
-        self.is_enabled = False
-        """Whether notes and records may be stored, which has to wait until the cluster's upgrade is finalized."""
         self.has_news = False
         """Whether `store` has something to do."""
         self._group_id = group_id
@@ -76,8 +73,8 @@ class ContinuityGuard:
         self._checked_failovers: set[TopicAncestry] = set()
         self._failover_evidence: list[str] = []
         """Stored for the other instances, which cannot repeat `check_failover` once this one has committed."""
-        self._reports_removals = False
-        """Whether the brokers tell removal offsets. Apache Kafka and Rafka 0.1.0 do not, but can store the record."""
+        self._reports_removals: bool | None = None
+        """Whether the brokers tell removal offsets, which those of Apache Kafka do not. None before `refresh`."""
         self._is_refused = False
         """Whether the cluster has refused the record. Only a new finding asks again, since denials are audited."""
 
@@ -136,11 +133,10 @@ class ContinuityGuard:
 
     def refresh(self, topology: Topology) -> Steps[None]:
         """Read the record."""
-        if not self.is_enabled:
+        if self._reports_removals is None:
             versions = yield from call(versions_request(), ApiVersionsResponse)
-            self._reports_removals = is_usable(CONTINUITY_RECORDS, versions)
-            self.is_enabled = self._reports_removals or release_in(versions) is None
-        if not self.is_enabled or self._is_refused:
+            self._reports_removals = release_in(versions) is not None
+        if self._is_refused:
             return
         yield from self._take_record(read_continuity(topology, self._group_id))
         for evidence in self._findings.keys() & self._record.known_evidence:
@@ -151,7 +147,7 @@ class ContinuityGuard:
         """Store the findings, if there is news."""
         while self.has_news:
             before = list(self._findings), list(self._written)
-            if self.is_enabled and (self._findings or not self._is_refused):
+            if self._findings or not self._is_refused:
                 topics = [*self._topics, *self._written]
                 yield from self._take_record(
                     change_continuity(topology, self._group_id, topics, self._changed)
@@ -189,7 +185,7 @@ class ContinuityGuard:
     def start(self, topology: Topology, inputs: Collection[str]) -> Steps[None]:
         """Read the record. At the program's first start, note which inputs still have all their records."""
         yield from self.refresh(topology)
-        if self.is_enabled and not self._record.revision and inputs:
+        if not self._record.revision and inputs:
             counts = topology.counts((yield from look_up_histories(topology, inputs)))
             partitions = [
                 TopicPartition(topic, index) for topic, count in counts.items() for index in range(count)

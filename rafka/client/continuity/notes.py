@@ -38,7 +38,7 @@ class OffsetNotes(NamedTuple):
 
     @classmethod
     def decode(cls, metadata: str | bytes) -> "OffsetNotes | None":
-        """Return the notes in an offset's metadata. None if a tool or an earlier version has committed the offset."""
+        """Return the notes in an offset's metadata. None if the offset was committed without notes."""
         with suppress(ValueError, TypeError, LookupError, AttributeError, ArithmeticError, RecursionError):
             fields = json.loads(metadata)[PROGRAM_METADATA_KEY]
             return cls(

@@ -11,7 +11,6 @@ from functools import partial
 from shlex import quote
 from typing import Final, NamedTuple
 
-from rafka.client.capabilities import WAITING_MEMBERS, is_understood
 from rafka.client.dead_letters.share_groups import setting_of
 from rafka.client.errors import BrokerError, ClientError, is_retriable
 from rafka.client.group.requests import find_coordinator
@@ -23,7 +22,7 @@ from rafka.client.share.offsets import started_topics
 from rafka.core.api.api_versions_response import ApiVersionsResponse
 from rafka.core.config.group import OFFSET_RESET
 from rafka.core.errors import ErrorCode
-from rafka.core.metadata.features import versions_request
+from rafka.core.metadata.features import release_in, versions_request
 from rafka.core.metadata.image import GROUP
 from rafka.core.types import Uuid
 from rafka.formats.units import counted
@@ -75,9 +74,8 @@ def first_start(topology: Topology, group: str, topics: Sequence[str]) -> Steps[
             result.known_topics[topology.topic_id(topic)] = [log.stop for log in logs.values()]
             if count := sum(map(len, logs.values())):
                 result.warnings.append(condition + _skip_warning(group, topic, count))
-    if not is_understood(
-        WAITING_MEMBERS, (yield from call(versions_request(), ApiVersionsResponse, node=node))
-    ):
+    versions = yield from call(versions_request(), ApiVersionsResponse, node=node)
+    if release_in(versions) is None:  # Apache Kafka's coordinator does not learn which topics were missing
         result.warnings.extend(
             f"{condition}share group {group} will skip the first jobs of {topic}, which does not exist yet: "
             f"set the group's {OFFSET_RESET} to earliest"

@@ -22,7 +22,6 @@ from itertools import dropwhile
 from typing import Final
 
 from rafka.client.blocking import Admin, Producer
-from rafka.client.capabilities import CONTINUITY_RECORDS, may_store
 from rafka.client.errors import BrokerError, NotAuthorized
 from rafka.client.offsets import LATEST, TopicPartition
 from rafka.client.positions import look_up_histories
@@ -179,7 +178,6 @@ def restore_topics(
     new_topics[0].notes += related.notes  # each names its topic
     erasures = reader.run(newest_erasures(catalogue, point, topics, saved))
     newest = reader.run(newest_image(catalogue))
-    keeps_failovers = wanted.keeps_offsets and session.perform(lambda _: may_store(CONTINUITY_RECORDS))
     for topic_id, topic in topics.items():
         own_cuts = [cut for cut in cuts if cut.topic_id == topic_id]
         topic.notes += gap_notes(reader, point, own_cuts, image)
@@ -190,7 +188,7 @@ def restore_topics(
         topic.mark = topic.mark._replace(
             erasures=len(erasures.get(topic_id, ())),
             first_epoch=_first_epoch(topic, own_cuts, age_ms) if wanted.keeps_offsets else 0,
-            failover_epoch=failover_epoch(image, topic.old.name) if keeps_failovers else 0,
+            failover_epoch=failover_epoch(image, topic.old.name) if wanted.keeps_offsets else 0,
         )
     begun = [topic.name for topic in new_topics if _continues(topic, marks)]
     codecs = Compression()

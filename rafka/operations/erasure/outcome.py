@@ -87,11 +87,6 @@ class ErasureOutcome:
         except RafkaError as error:
             self.add(CopyOutcome(name, NOT_DONE, f"{error}; remove the cause, and {AGAIN}"))
 
-    def only_warn_of(self, names: Iterable[str]) -> None:
-        """Let these copies decide neither the exit code nor whether the erasure is done."""
-        for name in self.copies.keys() & names:
-            self.copies[name] = attrs.evolve(self.copies[name], is_certain=False, is_known=False)
-
     def is_not_done(self, name: str) -> bool:
         return name in self.copies and self.copies[name].state == NOT_DONE
 

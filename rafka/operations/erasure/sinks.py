@@ -14,7 +14,6 @@ from rafka.client.reports.records import fetch_batches
 from rafka.client.script import Steps
 from rafka.core.errors import RafkaError
 from rafka.core.metadata.features import RELEASE_0_3
-from rafka.formats.compatibility import selected_release
 from rafka.operations.erasure.programs import group_of, has_passed
 from rafka.operations.erasure.search import TopicSearch
 from rafka.operations.session import ClusterSession, WaitLimit
@@ -47,7 +46,7 @@ def _assumes_default_mode(cluster: ClusterSession, topic: str, record: ProgramRe
     sink_type, _, _ = record.sink.partition(" ")
     if sink_type not in SQL_CONNECTORS or record.dead_letters or cluster.perform(is_strict):
         return False
-    return (selected_release() or cluster.perform(oldest_release, topic)) < RELEASE_0_3
+    return cluster.perform(oldest_release, topic) < RELEASE_0_3
 
 
 def has_applied_tombstones(

@@ -91,8 +91,6 @@ class ErasureChoices(NamedTuple):
     counts_records: bool
     """Whether the topics are read even if the erasure itself does not need it."""
     confirmed: Collection[str]
-    only_warns_of_other_copies: bool
-    """Whether only the named topics, their forks and their views decide if the erasure is done."""
     wait_ms: int
     """How long to wait for pending copies in total."""
 
@@ -178,14 +176,8 @@ class LineageErasure:
         for topic in self._searches:
             if topic not in self._checked:
                 self._note_occurrences(topic)
-        other_copies = [*noted_copies.values(), *self._copies_beside_the_lineage(nodes)]
-        for copy in other_copies:
+        for copy in [*noted_copies.values(), *self._copies_beside_the_lineage(nodes)]:
             self._outcome.add(copy)
-        if self._choices.only_warns_of_other_copies:
-            deciding_copies = {
-                self._graph.nodes[node_id].title for node_id in reachable(starts, self._derived_targets)
-            }
-            self._outcome.only_warn_of(copy.name for copy in other_copies if copy.name not in deciding_copies)
         return self._outcome
 
     def _visit(self, node: LineageNode) -> None:
@@ -217,15 +209,6 @@ class LineageErasure:
             self._graph.nodes[edge.target] for edge in self._graph.outgoing(node_id) if edge.role != LEFTOVER
         )
         return [target.id for target in targets if target.kind not in (APPLICATION, GROUP, SHARE_GROUP)]
-
-    def _derived_targets(self, node_id: str) -> list[str]:
-        """Return the forks and views of a topic, or the topics of a view."""
-        targets = (
-            self._graph.nodes[edge.target]
-            for edge in self._graph.outgoing(node_id)
-            if edge.role not in (COPY, LEFTOVER)
-        )
-        return [target.id for target in targets if target.kind in (TOPIC, VIEW)]
 
     def _seems_clean(self, system: LineageNode) -> bool:
         """Whether each topic that feeds an outside system never had the person, or has deleted the person there."""

@@ -75,7 +75,7 @@ class ProtobufSchema:
         """Whether data may use either way of counting, depending on the client that wrote it."""
 
     def texts(self, *, normalize: bool) -> list[str]:
-        """Return the text that a registry stores, and then the one that earlier releases would have stored.
+        """Return the text that a registry stores, and then another spelling that a stored schema may have.
 
         The text is chosen so that Java counts in it the same message indexes as the schema's sender writes.
         """

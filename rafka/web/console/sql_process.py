@@ -37,7 +37,7 @@ INPUT_BYTES_MAX: Final = 250_000_000
 ROWS_MAX: Final = 1000
 MESSAGE_BYTES_MAX: Final = 16 << 20
 ADVICE: Final = "Read fewer records, or use the command `rafka sql`."
-INHERITED_VARIABLES: Final = ("LD_LIBRARY_PATH", "PYTHONHOME", "RAFKA_PURE", "RAFKA_COMPATIBILITY")
+INHERITED_VARIABLES: Final = ("LD_LIBRARY_PATH", "PYTHONHOME", "RAFKA_PURE")
 """The child gets no other variable of the console, since any other may be a secret."""
 
 

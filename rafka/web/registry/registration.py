@@ -3,8 +3,9 @@
 The "image" is the registry's state. A schema's "contract" is its metadata and rules, and a "context" is a namespace
 of subjects and schema ids.
 
-Preparing a schema parses it in a worker process. That gives its `texts`, which are the text to store and those that
-earlier releases stored, and its `fingerprints`, of which two spellings of one schema share at least one.
+Preparing a schema parses it in a worker process. That gives its `texts`, which are the text to store and the other
+spellings that a stored schema may have. It also gives its `fingerprints`, of which two spellings of one schema share
+at least one.
 """
 
 import attrs

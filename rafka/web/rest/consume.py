@@ -18,7 +18,6 @@ from rafka.client.consumer.partition import ConsumerRecord
 from rafka.client.offsets import TopicPartition
 from rafka.client.reports.descriptions import offline_partitions
 from rafka.core.errors import RafkaError
-from rafka.formats.compatibility import behaves_like_0_1
 from rafka.formats.http_error import HttpError
 from rafka.formats.json_fields import JsonObject
 from rafka.formats.strict_json import dump_json
@@ -207,8 +206,6 @@ async def _reading(call: RestCall, default_start: str) -> AsyncIterator[_Reader]
     topic = call.topic
     types = (_choice(call, "key_type"), _choice(call, "value_type"))
     has_bare_unions = _choice(call, "unions") == "bare"
-    if "unions" not in call.request.query_params:
-        has_bare_unions = behaves_like_0_1()
     chosen = sorted(map(call.partition, call.request.query_params.getlist("partition_id")))
     partitions = [TopicPartition(topic.name, index) for index in chosen or range(len(topic.partitions))]
     offline = offline_partitions(call.metadata)

@@ -245,22 +245,6 @@ def test_there_is_no_warning_if_closing_has_nothing_to_commit(live, jobs, caplog
     assert (committed(live, jobs), held_back(caplog)) == (10 if case == "committed" else 0, [])
 
 
-@pytest.mark.parametrize(("release", "done"), [("0.2.0", 10), ("0.3.0", 10), ("0.4.0", 0), ("mistyped", 0)])
-@pytest.mark.parametrize("is_native", [False, True])
-def test_an_earlier_release_commits_after_a_failure(
-    live, jobs, caplog, monkeypatch, release, done, is_native
-):
-    with native.Client(live.native) as client:
-        if is_native:
-            consumer = client.join(jobs, jobs)
-        else:
-            consumer = Consumer(live.bootstrap, jobs, group_id=jobs, auto_offset_reset="earliest")
-        with monkeypatch.context() as patcher:
-            patcher.setenv("RAFKA_COMPATIBILITY", release)
-            fails(consumer)
-    assert (committed(live, jobs), len(held_back(caplog))) == (done, 0 if done else 1)
-
-
 @PROGRAMS
 def test_a_share_consumer_accepts_only_finished_work(live, jobs, caplog, program, done):
     program(ShareConsumer(live.bootstrap, jobs, group_id=jobs, fetch_max_wait_ms=20))

@@ -3,7 +3,7 @@
 import pytest
 
 from rafka.client.offsets import TopicPartition
-from rafka.client.reports.lineage.record import ProgramRecord, encode_record, read_record, register_program
+from rafka.client.reports.lineage.record import ProgramRecord, read_record, register_program
 from rafka.client.reports.lineage.report import describe_lineage
 from tests.mirrors.pair import CODECS, sites
 
@@ -40,13 +40,9 @@ def test_a_stopped_program_outlives_the_retention_of_offsets():
     site.until(lambda: not site.script(describe_lineage, CODECS, 0).parts())
 
 
-@pytest.mark.parametrize("finalized", [300, 400])
-def test_a_record_mentions_tombstones_only_once_the_upgrade_is_finalized(finalized, monkeypatch):
+def test_a_record_says_whether_a_sink_applies_tombstones():
     (site,) = sites(1)
     site.admin("create_topic", "orders")
-    monkeypatch.setattr("rafka.client.capabilities.is_unfinalized", lambda _, release: finalized < release)
     record = ProgramRecord(kind="pipeline", state="running", inputs=("orders",), applies_tombstones=True)
-    for _ in range(2):
-        site.script(register_program, "connect-export", record)
-        text = encode_record(site.script(read_record, "connect-export"))
-        assert ("applies_tombstones" in text) == (finalized == 400)
+    site.script(register_program, "connect-export", record)
+    assert site.script(read_record, "connect-export").applies_tombstones is True

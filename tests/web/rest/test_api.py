@@ -425,16 +425,13 @@ def test_large_json_is_parsed_in_a_worker_with_the_same_result(http, broker, top
     assert code(http.post("/topics", json={"configs": [1] * 200_000})) == 413
 
 
-def test_unions_are_read_without_their_branch_on_request(http, topic, monkeypatch):
+def test_unions_are_read_without_their_branch_on_request(http, topic):
     value = {"type": "AVRO", "schema": '["int", "long"]', "data": {"long": 1}}
     assert produce(http, topic, json.dumps({"value": value}))[0]["error_code"] == 200
     exact, bare = (
         ok(http.get(f"topics/{topic}/records{query}"))["data"][0]["value"] for query in ("", "?unions=bare")
     )
     assert (exact["data"], bare["data"], bare["is_exact"]) == ({"long": 1}, 1, False)
-    monkeypatch.setenv("RAFKA_COMPATIBILITY", "0.1.0")
-    for query, expected in (("", bare), ("?unions=exact", exact)):
-        assert ok(http.get(f"topics/{topic}/records{query}"))["data"][0]["value"] == expected
 
 
 def test_what_is_read_and_sent_back_gives_the_same_bytes_or_says_so(http, broker, registry_url, topic):

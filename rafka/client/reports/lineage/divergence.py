@@ -15,8 +15,6 @@ from typing import Final
 
 import attrs
 
-from rafka.client.capabilities import COMPARISON_TIMES, CONTINUITY_RECORDS, may_store
-from rafka.client.errors import ClientError
 from rafka.client.network.topology import Topology
 from rafka.client.reports.lineage.record import (
     fetch_copies,
@@ -129,7 +127,7 @@ class ContinuityRecord:
             "whole_inputs": " ".join(self.whole_inputs[:TAGS_MAX]),
             "written": " ".join(self.written[:TAGS_MAX]),
         }
-        if self.passed_ms:  # a cluster with an unfinalized upgrade must not get a new field
+        if self.passed_ms:
             fields["passed_ms"] = self.passed_ms
         if self.definition:
             fields["definition"] = self.definition
@@ -223,8 +221,6 @@ def mark_diverged(
     topology: Topology, group_id: str, topics: Sequence[str], divergences: Collection[ProgramDivergence]
 ) -> Steps[None]:
     """Mark the program that has this consumer group and these topics. Raises ClientError."""
-    if not (yield from may_store(CONTINUITY_RECORDS)):
-        raise ClientError("a program can be marked as diverged only after the cluster's upgrade is finalized")
     yield from change_continuity(
         topology, group_id, topics, lambda record, tags: record.with_divergences(divergences, tags)
     )
@@ -233,7 +229,7 @@ def mark_diverged(
 def note_passed(topology: Topology, group_id: str, passed_ms: int) -> Steps[None]:
     """Store that a program's result has passed a comparison. Raises ClientError."""
     # A program's first start creates the record, and an earlier one would hide from it that it is the first.
-    if (yield from may_store(COMPARISON_TIMES)) and (yield from read_continuity(topology, group_id)).revision:
+    if (yield from read_continuity(topology, group_id)).revision:
         yield from change_continuity(
             topology, group_id, (), lambda record, _: attrs.evolve(record, passed_ms=passed_ms)
         )

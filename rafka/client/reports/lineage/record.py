@@ -19,19 +19,16 @@ from typing import Final
 
 import attrs
 
-from rafka.client.capabilities import TOMBSTONE_REPORTS, is_usable
 from rafka.client.errors import ClientError, check
 from rafka.client.group.requests import commit_request, find_coordinator, offset_fetch_request
 from rafka.client.network.topology import Topology, metadata_request
 from rafka.client.offsets import Position, TopicPartition
 from rafka.client.script import Steps, call
 from rafka.client.views import APPLICATION_PREFIX
-from rafka.core.api.api_versions_response import ApiVersionsResponse
 from rafka.core.api.metadata_response import MetadataResponse, MetadataResponseTopic
 from rafka.core.api.offset_commit_response import OffsetCommitResponse
 from rafka.core.api.offset_fetch_response import OffsetFetchResponse, OffsetFetchResponseGroup
 from rafka.core.errors import ErrorCode
-from rafka.core.metadata.features import versions_request
 from rafka.core.security.acl.model import AclOperation, is_allowed
 from rafka.core.types import LINEAGE_SUFFIX
 from rafka.formats.secret_text import hide_secrets
@@ -171,7 +168,7 @@ def encode_record(stored: ProgramRecord) -> str:
     """Return a stored record as ASCII text. If the topics do not fit, the longest list loses its last ones."""
     fields = attrs.asdict(stored)
     if stored.applies_tombstones is None:
-        del fields["applies_tombstones"]  # a cluster with an unfinalized upgrade must not get a new field
+        del fields["applies_tombstones"]  # `decode_record` takes only a bool
     topics = {field: list(getattr(stored, field)) for field in TOPIC_FIELDS}
     while True:
         fields |= {field: " ".join(tags) for field, tags in topics.items()}
@@ -325,10 +322,6 @@ def register_program(
         stored = attrs.evolve(
             stored, applies_tombstones=earlier.applies_tombstones and stored.applies_tombstones
         )
-    elif stored.applies_tombstones is not None:
-        versions = yield from call(versions_request(), ApiVersionsResponse, node=node)
-        if not is_usable(TOMBSTONE_REPORTS, versions):
-            stored = attrs.evolve(stored, applies_tombstones=None)
 
     is_lasting = _must_last(group_id, record)
     yield from store_copies(topology, node, group, readable, encode_record(stored), is_lasting=is_lasting)
