@@ -43,12 +43,12 @@ def postgres_catalogue(catalogue: Mapping[str, Any] | None, wal: Mapping[str, An
     return {"tables": {label: {"oid": oid} for label, oid in oids.items()}} if oids else {}
 
 
-def binlog_progress(progress: Mapping[str, Any]) -> dict[str, Any]:
-    """Return a MySQL source's progress with the list "unfiltered".
+def unfiltered_transactions(progress: Mapping[str, Any]) -> list[str]:
+    """Return the GTIDs of the unfinished MySQL transactions whose stored counts include rolled-back changes.
 
-    Release 0.2.0 counted the rolled-back changes of every unfinished transaction, and stored no such list.
+    Release 0.2.0 counted those of every transaction, and stored no such list.
     """
-    return {"unfiltered": list(progress.get("partial", ())), **progress}
+    return list(progress.get("unfiltered", progress.get("partial", ())))
 
 
 def jetstream_position(stored: Any) -> Any:

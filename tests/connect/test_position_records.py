@@ -45,8 +45,8 @@ def test_a_postgres_source_without_a_catalogue_knows_its_tables_by_their_oids():
 
 def test_the_unfinished_transactions_of_a_mysql_source_are_unfiltered_unless_it_has_a_list():
     progress = {"gtids": "", "partial": {"0-1-5": {"t": 2}}}
-    assert migrations.binlog_progress(progress) == progress | {"unfiltered": ["0-1-5"]}
-    assert migrations.binlog_progress(progress | {"unfiltered": []})["unfiltered"] == []
+    assert migrations.unfiltered_transactions(progress) == ["0-1-5"]
+    assert migrations.unfiltered_transactions(progress | {"unfiltered": []}) == []
 
 
 @pytest.mark.parametrize(

@@ -11,20 +11,18 @@ from contextlib import closing
 from types import SimpleNamespace
 
 from rafka.client import Admin
-from rafka.connect import ConnectorContext
+from rafka.connect import ConnectorContext, migrations
 from rafka.connect.cluster import ConnectCluster
 from rafka.connect.connectors.messaging.jetstream import NatsSource
 from rafka.connect.connectors.messaging.redis_streams import RedisSource
 from rafka.connect.connectors.mirror.checkpoints import checkpoint_position
 from rafka.connect.connectors.mysql.decoding import BinlogDecoder
 from rafka.connect.connectors.postgres.debezium_keys import DebeziumKeys
-from rafka.connect.connectors.postgres.source import _known_tables
-from rafka.connect.older_releases import capture_defaults
 from rafka.connect.positions import split_position
 from rafka.connect.worker.kafka.positions_topic import stored_positions
 from rafka.operator.cluster import cluster_of
 from rafka.operator.identity import identity_of
-from rafka.operator.older_clusters import with_defaults_of_creation
+from rafka.operator.migrations import with_defaults_of_creation
 
 
 def renew_local_state(directory):
@@ -43,7 +41,11 @@ def positions_of(bootstrap, pipeline):
 
 
 def default_truncate(positions):
-    return capture_defaults(positions).truncate
+    return migrations.default_truncate(positions)
+
+
+def _known_tables(positions):
+    return migrations.postgres_catalogue(positions.get("catalogue"), positions["wal"])
 
 
 def postgres_position(positions, table):

@@ -322,7 +322,7 @@ class NatsSource(SourceConnector):
         self._is_position_unsaved = False
         self._fetch_count = FIRST_FETCH
         self._fetch_count_max = BATCH_MESSAGES
-        link.run(self._bind(link, jetstream_position(positions.get(self.settings.stream))))
+        link.run(self._bind(link, positions.get(self.settings.stream)))
 
     async def _bind(self, link: _Link, stored: Any) -> None:
         """Work out where to resume, report any gap, and create the consumer."""
@@ -355,12 +355,13 @@ class NatsSource(SourceConnector):
 
     async def _valid_progress(self, link: _Link, info: StreamInfo, stored: Any) -> Any:
         """Return the progress of a stored position; None if there is none, or if the stream was recreated."""
-        position_time, progress = split_position(stored)
+        position = jetstream_position(stored)
+        position_time, progress = split_position(position)
         if progress is None or not self._can_replay:
             return progress
         is_new = await self._was_recreated(link, info, progress["sequence"], position_time)
         return resumed(
-            stored,
+            position,
             lambda _: not is_new,
             f"the stream {self.settings.stream}",
             self.context.report_gap,

@@ -36,6 +36,7 @@ from rafka.connect.connectors.sql.changes import (
 from rafka.connect.connectors.sql.chunks import BATCH_BYTES, CELL_BYTES
 from rafka.connect.connectors.sql.gaps import gap_id
 from rafka.connect.errors import FatalError, RejectedRecord
+from rafka.connect.migrations import unfiltered_transactions
 from rafka.connect.records import ConnectRecord, SourceBatch
 
 OPERATIONS = {"insert": "c", "update": "u", "delete": "d"}
@@ -87,7 +88,7 @@ class BinlogDecoder:
         self.done = done
         self.anchor = anchor
         self._partial = {gtid: dict(counts) for gtid, counts in saved.get("partial", {}).items()}
-        self.unfiltered = list(saved.get("unfiltered", ()))
+        self.unfiltered = unfiltered_transactions(saved)
         self._prepared: dict[str, StoredEvents | None] = dict(saved.get("prepared", {}))
         self._ops = {OPERATIONS[operation] for operation in capture.settings.wanted}
         self._group: _Group | None = None

@@ -42,7 +42,7 @@ from rafka.connect.connectors.sql.gaps import gap_id
 from rafka.connect.connectors.sql.selection import TableSelection
 from rafka.connect.connectors.sql.snapshots import GoneRows
 from rafka.connect.errors import ConnectionBroken, FatalError, RetriableError, UnexplainedError
-from rafka.connect.migrations import DEFAULT_TRUNCATE, binlog_progress, default_truncate
+from rafka.connect.migrations import DEFAULT_TRUNCATE, default_truncate
 from rafka.connect.positions import position_in, split_position
 from rafka.connect.records import SourceBatch, SourcePositions
 from rafka.connect.settings import suggestion
@@ -134,7 +134,7 @@ class MysqlSource(SourceConnector):
         has_position = BINLOG in positions
         if has_position:
             identity, saved = split_position(positions[BINLOG])
-            if self._resume(identity, binlog_progress(saved)):
+            if self._resume(identity, saved):
                 return
         self._start_at_present(is_first_start=not has_position)
 
