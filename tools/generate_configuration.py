@@ -30,12 +30,12 @@ source overrides an earlier one, and `--set` overrides them all.
 | source | content |
 |---|---|
 | `--config server.properties` | A Kafka configuration file, in Java's properties syntax. |
-| `--config rafka.toml` | A TOML file. A file with any other extension may use either syntax. |
+| `--config rafka.toml` | A TOML file. Its name must end in `.toml`: any other file is read as properties. |
 | `--config env:` | The [environment variables](#environment-variables) of Kafka's container images. |
 | `--set name=value` | One setting. |
 
-A file can be up to 1 MiB, in UTF-8 or UTF-16, with or without a byte-order mark and with any line endings. A
-`.properties` file may also be Latin-1. Rafka does not expand `~` or shell variables, and warns if it finds them in a
+A file can be up to 1 MiB, with any line endings. It is UTF-8, unless you [name its encoding](cli.md#text-files),
+as in `--encoding latin-1`. Rafka does not expand `~` or shell variables, and warns if it finds them in a
 directory or a rack name. A value can [refer to a secret](../security/secrets.md) in a file or an environment variable,
 using Kafka's `config.providers`. In TOML, you can write dotted names directly or as tables:
 

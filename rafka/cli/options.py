@@ -7,6 +7,7 @@ from typing import Any, TypeVar
 import click
 from click.core import ParameterSource
 
+from rafka.cli.encodings import with_client_encoding
 from rafka.cli.imports import load
 from rafka.core.errors import RafkaError
 from rafka.formats.address import full_address, split_address
@@ -185,7 +186,7 @@ def with_bootstrap(command: F) -> F:
         metavar="HOST:PORT",
         callback=_chosen_bootstrap,
         help=f"Brokers, separated by commas; by default the profile's, or {DEFAULT_BOOTSTRAP}.",
-    )(profile(config(command)))
+    )(profile(config(with_client_encoding(command))))
 
 
 def with_broker(command: F) -> F:

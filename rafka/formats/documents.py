@@ -10,7 +10,7 @@ from collections.abc import Iterable, Iterator
 from typing import NamedTuple, NoReturn
 
 from rafka.core.record.builder import Record
-from rafka.formats.stream import CHUNK_BYTES, NOT_UTF8, InputError, InputRecord, check_size, excerpt
+from rafka.formats.stream import CHUNK_BYTES, InputError, InputRecord, check_size, excerpt
 from rafka.formats.strict_json import JsonText, json_line
 
 SPACE = re.compile(r"[ \t\n\ufeff]*")
@@ -45,7 +45,7 @@ class Scanner:
 
     def __init__(self, chunks: Iterable[bytes]) -> None:
         self.line = 1
-        self._chunks = codecs.iterdecode(chunks, "utf-8", "surrogateescape")
+        self._chunks = codecs.iterdecode(chunks, "utf-8")
         self._text = ""
         self._at = 0
 
@@ -74,10 +74,6 @@ class Scanner:
                 self.line, f"invalid JSON: {excerpt(content.data.decode() + rest[0])} needs quotes"
             )
         document = Document(self.line, content, self._text[self._at : end])
-        try:
-            document.text.encode()
-        except UnicodeEncodeError as error:
-            raise InputError(self.line, NOT_UTF8) from error
         self._advance(end)
         return document
 

@@ -1,93 +1,88 @@
-"""Detects and decodes the encodings in which editors, spreadsheets and shells save text: UTF-8, UTF-16 or UTF-32.
+"""Turns the bytes of users' files into text: UTF-8, with or without its byte-order mark, unless an encoding is named.
 
-A byte-order mark decides. Without one, UTF-16 and UTF-32 are recognised by the NUL bytes in their ASCII characters.
-Legacy code pages cannot be told from each other, so they are never guessed.
+UTF-16 without a mark would pass as UTF-8 that is full of NULs, so a NUL is refused unless UTF-8 itself is named.
 """
 
 import codecs
 from collections.abc import Iterable, Iterator
+from io import IncrementalNewlineDecoder
 from itertools import chain
 
 from rafka.core.errors import RafkaError
 
 UTF8 = "utf-8"
-WIDE = ("utf-32-le", "utf-32-be", "utf-16-le", "utf-16-be")
-"""UTF-32 comes first: its little-endian mark begins with that of UTF-16."""
 MARK = "\ufeff"
-MARK_BYTES_MAX = 4
-SAMPLE_BYTES = 4096
+OPTION = "--encoding"
+INVALID = "\ud800"
+"""Half of a surrogate pair, which no valid text has."""
+REFUSE = "rafka.refuse"
+"""The error handler that ends the text with INVALID at the first invalid byte, which keeps the text before it."""
+codecs.register_error(REFUSE, lambda error: (INVALID, len(error.object)))
 
 
 class EncodingError(RafkaError):
-    """Bytes that are not valid in the encoding of their file."""
+    """Bytes that are no text in the encoding of their file. `option` is what names an encoding, if anything does."""
+
+    def __init__(self, line: int, encoding: str | None, option: str | None, *, is_nul: bool = False) -> None:
+        remedy = "save it as UTF-8"
+        if option:
+            remedy = f"name its encoding, such as {option} cp1252, latin-1, utf-16 or utf-16-le"
+        if is_nul:
+            remedy += (
+                " (it has a NUL character, which only naming utf-8 allows)" if option else ", without NULs"
+            )
+        self.line = line
+        self.problem = f"this is not {(encoding or UTF8).upper()} text: {remedy}"
+        super().__init__(f"line {line}: {self.problem}")
 
 
-def detect(head: bytes) -> str:
-    """Return the codec of a file that begins with these bytes; UTF-8 also for data that is not text."""
-    if b"\0" not in head[:SAMPLE_BYTES] and not head.startswith((codecs.BOM_LE, codecs.BOM_BE)):
-        return UTF8
-    start = head.partition(b"\0")[0]
-    if start.isascii() and b"\r\n" in start:  # Windows PowerShell's >> appends UTF-16 to any file
-        return UTF8
-    marked = (name for name in WIDE if head.startswith(MARK.encode(name)))
-    unmarked = (name for name in WIDE if _is_text(head[:SAMPLE_BYTES], name))
-    return next(chain(marked, unmarked), UTF8)
-
-
-def _is_text(sample: bytes, encoding: str) -> bool:
-    """Whether a sample has no control characters in an encoding, and either lines or mostly ASCII."""
+def is_encoding(name: str) -> bool:
+    """Return whether Python has a text encoding of this name that cannot yield half of a surrogate pair."""
     try:
-        text = codecs.getincrementaldecoder(encoding)().decode(sample)
-    except UnicodeError:
+        return INVALID.encode(name, "ignore") == "".encode(name)
+    except (LookupError, ValueError):
         return False
-    if any(char < " " and char not in "\t\n\r\f\x1b" for char in text):
-        return False
-    plain = sum(map(str.isascii, text))
-    return 2 * plain > len(text) > 1 or 2 * text.count("\n") > sample.count(b"\n")
 
 
-def decode(data: bytes) -> str:
-    """Return the text of a whole file without its byte-order mark. Raises EncodingError, which names the line."""
-    encoding = detect(data)
-    try:
-        return data.decode(encoding).removeprefix(MARK)
-    except UnicodeDecodeError as error:
-        line = len((data[: error.start].decode(encoding) + ".").encode().splitlines())
-        raise EncodingError(f"line {line} is not valid {encoding.upper()}: save the file as UTF-8") from error
+def allows_nul(encoding: str | None) -> bool:
+    """Return whether the user has named UTF-8, so that a NUL is no sign of another encoding."""
+    return encoding is not None and codecs.lookup(encoding).name.startswith(UTF8)
 
 
-def to_utf8(chunks: Iterable[bytes], encoding: str | None = None) -> Iterator[bytes]:
-    """Convert a stream to UTF-8 without a byte-order mark, as its chunks arrive. An `encoding` of None is detected.
+def decode(
+    data: bytes, encoding: str | None = None, option: str | None = None, *, is_secret: bool = False
+) -> str:
+    """Return the text of a whole file, with LF line ends unless it is a secret. Raises EncodingError."""
+    return "".join(decode_stream([data], encoding, option, keeps_cr=is_secret))
 
-    A stream that is detected as UTF-8 is not checked, so binary data passes. Any other raises EncodingError at an
-    invalid byte, after the text before it was yielded.
+
+def decode_stream(
+    chunks: Iterable[bytes],
+    encoding: str | None,
+    option: str | None,
+    *,
+    keeps_cr: bool = False,
+    errors: str = REFUSE,
+) -> Iterator[str]:
+    """Yield a stream's text as its chunks arrive. Raises EncodingError, after yielding the text before the error.
+
+    CR LF and CR become LF, unless `keeps_cr`. With other `errors`, the caller must check the text.
     """
-    rest = iter(chunks)
-    head = b""
-    for chunk in rest:
-        head += chunk
-        if len(head) >= MARK_BYTES_MAX or (head.isascii() and b"\n" in head):
-            break
-    codec = encoding or detect(head)
-    if encoding is None and codec == UTF8:
-        yield head.removeprefix(codecs.BOM_UTF8)
-        yield from rest
-        return
-    for number, text in enumerate(_decoded(chain([head], rest), codec)):
-        yield (text if number else text.removeprefix(MARK)).encode()
-
-
-def _decoded(chunks: Iterable[bytes], encoding: str) -> Iterator[str]:
-    decoder = codecs.getincrementaldecoder(encoding)()
-    try:
-        for chunk in chunks:
-            state = decoder.getstate()
-            try:
-                yield decoder.decode(chunk)
-            except UnicodeDecodeError as error:
-                decoder.setstate(state)
-                yield decoder.decode(chunk[: error.start - len(error.object)])
-                raise
-        yield decoder.decode(b"", final=True)
-    except UnicodeError as error:
-        raise EncodingError(f"the text is not valid {encoding.upper()}") from error
+    decoder = IncrementalNewlineDecoder(codecs.getincrementaldecoder(encoding or UTF8)(errors), not keeps_cr)
+    refuses_nul = errors == REFUSE and not allows_nul(encoding)
+    line = 1
+    mark = MARK
+    for chunk in chain(filter(None, chunks), [b""]):
+        try:
+            text = decoder.decode(chunk, final=not chunk)
+        except UnicodeError as error:  # such as utf-16 without the mark that tells the byte order
+            raise EncodingError(line, encoding, option) from error
+        if text:
+            text = text.removeprefix(mark).replace(f"\n{MARK}", "\n")  # `cat` leaves each file's mark
+            mark = MARK if text.endswith("\n") else ""
+        text, invalid, _ = text.partition(INVALID)
+        text, nul, _ = text.partition("\0") if refuses_nul else (text, "", "")
+        yield text
+        line += text.count("\n")
+        if invalid or nul:
+            raise EncodingError(line, encoding, option, is_nul=bool(nul))

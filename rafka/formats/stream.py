@@ -1,23 +1,22 @@
 """The input of `produce` as chunks of bytes, as text with uniform line ends, and as numbered lines."""
 
 import os
-import re
 import select
 import stat
-from codecs import BOM_UTF8
 from collections.abc import Callable, Iterable, Iterator
 from io import BufferedReader
+from itertools import chain
 from typing import BinaryIO, NamedTuple, cast
 
 from rafka.core.errors import RafkaError
 from rafka.core.record.builder import Record
-from rafka.formats.encoding import EncodingError, to_utf8
+from rafka.formats.encoding import OPTION, REFUSE, EncodingError, decode_stream
 
 CHUNK_BYTES = 256 << 10
 RECORD_BYTES_MAX = 100 << 20
 """The largest request that a broker accepts by default (`socket.request.max.bytes`)."""
-NOT_UTF8 = "the text is not UTF-8: name its encoding, such as --encoding cp1252"
-CONTROL = re.compile(rb"[\x00-\x08\n\r]")
+ARCHIVES = (b"PK\x03\x04", b"\xd0\xcf\x11\xe0", b"\x1f\x8b")
+"""The first bytes of a zip file (such as .xlsx), of an old Excel workbook, and of a gzip file."""
 
 
 class InputError(RafkaError):
@@ -64,48 +63,24 @@ def fraction_read(source: BinaryIO) -> float | None:
         return None
 
 
-def text_of(chunks: Iterable[bytes], encoding: str | None, *, cr_ends_lines: bool | None) -> Iterator[bytes]:
-    """Convert a stream to UTF-8 with LF line ends. Raises InputError.
-
-    `cr_ends_lines` says whether a CR without an LF is a line end or data. With None, it is a line end if a CR ends
-    the first line and no binary data comes before it.
-    """
-    line = 1
-    held = b""
+def text_of(
+    chunks: Iterable[bytes],
+    encoding: str | None,
+    advice: str = "",
+    *,
+    keeps_cr: bool = False,
+    errors: str = REFUSE,
+) -> Iterator[bytes]:
+    """Convert a stream to UTF-8, as `decode_stream` reads it. Raises InputError, which ends with `advice`."""
+    rest = iter(chunks)
+    head = next(rest, b"")
+    if head.startswith(ARCHIVES):
+        raise InputError(1, f"this is a workbook or an archive: export or unpack it as CSV{advice}")
     try:
-        for chunk in to_utf8(chunks, encoding):
-            data = held + chunk
-            data, held = (data[:-1], b"\r") if data.endswith(b"\r") else (data, b"")  # an LF may follow
-            if b"\r" in data:
-                data = data.replace(b"\r\n", b"\n")
-            if cr_ends_lines is None and (first := CONTROL.search(data)):
-                cr_ends_lines = first[0] == b"\r"
-            if cr_ends_lines:
-                data = data.replace(b"\r", b"\n")
-            line += data.count(b"\n")
-            yield data
+        for text in decode_stream(chain([head], rest), encoding, OPTION, keeps_cr=keeps_cr, errors=errors):
+            yield text.encode(errors="surrogateescape")
     except EncodingError as error:
-        yield b"\n" * len(held)
-        raise InputError(line + len(held), f"{error}: use --encoding, or --binary for raw bytes") from error
-    yield b"\n" * len(held)
-
-
-def without_marks(text: Iterable[bytes]) -> Iterator[bytes]:
-    """Remove the byte-order marks that joined files have at the beginning of lines."""
-    previous = b"\n"
-    held = b""
-    for chunk in text:
-        data = held + chunk
-        held = b""
-        if BOM_UTF8[:1] in data:
-            lines, end, last = (previous + data).replace(b"\n" + BOM_UTF8, b"\n").rpartition(b"\n")
-            if end and BOM_UTF8.startswith(last):  # the next chunk may complete a mark
-                held = last
-                last = b""
-            data = (lines + end + last)[1:]
-        previous = data[-1:] or previous
-        yield data
-    yield held
+        raise InputError(error.line, error.problem + advice) from error
 
 
 def split(chunks: Iterable[bytes], delimiter: bytes = b"\n") -> Iterator[tuple[int, list[bytes]]]:

@@ -17,15 +17,7 @@ from typing import Literal, NamedTuple
 
 from rafka.core.record.builder import Record
 from rafka.formats.cells import cast_row
-from rafka.formats.stream import (
-    NOT_UTF8,
-    RECORD_BYTES_MAX,
-    InputError,
-    InputRecord,
-    check_size,
-    excerpt,
-    split,
-)
+from rafka.formats.stream import RECORD_BYTES_MAX, InputError, InputRecord, check_size, excerpt, split
 
 SEPARATORS = "\t;,|"
 SAMPLE_LINES = 100
@@ -35,8 +27,6 @@ DECLARATION = re.compile(r'"?sep=(.)"?\n')
 """Excel's way to name the separator, on the first line."""
 UNLIKELY_NAME = re.compile(r"-?\d[\d.,:/ -]*|# .*")
 """A number, a date or a comment: its line may not be the header."""
-ARCHIVES = (b"PK\x03\x04", b"\xd0\xcf\x11\xe0", b"\x1f\x8b")
-"""The first bytes of a zip file (such as .xlsx), of an old Excel workbook, and of a gzip file."""
 
 Quoting = Literal[0, 3]
 """csv.QUOTE_MINIMAL or csv.QUOTE_NONE."""
@@ -134,7 +124,7 @@ class TableFormat(NamedTuple):
 
     def _has_several_cells(self, head: list[bytes]) -> bool:
         """Return whether a line has several cells, so that lines which form no table are no single column either."""
-        lines = [line.decode(errors="replace") for line in head]
+        lines = [line.decode() for line in head]
         readers = (
             csv.reader(lines, delimiter=separator, quoting=self._quoting)
             for separator in self.separator or SEPARATORS
@@ -145,14 +135,12 @@ class TableFormat(NamedTuple):
 
     def _layout(self, head: list[bytes]) -> CsvLayout:
         """Detect the separator and the header line: try each separator on the first lines, and keep the best fit."""
-        if head[0].startswith(ARCHIVES):
-            raise InputError(1, "this is a workbook or an archive: export or unpack it as CSV")
         first = self.header_line or 1
         separators = SEPARATORS
-        if declared := DECLARATION.fullmatch(head[0].decode(errors="replace") + "\n"):
+        if declared := DECLARATION.fullmatch(head[0].decode() + "\n"):
             separators = declared[1]
             first = max(first, 2)
-        sample = [line.decode(errors="replace") + "\n" for line in head[first - 1 : first + SAMPLE_LINES]]
+        sample = [line.decode() + "\n" for line in head[first - 1 : first + SAMPLE_LINES]]
         may_have_title = self.header_line is None
         layouts = [
             _layout_with(sample, first, separator, may_have_title, self._quoting)
@@ -309,8 +297,6 @@ def _rows(lines: Iterable[bytes], layout: CsvLayout, quoting: Quoting) -> Iterat
                 yield start, cells
             start = layout.header_line + reader.line_num
             size = 0
-    except UnicodeDecodeError as error:
-        raise InputError(start, NOT_UTF8) from error
     except csv.Error as error:
         raise InputError(
             start,

@@ -24,7 +24,7 @@ CLUSTER_VARIABLES: Final = (
 def project_text(file: Path) -> str:
     """Return the text of a project file. Raises MalformedFile and OSError."""
     try:
-        return decode(file.read_bytes()).replace("\r\n", "\n").replace("\r", "\n")
+        return decode(file.read_bytes())
     except EncodingError as error:
         raise MalformedFile(None, str(error)) from None
 

@@ -25,7 +25,7 @@ from rafka.core.config.security.secret import HIDDEN, Secret
 from rafka.core.config.setting import entries
 from rafka.core.config.settings import Settings
 from rafka.core.errors import ConfigError, RafkaError
-from rafka.formats.encoding import MARK, EncodingError, decode, detect
+from rafka.formats.encoding import EncodingError, decode
 from rafka.syncs import sync_directory, sync_file
 
 FILE_BYTES_MAX: Final = 1 << 20
@@ -59,7 +59,7 @@ def read_key_file(path: str, option: str = KEY_FILE) -> dict[str, bytes]:
         with open(path, "rb") as file:
             content = file.read(FILE_BYTES_MAX + 1)
         if len(content) <= FILE_BYTES_MAX:
-            return parse_keys(decode(content).replace(MARK, "").splitlines(), "line")
+            return parse_keys(decode(content).splitlines(), "line")
     except OSError as error:
         raise ConfigError(option, path, error.strerror or "cannot be read") from None
     except (ValueError, EncodingError) as error:
@@ -100,8 +100,8 @@ def append_key(path: str, name: str) -> bytes:
     with open(path, "a+b", opener=lambda file, flags: os.open(file, flags, 0o600)) as file:
         file.seek(0)
         content = file.read()
-        separator = "\n" if content and not decode(content).endswith("\n") else ""
-        file.write(f"{separator}{key_lines({name: key})[0]}\n".encode(detect(content)))
+        separator = "\n" if content and not content.endswith(b"\n") else ""
+        file.write(f"{separator}{key_lines({name: key})[0]}\n".encode())
         file.flush()
         sync_file(file.fileno())
     sync_directory(Path(path).resolve().parent)

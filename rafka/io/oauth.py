@@ -31,6 +31,7 @@ from rafka.core.security.sasl.settings import MechanismScope, peer_scopes
 from rafka.core.shape import field, mutable
 from rafka.core.time_units import MS
 from rafka.core.types import MonoNs, Now
+from rafka.formats.encoding import decode
 from rafka.hosting.http_client import http_request
 
 POLL_MS = 20
@@ -82,7 +83,7 @@ class JwksResource:
             raise ValueError(f"the issuer answered with status {response.status}")
         if response.is_cut_off:
             raise ValueError(f"the document takes more than {DOCUMENT_BYTES_MAX} bytes")
-        document = response.body.decode(json.detect_encoding(response.body))
+        document = decode(response.body)
         key_set(document)  # only a check: it raises if the document is invalid
         refresh_ms = int(self.scope.text(f"{OAUTH}jwks.endpoint.refresh.ms"))
         return KeysFetched(self.scope.listener, document), refresh_ms

@@ -8,6 +8,7 @@ from datetime import UTC, datetime, timedelta
 from pathlib import Path
 from typing import Any
 
+from rafka.formats.encoding import EncodingError, decode
 from rafka.formats.urls import url_problem
 from rafka.objects.errors import BucketSettingError, ObjectStoreRefusal
 
@@ -45,8 +46,10 @@ class CredentialsFile:
     def _read(self) -> dict[str, str]:
         parser = configparser.ConfigParser(interpolation=None)
         try:
-            parser.read_string(self._path.read_text("utf-8-sig"))
+            parser.read_string(decode(self._path.read_bytes()))
             profile = parser["default"]
+        except EncodingError as error:
+            raise ObjectStoreRefusal(f"cannot read {self._path}: {error}") from None
         except OSError as error:
             raise ObjectStoreRefusal(f"cannot read {self._path}: {error.strerror}") from None
         except (configparser.Error, KeyError, ValueError):  # the parser's message quotes the file

@@ -20,6 +20,7 @@ from pathlib import Path
 
 from rafka.core.errors import RafkaError
 from rafka.core.shape import evolve
+from rafka.formats.encoding import EncodingError, decode
 from rafka.sim.fault_profiles import FAULT_PROFILES, SWARM, Profile
 from rafka.sim.faults import CLUSTER, EVERYWHERE, HEAVY, LEVELS, LIGHT, OFF, Kind, hint
 from rafka.sim.knob_ranges import knob_defaults, knob_error
@@ -79,11 +80,10 @@ def profile_of(name: str) -> Profile:
     if not name.endswith(".toml"):
         raise ProfileError(f"there is no profile {name}: it is one of {', '.join(PROFILES)}, or a .toml file")
     try:
-        with Path(name).open("rb") as file:
-            table = tomllib.load(file)
+        table = tomllib.loads(decode(Path(name).read_bytes()))
     except OSError as error:
         raise ProfileError(f"{name}: {error.strerror}") from error
-    except (tomllib.TOMLDecodeError, UnicodeDecodeError) as error:
+    except (tomllib.TOMLDecodeError, EncodingError) as error:
         raise ProfileError(f"{name}: {error}") from error
     try:
         return _read(name, table)

@@ -163,4 +163,4 @@ def _text_of(path: Path) -> str:
         data = file.read(BYTES_MAX + 1)
     if len(data) > BYTES_MAX:
         raise RafkaError(f"the file is larger than {BYTES_MAX >> 20} MiB")
-    return decode(data)
+    return decode(data, is_secret=True)

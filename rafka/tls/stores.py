@@ -214,8 +214,8 @@ def read_store(name: str, text: str) -> StoreContent:
         arguments = ["-srckeystore", text, "-destkeystore", target, "-deststoretype", "PKCS12"]
         hint = f"convert it: keytool -importkeystore {shlex.join(arguments)}"
         raise ConfigError(name, shown, "is a JKS file, which only Java reads", hint)
-    if data.startswith((b"\xff\xfe", b"\xfe\xff")):  # the byte order marks of UTF-16
-        data = data.decode("utf-16", "replace").encode()
+    if b"-\0B\0E\0G\0I\0N\0" in data:
+        raise ConfigError(name, shown, "is PEM in UTF-16", "save it as UTF-8")
     return StoreContent(name, shown, data)
 
 

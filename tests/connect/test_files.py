@@ -1,8 +1,10 @@
 """Files as a source and as a sink."""
 
 import gzip
+import hashlib
 import json
 import os
+import re
 from itertools import count
 
 import pytest
@@ -31,7 +33,7 @@ def append(path, data):
     [
         ("a.csv", 'id,name\n1,Åse\n2,"two\nlines"\n3,c'.encode()),
         ("A.CSV", 'Report\r\n\r\nid;name\r\n1;Åse\r\n2;"two\r\nlines"\r\n\r\n3;c\r\n'.encode("utf-8-sig")),
-        ("a.tsv", 'id\tname\n1\tÅse\n2\t"two\nlines"\n3\tc\n'.encode("utf-16")),
+        ("a.tsv", 'id\tname\n1\tÅse\n2\t"two\nlines"\n3\tc\n'.encode()),
         ("a.json", json.dumps(ROWS, indent=2).encode()),
         ("a.jsonl", "\r\n".join(map(json.dumps, ROWS)).encode("utf-8-sig")),
     ],
@@ -47,7 +49,9 @@ def test_a_file_is_read_exactly_once_however_it_was_saved(tmp_path, name, data):
 def test_a_followed_file_is_read_as_it_grows_and_half_a_row_waits(tmp_path, encoding):
     path = tmp_path / "a.csv"
     path.write_bytes('\ufeffTitle\n\nid;name\n1;Åse\n2;"two\n'.encode(encoding))
-    harness = SourceHarness(FileSource, {"path": str(tmp_path / "*.csv"), "follow": True})
+    harness = SourceHarness(
+        FileSource, {"path": str(tmp_path / "*.csv"), "follow": True, "encoding": encoding}
+    )
     assert values(harness.read(1)) == ROWS[:1]
     append(path, 'lines"\n3;'.encode(encoding))
     assert values(harness.read(2)) == ROWS[:2]
@@ -57,7 +61,7 @@ def test_a_followed_file_is_read_as_it_grows_and_half_a_row_waits(tmp_path, enco
         b"a.csv:8: the row"
     )
     append(path, "\n".encode(encoding))
-    (tmp_path / "b.csv").write_text("id,name\n6,f\n")
+    (tmp_path / "b.csv").write_text("id,name\n6,f\n", encoding)
     assert [one["id"] for one in values(harness.read(5))] == list("12356")
 
 
@@ -93,7 +97,7 @@ def test_a_slow_writers_line_is_never_split(tmp_path, caplog, length):
 )
 @pytest.mark.parametrize("encoding", ["utf-8", "utf-16-be"])
 def test_a_last_record_is_read_as_soon_as_it_is_certainly_whole(tmp_path, name, first, second, encoding):
-    after = followed(tmp_path / name)
+    after = followed(tmp_path / name, encoding=encoding.removesuffix("-be"))
     assert after(f"\ufeff{first}".encode(encoding)) == [b'{"n":"1"}']
     assert after(second.encode(encoding)) == after("\n".encode(encoding)) == [b'{"n":"1"}', b'{"n":"}"}']
 
@@ -117,12 +121,101 @@ def test_a_bad_line_is_a_dead_letter_and_an_unreadable_file_names_its_cause(tmp_
     assert [one.value for one in harness.dead_letters] == [b'{"a":', b"1, 2"]
     (path := tmp_path / "b.csv").write_bytes("id,name\n1,Åse\n".encode("cp1252"))
     with pytest.raises(
-        FatalError, match=r"b\.csv:2: the text is not UTF-8: name its encoding, such as encoding cp1252"
+        FatalError, match=r"b\.csv:2: this is not UTF-8 text: name its encoding, such as encoding cp1252"
     ):
         SourceHarness(FileSource, {"path": str(path)}).read()
     assert values(SourceHarness(FileSource, {"path": str(path), "encoding": "cp1252"}).read()) == ROWS[:1]
     with pytest.raises(FatalError, match=r"did you mean b\.csv"):
         SourceHarness(FileSource, {"path": str(tmp_path / "c.csv")}).read()
+
+
+WIDE = [("utf-16-le", "\ufeff", "utf-16"), ("utf-16-be", "\ufeff", "utf-16"), ("utf-16-le", "", "utf-16-le")]
+WIDE += [("utf-16-be", "", "utf-16-be"), ("utf-32-le", "\ufeff", "utf-32")]
+
+
+@pytest.mark.parametrize(("codec", "mark", "named"), WIDE)
+@pytest.mark.parametrize(("name", "header"), [("a.csv", "n\r\n"), ("a.jsonl", ""), ("a.log", "")])
+@pytest.mark.parametrize("follow", [False, True])
+@pytest.mark.parametrize(("first_round", "records"), [(0, 2), (1, 1), (2, 0)])
+def test_a_half_read_wide_file_waits_for_its_encoding_and_then_goes_on(
+    tmp_path, codec, mark, named, name, header, follow, first_round, records
+):
+    lines = [f'"{number}é"\r\n' for number in range(1, 5)]
+    data = (mark + header + "".join(lines)).encode(codec)
+    (tmp_path / name).write_bytes(data)
+    position = {
+        "start": len((mark + header + "".join(lines[:first_round])).encode(codec)) if first_round else 0,
+        "records": records,
+        "seen": len(data),
+        "digest": hashlib.sha256(data * 2).hexdigest()[:16],
+        "header_lines": header.count("\n"),
+        "lines": first_round,
+    }
+
+    def harness_with(**settings):
+        harness = SourceHarness(FileSource, {"path": str(tmp_path), "follow": follow} | settings)
+        harness.output.commit([], {name: position})
+        return harness
+
+    for wrong in ({}, {"encoding": "cp1252"}, {"encoding": "utf-8"} if mark else {"encoding": "utf-16"}):
+        harness = harness_with(**wrong)
+        with pytest.raises(FatalError, match=f"{name}:1: this is not .* such as encoding cp1252"):
+            harness.read(1)
+        assert harness.records == harness.dead_letters == []
+    found = harness_with(encoding=named).read(2)
+    assert [re.search(r"\dé", one.value.decode())[0] for one in found] == ["3é", "4é"]
+
+
+@pytest.mark.parametrize("name", ["a.log", "a.jsonl"])
+@pytest.mark.parametrize("damage", [b'"\xe9"', bytes(8) + b"2", b'"a\0b"'])
+def test_a_line_that_is_no_text_is_rejected_alone(tmp_path, name, damage):
+    (tmp_path / name).write_bytes(b"1\n" + damage + b"\n3\n")
+    harness = SourceHarness(FileSource, {"path": str(tmp_path)})
+    assert values(harness.read()) == [1, 3]
+    (letter,) = harness.dead_letters
+    assert letter.value == damage
+    assert re.match(rb"a.\w+:2: this is not UTF-8 text: .* encoding cp1252", letter.headers[-1][1])
+
+
+@pytest.mark.parametrize(("name", "last"), [("a.csv", b'{"n":"a\\u0000b"}'), ("a.log", b"a\0b")])
+def test_a_nul_is_read_if_utf_8_is_named(tmp_path, name, last):
+    (tmp_path / name).write_bytes(b"n\na\0b\n")
+    assert SourceHarness(FileSource, {"path": str(tmp_path), "encoding": "utf-8"}).read()[-1].value == last
+
+
+@pytest.mark.parametrize(
+    ("data", "lines"),
+    [(b"a\r\n10%\r20%\r\nb", [b"a", b"10%\r20%", b"b"]), (b"a\rb\r\nc\r", [b"a", b"b", b"c"])],
+)
+def test_a_lone_cr_ends_the_lines_of_a_log_only_if_one_ends_the_first(tmp_path, data, lines):
+    (tmp_path / "a.log").write_bytes(data)
+    assert [one.value for one in check_source(FileSource, {"path": str(tmp_path)})] == lines
+
+
+@pytest.mark.parametrize("name", ["a.csv", "a.jsonl", "a.txt"])
+@pytest.mark.parametrize("encoding", ["utf-16", "utf-16-le", "utf-16-be", "cp1252"])
+def test_nothing_is_appended_to_a_file_in_another_encoding(tmp_path, name, encoding):
+    (path := tmp_path / name).write_text("n\né\n", encoding)
+    with pytest.raises(FatalError, match="save it as UTF-8"):
+        SinkHarness(FileSink, {"path": str(path)}).write([{"n": "é"}])
+    assert path.read_bytes() == "n\né\n".encode(encoding)
+
+
+def test_lines_of_any_bytes_are_appended_until_an_editor_saves_the_file_as_utf_16(tmp_path):
+    harness = SinkHarness(FileSink, {"path": str(path := tmp_path / "a.txt")})
+    harness.write([b"\xff\xfe\0"])
+    harness.write([b"\0"])
+    assert path.read_bytes() == b"\xff\xfe\0\n\0\n"
+    path.write_text("\ufeffa\r\n", "utf-16-le")
+    with pytest.raises(FatalError, match="save it as UTF-8"):
+        harness.write(["b"])
+
+
+def test_an_empty_file_with_a_mark_gets_a_header(tmp_path):
+    (path := tmp_path / "a.csv").write_text("", "utf-8-sig")
+    SinkHarness(FileSink, {"path": str(path), "bom": True}).write([{"n": 1}])
+    SinkHarness(FileSink, {"path": str(path)}, "other").write([{"n": 2}])
+    assert path.read_bytes() == b"\xef\xbb\xbfn\r\n1\r\n2\r\n"
 
 
 @pytest.mark.parametrize("suffix", ["csv", "jsonl"])

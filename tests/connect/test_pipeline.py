@@ -63,9 +63,8 @@ def test_a_mistake_names_its_line_and_the_nearest_right_word(text, message):
     assert str(raised.value).startswith(f"p.toml:{message}")
 
 
-@pytest.mark.parametrize("encoding", ["utf-8-sig", "utf-16"])
-def test_a_file_may_be_saved_on_windows(tmp_path, encoding):
-    (tmp_path / "p.toml").write_bytes(ENDS.replace("\n", "\r\n").encode(encoding))
+def test_a_file_may_be_saved_on_windows(tmp_path):
+    (tmp_path / "p.toml").write_bytes(ENDS.replace("\n", "\r\n").encode("utf-8-sig"))
     assert load_pipeline(tmp_path / "p.toml").tasks[0].writes.topic == "out"
 
 

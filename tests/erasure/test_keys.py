@@ -19,7 +19,6 @@ DOCUMENTS = ['{"id":7}', '{"id":8}']
         ("k.txt", b"u7\n\n  Zo\xc3\xab \n", None, ["u7", "Zoë"]),
         ("k.txt", b"\xef\xbb\xbfu7\r\nu8", None, ["u7", "u8"]),
         ("k.txt", b"u7\ru8\r", None, ["u7", "u8"]),
-        ("k.txt", "u7\r\nZoë\r\n".encode("utf-16"), None, ["u7", "Zoë"]),
         ("k.txt", b"Doe, Jane\n007\n", None, ["Doe, Jane", "007"]),
         ("k.txt", b'{"id":7}\n{"id":8}\n', None, DOCUMENTS),
         ("k.txt", b'["u7"]\n', None, ['["u7"]']),

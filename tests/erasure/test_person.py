@@ -35,7 +35,7 @@ def register_pipeline(erasing, name, **fields):
 def test_a_file_of_keys_is_found_erased_and_reported_without_personal_data(erasing, tmp_path):
     fill(erasing, "visits", [(b"ada@x.org", b"Ada 1"), (b"bo@x.org", b"Bo"), (b"ada@x.org", b"Ada 2")])
     fill(erasing, "bills", [(b"cy@x.org", b"Cy"), (b"ada@x.org", b"Ada 3")])
-    (keys := tmp_path / "ada.csv").write_bytes("ada@x.org\r\n\r\nnobody@x.org\r\n".encode("utf-16"))
+    (keys := tmp_path / "ada.csv").write_bytes("ada@x.org\r\n\r\nnobody@x.org\r\n".encode("utf-8-sig"))
     occurrences = [
         {"key": "line 1", "topic": "bills", "records": 1},
         {"key": "line 1", "topic": "visits", "records": 2},

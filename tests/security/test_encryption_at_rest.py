@@ -33,7 +33,7 @@ def text_provider():
     return {"a": DIGITS}
 
 
-@pytest.mark.parametrize("encoding", ["utf-8", "utf-8-sig", "utf-16"])
+@pytest.mark.parametrize("encoding", ["utf-8", "utf-8-sig"])
 def test_a_key_is_added_to_a_file_as_an_editor_saved_it(tmp_path, encoding):
     file = tmp_path / "keys"
     file.write_bytes(f"# ours\r\n\r\n a = {DIGITS.upper()} # old".encode(encoding))

@@ -42,8 +42,7 @@ def test_a_broker_outlasts_its_issuer(tmp_path, issuer):
         assert accepts(node, issuer.token("alice"))
 
 
-@pytest.mark.parametrize("encoding", ["utf-8-sig", "utf-16"])
-def test_keys_come_from_a_file(tmp_path, issuer, encoding):
+def test_keys_come_from_a_file(tmp_path, issuer):
     file = tmp_path / "my keys.json"
     file.write_text("<html>")
     with ThreadNode(
@@ -52,7 +51,7 @@ def test_keys_come_from_a_file(tmp_path, issuer, encoding):
         assert (
             "not a JSON Web Key Set" in until(lambda: node.noted(FAILED), "the file is refused")[0]["reason"]
         )
-        file.write_text(json.dumps(issuer.jwks()), encoding)
+        file.write_text(json.dumps(issuer.jwks()), "utf-8-sig")
         assert accepts(node, issuer.token("alice"))
 
 

@@ -278,7 +278,7 @@ def test_the_life_of_a_user(site, tmp_path):
     until(lambda: logs_in(site, read_config(str(file))), "the change applies")
     assert site.json("topic list", config=file) == []
     assert "already" in site.run("user create c=a,rol --generate", code=1).stderr
-    site.run("user password c=a,rol --password-file -", input="pä\\ßⅨ\r\n".encode("utf-16"))
+    site.run("user password c=a,rol --password-file - --encoding utf-16", input="pä\\ßⅨ\r\n".encode("utf-16"))
     for mechanism in MECHANISMS[1:3]:
         until(partial(logs_in, site, site.login(mechanism, "c=a,rol", "pä\\ßⅨ")), "the new password works")
     site.run("topic list", config=file, code=1)

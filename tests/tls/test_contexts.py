@@ -31,7 +31,6 @@ CHAIN = certificate_text(SERVER)
 KEYSTORES = {
     "plain": PEM,
     "BOM and CRLF": b"\xef\xbb\xbf" + PEM.replace(b"\n", b"\r\n"),
-    "UTF-16": PEM.decode().encode("utf-16"),
     "one line": PEM.replace(b"\n", b" "),
     "root first, with comments": f"Bag Attributes é\n{certificate_text(AUTHORITY, SERVER)}{key_text(SERVER)}".encode(),
     "encrypted": (key_text(SERVER, LOCKED) + CHAIN).encode(),
@@ -49,6 +48,7 @@ TRUSTSTORES = {
 }
 REFUSED = {
     "is empty": b"",
+    "save it as UTF-8": PEM.decode().encode("utf-16"),
     "neither PEM nor PKCS#12": b"hello",
     "keytool -importkeystore -srckeystore '.*a b.jks' -destkeystore '.*a b.p12'": b"\xfe\xed\xfe\xed\0\0\0\2",
     "incomplete PEM block": PEM[:-40],

@@ -30,7 +30,7 @@ def secrets(tmp_path, monkeypatch):
     (tmp_path / "in").mkdir()
     (tmp_path / "in" / "all").write_text(write_properties({"a.key": SECRET}))
     (tmp_path / "in" / "plain").write_bytes(SECRET.encode())
-    (tmp_path / "in" / "windows").write_bytes(f"{SECRET}\r\n".encode("utf-16"))
+    (tmp_path / "in" / "windows").write_bytes(f"{SECRET}\r\n".encode("utf-8-sig"))
     (tmp_path / "inner").write_text("key=outside")
     (tmp_path / "in" / "link").symlink_to(tmp_path / "inner")
 

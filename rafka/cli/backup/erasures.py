@@ -5,11 +5,13 @@ from pathlib import Path
 
 import click
 
+from rafka.cli.encodings import user_text
 from rafka.core.backup.erasures import SavedErasures
 from rafka.core.config.security.erasures import erasure_in
 from rafka.core.errors import RafkaError
 from rafka.core.metadata.topics.erasures import EPOCH_MAX
 from rafka.core.types import Uuid
+from rafka.formats.encoding import EncodingError
 
 with_erasures = click.option(
     "--erasures",
@@ -25,11 +27,13 @@ with_erasures = click.option(
 def read_list(file: Path) -> SavedErasures:
     """Read an exported list. Raises RafkaError."""
     try:
-        saved = json.loads(file.read_bytes())
+        saved = json.loads(user_text(file.read_bytes()))
         topic_id, erasures = bytes.fromhex(saved["topic_id"]), saved["erasures"]
         earlier_ids = tuple(Uuid(bytes.fromhex(text)) for text in saved.get("earlier_ids", ()))
         if not isinstance(erasures, list) or not all(map(_is_erasure, erasures)):
             raise ValueError("an entry is malformed")  # noqa: TRY301
+    except EncodingError as error:
+        raise RafkaError(f"{file}: {error}") from error
     except OSError as error:
         raise RafkaError(f"{file}: {error.strerror}") from error
     except (ValueError, KeyError, TypeError, RecursionError) as error:

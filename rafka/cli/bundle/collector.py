@@ -12,6 +12,7 @@ from queue import Empty, SimpleQueue
 from typing import Any
 
 from rafka.cli.bundle import cluster
+from rafka.cli.log_tail import last_lines
 from rafka.cli.network.pool import ConnectionPool
 from rafka.cli.network.scripts import run
 from rafka.client.network.topology import Topology
@@ -140,22 +141,12 @@ class BundleCollector:
         self._find_metrics(node, "localhost" if host.strip("[]") in EVERYWHERE else host, facts["settings"])
 
 
-def log_tail(path: str) -> str:
+def log_tail(path: str, encoding: str | None = None) -> str:
     """Return the last whole lines of a file or pipe. Raises OSError."""
-    with open(path, "rb", buffering=0) as file:  # noqa: PTH123 – a buffer's lock could hold up the exit
-        # The first bytes show a UTF-16 byte-order mark, or the magic number of gzip.
-        data = file.read(4)
-        encoding = {b"\xff\xfe": "utf-16-le", b"\xfe\xff": "utf-16-be"}.get(data[:2], "utf-8")
-        if data.startswith(b"\x1f\x8b"):
-            raise OSError(f"{path} is compressed: unpack it first")
-        if file.seekable():
-            file.seek(max(file.seek(0, os.SEEK_END) - LOG_BYTES_MAX, len(data)))
-        while more := file.read(LOG_BYTES_MAX):
-            data = (data + more)[-LOG_BYTES_MAX:]
-    text = data.decode(encoding, errors="replace").replace("\0", "").removeprefix("\ufeff")
+    text = last_lines(path, encoding, LOG_BYTES_MAX)
     if re.fullmatch(r"[0-9a-fA-F]{64}\s*", text):
         raise OSError(f"{path} is a key, not a log file")
-    return text.partition("\n")[2] if len(data) == LOG_BYTES_MAX else text
+    return text
 
 
 def _local_node(data_dir: str, expected: tuple[str, int] | None) -> dict[str, Any]:

@@ -11,6 +11,7 @@ import click
 
 from rafka.cli.build_info import about
 from rafka.cli.command import Command
+from rafka.cli.encodings import named_encoding, with_encoding
 from rafka.cli.options import Seconds, with_bootstrap, with_json
 from rafka.cli.terminal.output import show_json
 from rafka.cli.terminal.text import printable
@@ -43,6 +44,7 @@ _DIRECTORY = click.Path(exists=True, file_okay=False)
 )
 @click.option("--log", "logs", type=_FILE, multiple=True, help="Add the last MiB of this broker log file.")
 @click.option("--config", "configs", type=_FILE, multiple=True, help="Add the settings of this file.")
+@with_encoding("--log and --config")
 @click.option("--metrics", multiple=True, metavar="URL", help="Add the metrics at this URL or host:port.")
 @click.option("--record", "records", type=_DIRECTORY, multiple=True, help="Add this flight recording.")
 @click.option(
@@ -96,7 +98,7 @@ def bundle(  # noqa: PLR0913 – one parameter for each option
     for data_dir in data_dirs:
         collector.add_node(data_dir)
     for number, log in enumerate(logs, 1):
-        collector.start(f"log-{number}.txt", partial(log_tail, log))
+        collector.start(f"log-{number}.txt", partial(log_tail, log, named_encoding()))
     for number, address in enumerate(metrics, 1):
         collector.add_metrics(f"metrics-{number}.txt", address)
     collector.wait()

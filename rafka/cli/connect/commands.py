@@ -14,6 +14,7 @@ from typing import TYPE_CHECKING
 import click
 
 from rafka.cli.command import CommandGroup
+from rafka.cli.encodings import named_encoding, user_text, with_encoding
 from rafka.cli.options import with_bootstrap, with_json, with_metrics
 from rafka.core.errors import RafkaError
 
@@ -52,7 +53,7 @@ def _pipelines(files: Sequence[Path]) -> "list[ConnectPipeline]":
             paths = sorted(path for path in argument.glob("*.toml") if not is_project_file(path))
         if not paths:
             raise RafkaError(f"{argument} has no *.toml file")
-        for pipeline in map(load_pipeline, paths):
+        for pipeline in (load_pipeline(path, user_text) for path in paths):
             if (other := named.setdefault(pipeline.name, pipeline)) is not pipeline:
                 raise RafkaError(
                     f"{other.path} and {pipeline.path} are both named {other.name}: set `name` in one"
@@ -143,6 +144,7 @@ def supervise(
     ],
 )
 @FILES
+@with_encoding("FILES")
 @click.option(
     "--once",
     is_flag=True,
@@ -186,6 +188,7 @@ def run(
     examples=["rafka connect validate orders.toml", "rafka connect validate pipelines/ --connect"],
 )
 @FILES
+@with_encoding("FILES")
 @click.option(
     "--connect",
     "connects",
@@ -236,6 +239,7 @@ def validate(files: Sequence[Path], connects: bool, bootstrap: str, as_json: boo
 @click.option(
     "--expect", type=FILE, help="Fail unless the result equals this file, saved from an earlier test."
 )
+@with_encoding("--input and --expect")
 @click.option(
     "-n",
     "--count",
@@ -246,7 +250,9 @@ def validate(files: Sequence[Path], connects: bool, bootstrap: str, as_json: boo
 @with_bootstrap
 def test(file: Path, sample: Path | None, expect: Path | None, count: int | None, bootstrap: str) -> None:
     """Print the records that a pipeline would write, and write nothing."""
-    show_outcomes(_pipelines([file])[0], sample, expect, count, bootstrap)
+    from rafka.connect.pipeline.file import load_pipeline
+
+    show_outcomes(load_pipeline(file), sample, expect, count, bootstrap)
 
 
 def show_outcomes(
@@ -271,7 +277,7 @@ def show_outcomes(
     watched = [WatchedTransform(step) for step in pipeline.tasks[0].transforms]
     task = attrs.evolve(pipeline.tasks[0], transforms=watched)
     records = (
-        sample_records(sample, task)
+        sample_records(sample, named_encoding(), task)
         if sample
         else live_records(task, cluster_at(bootstrap), IDLE_S, lambda line: log(task.scrub(line)))
     )
@@ -285,7 +291,8 @@ def show_outcomes(
         for doubt in transform.doubts():
             log(task.scrub(f"warning: {file}:{line_of(pipeline.text, ('transform', index))}: {doubt}"))
     if expect is not None:
-        for number, (result, expectation) in enumerate(zip_longest(results, json_documents(expect)), 1):
+        expectations = json_documents(expect, named_encoding())
+        for number, (result, expectation) in enumerate(zip_longest(results, expectations), 1):
             if result != expectation:
                 expected = "no more" if expectation is None else to_json(expectation)
                 raise RafkaError(f"result {number} differs: {expect} has {expected}")

@@ -11,6 +11,7 @@ from typing import TYPE_CHECKING, TypedDict, Unpack, get_args
 import click
 
 from rafka.cli.command import Command
+from rafka.cli.encodings import with_encoding
 from rafka.cli.options import with_broker
 from rafka.cli.terminal.output import show_json
 from rafka.cli.terminal.text import printable, styled
@@ -55,6 +56,7 @@ def _with_files(command: CommandFunction) -> CommandFunction:
     path = click.Path(exists=True, allow_dash=True, path_type=Path)
     options = [
         click.argument("paths", nargs=-1, required=True, type=path, metavar="PATH..."),
+        with_encoding("the files"),
         click.option("--prune", is_flag=True, help="Also delete what the files do not declare."),
         click.option(
             "--prefix",

@@ -7,9 +7,10 @@ from typing import TYPE_CHECKING
 
 from rafka.cli.contents.declarations import Declarations
 from rafka.cli.contents.toml_file import add_toml
+from rafka.cli.encodings import user_text
 from rafka.cli.terminal.text import printable
 from rafka.core.errors import RafkaError
-from rafka.formats.encoding import MARK, EncodingError, decode
+from rafka.formats.encoding import EncodingError
 from rafka.formats.settings.errors import MalformedFile
 
 if TYPE_CHECKING:
@@ -73,7 +74,7 @@ def _text_of(file: Path) -> str:
             data = stream.read(FILE_BYTES_MAX + 1)
     if len(data) > FILE_BYTES_MAX:
         raise MalformedFile(None, f"a file has at most {FILE_BYTES_MAX >> 20} MiB")
-    return decode(data).replace("\r\n", "\n").replace("\r", "\n").replace(f"\n{MARK}", "\n")
+    return user_text(data)
 
 
 def _is_toml(file: Path, text: str) -> bool:

@@ -11,6 +11,7 @@ from typing import TYPE_CHECKING
 import click
 
 from rafka.cli.command import Command
+from rafka.cli.encodings import with_encoding
 from rafka.cli.options import Seconds, with_broker
 from rafka.cli.terminal.output import Size, show_json, show_table
 from rafka.core.errors import RafkaError
@@ -55,6 +56,7 @@ _Row = dict[str, float | None]
     metavar="SECONDS",
     help="For the column if_tiered: how long records would stay on the disks.",
 )
+@with_encoding("PRICES")
 @with_broker
 def cost(*, file: Path, by: str, measure_s: float, local_s: float, bootstrap: str, as_json: bool) -> None:
     """Estimate the monthly cost of disks, object storage, object store requests and traffic between zones.

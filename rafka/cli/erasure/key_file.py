@@ -11,9 +11,9 @@ from contextlib import suppress
 from pathlib import PurePath
 from typing import Final
 
-from rafka.formats.stream import InputError, text_of, without_marks
+from rafka.formats.stream import InputError, text_of
 from rafka.formats.strict_json import dump_json, is_container, load_json
-from rafka.formats.table import ARCHIVES, SEPARATORS, TableFormat
+from rafka.formats.table import SEPARATORS, TableFormat
 
 _TABLE_SUFFIXES: Final = (".csv", ".tsv")
 _ROUNDED_NUMBER: Final = re.compile(r"\d[.,]\d+E\+\d\d")
@@ -31,16 +31,10 @@ def keys_in_file(
 
     The file has a key on each line, is a JSON array of keys, or is a table with the keys in `column`.
     """
-    if content.startswith(ARCHIVES):
-        raise InputError(1, "this is a workbook or an archive: export or unpack it as CSV")
     if content.startswith(b"{\\rtf"):
         raise InputError(1, "this is rich text: save it as plain text")
-    data = b"".join(without_marks(text_of([content], encoding, cr_ends_lines=True)))
-    try:
-        text = data.decode()
-    except UnicodeDecodeError as error:
-        line = data.count(b"\n", 0, error.start) + 1
-        raise InputError(line, "this is not UTF-8: use --encoding, such as --encoding cp1252") from None
+    data = b"".join(text_of([content], encoding))
+    text = data.decode()
     suffix = PurePath(name).suffix.lower()
     # Without a column, a JSON object or array on a single line is one key, unless the file is named .json.
     if suffix == ".json" or (is_container(data) and (column is not None or "\n" in text.strip())):

@@ -133,11 +133,11 @@ def earlier_runs(path: Path) -> list[Any]:
     if path.suffix.lower() != ".json" or not path.exists() or not (content := path.read_bytes()).strip():
         return []
     try:
-        runs = json.loads(content)
+        runs = json.loads(content.decode("utf-8-sig"))
     except ValueError:
         runs = None
     if not isinstance(runs, list) or not all(isinstance(run, dict) and "copies" in run for run in runs):
-        raise click.UsageError(f"{path} is not a report of `rafka erase`: name another file")
+        raise click.UsageError(f"{path} is not a report of `rafka erase` in UTF-8: name another file")
     return runs
 
 

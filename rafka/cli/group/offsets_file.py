@@ -2,7 +2,7 @@
 them.
 
 The reader accepts several variants. For several groups, Kafka's tool puts the group first, and rpk separates the
-cells with spaces. A spreadsheet or an editor may have changed the encoding and the separator, and added titles or a
+cells with spaces. A spreadsheet or an editor may have changed the separator, and added titles or a
 header. A number that a spreadsheet may have rounded is refused.
 """
 
@@ -11,10 +11,11 @@ import re
 from collections.abc import Callable, Iterable, Iterator, Mapping
 from typing import BinaryIO
 
+from rafka.cli.encodings import named_encoding
 from rafka.cli.network.offsets import PartitionKey
 from rafka.core.errors import RafkaError
-from rafka.formats.stream import InputError, chunks_of, excerpt, split, text_of, without_marks
-from rafka.formats.table import ARCHIVES, SEPARATORS
+from rafka.formats.stream import InputError, chunks_of, excerpt, split, text_of
+from rafka.formats.table import SEPARATORS
 
 COLUMNS = ["topic", "partition", "offset"]
 GROUP = "group"
@@ -56,16 +57,9 @@ def _by_group(rows: Iterable[tuple[int, dict[str, str]]], default: str) -> dict[
 
 
 def _lines(file: BinaryIO) -> Iterator[tuple[int, str]]:
-    for first, lines in split(without_marks(_text(file))):
+    for first, lines in split(text_of(chunks_of(file, lambda: None), named_encoding())):
         for number, line in enumerate(lines, first):
-            yield number, line.decode(errors="replace").strip()  # only a title can be other than ASCII
-
-
-def _text(file: BinaryIO) -> Iterator[bytes]:
-    chunks = list(chunks_of(file, lambda: None))
-    if chunks and chunks[0].startswith(ARCHIVES):
-        raise InputError(1, "this is a workbook or an archive: export or unpack it as CSV")
-    return text_of(chunks, None, cr_ends_lines=True)
+            yield number, line.decode().strip()
 
 
 def _rows(

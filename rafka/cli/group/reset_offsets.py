@@ -10,6 +10,7 @@ from typing import BinaryIO
 import click
 
 from rafka.cli.command import Command
+from rafka.cli.encodings import with_encoding
 from rafka.cli.group.offsets_file import offsets_text, read_offsets_file
 from rafka.cli.network.coordinator import CoordinatorConnection
 from rafka.cli.network.errors import check
@@ -77,6 +78,7 @@ GOALS = "--to-earliest, --to-latest, --to-offset, --shift-by, --to-datetime, --t
     type=click.File("rb"),
     help="Restore the offsets from a file in the format of `export-offsets`, Kafka's --export or rpk's --to-file.",
 )
+@with_encoding("--from-file")
 @click.option("--execute", is_flag=True, help="Commit the new offsets.")
 @click.option("--dry-run", is_flag=True, help="Only show the new offsets.  [default]")
 @click.option("--export", is_flag=True, help="Print the new offsets as a file for --from-file.")

@@ -11,6 +11,7 @@ import click
 
 from rafka.cli.build_info import about
 from rafka.cli.command import Command
+from rafka.cli.encodings import named_encoding
 from rafka.cli.imports import load
 from rafka.cli.options import DEFAULT_BOOTSTRAP, read_pairs, refuse_idle, with_data_dir, with_settings
 from rafka.cli.settings.sources import ENVIRONMENT, read_settings, with_config
@@ -406,6 +407,7 @@ def _format_advised(settings: Mapping[str, str], given: Mapping[str, Any]) -> It
         options = [given[name] for name in ("data_dir", "listen", "advertise", "node_id")]
         pairs = [*given["pairs"], *(f"{name}={text}" for name, text in option_settings(*options).items())]
         arguments = [word for source in given["sources"] for word in ("--config", source)]
+        arguments += ["--encoding", encoding] if (encoding := named_encoding()) else []
         arguments += [word for pair in pairs for word in ("--set", _without_secret(pair))]
         raise RafkaError(f"{error}\n{format_advice(settings_of(settings, *options), arguments)}") from error
 

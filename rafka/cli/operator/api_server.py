@@ -15,6 +15,7 @@ from pathlib import Path
 from urllib.parse import urlsplit
 
 from rafka.core.errors import RafkaError
+from rafka.formats.encoding import EncodingError, decode
 from rafka.operator.steps import ApiObject, ApiRequest, ApiResponse, NextEvent
 
 TIMEOUT_S = 30
@@ -92,6 +93,8 @@ class ApiServer:
 
 def _text_of(file: Path) -> str:
     try:
-        return file.read_text("utf-8-sig", errors="replace").strip()
+        return decode(file.read_bytes()).strip()
+    except EncodingError as error:
+        raise RafkaError(f"{file}: {error}") from None
     except OSError as error:
         raise RafkaError(f"{file}: {error.strerror}") from error

@@ -7,6 +7,7 @@ from pathlib import Path
 import click
 
 from rafka.cli.command import CommandGroup
+from rafka.cli.encodings import with_encoding
 from rafka.cli.options import with_json
 from rafka.core.errors import RafkaError
 
@@ -81,6 +82,7 @@ def list_(as_json: bool) -> None:
 
 @plugin.command(short_help="Run the contract tests of plug-ins.", examples=["rafka plugin test"])
 @click.argument("file", default="examples.toml", type=click.Path(exists=True, dir_okay=False, path_type=Path))
+@with_encoding("FILE")
 @with_json
 def test(file: Path, as_json: bool) -> None:
     """Test installed plug-ins against the contracts of their kinds, with injected faults.

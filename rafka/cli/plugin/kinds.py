@@ -10,13 +10,14 @@ from typing import Any, NamedTuple
 
 import click
 
+from rafka.cli.encodings import user_text
 from rafka.cli.init.command import NAMES, YIELDING_TEMPLATES, template_folder
 from rafka.cli.plugin import contracts
 from rafka.connect.catalogue import built_in, find_connector
 from rafka.connect.pipeline.transforms import TRANSFORMS, find_transform
 from rafka.connect.settings import SettingsReader, suggestion
 from rafka.core.errors import RafkaError
-from rafka.formats.encoding import EncodingError, decode
+from rafka.formats.encoding import EncodingError
 from rafka.formats.settings.errors import MalformedFile, SettingError
 from rafka.formats.settings.toml import line_of, read_toml
 from rafka.objects.store import CLOUDS
@@ -137,7 +138,7 @@ def _contracts(tables: dict[str, Any], folder: Path) -> Iterator[tuple[str, str,
 def _examples(file: Path) -> list[tuple[str, str, contracts.PluginContract]]:
     text = ""
     try:
-        text = decode(file.read_bytes())
+        text = user_text(file.read_bytes())
         examples = list(_contracts(read_toml(text), file.parent))
     except MalformedFile as error:
         raise RafkaError(error.in_file(file)) from None

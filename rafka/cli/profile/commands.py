@@ -5,6 +5,7 @@ import os
 import click
 
 from rafka.cli.command import CommandGroup
+from rafka.cli.encodings import with_client_encoding
 from rafka.cli.options import DEFAULT_BOOTSTRAP, read_bootstrap, suggested, with_json
 from rafka.cli.profile import store
 from rafka.cli.settings.client import ClientFile, read_command_config, security_of
@@ -50,6 +51,7 @@ def profile() -> None:
     metavar="FILE",
     help="Copy the addresses and the settings of TLS and SASL from these client properties.",
 )
+@with_client_encoding
 @with_json
 def add(*, name: str, bootstrap: str | None, command_config: str | None, as_json: bool) -> None:
     """Add the profile NAME. It is stored in a file that you can edit. No broker is contacted."""

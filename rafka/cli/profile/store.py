@@ -110,14 +110,14 @@ def servers_of(name: str) -> str:
 
 
 def _read(path: Path) -> dict[str, str]:
-    """Read a file that a user may have edited, in any Unicode encoding and with any line ends."""
+    """Read a file that a user may have edited."""
     import tomllib
 
     from rafka.cli.settings.files import flatten
     from rafka.formats.encoding import EncodingError, decode
 
     try:
-        text = "\n".join(decode(path.read_bytes()).splitlines())
+        text = decode(path.read_bytes())
     except (OSError, EncodingError) as error:
         raise RafkaError(f"{path} cannot be read: {error}") from error
     try:

@@ -1,4 +1,4 @@
-"""Reads the documents that `rafka receipt` has written, in any encoding that a shell or an editor saves.
+"""Reads the documents that `rafka receipt` has written.
 
 A head is the signed root of a hash tree over a partition's records. A receipt proves that a record is under a head,
 and a consistency proof that a later head extends an earlier one. Both contain their head.
@@ -6,10 +6,11 @@ and a consistency proof that a later head extends an earlier one. Both contain t
 
 import click
 
+from rafka.cli.encodings import user_text
 from rafka.client.receipts import MalformedProof, parse_document
 from rafka.client.receipts.verification import DOCUMENT_BYTES_MAX, check_head
 from rafka.core.receipts.documents import ProofDocument
-from rafka.formats.encoding import EncodingError, decode
+from rafka.formats.encoding import EncodingError
 
 DOCUMENT_FILE = click.Path(exists=True, dir_okay=False, allow_dash=True)
 
@@ -19,7 +20,7 @@ def read_document(path: str) -> ProofDocument:
     with click.open_file(path, "rb") as file:
         data = file.read(DOCUMENT_BYTES_MAX + 1)
     try:
-        return parse_document(data if len(data) > DOCUMENT_BYTES_MAX else decode(data))
+        return parse_document(data if len(data) > DOCUMENT_BYTES_MAX else user_text(data))
     except (MalformedProof, EncodingError) as error:
         raise MalformedProof(f"{path}: {error}") from None
 

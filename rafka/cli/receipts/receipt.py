@@ -7,6 +7,7 @@ A receipt proves that a record is under a head, and a consistency proof that a l
 import click
 
 from rafka.cli.command import Command
+from rafka.cli.encodings import with_encoding
 from rafka.cli.network.pool import ConnectionPool
 from rafka.cli.network.scripts import perform
 from rafka.cli.options import suggested, with_broker
@@ -40,6 +41,7 @@ _NUMBER = click.IntRange(0, (1 << 63) - 1)
     metavar="FILE",
     help="Print the proof that the partition extends the head in this earlier document.",
 )
+@with_encoding("--extends")
 @click.option("--size", type=_NUMBER, help="Use the head of this size, not the current one.")
 @click.option("--keys", "wants_keys", is_flag=True, help="Print every public key that a broker has had.")
 @with_broker

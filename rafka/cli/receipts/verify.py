@@ -10,6 +10,7 @@ from typing import Final
 import click
 
 from rafka.cli.command import Command
+from rafka.cli.encodings import with_encoding
 from rafka.cli.options import with_json
 from rafka.cli.receipts.files import DOCUMENT_FILE, head_in, read_document
 from rafka.cli.terminal.output import show_json
@@ -61,6 +62,7 @@ def _read_keys(_ctx: click.Context, _param: click.Parameter, keys: tuple[str, ..
     metavar="N",
     help="Accept only this tenant's topics; 0 means topics outside any tenant. The default is the tenant of --keys.",
 )
+@with_encoding("the files")
 @with_json
 def verify(
     *,

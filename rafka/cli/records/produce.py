@@ -12,6 +12,7 @@ from typing import Any, BinaryIO, NamedTuple, cast
 import click
 
 from rafka.cli.command import Command
+from rafka.cli.encodings import named_encoding, with_encoding
 from rafka.cli.network.pool import ConnectionPool
 from rafka.cli.options import Seconds, refuse_idle, suggested, with_broker
 from rafka.cli.records.options import at_most_one, unescape
@@ -85,17 +86,6 @@ def read_casts(_ctx: click.Context, _param: click.Parameter, pairs: tuple[str, .
     return casts
 
 
-def read_encoding(_ctx: click.Context, _param: click.Parameter, name: str | None) -> str | None:
-    """Check the name of a text encoding."""
-    try:
-        "a".encode("utf-8" if name is None else name)
-    except (LookupError, UnicodeError) as error:
-        raise click.BadParameter(
-            f"{name!r} is not an encoding such as cp1252, latin-1 or shift-jis"
-        ) from error
-    return name
-
-
 @click.command(cls=Command, examples=EXAMPLES, short_help="Send records to a topic.")
 @click.argument("topic", shell_complete=suggested("topics"))
 @click.argument("values", nargs=-1, metavar="[VALUE]...")
@@ -139,12 +129,7 @@ def read_encoding(_ctx: click.Context, _param: click.Parameter, name: str | None
 @click.option("-p", "--partition", type=click.IntRange(min=0), help="The partition of every record.")
 @click.option("--repartition", is_flag=True, help="Ignore the partitions in --json-lines; keys decide.")
 @click.option("--keep-blank-lines", is_flag=True, help="Send blank lines instead of skipping them.")
-@click.option(
-    "--encoding",
-    callback=read_encoding,
-    metavar="NAME",
-    help="The encoding of the input.  [default: UTF-8, -16 or -32, detected]",
-)
+@with_encoding("the input")
 @click.option("--binary", is_flag=True, help="Split at LF only and leave all other bytes as they are.")
 @click.option(
     "-D", "--delimiter", callback=read_separator, help=r"Like --binary, but split here, such as at \0."
@@ -217,7 +202,7 @@ def produce(  # noqa: PLR0913 – one parameter for each option
 ) -> None:
     """Send each VALUE to TOPIC as a record; without values, each line of standard input."""
     schemas = SchemaChoice(*map(input_options.pop, SchemaChoice._fields)).checked()
-    form = InputFormat(**input_options, is_numbered=schemas.is_used)
+    form = InputFormat(**input_options, encoding=named_encoding(), is_numbered=schemas.is_used)
     form.check()
     at_most_one({"--key": key, "--key-separator": form.key_separator, "--key-column": form.key_column})
     at_most_one({"--partition": partition, "--repartition": repartition})

@@ -10,7 +10,7 @@ import click
 
 from rafka.cli.records.options import at_most_one
 from rafka.formats.lines import LineFormat
-from rafka.formats.stream import InputRecord, split, text_of, whole, without_marks
+from rafka.formats.stream import InputRecord, split, text_of, whole
 
 OPEN_ARRAY = re.compile(rb'\s*+\[[ \t]*+(\n\s*+[{\["\d-]|\{[ \t]*\n|\{[ \t]*".*(,[ \t]*\n|\n\s*+,))')
 """The beginning of a JSON array that continues on the next line: none of its lines is a document."""
@@ -20,6 +20,7 @@ ENVELOPES_AS_VALUES = (
     "the input looks like the output of `consume --json`, but each line is sent as a value;"
     " --json-lines restores keys, values and headers"
 )
+FOR_RAW_BYTES = "; --binary or --whole sends bytes unchanged"
 APPLIES_TO = {
     "key_separator": ("--lines",),
     "delimiter": ("--lines",),
@@ -106,7 +107,7 @@ class InputFormat(NamedTuple):
                 self._line_format()._replace(keeps_blank=True).entries(split(chunks, self.delimiter or b"\n"))
             )
         is_lines = not (self.csv or self.json_array or self.json_lines)
-        text = without_marks(text_of(chunks, self.encoding, cr_ends_lines=None if is_lines else True))
+        text = text_of(chunks, self.encoding, FOR_RAW_BYTES if is_lines else "")
         if is_lines:
             return self._of_lines(text, name.lower(), notify)
         if self.csv:
@@ -127,10 +128,6 @@ class InputFormat(NamedTuple):
         if head.strip() == b"[":
             head += next(text, b"")
         text = chain([head], text)
-        if not self.lines and b"\0" in head:
-            notify(
-                "the input has NUL bytes but is read as lines of text; --whole or --binary keeps all bytes"
-            )
         if not self.lines and ENVELOPE.match(head):
             notify(ENVELOPES_AS_VALUES)
         elif not self.lines and self.key_separator is None:

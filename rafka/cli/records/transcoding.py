@@ -15,7 +15,8 @@ from rafka.cli.web.options import registry_login
 from rafka.core.errors import RafkaError
 from rafka.core.record.builder import Record
 from rafka.core.record.reader import RecordRow
-from rafka.formats.stream import InputError, text_of
+from rafka.formats.encoding import EncodingError, decode
+from rafka.formats.stream import InputError
 from rafka.formats.strict_json import dump_json, is_container, load_json
 from rafka.schemas import operations
 from rafka.schemas.errors import RegistryError
@@ -135,9 +136,9 @@ def read_schema(path: Path) -> SchemaSource:
     if (kind := KINDS.get(path.suffix.lower())) is None:
         raise click.UsageError(f"a schema is latest, an id, or an .avsc, .proto or .json file, not {path}")
     try:
-        text = b"".join(text_of([path.read_bytes()], None, cr_ends_lines=True)).decode()
+        text = decode(path.read_bytes())  # --encoding describes the records
         document = None if kind == PROTOBUF else load_json(text)
-    except (InputError, ValueError) as error:
+    except (EncodingError, ValueError) as error:
         raise click.UsageError(f"{path} is not a schema: {error}") from error
     is_avro = isinstance(document, dict) and document.get("type") in NAMED_TYPES
     return SchemaSource(AVRO if is_avro else kind, text)

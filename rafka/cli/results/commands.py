@@ -9,6 +9,7 @@ from typing import TYPE_CHECKING, Final
 import click
 
 from rafka.cli.command import Command
+from rafka.cli.encodings import user_text, with_encoding
 from rafka.cli.options import with_broker
 from rafka.cli.terminal.output import show_json
 from rafka.cli.terminal.progress import ProgressLine
@@ -58,7 +59,7 @@ def _opened(
 
     pipelines: list[ConnectPipeline | Path] = [*(paths or [Path()])]
     if name.endswith(".toml") and Path(name).is_file():
-        pipeline = load_pipeline(Path(name))
+        pipeline = load_pipeline(Path(name), user_text)
         pipelines = [pipeline, *(paths or [pipeline.path.parent])]
         name = f"program:connect-{pipeline.name}"
     try:
@@ -102,6 +103,7 @@ def _warn(text: str) -> None:
     help="Also compare the programs before and after NAME, and say where the rows first differ.",
 )
 @with_pipelines
+@with_encoding("pipeline files")
 @click.option(
     "--limit",
     type=click.IntRange(min=0),
@@ -249,6 +251,7 @@ def _compare_chain(
 )
 @click.argument("name")
 @with_pipelines
+@with_encoding("pipeline files")
 @click.option(
     "--application",
     "applications",

@@ -5,6 +5,7 @@ from contextlib import suppress
 from pathlib import Path
 from typing import TYPE_CHECKING, NamedTuple
 
+from rafka.cli.encodings import user_text
 from rafka.client.reports.lineage.graph import INSERT, VIEW, LineageGraph, LineageNode
 from rafka.client.reports.lineage.record import APPLICATION, PIPELINE
 from rafka.client.views import read_catalogs
@@ -12,7 +13,7 @@ from rafka.connect.cluster import ConnectCluster
 from rafka.connect.pipeline.file import ConnectPipeline, load_pipeline
 from rafka.connect.results.pipelines import pipeline_result
 from rafka.core.errors import RafkaError
-from rafka.formats.encoding import EncodingError, decode
+from rafka.formats.encoding import EncodingError
 from rafka.formats.settings.errors import MalformedFile
 from rafka.formats.settings.toml import read_toml
 from rafka.hosting.extras import missing_extra
@@ -136,13 +137,15 @@ def _find_pipeline(pipelines: Iterable[ConnectPipeline | Path], name: str) -> Co
                 f"{matches[0]} and {matches[1]} are both named {name}: give one with --pipelines"
             )
         if matches:
-            return load_pipeline(matches[0])
-    raise MissingDefinition("its file was not found: give the file or its folder with --pipelines")
+            return load_pipeline(matches[0], user_text)
+    raise MissingDefinition(
+        "its file was not found: give the file or its folder with --pipelines, and --encoding unless it is UTF-8"
+    )
 
 
 def _declared_name(path: Path) -> object:
     with suppress(OSError, EncodingError, MalformedFile, RecursionError):
-        settings = read_toml(decode(path.read_bytes()))
+        settings = read_toml(user_text(path.read_bytes()))
         if "source" in settings:
             return settings.get("name", path.stem)
     return None

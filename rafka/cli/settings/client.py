@@ -5,6 +5,7 @@ import re
 from collections.abc import Callable, Mapping
 from typing import TYPE_CHECKING, NamedTuple
 
+from rafka.cli.encodings import CLIENT_ENCODING
 from rafka.core.errors import ConfigError, RafkaError
 
 if TYPE_CHECKING:
@@ -60,9 +61,8 @@ def read_command_config(path: str, warn: Callable[[str], None]) -> ClientFile:
     """Read the properties of a Java or librdkafka client. Raises RafkaError."""
     from rafka.cli.settings.files import read_config, warn_of_references
 
-    file = client_file(
-        path, {name: text.strip() for name, text in read_config(path, "--command-config").items()}
-    )
+    settings = read_config(path, "--command-config", CLIENT_ENCODING)
+    file = client_file(path, {name: text.strip() for name, text in settings.items()})
     for name in file.unused:
         # Such a line is not shown, because it may be a part of a key or a password.
         if name not in PLAIN_NAMES and not re.fullmatch(r"[a-z]+(\.[a-z0-9_-]+)+", name):

@@ -1,17 +1,21 @@
 """A settings file, in Java's properties syntax or TOML, as flat names and text.
 
-A name that ends in .properties or .toml decides the syntax. Any other file is TOML if it can be read as such.
+A file whose name ends in .toml is TOML, and any other is properties.
 """
 
 import re
 from collections.abc import Callable, Iterator, Mapping
 
+from rafka.cli.encodings import user_text
 from rafka.core.errors import ConfigError, RafkaError
+from rafka.formats.encoding import OPTION
 
 BYTES_MAX = 1 << 20
+TOML_VALUE = r"""["']|\[\s*(["']|\]?$)|\{\s*[\w."-]+\s*="""
+"""The beginning of a string, an array or a table, whose quotes and brackets would become part of a property's value."""
 
 
-def read_config(path: str, option: str = "--config") -> dict[str, str]:
+def read_config(path: str, option: str = "--config", encoding_option: str = OPTION) -> dict[str, str]:
     """Read a settings file. Raises ConfigError when it cannot be read or understood."""
     try:
         with open(path, "rb") as file:  # noqa: PTH123 – pathlib costs a start some milliseconds
@@ -20,9 +24,9 @@ def read_config(path: str, option: str = "--config") -> dict[str, str]:
         raise ConfigError(option, path, error.strerror or "cannot be read") from error
     if len(data) > BYTES_MAX:
         raise ConfigError(option, path, "is larger than 1 MiB, the limit for a settings file")
-    suffix = path.rpartition(".")[2].lower()
+    parse = _toml if path.lower().endswith(".toml") else _properties
     try:
-        return _parse(_text_of(data, suffix), suffix)
+        return parse(user_text(data, encoding_option))
     except (ValueError, RafkaError) as error:
         raise ConfigError(option, path, str(error)) from error
 
@@ -36,45 +40,25 @@ def warn_of_references(settings: Mapping[str, str], warn: Callable[[str], None])
             warn(sentence)
 
 
-def _text_of(data: bytes, suffix: str) -> str:
-    from rafka.formats.encoding import MARK, EncodingError, decode
+def _toml(text: str) -> dict[str, str]:
+    import tomllib
 
     try:
-        text = decode(data)
-    except EncodingError:
-        if suffix != "properties" or b"\0" in data:
-            raise
-        text = data.decode("latin-1")  # Java's own encoding for properties
-    if "\0" in text:
-        raise ValueError("is not a text file")
-    return text.replace("\r\n", "\n").replace("\r", "\n").replace(f"\n{MARK}", "\n")
+        return dict(flatten(tomllib.loads(text), ""))
+    except (ValueError, RecursionError) as error:
+        raise ValueError(f"is not TOML: {error}; a file in Kafka's syntax is named *.properties") from None
 
 
-def _parse(text: str, suffix: str) -> dict[str, str]:
-    """Read either syntax. Quotes and brackets mean TOML: as properties they would become part of the values."""
+def _properties(text: str) -> dict[str, str]:
     from rafka.core.config.properties import read_properties
 
-    lines = [
-        line.strip() for line in re.split(r"(?<!\\)\n", text) if not line.lstrip().startswith(("#", "!"))
-    ]
-    has_toml = any(
-        line.startswith("[") or line.partition("=")[2].lstrip().startswith(('"', "'")) for line in lines
-    )
-    if suffix != "properties" or has_toml:
-        import tomllib
-
-        try:
-            return dict(flatten(tomllib.loads(text), ""))
-        except (ValueError, RecursionError) as error:
-            if suffix == "toml" or (has_toml and suffix != "properties"):
-                raise ValueError(
-                    f"is not TOML: {error}; a file in Kafka's syntax is named *.properties"
-                ) from None
     properties = read_properties(text)
     for name, value in properties.items():
-        if value.startswith(('"', "'")):
+        if name.startswith(("[", '"', "'")):
+            raise ValueError("has a table or a quoted name: a file in TOML is named *.toml")
+        if re.match(TOML_VALUE, value):
             raise ValueError(
-                f"the value of {name} is quoted: remove the quotes, or write all of the file as TOML; "
+                f"the value of {name} is quoted or in brackets: write it plain, or name a file in TOML *.toml; "
                 "a line ends with \\ if its value continues on the next"
             )
     return properties

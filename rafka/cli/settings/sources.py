@@ -6,6 +6,8 @@ from collections.abc import Callable, Iterable, Sequence
 
 import click
 
+from rafka.cli.encodings import with_encoding
+from rafka.cli.options import F
 from rafka.cli.settings.files import read_config, warn_of_references
 
 ENVIRONMENT = "env:"
@@ -19,7 +21,7 @@ MISTAKES = {
 }
 """For the settings of FREE_TEXT, the patterns that suggest a mistake, each with its advice."""
 
-with_config = click.option(
+_config = click.option(
     "--config",
     "sources",
     type=click.Path(),
@@ -28,6 +30,11 @@ with_config = click.option(
     help="Broker settings: Kafka's server.properties, a TOML file, or env: for the KAFKA_* variables of container "
     "images. Repeatable; later ones win.",
 )
+
+
+def with_config(command: F) -> F:
+    """Give a command `--config`, as `sources`, and `--encoding`."""
+    return _config(with_encoding("the given files")(command))
 
 
 def read_settings(

@@ -3,9 +3,10 @@
 from pathlib import Path
 from typing import TypeVar
 
+from rafka.cli.encodings import user_text
 from rafka.cli.terminal.text import printable
 from rafka.core.errors import RafkaError
-from rafka.formats.encoding import EncodingError, decode
+from rafka.formats.encoding import EncodingError
 from rafka.formats.settings.errors import MalformedFile, SettingError
 from rafka.formats.settings.reader import SettingsReader
 from rafka.formats.settings.toml import line_of, read_toml
@@ -16,7 +17,7 @@ T = TypeVar("T")
 def read_toml_file(file: Path, kind: type[T]) -> T:
     """Read and check a file. Raises RafkaError, which names the line, and OSError."""
     try:
-        text = decode(file.read_bytes()).replace("\r\n", "\n")
+        text = user_text(file.read_bytes())
     except EncodingError as error:
         raise RafkaError(f"{file}: {error}") from None
     try:

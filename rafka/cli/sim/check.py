@@ -1,13 +1,14 @@
 """`rafka check`: check a history of client operations, from Rafka or any other system."""
 
-import sys
-from pathlib import Path
+from typing import BinaryIO, cast
 
 import click
 
 from rafka.cli.command import Command
+from rafka.cli.encodings import named_encoding, with_encoding
 from rafka.cli.options import refuse_idle
 from rafka.cli.terminal.output import show_json
+from rafka.formats.stream import InputError, chunks_of, split, text_of
 from rafka.sim.check.edn import SUFFIX, read_edn
 from rafka.sim.check.history import History, HistoryError
 from rafka.sim.check.judge import ISOLATION, NAMES, as_data, as_lines, judge, model_of
@@ -50,6 +51,7 @@ class UnreadableHistory(click.ClickException):
     show_default=True,
     help="The most states that the linearizability search visits for one object.",
 )
+@with_encoding("HISTORY")
 @click.option("--json", "as_json", is_flag=True, help="Print the verdict as JSON.")
 @click.pass_context
 def check(
@@ -87,11 +89,10 @@ def check(
 def read_file(name: str) -> History:
     """Read a history from a file, or from standard input."""
     try:
-        if name == "-":
-            return read(sys.stdin)
-        if name.endswith(SUFFIX):
-            return read_edn(Path(name).read_text("utf-8-sig"))
-        with Path(name).open(encoding="utf-8-sig") as lines:
-            return read(lines)
-    except UnicodeDecodeError as error:
-        raise HistoryError(0, f"this is not UTF-8 text: {error}") from error
+        with click.open_file(name, "rb") as file:
+            text = text_of(chunks_of(cast("BinaryIO", file), lambda: None), named_encoding())
+            if name.endswith(SUFFIX):
+                return read_edn(b"".join(text).decode())
+            return read(line.decode() for _, lines in split(text) for line in lines)
+    except InputError as error:
+        raise HistoryError(error.line, str(error)) from error

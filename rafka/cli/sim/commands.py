@@ -21,6 +21,7 @@ from typing import TYPE_CHECKING, Any
 
 import click
 
+from rafka.cli.encodings import with_encoding
 from rafka.cli.lazy import LazyGroup
 from rafka.cli.options import F, need_writable, refuse_ahead, refuse_idle, with_json
 from rafka.cli.terminal.output import show_json, show_plain
@@ -159,6 +160,7 @@ class _SimGroup(LazyGroup):
     f"[default: {USUAL_RACKS} with more than {VOTERS_MAX} brokers; otherwise 1, which means no racks]",
 )
 @click.option("--only", type=click.Path(), help="With --seed: inject only the faults that this file lists.")
+@with_encoding("--only")
 @click.option(
     "--history",
     "history_file",

@@ -9,6 +9,9 @@ from typing import TYPE_CHECKING
 
 import click
 
+from rafka.cli.encodings import user_text
+from rafka.formats.encoding import EncodingError
+
 if TYPE_CHECKING:
     from rafka.sim.shrink import Case
 
@@ -22,11 +25,11 @@ def case_in(path: str, seed: int) -> "Case | list[str]":
     from rafka.sim.shrink import CaseError
 
     try:
-        content = json.loads(Path(path).read_bytes())  # detects a byte-order mark and UTF-16
+        content = json.loads(user_text(Path(path).read_bytes()))
         return _case_from(content, seed)
     except OSError as error:
         raise click.UsageError(f"{path}: {error.strerror}") from error
-    except (ValueError, CaseError) as error:
+    except (ValueError, CaseError, EncodingError) as error:
         raise click.UsageError(f"{path}: {error}") from error
 
 

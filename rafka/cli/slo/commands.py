@@ -9,6 +9,7 @@ from pathlib import Path
 import click
 
 from rafka.cli.command import CommandGroup
+from rafka.cli.encodings import with_encoding
 from rafka.cli.options import with_bootstrap, with_broker, with_metrics
 from rafka.cli.slo.period import TopicHistory, period_of, second_text, with_period
 from rafka.cli.timestamps import read_duration
@@ -79,6 +80,7 @@ def slo() -> None:
     help="A check that takes longer counts as downtime.",
 )
 @with_objectives
+@with_encoding("--objectives")
 @with_metrics
 @with_bootstrap
 def probe(
@@ -104,6 +106,7 @@ def probe(
 )
 @with_period
 @with_objectives
+@with_encoding("--objectives")
 @with_tenants
 @click.option(
     "--html",

@@ -8,6 +8,7 @@ from typing import TYPE_CHECKING, Any
 import click
 
 from rafka.cli.command import Command
+from rafka.cli.encodings import user_text, with_encoding
 from rafka.cli.network.pool import ConnectionPool
 from rafka.cli.options import read_pairs, refuse_idle, with_broker, with_metrics
 from rafka.cli.records.consume import with_partitions
@@ -15,6 +16,7 @@ from rafka.cli.terminal.signals import exit_on_sigterm
 from rafka.cli.timestamps import read_duration, read_moment
 from rafka.cli.web.options import registry_login, with_registry
 from rafka.core.errors import RafkaError
+from rafka.formats.encoding import EncodingError
 from rafka.formats.units import without_unit
 from rafka.serdes.errors import RegistryUnavailable
 
@@ -109,6 +111,7 @@ def read_memory(_ctx: click.Context, _param: click.Parameter, text: str) -> int:
     type=click.Path(file_okay=False, path_type=Path),
     help="With --run, where the local copy of the state is kept.",
 )
+@with_encoding("standard input")
 @with_metrics
 @with_registry
 @with_broker
@@ -130,6 +133,8 @@ def sql(
     # `refuse_idle` refuses the options that were given and would have no effect, and says what they go with.
     if not options["run"]:
         refuse_idle(ctx, ("state_dir", "metrics_listen"), "--run")
+    if query != "-":
+        refuse_idle(ctx, ("encoding",), "the QUERY -")
     if not options["registry_url"]:
         refuse_idle(ctx, ("as_text",), "--registry")
     if options["run"]:
@@ -148,7 +153,7 @@ def sql(
     bounds = ReadingBounds(*(options[name] for name in ReadingBounds._fields))
     _check_bounds(bounds, follow)
     choices = _choices(schemas, options["keys"], options["columns"])
-    text = _decoded(sys.stdin.buffer.read() if query == "-" else os.fsencode(query or ""))
+    text = _text_of(query or "")
     try:
         with exit_on_sigterm():
             statement = views.view_statement(text)
@@ -165,9 +170,11 @@ def sql(
         raise RafkaError(str(error)) from error
 
 
-def _decoded(text: bytes) -> str:
+def _text_of(query: str) -> str:
     try:
-        return text.decode("utf-16" if text.startswith((b"\xff\xfe", b"\xfe\xff")) else "utf-8-sig")
+        return user_text(sys.stdin.buffer.read()) if query == "-" else os.fsencode(query).decode("utf-8-sig")
+    except EncodingError as error:
+        raise click.UsageError(f"the query, {error}") from None
     except UnicodeDecodeError:
         raise click.UsageError("the query is not in UTF-8") from None
 

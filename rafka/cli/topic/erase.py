@@ -17,6 +17,7 @@ from click.core import ParameterSource
 
 from rafka.cli.backup.erasures import exported_fields, read_list
 from rafka.cli.command import Command
+from rafka.cli.encodings import named_encoding, with_encoding
 from rafka.cli.erasure.key_file import keys_in_file
 from rafka.cli.erasure.report import (
     copy_fields,
@@ -30,7 +31,6 @@ from rafka.cli.erasure.report import (
 from rafka.cli.network import credentials
 from rafka.cli.network.session import CommandSession, session_of
 from rafka.cli.options import need_writable, refuse_idle, suggested, with_broker
-from rafka.cli.records.produce import read_encoding
 from rafka.cli.terminal.output import json_of, show_json
 from rafka.cli.terminal.text import printable
 from rafka.cli.web.options import registry_login, with_registry
@@ -88,12 +88,7 @@ def _read_wait(_ctx: click.Context, _param: click.Parameter, text: str | None) -
     help="Erase the keys in a file: one on each line, a JSON array, or CSV. - is standard input.",
 )
 @click.option("--key-column", metavar="NAME", help="The column or JSON field of the file that has the keys.")
-@click.option(
-    "--encoding",
-    callback=read_encoding,
-    metavar="NAME",
-    help="The file's encoding, if it is neither UTF-8 nor UTF-16.",
-)
+@with_encoding("--keys-from or --import")
 @click.option("--base64", "is_base64", is_flag=True, help="Decode the keys from base64.")
 @click.option(
     "--exact", "is_exact", is_flag=True, help="Erase only these bytes, and no other spelling of a key."
@@ -153,7 +148,6 @@ def erase(  # noqa: PLR0913 – one parameter for each option
     keys: tuple[str, ...],
     key_file: BinaryIO | None,
     key_column: str | None,
-    encoding: str | None,
     is_base64: bool,
     is_status: bool,
     is_export: bool,
@@ -175,7 +169,9 @@ def erase(  # noqa: PLR0913 – one parameter for each option
     if [has_keys, is_status, is_export, saved is not None].count(True) != 1:
         raise click.UsageError("give exactly one of --key (or --keys-from), --status, --export and --import")
     if key_file is None:
-        refuse_idle(ctx, ("key_column", "encoding"), "--keys-from")
+        refuse_idle(ctx, ("key_column",), "--keys-from")
+    if key_file is None and saved is None:
+        refuse_idle(ctx, ("encoding",), "--keys-from or --import")
     if wait_ms is None:
         wait_ms = 0 if is_status else 60_000
     if has_keys:
@@ -184,10 +180,7 @@ def erase(  # noqa: PLR0913 – one parameter for each option
             for number, key in enumerate(keys, 1)
         ]
         if key_file is not None:
-            wanted += [
-                _wanted_key(key, label, is_base64)
-                for label, key in _read_keys(key_file, key_column, encoding)
-            ]
+            wanted += [_wanted_key(key, label, is_base64) for label, key in _read_keys(key_file, key_column)]
         _erase_keys(bootstrap, list(dict.fromkeys(topics)), wanted, wait_ms, as_json=as_json, **key_options)
         return
     refuse_idle(ctx, _KEY_OPTIONS.split(), "--key or --keys-from")
@@ -216,10 +209,10 @@ def _wanted_key(text: str, label: str, is_base64: bool) -> WantedKey:
         raise click.UsageError(f"a key is not base64: {error} ({label})") from error
 
 
-def _read_keys(file: BinaryIO, column: str | None, encoding: str | None) -> list[tuple[str, str]]:
+def _read_keys(file: BinaryIO, column: str | None) -> list[tuple[str, str]]:
     name = getattr(file, "name", "<stdin>")
     try:
-        keys = keys_in_file(name, file.read(), column, encoding)
+        keys = keys_in_file(name, file.read(), column, named_encoding())
     except InputError as error:
         raise click.UsageError(f"{name}, line {error.line}: {error}") from error
     if not keys:

@@ -14,6 +14,7 @@ import click
 
 from rafka.cli.command import CommandGroup
 from rafka.cli.connect import commands as connect
+from rafka.cli.encodings import with_encoding
 from rafka.cli.options import F, read_pairs, with_bootstrap, with_json, with_metrics
 from rafka.cli.timestamps import read_moment
 from rafka.cli.web.options import with_registry
@@ -193,6 +194,7 @@ def init(folder: Path, language: str, as_json: bool) -> None:
 @click.option(
     "--expect", type=connect.FILE, help="Fail unless the result equals this file, saved from an earlier test."
 )
+@with_encoding("--input and --expect")
 @click.option(
     "-n", "--count", type=click.IntRange(min=1), help="Records to take; by default 10, or all of --input."
 )

@@ -7,6 +7,7 @@ from typing import BinaryIO, TypedDict, Unpack
 
 import click
 
+from rafka.cli.encodings import with_encoding
 from rafka.cli.lazy import LazyGroup
 from rafka.cli.network import credentials
 from rafka.cli.network.errors import check
@@ -60,6 +61,7 @@ def with_password(command: F) -> F:
         click.option(
             "--password-file", type=click.File("rb"), help="Read the password; - is standard input."
         ),
+        with_encoding("--password-file"),
         click.option("--generate", is_flag=True, help="Generate the password, and print it."),
         click.option(
             "-o",

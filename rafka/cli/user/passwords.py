@@ -8,6 +8,7 @@ from typing import BinaryIO
 
 import click
 
+from rafka.cli.encodings import user_text
 from rafka.cli.network import credentials
 from rafka.client.drivers.system import ClientEntropy
 from rafka.client.security import export
@@ -15,7 +16,7 @@ from rafka.client.security.properties import PROTOCOL
 from rafka.client.security.settings import ClientSecurity
 from rafka.client.security.users import new_password
 from rafka.core.errors import RafkaError
-from rafka.formats.encoding import decode
+from rafka.formats.encoding import EncodingError
 
 PASSWORD_BYTES_MAX = 4096
 FORMATS = {"java": export.java_file, "librdkafka": export.librdkafka_file}
@@ -27,7 +28,10 @@ def choose_password(file: BinaryIO | None, *, is_generated: bool) -> str:
         data = file.read(PASSWORD_BYTES_MAX + 1)
         if len(data) > PASSWORD_BYTES_MAX:
             raise RafkaError(f"the password file is larger than {PASSWORD_BYTES_MAX} bytes")
-        password = decode(data).rstrip("\r\n")
+        try:
+            password = user_text(data).rstrip("\n")
+        except EncodingError as error:
+            raise RafkaError(f"--password-file: {error}") from None
     elif is_generated:
         password = new_password(ClientEntropy())
     elif sys.stdin.isatty():

@@ -1,6 +1,7 @@
 """`rafka console`: serve the web console, and in the same process a schema registry and the HTTP API if asked."""
 
 import os
+import re
 from collections.abc import Callable, Collection, Mapping, Sequence
 from contextlib import ExitStack
 from functools import partial
@@ -10,6 +11,7 @@ import click
 from click.core import ParameterSource
 
 from rafka.cli.command import Command
+from rafka.cli.encodings import named_encoding, with_encoding
 from rafka.cli.options import read_bootstrap, with_bootstrap
 from rafka.cli.web import options
 from rafka.cli.web.apis import check_subject_acls, with_subject_acls, with_v2_decimals
@@ -271,6 +273,7 @@ def _with_cluster_options(command: options.CommandFunction) -> options.CommandFu
 @options.with_services
 @with_subject_acls
 @click.option("--log-file", type=click.Path(exists=True, dir_okay=False), help="A broker's log file to show.")
+@with_encoding("--log-file")
 @click.option(
     "--cluster",
     "clusters",
@@ -310,7 +313,7 @@ def console(
             sockets = {
                 name: stack.enter_context(listen(*address)) for name, address in addresses.items() if address
             }
-            log_lines = partial(_last_lines, log_file) if log_file else None
+            log_lines = partial(_last_lines, log_file, named_encoding()) if log_file else None
             sites = chosen.sites(access, sockets, log_lines, _profile_on_command_line(), others)
         for site in sites.values():
             options.check_exposure(site, access, anonymous=chosen.anonymous)
@@ -331,13 +334,10 @@ def _profile_on_command_line() -> str:
     return str(ctx.meta["rafka.profile"]) if typed == ["profile"] else ""
 
 
-def _last_lines(path: str) -> list[str]:
+def _last_lines(path: str, encoding: str | None) -> list[str]:
+    from rafka.cli.log_tail import last_lines
+
     try:
-        with open(path, "rb") as file:  # noqa: PTH123 – pathlib is slow to import
-            start = file.seek(max(0, file.seek(0, os.SEEK_END) - LOG_BYTES))
-            lines = file.read(LOG_BYTES).splitlines()
+        return re.findall(r"[^\r\n]+", last_lines(path, encoding, LOG_BYTES))
     except OSError as error:
-        raise RafkaError(f"cannot read {path}: {error.strerror}") from error
-    if start:  # the first line may be incomplete
-        lines = lines[1:]
-    return [line.decode(errors="replace") for line in lines]
+        raise RafkaError(f"cannot read {path}: {error.strerror}" if error.strerror else str(error)) from error

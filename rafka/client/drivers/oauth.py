@@ -18,6 +18,7 @@ from rafka.client.security import properties as names
 from rafka.client.security.settings import ClientSecurity
 from rafka.core.config.security.secret import HIDDEN
 from rafka.core.errors import ConfigError
+from rafka.formats.encoding import EncodingError, decode
 from rafka.hosting.http_client import HttpRequestFailed, http_request
 
 BYTES_MAX = 1 << 20
@@ -154,7 +155,9 @@ def _json_object(body: bytes) -> dict[str, object]:
 
 def _read_file(path: str) -> str:
     try:
-        with open(path, encoding="utf-8-sig", errors="replace") as file:  # noqa: PTH123
-            return file.read(BYTES_MAX)
+        with open(path, "rb") as file:  # noqa: PTH123
+            return decode(file.read(BYTES_MAX))
+    except EncodingError as error:
+        raise AuthenticationFailed(f"the token file {path} cannot be read: {error}") from None
     except OSError as error:
         raise AuthenticationFailed(f"the token file {path} cannot be read: {error.strerror}") from error

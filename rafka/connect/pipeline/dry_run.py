@@ -21,27 +21,29 @@ from rafka.connect.worker.loops import POLL_S
 from rafka.connect.worker.policy import closed_afterwards
 from rafka.connect.worker.task import ConnectTask, RecordTransform
 from rafka.formats.documents import documents
-from rafka.formats.stream import InputError, chunks_of, text_of, without_marks
+from rafka.formats.stream import InputError, chunks_of, text_of
 
 PARTS = {"topic", "key", "value"}
 NAMES_MAX = 100
 """The most field names that are remembered for suggesting a correct spelling."""
 
 
-def json_documents(path: Path) -> Iterator[Any]:
+def json_documents(path: Path, encoding: str | None) -> Iterator[Any]:
     """Yield the documents of a file: one after another, or in an array. Raises FatalError."""
     with path.open("rb") as file:
         try:
-            text = without_marks(text_of(chunks_of(file, lambda: None), None, cr_ends_lines=True))
+            text = text_of(chunks_of(file, lambda: None), encoding)
             yield from (from_json(document.text) for document in documents(text))
         except InputError as error:
             raise FatalError(f"{path}:{error.line}: {error}") from error
 
 
-def sample_records(path: Path, task: ConnectTask) -> Generator[ConnectRecord | RejectedRecord, None, None]:
+def sample_records(
+    path: Path, encoding: str | None, task: ConnectTask
+) -> Generator[ConnectRecord | RejectedRecord, None, None]:
     """Yield a file's documents as records: they are values, or objects with a value and a key or a topic."""
     topic = task.reads.topic[0] if task.reads else ""
-    for content in json_documents(path):
+    for content in json_documents(path, encoding):
         # The object has "value", at least one of "key" and "topic", and nothing else.
         if isinstance(content, dict) and {"value"} < content.keys() <= PARTS:
             yield ConnectRecord(content["value"], content.get("key"), str(content.get("topic", topic)))

@@ -6,7 +6,7 @@ link topic `connect-<name>-records`.
 
 import json
 import re
-from collections.abc import Iterator, Mapping
+from collections.abc import Callable, Iterator, Mapping
 from contextlib import contextmanager
 from difflib import get_close_matches
 from hashlib import sha256
@@ -77,14 +77,14 @@ class ConnectPipeline:
     tasks: tuple[ConnectTask, ...]
 
 
-def load_pipeline(path: Path) -> ConnectPipeline:
-    """Read a file. Raises PipelineError and OSError."""
+def load_pipeline(path: Path, text_of: Callable[[bytes], str] = decode) -> ConnectPipeline:
+    """Read a file, whose bytes `text_of` decodes. Raises PipelineError and OSError."""
     with path.open("rb") as file:
         data = file.read(FILE_BYTES_MAX + 1)
     if len(data) > FILE_BYTES_MAX:
         raise PipelineError(f"{path}: a pipeline file has at most 1 MiB")
     try:
-        return parse_pipeline(path, decode(data).replace("\r\n", "\n").replace("\r", "\n"))
+        return parse_pipeline(path, text_of(data))
     except EncodingError as error:
         raise PipelineError(f"{path}: {error}") from None
 

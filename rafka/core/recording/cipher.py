@@ -28,12 +28,11 @@ class RecordingCipher:
         from cryptography.hazmat.primitives.ciphers.aead import AESGCM
 
         try:
-            # `detect_encoding` recognizes UTF-16 and byte order marks, which some editors and shells write.
-            key = bytes.fromhex(content.decode(json.detect_encoding(content)))
+            key = bytes.fromhex(content.decode("utf-8-sig"))
         except ValueError:
             key = b""
         if len(key) != KEY_BYTES:
-            raise RecordingError(f"does not hold {2 * KEY_BYTES} hexadecimal digits")
+            raise RecordingError(f"does not hold {2 * KEY_BYTES} hexadecimal digits in UTF-8")
         self._aes = AESGCM(key)
 
     def encrypt(self, plain: Buffer, entropy: Entropy) -> bytes:

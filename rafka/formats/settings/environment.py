@@ -17,6 +17,7 @@ from rafka.core.config.setting import nearest
 from rafka.core.config.settings import setting_of
 from rafka.core.config.unserved import unserved
 from rafka.core.errors import ConfigError
+from rafka.formats.encoding import EncodingError, decode
 
 APACHE, BITNAMI = "KAFKA_", "KAFKA_CFG_"
 CLUSTER_IDS = ("CLUSTER_ID", "KAFKA_KRAFT_CLUSTER_ID")
@@ -90,8 +91,10 @@ def with_file_variables(variables: Mapping[str, str], warn: Callable[[str], None
 def file_text(variable: str, path: str) -> str:
     """Read the file that a variable names, without its last line ends. Raises ConfigError."""
     try:
-        with open(path, encoding="utf-8", errors="replace") as file:
-            return file.read().rstrip("\n")
+        with open(path, "rb") as file:
+            return decode(file.read()).rstrip("\n")
+    except EncodingError as error:
+        raise ConfigError(variable, path, str(error)) from None
     except OSError as error:
         raise ConfigError(variable, path, f"cannot be read: {error.strerror}") from None
 

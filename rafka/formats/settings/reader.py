@@ -178,7 +178,7 @@ class SettingsReader:
             case {"file": str(name), **rest} if not rest:
                 try:
                     with (self.folder / Path(name).expanduser()).open("rb") as file:
-                        return decode(file.read(REFERENCED_BYTES_MAX)).rstrip("\r\n")
+                        return decode(file.read(REFERENCED_BYTES_MAX), is_secret=True).rstrip("\r\n")
                 except (OSError, ValueError, EncodingError) as error:
                     why = error.strerror if isinstance(error, OSError) else error
                     raise SettingError((), f"cannot read the file {name}: {why}") from None

@@ -180,7 +180,7 @@ RecordedShares = dict[str, dict[str, PromiseShare]]
 
 def read_shares(path: Path) -> RecordedShares:
     """Read a file of recorded shares. Raises: OSError, ValueError."""
-    sweeps = json.loads(path.read_text("utf-8"))
+    sweeps = json.loads(path.read_text("utf-8-sig"))
     if not isinstance(sweeps, dict) or not all(isinstance(shares, dict) for shares in sweeps.values()):
         raise ValueError("not a table of shares for each sweep")
     return {

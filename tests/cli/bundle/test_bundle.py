@@ -135,4 +135,4 @@ def test_secrets_are_recognised_by_their_form(line):
 @pytest.mark.parametrize("encoding", ["utf-8-sig", "utf-16"])
 def test_a_line_that_lost_its_beginning_is_dropped(tmp_path, encoding):
     (tmp_path / "log").write_text(f"password={'x' * LOG_BYTES_MAX}\nlast\n", encoding)
-    assert log_tail("log") == "last\n"
+    assert log_tail("log", encoding) == "last\n"

@@ -29,15 +29,14 @@ def wanted_in(folder, name, text, prefixes=()):
     return read_files([folder / name]).wanted(prefixes)
 
 
-@pytest.mark.parametrize("encoding", ["utf-8-sig", "utf-16", "utf-32"])
 @pytest.mark.parametrize(
     ("name", "text"), [("a.toml", SHOP), ("a.yaml", STRIMZI), ("a", SHOP), ("a", STRIMZI)], ids=range(4)
 )
-def test_a_file_from_windows_is_read_like_a_clean_one(tmp_path, name, text, encoding):
+def test_a_file_from_windows_is_read_like_a_clean_one(tmp_path, name, text):
     Team(tmp_path, "")
     clean = wanted_in(tmp_path, name, text)
     assert clean.topics
-    assert wanted_in(tmp_path, name, text.replace("\n", "\r\n").encode(encoding)) == clean
+    assert wanted_in(tmp_path, name, text.replace("\n", "\r\n").encode("utf-8-sig")) == clean
 
 
 @pytest.mark.parametrize(

@@ -69,9 +69,8 @@ def test_a_profile_works_from_any_directory():
     assert store.read("prod").security["ssl.ca.location"] == str(Path("ca.pem").absolute())
 
 
-@pytest.mark.parametrize("encoding", ["utf-8-sig", "utf-16"])
-def test_a_file_from_windows_is_read_and_its_other_settings_are_named(encoding):
-    Path("file").write_text(FILE.format("file") + "acks=all\nlinger.ms=5", encoding, newline="\r\n")
+def test_a_file_from_windows_is_read_and_its_other_settings_are_named():
+    Path("file").write_text(FILE.format("file") + "acks=all\nlinger.ms=5", "utf-8-sig", newline="\r\n")
     said = CliRunner().invoke(show, "--command-config file")
     assert (said.stdout, said.stderr) == (
         "file@file:1\n",

@@ -80,10 +80,9 @@ def test_options_override_variables_and_variables_the_profile_in_use(scripted):
         'bootstrap.servers = "a:1"\nsecurity.protocol = "plaintext"\n',
     ],
 )
-@pytest.mark.parametrize("encoding", ["utf-8", "utf-16-le"])
-def test_a_file_is_read_as_people_save_it(settings_folder, text, encoding):
+def test_a_file_is_read_as_people_save_it(settings_folder, text):
     (settings_folder / "profiles").mkdir(parents=True)
-    (settings_folder / "profiles" / "prod.toml").write_text(text, encoding)
+    (settings_folder / "profiles" / "prod.toml").write_text(text, "utf-8")
     assert store.servers_of("prod") == "a:1"
 
 

@@ -115,10 +115,9 @@ def test_a_consistency_proof_needs_its_earlier_head(cli, verify, documents):
     assert "another partition" in cli("receipt u 0 --extends earlier", 1).stderr
 
 
-@pytest.mark.parametrize("encoding", ["utf-8-sig", "utf-16"])
-def test_a_file_is_read_as_a_shell_saves_it(verify, documents, encoding):
+def test_a_file_is_read_as_a_shell_saves_it(verify, documents):
     text = json.dumps(documents["receipt"], indent=2).replace("\n", "\r\n")
-    assert verify("- --keys keys", text.encode(encoding)).exit_code == 0
+    assert verify("- --keys keys", text.encode("utf-8-sig")).exit_code == 0
 
 
 @pytest.mark.parametrize(

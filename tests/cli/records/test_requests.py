@@ -131,10 +131,10 @@ def test_a_chosen_partition_takes_all_and_must_exist(orders):
     assert (answer.exit_code, answer.stderr) == (1, "Error: orders has no partition 3: it has 3\n")
 
 
-def test_a_file_is_read_by_lines_of_bytes(orders, tmp_path):
+def test_a_file_is_read_by_lines(orders, tmp_path):
     (tmp_path / "lines").write_bytes(b"one\r\n\xff\n\nlast")
-    ask(orders, "produce", "--file", str(tmp_path / "lines"))
-    assert [value for _, _, value, _ in orders.produced] == [b"one", b"\xff", b"last"]
+    ask(orders, "produce", "--file", str(tmp_path / "lines"), "--encoding", "latin-1")
+    assert [value for _, _, value, _ in orders.produced] == [b"one", "ÿ".encode(), b"last"]
 
 
 def test_a_header_has_text_for_a_name_and_any_bytes_for_a_value(orders):

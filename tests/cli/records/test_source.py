@@ -45,8 +45,9 @@ def cut(data, size):
 )
 def test_encoding_line_ends_and_chunks_do_not_matter(options, text, encoding, end):
     data = text.replace("\n", end).encode(encoding)
+    named = None if encoding.startswith("utf-8") else encoding
     for size in (1, 3, 1000):
-        assert list(records(cut(data, size), **options)) == [
+        assert list(records(cut(data, size), encoding=named, **options)) == [
             Record("é".encode(), '{"k":"é","v":"a\\nb"}'.encode())
         ]
 
@@ -57,8 +58,8 @@ def test_encoding_line_ends_and_chunks_do_not_matter(options, text, encoding, en
         (b"a\n\n  \n b \n", {}, [b"a", b" b "]),
         (b"a\n\n \n", {"keep_blank_lines": True}, [b"a", b"", b" "]),
         (b"a\n\n", {"null": ""}, [b"a", None]),
-        (b"a\n10%\r20%\n", {}, [b"a", b"10%\r20%"]),
-        (b"\x01\r\xff\n", {}, [b"\x01\r\xff"]),
+        (b"a\n10%\r20%\n", {}, [b"a", b"10%", b"20%"]),
+        (b"\x01\r\xff\n", {"binary": True}, [b"\x01\r\xff"]),
         (b"\xff\xfea\r\n\n", {"binary": True}, [b"\xff\xfea\r", b""]),
         (b"a\0b\0", {"delimiter": b"\0"}, [b"a", b"b"]),
         (b"\xff\xfe\r\n\n", {"whole": True}, [b"\xff\xfe\r\n\n"]),
@@ -125,13 +126,14 @@ def test_an_array_may_be_cut_anywhere(elements, size):
 
 
 @pytest.mark.parametrize("size", [1, 2, 5, 1000])
-@pytest.mark.parametrize("encoding", ["utf-8-sig", "utf-16"])
+@pytest.mark.parametrize(("encoding", "named"), [("utf-8-sig", None), ("utf-16", "utf-16")])
 @pytest.mark.parametrize(
     ("options", "expected"), [({}, ["a,b", "\uff71,\ufeff"]), (CSV, ['{"a":"\uff71","b":"\ufeff"}'])]
 )
-def test_joined_files_are_read_like_separate_ones(options, expected, encoding, size):
+def test_joined_files_are_read_like_separate_ones(options, expected, encoding, named, size):
     data = "a,b\r\n\uff71,\ufeff\r\n".encode(encoding) * 2
-    assert [one.value.decode() for one in records(cut(data, size), **options)] == expected * 2
+    found = records(cut(data, size), encoding=named, **options)
+    assert [one.value.decode() for one in found] == expected * 2
 
 
 def test_a_value_that_names_a_file_is_announced():
@@ -179,7 +181,9 @@ def test_other_spellings_of_a_record(line):
     [
         (b"a:1\r\rb\r", {"key_separator": b":"}, 3, "no key separator ':' in 'b'"),
         (b"YQ==\n!\n", {"base64": True}, 2, "not base64"),
-        ("a\nb".encode("utf-16")[:-1], {}, 2, "not valid UTF-16"),
+        ("a\nb".encode("utf-16")[:-1], {"encoding": "utf-16"}, 2, "not UTF-16"),
+        (b"a\nb\xe9\n", {}, 2, "--encoding cp1252.*--binary"),
+        (b"ab\r\n" + "appended\r\n".encode("utf-16-le"), {}, 2, "--encoding cp1252.*--binary"),
         (b'a,b\n1,"x\ny"\n1,2,3\n', CSV, 4, "has 3 field"),
         (b"a,b\n1,2\n1\n", CSV, 3, "has 1 field"),
         (b'a,b\n1,2\n1,"x\n3,4\n', CSV, 3, "not closed"),
@@ -252,8 +256,6 @@ def test_a_complete_record_does_not_wait_for_more_input(options, data):
         (b"1,alice\n2,bob\n", CSV, "column named '1'"),
         (b"# exported, today\na,b\n", CSV, "column named '# exported'"),
         (b"a,b\n1,2\n" * 3, CSV, "repeat the header"),
-        (b"\x1f\x8b\x08\0\0\0", {}, "NUL bytes"),
-        (b"ab\r\n" + "appended\r\n".encode("utf-16-le"), {}, "NUL bytes"),
         (b"x,,y\na,b,c\n", CSV, "empty names"),
         (b'{"value":1,"timestamp":1700000000}\n' * 2, ENVELOPES, "milliseconds"),
     ],

@@ -19,15 +19,15 @@ def read(tmp_path, name, data):
     return read_config(str(tmp_path / name))
 
 
-@pytest.mark.parametrize("encoding", ["utf-8", "utf-8-sig", "utf-16", "utf-16-be"])
+@pytest.mark.parametrize("encoding", ["utf-8", "utf-8-sig"])
 @pytest.mark.parametrize("end", ["\n", "\r\n", "\r"])
-def test_every_encoding_line_end_and_name_gives_the_same_settings(tmp_path, encoding, end):
+def test_every_mark_line_end_and_name_gives_the_same_settings(tmp_path, encoding, end):
     files = [
         ("a.properties", PROPERTIES),
         ("a.txt", PROPERTIES),
         ("a.toml", TOML),
-        ("a", TOML),
-        ("a.properties", TOML),
+        ("A.TOML", TOML),
+        ("toml", PROPERTIES),
     ]
     for name, text in files:
         assert read(tmp_path, name, text.replace("\n", end).encode(encoding)) == MEANT
@@ -54,17 +54,23 @@ def test_a_directory_that_is_probably_a_mistake_causes_a_warning(tmp_path, text,
     assert [advice in one for one in warnings] == ([True] if advice else [])
 
 
-def test_properties_may_be_latin_1(tmp_path):
-    assert read(tmp_path, "a.properties", PROPERTIES.encode("latin-1")) == MEANT
+def test_a_property_may_begin_with_an_ipv6_address(tmp_path):
+    assert read(tmp_path, "a", b"bootstrap.servers=[::1]:9092") == {"bootstrap.servers": "[::1]:9092"}
 
 
 @pytest.mark.parametrize(
     ("name", "data", "why"),
     [
         ("a.toml", PROPERTIES.encode(), r"is not TOML: .*line 4.*\*.properties"),
-        ("a.conf", b'log.dirs = "a"\nflush = os', "is not TOML"),
+        ("a.conf", b'log.dirs = "a"', r"log.dirs is quoted.*\*\.toml"),
+        ("a.conf", b"[log]\nretention.ms = 1", r"has a table.*\*\.toml"),
+        ("a.conf", b'"num.partitions" = 1', r"quoted name.*\*\.toml"),
+        ("a", b'log.dirs = ["a", "b"]', r"in brackets.*\*\.toml"),
+        ("a", b'log.dirs = [\n"a",\n]', r"in brackets.*\*\.toml"),
+        ("a", b'log = { dirs = "a" }', r"in brackets.*\*\.toml"),
+        ("a.properties", PROPERTIES.encode("latin-1"), "line 4: this is not UTF-8"),
         ("a.properties", b'log.dirs="a"\nflush=os', "log.dirs is quoted"),
-        ("a.toml", TOML.encode("latin-1"), "line 5 is not valid UTF-8"),
+        ("a.toml", TOML.encode("latin-1"), "line 5: this is not UTF-8"),
         pytest.param("a.properties", b"#" * (BYTES_MAX + 1), "larger than 1 MiB", id="large"),
     ],
 )

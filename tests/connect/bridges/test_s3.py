@@ -272,6 +272,19 @@ def test_the_source_goes_on_within_an_object(bucket, monkeypatch):
     assert [int(json.loads(one.value)["id"]) for one in found] == [1, 2, 3, 4]
 
 
+def test_a_half_read_object_waits_for_its_encoding_and_then_goes_on(bucket):
+    tag = store_of(bucket).put("a.csv", "n\n1\n2\né\n".encode("utf-16"))["e_tag"]
+
+    def read(**settings):
+        harness = SourceHarness(S3Source, bucket | {"follow": False} | settings)
+        harness.output.commit([], {"a.csv": {"tag": tag, "records": 2, "done": False}})
+        return [json.loads(one.value) for one in harness.read()]
+
+    with pytest.raises(FatalError, match=r"a\.csv .* line 1: this is not UTF-8 .* encoding cp1252"):
+        read()
+    assert read(encoding="utf-16") == [{"n": "é"}]
+
+
 @pytest.mark.parametrize("kind", ["parquet", "jsonl.gz"])
 def test_a_source_that_is_killed_within_an_object_would_leave_no_file(bucket, kind, monkeypatch, tmp_path):
     monkeypatch.setattr(source, "BATCH_RECORDS", 1)

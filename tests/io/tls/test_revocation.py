@@ -96,11 +96,10 @@ def logged(listener, now=None):
     [
         WITHOUT_ALICE,
         b"\xef\xbb\xbfIssuer: a comment\r\n" + WITHOUT_ALICE.replace(b"\n", b"\r\n"),
-        WITHOUT_ALICE.decode().encode("utf-16"),
         revocation_list(AUTHORITY, ALICE, encoding=Encoding.DER),
         b"".join(revocation_list(AUTHORITY, *some, encoding=Encoding.DER) for some in ([], [ALICE])),
     ],
-    ids=["PEM", "BOM and CRLF", "UTF-16", "DER", "two in DER"],
+    ids=["PEM", "BOM and CRLF", "DER", "two in DER"],
 )
 def test_forms_of_a_list(content, tmp_path):
     listener = listener_with(tmp_path, content)

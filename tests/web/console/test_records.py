@@ -102,11 +102,11 @@ def test_a_refused_record_stays_in_the_form(broker, console, topic):
 @pytest.mark.parametrize(
     ("name", "data", "charset"),
     [
-        ("a.CSV", "ID;city\r\n7;Köln\r\n".encode("utf-16"), "auto"),
+        ("a.CSV", "ID;city\r\n7;Köln\r\n".encode("utf-16"), "utf-16"),
         ("b.csv", "ID,city\r7,Köln".encode("cp1252"), "cp1252"),
-        ("c.jsonl", '\ufeff{"ID": "7", "city": "Köln"}\r\n\r\n'.encode(), "auto"),
-        ("d.json", '[\n{"ID": "7",\n"city": "Köln"}]'.encode(), "auto"),
-        ("e.txt", '[ {"ID": "7", "city": "Köln"}]'.encode(), "auto"),
+        ("c.jsonl", '\ufeff{"ID": "7", "city": "Köln"}\r\n\r\n'.encode(), "default"),
+        ("d.json", '[\n{"ID": "7",\n"city": "Köln"}]'.encode(), "default"),
+        ("e.txt", '[ {"ID": "7", "city": "Köln"}]'.encode(), "default"),
     ],
     ids=range(5),
 )

@@ -26,8 +26,8 @@ from rafka.connect.connectors.files.names import suffix_of
 from rafka.connect.errors import FatalError, SettingError
 from rafka.core.record.builder import Record
 from rafka.formats.documents import documents, element
-from rafka.formats.encoding import SAMPLE_BYTES, UTF8, detect
-from rafka.formats.stream import CHUNK_BYTES, InputError, InputRecord, split, text_of, without_marks
+from rafka.formats.encoding import MARK, OPTION, REFUSE, UTF8, EncodingError, allows_nul, is_encoding
+from rafka.formats.stream import CHUNK_BYTES, InputError, InputRecord, split, text_of
 from rafka.formats.table import CsvLayout, TableFormat
 from rafka.io.storage.positional_io import pread
 
@@ -41,14 +41,19 @@ FORMATS: dict[str, FileFormat] = {
 }
 HOLE = bytes(4)
 """Zero bytes at the start of a file, which no text has in any encoding. See `_after_hole`."""
+WIDE = re.compile(rb"\A(\xff\xfe|\xfe\xff|[^\n]*\0)|\0\n|\n\0")
+"""Found in UTF-16 and UTF-32: their byte-order mark, or a NUL in the first line or beside a line end."""
 MISFIT = "misfit"
 """The header of a Record that stands for unreadable input. It holds the reason."""
-OPTION = re.compile(r"--(?:csv-)?([a-z]+(?:-line)?)")
+ANY_OPTION = re.compile(r"--(?:csv-)?([a-z]+(?:-line)?)")
 """Matches an option of `rafka produce`, such as --csv-header-line. Group 1 corresponds to a setting of this source."""
 QUIET_S = 5.0
 """A last line that has waited this long for its line end is mentioned in the log, and the first lines of a CSV file
 that has been quiet for this long are no longer taken for a title.
 """
+SAMPLE_BYTES = 4096
+CONTROL = re.compile(rb"[\x00-\x08\n\r]")
+"""A line end, or a byte that shows binary data."""
 WHOLE_BYTES_MAX = 64 << 20
 
 
@@ -70,7 +75,7 @@ class FileSourceSettings:
     key: str | None = None
     """The column or field that is the key."""
     encoding: str | None = None
-    """Needed only for a code page, such as cp1252."""
+    """Needed unless the files are UTF-8: for example cp1252, utf-16, or utf-16-le without a byte-order mark."""
     separator: str | None = None
     """CSV: by default it is detected."""
     header_line: int | None = None
@@ -91,10 +96,8 @@ class FileSourceSettings:
             raise SettingError("format", "a whole file is kept as bytes, so it has no key and no encoding")
         if self.header_line is not None and self.header_line < 1:
             raise SettingError("header_line", "the first line is 1")
-        try:
-            "".encode(self.encoding or UTF8)
-        except (LookupError, ValueError):
-            raise SettingError("encoding", "there is no such encoding") from None
+        if not is_encoding(self.encoding or UTF8):
+            raise SettingError("encoding", "there is no such encoding")
 
 
 class FileEntry(NamedTuple):
@@ -108,9 +111,8 @@ class FileEntry(NamedTuple):
 
 def in_settings_words(message: object) -> str:
     """Rewrite a message of `rafka.formats` to name this source's settings instead of `rafka produce` options."""
-    text = str(message).replace(", or --binary for raw bytes", "")
-    text = text.replace("use --no-quotes", "set quotes = false")
-    return OPTION.sub(lambda option: option[1].replace("-", "_"), text)
+    text = str(message).replace("use --no-quotes", "set quotes = false")
+    return ANY_OPTION.sub(lambda option: option[1].replace("-", "_"), text)
 
 
 def _misfit(line: int, problem: object, data: bytes) -> InputRecord:
@@ -161,10 +163,11 @@ class FileRound:
                 yield self._whole(file, status.st_size)
             return
         self._first = _after_hole(file)
-        codec = self._codec(file)
-        end = self._end(file, codec, status.st_size, quiet_s) if self._is_growing else status.st_size
-        if end > max(self.mark.start, self._first):
-            yield from self._round(file, codec, end)
+        if status.st_size > (start := max(self.mark.start, self._first)):
+            codec = self._codec(file)
+            end = self._end(file, codec, status.st_size, quiet_s) if self._is_growing else status.st_size
+            if end > start:
+                yield from self._round(file, codec, end)
         may_be_title = self._is_fresh and self._format == "csv"
         may_become_readable_with_time = complete_after is not None or may_be_title
         if self.mark.is_blank and self._is_growing and may_become_readable_with_time:
@@ -214,10 +217,22 @@ class FileRound:
         return f"{self._name}:{line + self.mark.lines}: {in_settings_words(problem)}"
 
     def _codec(self, file: BinaryIO) -> str:
-        """Return an encoding that needs no byte-order mark, so that it also fits the middle of the file."""
-        file.seek(self._first)
-        named = codecs.lookup(self._settings.encoding or UTF8).name
-        return detect(file.read(SAMPLE_BYTES)) if named in (UTF8, "utf-8-sig", "utf-16", "utf-32") else named
+        """Return an encoding that needs no byte-order mark, so that it also fits the middle of the file.
+
+        Raises FatalError for UTF-16 or UTF-32 that the settings do not describe, whose line ends would not be found.
+        """
+        head = pread(file.fileno(), SAMPLE_BYTES, self._first)
+        named = codecs.lookup(self._settings.encoding or UTF8).name.removesuffix("-sig")
+        if named in ("utf-16", "utf-32"):
+            for codec in (f"{named}-le", f"{named}-be"):
+                if MARK.encode(codec).startswith(head[: len(MARK.encode(codec))]):
+                    return codec
+        elif named.startswith(("utf-16", "utf-32")) or not WIDE.search(head.partition(HOLE)[0]):
+            return named
+        line = head.partition(b"\0")[0].count(b"\n") + 1
+        raise FatalError(
+            f"{self._name}:{line}: {in_settings_words(EncodingError(line, named, OPTION).problem)}"
+        )
 
     def _end(self, file: BinaryIO, codec: str, size: int, quiet_s: float) -> int:
         """Return a growing file's size, without a last line that may still be written."""
@@ -240,7 +255,7 @@ class FileRound:
         if self._format == "json":  # a document that is still open makes the round wait
             return True
         with suppress(ValueError, RecursionError):
-            json.loads(pread(file.fileno(), size - start, start).decode(codec).lstrip("\ufeff"))
+            json.loads(pread(file.fileno(), size - start, start).decode(codec).lstrip(MARK))
             return True
         return False
 
@@ -263,10 +278,11 @@ class FileRound:
     def _records(self, chunks: Iterator[bytes], codec: str) -> Iterator[InputRecord]:
         settings = self._settings
         file_format = self._format
-        text = text_of(
-            chunks, None if codec == UTF8 else codec, cr_ends_lines=None if file_format == "lines" else True
-        )
-        text = self._counted(without_marks(text))
+        is_lines = file_format == "lines"
+        # `_line` checks each line, so that one damaged line of a log is rejected alone.
+        errors = "surrogateescape" if file_format in ("lines", "jsonl") else REFUSE
+        text = text_of(chunks, codec if settings.encoding else None, keeps_cr=is_lines, errors=errors)
+        text = self._counted(_with_log_line_ends(text) if is_lines else text)
         if file_format == "csv":
             table = TableFormat(
                 settings.separator,
@@ -287,7 +303,7 @@ class FileRound:
                 try:
                     yield element(document, settings.key)
                 except InputError as error:
-                    yield _misfit(document.line, error, document.text.encode(errors="surrogateescape"))
+                    yield _misfit(document.line, error, document.text.encode())
         else:
             for first, lines in split(text):
                 yield from (
@@ -307,6 +323,9 @@ class FileRound:
         )
 
     def _line(self, number: int, line: bytes) -> InputRecord:
+        encoding = self._settings.encoding
+        if (is_nul := 0 in line and not allows_nul(encoding)) or not _is_utf8(line):
+            return _misfit(number, EncodingError(number, encoding, OPTION, is_nul=is_nul).problem, line)
         if self._format == "lines":
             return InputRecord(number, Record(None, line))
         try:
@@ -320,6 +339,23 @@ class FileRound:
     def _notify(self, message: str) -> None:
         if not self.mark.start:
             self._log(f"{self._name}: {in_settings_words(message)}")
+
+
+def _is_utf8(line: bytes) -> bool:
+    return line.isascii() or line.decode(errors="ignore").encode() == line
+
+
+def _with_log_line_ends(text: Iterator[bytes]) -> Iterator[bytes]:
+    """Convert line ends to LF. A CR without an LF is data, as in a progress bar, unless one ends the first line.
+
+    Stored marks count the records of a round, so another rule would repeat or skip lines.
+    """
+    cr_ends_lines = None
+    for chunk in text:
+        data = chunk.replace(b"\r\n", b"\n") if b"\r" in chunk else chunk
+        if cr_ends_lines is None and (first := CONTROL.search(data)):
+            cr_ends_lines = first[0] == b"\r"
+        yield data.replace(b"\r", b"\n") if cr_ends_lines else data
 
 
 def _after_hole(file: BinaryIO) -> int:

@@ -7,13 +7,14 @@ For each partition the ledger has the three parts of a SinkOffset: "offsets", an
 which identify the topic that the offset belongs to. `context.ledger` is something else: it computes those values.
 """
 
+import codecs
 import csv
 import io
 import json
 import os
 import re
 from collections.abc import Iterator, Mapping, Sequence
-from contextlib import contextmanager
+from contextlib import contextmanager, suppress
 from pathlib import Path
 from typing import Any, BinaryIO, ClassVar, Literal
 
@@ -25,7 +26,7 @@ from rafka.connect.errors import FatalError, RejectedRecord, SettingError
 from rafka.connect.pipeline.fields import NUMBER, text_of_field
 from rafka.connect.positions import SinkOffset
 from rafka.connect.records import ConnectRecord, SinkBatch, fields_of, from_json, to_bytes, to_json
-from rafka.formats.encoding import MARK, UTF8, detect
+from rafka.formats.encoding import MARK, UTF8
 from rafka.formats.shown_text import INNER_FORMULA
 from rafka.io.storage.positional_io import pread
 from rafka.platforms import lock_file
@@ -150,15 +151,28 @@ class FileSink(SinkConnector):
                 offsets[name], tags[name] = new
                 histories[name] = new.history
             size = file.seek(0, os.SEEK_END)
-            if data := b"".join(self._lines(batch, pread(file.fileno(), HEADER_BYTES_MAX, 0))):
+            head = pread(file.fileno(), HEADER_BYTES_MAX, 0)
+            lacks_line_end = head.removeprefix(codecs.BOM_UTF8) and pread(file.fileno(), 1, size - 1) != b"\n"
+            # The format `lines` writes values as they are, so the sink's own file need not be text.
+            is_own = self.settings.kind == "lines" and ledger["offsets"] and not lacks_line_end
+            if data := b"".join(self._lines(batch, "" if is_own else self._text_of(head))):
                 self._store(ledger | {"undo": {"inode": os.fstat(file.fileno()).st_ino, "size": size}})
-                lacks_line_end = size and pread(file.fileno(), 1, size - 1) != b"\n"
                 file.write(b"\n" + data if lacks_line_end else data)
                 file.flush()
                 sync_file(file.fileno())
             self._store({"offsets": offsets, "topic_tags": tags, "histories": histories})
 
-    def _lines(self, batch: SinkBatch, head: bytes) -> Iterator[bytes]:
+    def _text_of(self, head: bytes) -> str:
+        """Decode the beginning of the file. Raises FatalError, since UTF-8 must not be appended to another encoding."""
+        with suppress(UnicodeDecodeError):
+            text = codecs.getincrementaldecoder(UTF8)().decode(head)
+            if "\0" not in text.partition("\n")[0]:
+                return text
+        raise FatalError(
+            f"{self.settings.path} is not UTF-8 text: save it as UTF-8, or move it away, and a new file is begun"
+        )
+
+    def _lines(self, batch: SinkBatch, head: str) -> Iterator[bytes]:
         """Yield the bytes to append. `head` is the beginning of the existing file, which has the CSV header."""
         records = [record for record in batch.records if record.value is not None]
         if self.settings.kind == "csv":
@@ -180,7 +194,7 @@ class FileSink(SinkConnector):
             raise RejectedRecord("its value has more than one line")
         return line
 
-    def _table(self, records: list[ConnectRecord], batch: SinkBatch, head: bytes) -> Iterator[bytes]:
+    def _table(self, records: list[ConnectRecord], batch: SinkBatch, head: str) -> Iterator[bytes]:
         rows = []
         for record in records:
             try:
@@ -188,10 +202,10 @@ class FileSink(SinkConnector):
             except RejectedRecord as error:
                 batch.reject(record, str(error))
         wanted = list(map(self._cell, self.settings.columns))
-        if head:
+        if head.removeprefix(MARK):
             header = self._header(head, wanted)
         elif header := wanted or list({name: None for _, fields in rows for name in fields}):
-            byte_order_mark = MARK.encode() if self.settings.bom else b""
+            byte_order_mark = MARK.encode() if self.settings.bom and not head else b""
             yield byte_order_mark + self._row(header)
         for record, fields in rows:
             if not wanted and (new := fields.keys() - header):
@@ -211,11 +225,9 @@ class FileSink(SinkConnector):
         is_formula = text.startswith(ESCAPED_STARTS) and not NUMBER.fullmatch(text)
         return f"'{text}" if is_formula and self.settings.escape_formulas else text
 
-    def _header(self, head: bytes, wanted: list[str]) -> list[str]:
+    def _header(self, head: str, wanted: list[str]) -> list[str]:
         path = self.settings.path
-        if detect(head) != UTF8:
-            raise FatalError(f"{path} is not in UTF-8: move it away, and a new file is begun")
-        text = io.StringIO(head.decode("utf-8-sig", "replace"), newline="")
+        text = io.StringIO(head.removeprefix(MARK), newline="")
         header = next(csv.reader(text, delimiter=self.settings.delimiter))
         if wanted and set(wanted) != set(header):
             raise FatalError(

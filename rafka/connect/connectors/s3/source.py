@@ -67,7 +67,7 @@ class S3SourceSettings(BucketSettings):
     key: str | None = None
     """The column or field that is the key."""
     encoding: str | None = None
-    """Needed only for a code page, such as cp1252."""
+    """Needed unless the objects are UTF-8: for example cp1252, utf-16, or utf-16-le without a byte-order mark."""
     separator: str | None = None
     header_line: int | None = None
     null: str | None = None
@@ -168,8 +168,7 @@ class S3Source(SourceConnector):
         try:
             if self._entries is None:
                 self._entries = self._entries_of(path, tag)
-                # Skip the records that were committed before a restart.
-                deque(islice(self._entries, count), maxlen=0)
+                _skip(self._entries, count, path)
             for index, (record, problem, size) in enumerate(self._entries, 1):
                 if problem:
                     batch.reject(record, problem)
@@ -252,6 +251,14 @@ class S3Source(SourceConnector):
     def close(self) -> None:
         if self._entries is not None:
             self._entries.close()
+
+
+def _skip(entries: Iterator[ObjectEntry], count: int, path: str) -> None:
+    """Skip the records that were committed before a restart. Raises FatalError."""
+    try:
+        deque(islice(entries, count), maxlen=0)
+    except RejectedRecord as error:  # they were readable, so other settings can still save the rest
+        raise FatalError(f"{path} was read to record {count:,}, and cannot be read on: {error}") from error
 
 
 def _headers(path: str) -> tuple[tuple[str, bytes], ...]:

@@ -20,7 +20,7 @@ from rafka.core.record.builder import Record
 from rafka.formats.cells import cast_row
 from rafka.formats.documents import documents, element
 from rafka.formats.envelope import read_envelopes
-from rafka.formats.stream import CHUNK_BYTES, InputError, InputRecord, split, text_of, without_marks
+from rafka.formats.stream import CHUNK_BYTES, InputError, InputRecord, split, text_of
 from rafka.formats.strict_json import JsonText, dump_json, is_json, load_json
 from rafka.formats.table import TableFormat
 from rafka.schemas.errors import RegistryError
@@ -37,10 +37,22 @@ FILE_KINDS = {
     "csv": "CSV with a header: each row is a JSON object",
     "lines": "Text: each line is a value",
 }
-CHARSETS = ("auto", "cp1252", "cp1250", "cp1251", "latin-1", "shift-jis", "gb18030")
+CHARSETS = (
+    "default",
+    "utf-8",
+    "utf-16",
+    "utf-16-le",
+    "utf-16-be",
+    "utf-32",
+    "cp1252",
+    "cp1250",
+    "cp1251",
+    "latin-1",
+    "shift-jis",
+    "gb18030",
+)
 SEPARATORS = {"auto": None, "comma": ",", "semicolon": ";", "tab": "\t", "bar": "|"}
 OPTION_NAMES = {
-    ", or --binary for raw bytes": "",
     ", or use --no-quotes": "",
     "--encoding": "“Encoding”",
     "--header-line": "“Header line”",
@@ -158,7 +170,7 @@ def _entries(
     def text() -> Iterator[bytes]:
         file.file.seek(0)
         chunks = iter(lambda: file.file.read(CHUNK_BYTES), b"")
-        return without_marks(text_of(chunks, None if charset == "auto" else charset, cr_ends_lines=True))
+        return text_of(chunks, None if charset == CHARSETS[0] else charset)
 
     kind = page.choice("kind", FILE_KINDS)
     kind = _kind_of(file.filename, next(text())) if kind == "auto" else kind
@@ -198,10 +210,8 @@ def _typed(row: InputRecord, columns: Mapping[str, ColumnType], number: str) -> 
 
 def _kind_of(name: str, head: bytes) -> str:
     """Guess which of FILE_KINDS a file is, from its name and its first bytes. Raises InputError."""
-    if name.lower().endswith((".csv", ".tsv", ".xlsx", ".xls", ".zip", ".gz")):  # the parser refuses archives
+    if name.lower().endswith((".csv", ".tsv")):
         return "csv"
-    if b"\0" in head:
-        raise InputError(1, "the file is not text")
     if head.startswith(b'{"topic": ') and b', "offset": ' in head[:400]:
         return "records"
     if "json" in name.lower().rpartition(".")[2] or re.match(rb"\s*(?:\[\s*)?\{", head):
