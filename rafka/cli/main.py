@@ -241,7 +241,7 @@ def open_missing_streams() -> None:
     """
     for name, mode in (("stdin", "r"), ("stdout", "w"), ("stderr", "w")):
         if getattr(sys, name) is None:
-            setattr(sys, name, os.fdopen(os.open(os.devnull, os.O_RDWR), mode))
+            setattr(sys, name, os.fdopen(os.open(os.devnull, os.O_RDWR), mode, encoding="utf-8"))
 
 
 def write_output_whole() -> None:
@@ -251,13 +251,22 @@ def write_output_whole() -> None:
         sys.stdout = io.TextIOWrapper(buffer, sys.stdout.encoding, sys.stdout.errors, line_buffering=True)
 
 
-def use_unix_text() -> None:
-    """Write UTF-8 and plain line feeds on Windows too, where a pipe or a file would get the code page and CR LF."""
+def use_utf8() -> None:
+    """Use UTF-8 and plain line feeds, whatever the locale and the system.
+
+    Python chooses the encoding of arguments, variables and file names as it starts, so in another locale the command
+    is run again in Python's UTF-8 mode, which its child processes inherit. Windows and macOS never need that.
+    """
+    if sys.getfilesystemencoding() != "utf-8":
+        os.environ["PYTHONUTF8"] = "1"
+        command = [sys.executable, "-X", "utf8", *sys.orig_argv[1:]]  # `python -I` ignores the variable
+        os.execv(sys.executable, command)  # noqa: S606 – this process's own command
     for stream in (sys.stdin, sys.stdout, sys.stderr):
-        if IS_WINDOWS and isinstance(stream, io.TextIOWrapper):
-            encoding = stream.encoding if "PYTHONIOENCODING" in os.environ else "utf-8"
+        if isinstance(stream, io.TextIOWrapper):
             stream.reconfigure(
-                encoding=encoding, errors=stream.errors, newline=None if stream is sys.stdin else "\n"
+                encoding=stream.encoding if "PYTHONIOENCODING" in os.environ else "utf-8",
+                errors=stream.errors if stream is sys.stderr else "surrogateescape",
+                newline=None if IS_WINDOWS and stream is sys.stdin else "\n",
             )
 
 
@@ -278,7 +287,7 @@ def main() -> None:
     end_at_sigterm()
     open_missing_streams()
     write_output_whole()
-    use_unix_text()
+    use_utf8()
     if "_RAFKA_COMPLETE" in os.environ:
         from rafka.cli import bash  # noqa: F401 – it replaces click's completion for bash
     try:

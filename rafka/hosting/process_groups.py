@@ -115,7 +115,7 @@ def _identity(pid: int) -> str | None:
     if (state := process_state(pid)) is None:
         return None
     # Linux counts start times from the boot.
-    boot_id = BOOT_ID.read_text().strip() if BOOT_ID.exists() else ""
+    boot_id = BOOT_ID.read_text("utf-8").strip() if BOOT_ID.exists() else ""
     return f"{boot_id}/{state[1]}"
 
 

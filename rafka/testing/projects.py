@@ -53,7 +53,7 @@ class Project:
 
     def url(self, program: str) -> str:
         """Return the HTTP address of a program that has a `port` in the project file."""
-        ports = json.loads((self._scratch / "ready").read_text())["ports"]
+        ports = json.loads((self._scratch / "ready").read_text("utf-8"))["ports"]
         if program not in ports:
             raise RafkaError(f"no program named {program} runs with a `port`")
         return f"http://{HOST}:{ports[program]}"
@@ -115,8 +115,10 @@ def project(
         words += [f"--without={name}" for name in without]
 
         watchdog = stack.enter_context(closing(OrphanWatchdog(scratch)))
+        # As bytes, since this process's locale may have no way to write them.
+        further = {name: text.encode(errors="surrogateescape") for name, text in (env or {}).items()}
         with (scratch / "log").open("ab") as log:
-            process = ProcessGroup(words, STOP_S, env={**environment, **(env or {})}, stdout=log, stderr=log)
+            process = ProcessGroup(words, STOP_S, env={**environment, **further}, stdout=log, stderr=log)
         watchdog.watch([process])
         running = Project(test_broker, copy, process, scratch)
         try:

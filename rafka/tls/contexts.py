@@ -142,7 +142,7 @@ def _load_trusted(context: ssl.SSLContext, trusted: list[bytes]) -> None:
         context.load_verify_locations(cadata=b"".join(trusted))
         return
     with temporary_file() as path:
-        path.write_text(pem_text(trusted, "TRUSTED CERTIFICATE"))
+        path.write_text(pem_text(trusted, "TRUSTED CERTIFICATE"), "utf-8")
         context.load_verify_locations(path)
 
 

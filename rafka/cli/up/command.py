@@ -91,7 +91,7 @@ def _sole_run(state_dir: Path) -> Iterator[None]:
 
     from rafka.hosting.process_groups import LIST_PATTERN, stop_orphans
 
-    with (state_dir / "lock").open("a") as lock:
+    with (state_dir / "lock").open("ab") as lock:
         try:
             fcntl.flock(lock, fcntl.LOCK_EX | fcntl.LOCK_NB)
         except BlockingIOError:

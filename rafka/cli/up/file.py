@@ -236,14 +236,14 @@ class ProjectFile:
 def _create_state_dir(folder: Path) -> None:
     if not folder.is_dir():
         folder.mkdir(mode=0o700, parents=True)
-        (folder / ".gitignore").write_text("*\n")
+        (folder / ".gitignore").write_text("*\n", "utf-8")
 
 
 def _generated_secret(file: Path) -> str:
     """Return the secret in a file, which gets a random one if it has none."""
     if not (file.exists() and file.stat().st_size):
         file.touch(mode=0o600)
-        with file.open("w") as stream:
+        with file.open("w", encoding="utf-8") as stream:
             print(secrets.token_hex(), file=stream, flush=True)
             os.fsync(stream.fileno())
-    return file.read_text().strip()
+    return file.read_text("utf-8").strip()

@@ -51,7 +51,7 @@ def apply(bootstrap: str) -> None:
 
             if waiting := apply_views(project, bootstrap, project.tables.views):
                 click.echo("\n".join(waiting.values()))
-                marker.write_text("\n".join(waiting))
+                marker.write_text("\n".join(waiting), "utf-8")
 
 
 @steps.command("await-views")
@@ -61,7 +61,7 @@ def await_views(bootstrap: str) -> None:
     from rafka.cli.up.views import apply_views
 
     with _project() as project:
-        waiting = (project.tables.state_dir / WAITING_VIEWS_FILE).read_text().split()
+        waiting = (project.tables.state_dir / WAITING_VIEWS_FILE).read_text("utf-8").split()
         while waiting := list(apply_views(project, bootstrap, waiting)):
             time.sleep(LOOK_S)
 

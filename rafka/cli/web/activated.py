@@ -49,7 +49,7 @@ def begin() -> None:
             from rafka.tls.contexts import temporary_file
 
             trusted = stack.enter_context(temporary_file())
-            trusted.write_text(orders["trusted"])
+            trusted.write_text(orders["trusted"], "utf-8")
             orders["security"]["ssl.truststore.location"] = str(trusted)
         threading.Thread(target=_follow, args=(stream, lines, trusted), daemon=True).start()
         _serve(orders, lines)
@@ -82,6 +82,6 @@ def _follow(stream: BinaryIO, lines: deque[str], trusted: Path | None) -> None:
         if isinstance(message, str):
             lines.append(message)
         elif trusted is not None:
-            with trusted.open("a") as file:
+            with trusted.open("a", encoding="utf-8") as file:
                 file.write(message["trusted"])
     os.kill(os.getpid(), signal.SIGTERM)

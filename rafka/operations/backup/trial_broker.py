@@ -37,7 +37,7 @@ class TrialBroker:
     def await_address(self) -> str:
         """Wait until the broker has recovered its logs, and return its address. Raises RafkaError if it ends."""
         ready = self._folder / _READY
-        while not (ready.exists() and (address := ready.read_text().strip())):
+        while not (ready.exists() and (address := ready.read_text("utf-8").strip())):
             self.ensure_running()
             time.sleep(_POLL_S)
         return address
@@ -49,7 +49,7 @@ class TrialBroker:
 
     def complaints(self) -> list[str]:
         """Return the last warnings and errors that the broker has logged."""
-        return (self._folder / _LOG).read_text(errors="replace").splitlines()[-_COMPLAINTS_SHOWN:]
+        return (self._folder / _LOG).read_text("utf-8", "replace").splitlines()[-_COMPLAINTS_SHOWN:]
 
 
 @contextmanager
