@@ -10,11 +10,12 @@ from tempfile import mkdtemp
 
 import pytest
 
-from rafka.core.metadata.features import RELEASE_COMMITS, release_text
+from rafka.core.metadata.features import release_text
 
 ROOT = Path(__file__).parents[1]
 PREVIOUS = "18c328f06"
 """The commit of the previous release."""
+RELEASE_COMMITS = {100: "d79be88", 101: "cd8a2fb", 200: "56d6f019", 300: "0a3c58e0", 400: "5ec66af3"}
 RELEASES = tuple(RELEASE_COMMITS.values())
 FIRST, SECOND, THIRD, FOURTH, FIFTH = RELEASES
 """The commits of the two releases that call themselves 0.1.0, of 0.2.0, of 0.3.0 and of 0.4.0."""

@@ -23,22 +23,16 @@ from rafka.client.offsets import TopicPartition
 from rafka.client.reports.replication import eligible_leaders
 from rafka.client.script import RequestStep, Steps, call
 from rafka.core.api.alter_partition_reassignments_response import AlterPartitionReassignmentsResponse
-from rafka.core.api.api_versions_response import ApiVersionsResponse
 from rafka.core.api.describe_cluster_response import DescribeClusterResponse
 from rafka.core.api.describe_log_dirs_response import DescribeLogDirsResponse
 from rafka.core.api.elect_leaders_response import ElectLeadersResponse
 from rafka.core.api.list_partition_reassignments_response import ListPartitionReassignmentsResponse
 from rafka.core.api.metadata_response import MetadataResponse, MetadataResponsePartition
 from rafka.core.errors import ErrorCode
-from rafka.core.metadata.features import versions_request
-from rafka.core.metadata.topics.names import OTHER_INTERNAL
 from rafka.core.shape import value
 from rafka.core.types import ReplicaIds
 
 TIMEOUT_MS = 30_000
-"""The election type of ElectLeaders that elects the preferred replica."""
-ADD_PARTITIONS_TO_TXN = 24
-"""The API key of AddPartitionsToTxn. A broker that supports it has all of Apache Kafka's coordinators."""
 Place = tuple[str, int]
 """A partition, as its topic's name and its index."""
 Sizes = dict[tuple[Place, int], int]
@@ -62,8 +56,6 @@ class ClusterPlacement:
     """The ISR of each partition."""
     misled: int
     """The number of partitions whose preferred leader is in sync but does not lead."""
-    unfit: Collection[int] = ()
-    """The brokers that lack the transaction and share coordinators, and so cannot replicate their topics."""
 
 
 def described(cluster: NetworkClient) -> Steps[MetadataResponse]:
@@ -90,7 +82,6 @@ def standing(cluster: NetworkClient) -> Steps[ClusterPlacement]:
     }
     states = _partition_states(metadata)
     absent_brokers = yield from absent({broker.node_id for broker in metadata.brokers})
-    unfit_brokers = yield from unfit(metadata)
     return ClusterPlacement(
         brokers=[
             PlanBroker(broker.node_id, broker.rack, broker.node_id not in cordoned)
@@ -108,7 +99,6 @@ def standing(cluster: NetworkClient) -> Steps[ClusterPlacement]:
         misled=sum(
             _needs_preferred_election(state) for place, state in states.items() if place not in moving
         ),
-        unfit=unfit_brokers,
     )
 
 
@@ -155,26 +145,6 @@ def absent(present: Collection[int]) -> Steps[list[PlanBroker]]:
         for broker in answer.brokers
         if broker.broker_id not in present
     ]
-
-
-def unfit(metadata: MetadataResponse) -> Steps[list[int]]:
-    """Return the brokers that cannot host transaction and share group state: those of Rafka's first release.
-
-    Their replicas would never join the ISR, so a move to them would never complete.
-    """
-    if not any(topic.name in OTHER_INTERNAL for topic in metadata.topics):
-        return []
-    request = versions_request("1")
-    nodes = sorted(broker.node_id for broker in metadata.brokers)
-    unfit_nodes: list[int] = []
-    replies = yield [RequestStep(request, node) for node in nodes]
-    for node, reply in zip(nodes, replies, strict=True):
-        if isinstance(reply, ClientError):
-            raise reply
-        assert isinstance(reply, ApiVersionsResponse)
-        if all(api.api_key != ADD_PARTITIONS_TO_TXN for api in reply.api_keys):
-            unfit_nodes.append(node)
-    return unfit_nodes
 
 
 def disks(

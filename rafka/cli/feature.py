@@ -11,41 +11,18 @@ from rafka.cli.network.retry import until_ready
 from rafka.cli.options import with_broker
 from rafka.cli.terminal.output import show_json, show_rows
 from rafka.client.admin_requests import update_features_request
-from rafka.client.network.topology import metadata_request
 from rafka.core.api.api_versions_response import ApiVersionsResponse
-from rafka.core.api.metadata_response import MetadataResponse
 from rafka.core.api.update_features_response import UpdateFeaturesResponse
 from rafka.core.config.setting import nearest
-from rafka.core.errors import ErrorCode, RafkaError
+from rafka.core.errors import RafkaError
 from rafka.core.metadata.features import (
     ADVERTISED_FEATURES,
     COORDINATOR_LEVELS,
     RELEASE_FEATURE,
-    SHARE_FEATURE,
     STRICT_FEATURE,
-    TRANSACTION_FEATURE,
     versions_request,
 )
-from rafka.core.metadata.topics.names import SHARE_GROUP_STATE, TRANSACTION_STATE
 from rafka.core.metadata.update_features import UpgradeType
-
-_LEFT_BEHIND = {
-    TRANSACTION_FEATURE: (
-        TRANSACTION_STATE,
-        (
-            "transactions were used in this cluster. A version without them does not serve the partitions that they "
-            "wrote to, including those of __consumer_offsets: to go back to it, restore a backup from before their use"
-        ),
-    ),
-    SHARE_FEATURE: (
-        SHARE_GROUP_STATE,
-        (
-            "share groups were used in this cluster. A version without them does not replicate their state: before "
-            f"you go back to it, run `rafka topic delete {SHARE_GROUP_STATE} --force`"
-        ),
-    ),
-}
-"""For each feature, the topic that its first use creates, and the warning for a downgrade to level 0 after that."""
 
 _dry_run = click.option(
     "--dry-run", is_flag=True, help="Check that every node allows the change, without making it."
@@ -104,32 +81,8 @@ def upgrade(*, pairs: tuple[str, ...], dry_run: bool, bootstrap: str, as_json: b
 @_dry_run
 @with_broker
 def downgrade(*, pairs: tuple[str, ...], dry_run: bool, bootstrap: str, as_json: bool) -> None:
-    """Lower feature levels. Clients that need a lowered feature fail, and its records stay in the logs.
-
-    The command warns about records that would prevent a rollback to a version without the feature.
-    """
-    wanted = _parsed(pairs)
-    warnings = _left_behind(bootstrap, wanted)
-    _update(bootstrap, wanted, UpgradeType.SAFE_DOWNGRADE, dry_run=dry_run, as_json=as_json)
-    for warning in warnings:
-        click.echo(f"warning: {warning}", err=True)
-
-
-def _left_behind(bootstrap: str, wanted: Mapping[str, int]) -> list[str]:
-    """Return a warning for each feature that is to be disabled, and was or may have been used."""
-    warnings = dict(row for name, row in _LEFT_BEHIND.items() if wanted.get(name) == 0)
-    if not warnings:
-        return []
-    with BrokerConnection(bootstrap) as connection:
-        answer = connection.call(metadata_request(warnings), MetadataResponse)
-    applicable = []
-    for topic in answer.topics:
-        warning = warnings[topic.name or ""]
-        if topic.error_code == ErrorCode.TOPIC_AUTHORIZATION_FAILED:
-            applicable.append(f"you may not describe {topic.name}. If it exists, {warning}")
-        elif topic.error_code != ErrorCode.UNKNOWN_TOPIC_OR_PARTITION:
-            applicable.append(warning)
-    return applicable
+    """Lower feature levels. Clients that need a lowered feature fail, and its records stay in the logs."""
+    _update(bootstrap, _parsed(pairs), UpgradeType.SAFE_DOWNGRADE, dry_run=dry_run, as_json=as_json)
 
 
 def _parsed(pairs: tuple[str, ...]) -> dict[str, int]:

@@ -16,19 +16,16 @@ affected batches end at `end_offset`.
 from collections.abc import Iterable, Iterator, Mapping, Sequence
 from typing import Final
 
-from rafka.client.capabilities import is_understood
-from rafka.client.errors import ClientError, Unanswered, Unsupported, check
+from rafka.client.capabilities import need_rafka
+from rafka.client.errors import ClientError, Unanswered, check
 from rafka.client.network.discovery import fetch_metadata
 from rafka.client.network.topology import Topology
 from rafka.client.script import PROBE_MS, RequestStep, Steps, call
-from rafka.core.api.api_versions_response import ApiVersionsResponse
 from rafka.core.api.describe_erasures_request import DescribeErasuresRequest
 from rafka.core.api.describe_erasures_response import DescribeErasuresResponse, PartitionErasure
 from rafka.core.api.erase_records_request import EraseRecordsRequest
 from rafka.core.api.erase_records_response import EraseRecordsResponse
 from rafka.core.config.security.erasures import Erasure, erasure_in, key_hash
-from rafka.core.metadata.capabilities import ERASURES
-from rafka.core.metadata.features import RELEASE_0_3, release_of, supported_in, versions_request
 from rafka.core.metadata.topics.erasures import ERASURES_AT_ONCE
 from rafka.core.shape import value
 from rafka.core.types import Uuid
@@ -109,17 +106,6 @@ def last_match_ms(topology: Topology, topic: str) -> Steps[int]:
     _, texts = yield from list_erasures(topology, topic)
     erasures = (erasure_in(text) for position, text in enumerate(texts) if position in matched)
     return max((erasure.time_ms for erasure in erasures if erasure), default=0)
-
-
-def oldest_release(topology: Topology, topic: str) -> Steps[int]:
-    """Return the oldest release that the cluster is known to have run. The user needs Describe on `topic`."""
-    answers = yield from _ask_all(topology, topic)
-    if all(answer.oldest_release for answer in answers.values()):
-        return min(answer.oldest_release for answer in answers.values())
-    # A broker before 0.4.0 tells only the release that it runs.
-    versions = yield from call(versions_request(), ApiVersionsResponse)
-    running = min(release_of(supported_in(versions)), RELEASE_0_3)
-    return min(answer.oldest_release or running for answer in answers.values())
 
 
 def is_known_to_leaders(topology: Topology, topic: str, count: int) -> Steps[bool]:
@@ -276,7 +262,7 @@ def _ask_all(
     topology: Topology, topic: str, matched_from: int = -1
 ) -> Steps[dict[int, DescribeErasuresResponse]]:
     """Return the answers of the brokers that give one; at least one."""
-    yield from _need_erasures()
+    yield from need_rafka("erasures")
     yield from fetch_metadata([], topology)
     nodes = sorted(topology.addresses)
     request = DescribeErasuresRequest(topic=topic, matched_from=matched_from)
@@ -293,7 +279,7 @@ def _ask_all(
 
 
 def _described(topic: str) -> Steps[DescribeErasuresResponse]:
-    yield from _need_erasures()
+    yield from need_rafka("erasures")
     answer = yield from call(DescribeErasuresRequest(topic=topic), DescribeErasuresResponse)
     check(answer.error_code, f"topic {topic}", answer.error_message)
     return answer
@@ -303,10 +289,3 @@ def _erase(request: EraseRecordsRequest) -> Steps[int]:
     answer = yield from call(request, EraseRecordsResponse)
     check(answer.error_code, f"topic {request.topic}", answer.error_message)
     return answer.count
-
-
-def _need_erasures() -> Steps[None]:
-    """Ask first, because a broker closes the connection at a request that it does not know."""
-    versions = yield from call(versions_request(), ApiVersionsResponse)
-    if not is_understood(ERASURES, versions):
-        raise Unsupported(f"the broker runs a version without {ERASURES.subject}: {ERASURES.remedy}")

@@ -70,12 +70,12 @@ class TopicAncestry(NamedTuple):
 
 
 class StoredPosition(NamedTuple):
-    """How far a consumer has processed a partition. Earlier versions stored no history id and no leader epoch."""
+    """How far a consumer has processed a partition. A stored one may lack the history id and the leader epoch."""
 
     offset: int
     """The next offset to read."""
     topic: Identity = None
-    """The id of the topic from which the consumer read. Earlier versions compare it, so it is still stored."""
+    """The id of the topic from which the consumer read."""
     history: Identity = None
     """That topic's history id."""
     leader_epoch: int = -1

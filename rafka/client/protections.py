@@ -1,18 +1,17 @@
 """Scripts that create derived topics, and that look up the protections of topics and the user's permissions.
 
-A derived topic holds the data of other topics, its origins (`core/metadata/topics/origins.py`). Apache Kafka and
-earlier releases ignore origins, and report no protections.
+A derived topic holds the data of other topics, its origins (`core/metadata/topics/origins.py`). Apache Kafka
+ignores origins, and reports no protections. So would a Rafka that is too old, which is therefore refused.
 """
 
 from collections.abc import Iterable, Mapping, Sequence
 from typing import Final, NamedTuple
 
-from rafka.client.capabilities import is_usable
+from rafka.client.capabilities import ask_is_rafka
 from rafka.client.errors import NotAuthorized, check
 from rafka.client.group.requests import find_coordinator
 from rafka.client.network.topology import Topology, metadata_request
 from rafka.client.script import Steps, call
-from rafka.core.api.api_versions_response import ApiVersionsResponse
 from rafka.core.api.create_topics_request import CreatableTopic, CreatableTopicConfig, CreateTopicsRequest
 from rafka.core.api.create_topics_response import CreateTopicsResponse
 from rafka.core.api.describe_cluster_request import DescribeClusterRequest
@@ -21,8 +20,6 @@ from rafka.core.api.describe_groups_request import DescribeGroupsRequest
 from rafka.core.api.describe_groups_response import DescribeGroupsResponse
 from rafka.core.api.metadata_response import MetadataResponse, MetadataResponseTopic
 from rafka.core.errors import ErrorCode
-from rafka.core.metadata.capabilities import TOPIC_ORIGINS
-from rafka.core.metadata.features import versions_request
 from rafka.core.security.acl.model import AclOperation, is_allowed
 from rafka.core.tenant.names import prefix_of
 
@@ -50,6 +47,7 @@ def create_derived_topic(
     validate_only: bool = False,
 ) -> Steps[None]:
     """Create a topic for the data of `origins`, which inherits their encryption key and their masks."""
+    yield from ask_is_rafka()
     wanted = CreatableTopic(
         name=name,
         num_partitions=partitions,
@@ -66,6 +64,7 @@ def look_up_protections(
     _topology: Topology, names: Iterable[str] | None
 ) -> Steps[dict[str, TopicProtections]]:
     """Return the protections of those topics that exist and may be described. None stands for all topics."""
+    yield from ask_is_rafka()
     request = metadata_request(names)
     request.with_protections = True
     response = yield from call(request, MetadataResponse)
@@ -108,10 +107,10 @@ def need_topic_permissions(
 def _may_have_unreported_delete() -> Steps[bool]:
     """Whether the user may be allowed to delete a topic although its authorized operations lack Delete.
 
-    The permission All on the cluster allows deleting any topic, which older brokers do not report. All includes
+    The permission All on the cluster allows deleting any topic, which Apache Kafka does not report. All includes
     Alter, so a user with Alter on the cluster gets the benefit of the doubt.
     """
-    if is_usable(TOPIC_ORIGINS, (yield from call(versions_request(), ApiVersionsResponse))):
+    if (yield from ask_is_rafka()):
         return False
     request = DescribeClusterRequest(include_cluster_authorized_operations=True)
     response = yield from call(request, DescribeClusterResponse)

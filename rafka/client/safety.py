@@ -1,7 +1,7 @@
 """The changes that brokers accept although they break a cluster.
 
 The command line, the console, the HTTP API and the operator all ask these functions. Each returns the danger as a
-clause, or None. The caller refuses the change, or warns if an earlier release accepted it there.
+clause, or None. The caller refuses the change, or warns where only strict mode refuses it.
 """
 
 from rafka.core.config.security.authorization import NODE_USER

@@ -53,9 +53,7 @@ SET_ON_TOPIC, SET_ON_CLUSTER, SET_ON_GROUP = 1, 3, 8
 """Kafka's numbers for the source of a setting."""
 _LACKING: Final = (ErrorCode.UNSUPPORTED_VERSION, ErrorCode.SECURITY_DISABLED)
 """The errors that mean that the cluster does not support a kind of resource at all."""
-_RAFKAS_OWN: Final = {
-    kind: f"this cluster has no {kind}s: they need Rafka 0.2.0" for kind in ("tenant", "mirror")
-}
+_RAFKAS_OWN: Final = {kind: f"this cluster has no {kind}s: they need Rafka" for kind in ("tenant", "mirror")}
 """The messages for the kinds of resources that Apache Kafka does not have."""
 
 

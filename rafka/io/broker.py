@@ -178,11 +178,10 @@ def _open(path: str, settings: Settings, notes: LogOutput) -> DataDir:
 def _identity(directory: DataDir, settings: Settings, notes: LogOutput) -> NodeIdentity:
     """Return the node's identity, after marking the directory for a journal if it may have one.
 
-    The journal is the write-ahead log that all partitions share. Release 0.1.0 cannot replay it, so it stays off
-    until an upgrade from that release is finalized.
+    The journal is the write-ahead log that all partitions share.
     """
-    is_upgrading = directory.is_upgrading()
-    allows_journal = settings.has_journal and not is_upgrading
+    created_by = directory.mark_release(is_clustered=settings.membership.is_clustered)
+    allows_journal = settings.has_journal
     try:
         if allows_journal:
             directory.allow_journal()
@@ -196,8 +195,7 @@ def _identity(directory: DataDir, settings: Settings, notes: LogOutput) -> NodeI
         directory.directory_id,
         path,
         allows_journal,
-        is_upgrading,
-        directory.created_by(),
+        created_by,
         saved_clock=_saved_clock(path),
         ignores_case=ignores_case(path),
     )

@@ -13,6 +13,7 @@ from rafka.core.effects import Note
 from rafka.core.errors import RafkaError, StorageError
 from rafka.core.log.formats.checkpoint import LOG_START
 from rafka.core.log.formats.kafka_checkpoints import RECOVERY_POINTS, read_kafka_states
+from rafka.core.log.formats.log_ends import HIGH_WATERMARKS
 from rafka.core.log.recovery.handback import (
     empty_kafka_checkpoints,
     unapplied_log_starts,
@@ -20,7 +21,6 @@ from rafka.core.log.recovery.handback import (
 )
 from rafka.core.metadata.features import LEVEL_MAX, LEVEL_MIN
 from rafka.core.node.quorum.config import DIRECTORY as METADATA_DIRECTORY
-from rafka.core.node.restart.high_watermarks import HIGH_WATERMARKS
 from rafka.io.storage.datadir import DataDirError
 from rafka.io.storage.script_runner import ReadOnlyRunner, ReadWriteRunner
 

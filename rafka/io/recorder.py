@@ -401,7 +401,6 @@ def begin(
             "directory_id": identity.directory_id.hex(),
             "data_dir": identity.data_dir,
             "allows_journal": identity.allows_journal,
-            "is_upgrading": identity.is_upgrading,
             "created_by": identity.created_by,
             **({"ignores_case": True} if identity.ignores_case else {}),
             **({} if identity.saved_clock is None else {"saved_clock": identity.saved_clock.hex()}),

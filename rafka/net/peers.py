@@ -65,7 +65,7 @@ FETCH_RESPONSE_BYTES_MAX = (1 << 31) - 1
 """The largest frame of the protocol. The first batch of a Fetch comes whole, so no fetch size bounds the response."""
 BUSY_LANES = tuple(channel.lane for channel in BUSY_CHANNELS)
 TAGGED_VERSION = 3
-"""The first version of ApiVersions with tagged fields. Every release of Rafka and Kafka since 2.4 serves it."""
+"""The first version of ApiVersions with tagged fields. Rafka and Kafka since 2.4 serve it."""
 
 LaneKey = tuple[str, int, str]
 """Host, port and lane."""

@@ -10,13 +10,14 @@ one of the two clusters.
 from collections.abc import Iterable, Sequence
 from typing import NamedTuple
 
+from rafka.client.capabilities import ask_is_rafka
 from rafka.client.erasure import list_erasures
 from rafka.client.mirrors import failover, omissions
 from rafka.client.mirrors.failover import NeedsForce, Promotion, chosen
 from rafka.client.mirrors.findings import MoveFinding, MoveOutcome
 from rafka.client.mirrors.inventory import ItemKind
 from rafka.client.mirrors.procedure import MirrorProcedure, MirrorSide, at
-from rafka.client.mirrors.status import MirrorStatus, has_mirrors
+from rafka.client.mirrors.status import MirrorStatus
 from rafka.core.config.remote.mirror import TOPIC_PREFIX
 from rafka.core.config.security.erasures import erasure_in
 from rafka.core.config.topic import MIRRORING
@@ -78,7 +79,7 @@ def promote_mirror(
 
 def erasure_findings(status: MirrorStatus, topics: Sequence[str]) -> MirrorProcedure[list[MoveFinding]]:
     """Return a finding for each mirrored topic that lacks erasures of its source, or may lack some."""
-    if not (yield from at(MirrorSide.SOURCE, lambda _: has_mirrors())):
+    if not (yield from at(MirrorSide.SOURCE, lambda _: ask_is_rafka())):
         return []  # Apache Kafka has no erasures
     findings = []
     for topic in chosen(status, topics, MIRRORING):

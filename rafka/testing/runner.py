@@ -149,8 +149,7 @@ class Runner:
                 identity = NodeIdentity(
                     *ids,
                     directory.path,
-                    is_upgrading=directory.is_upgrading(),
-                    created_by=directory.created_by(),
+                    created_by=directory.mark_release(is_clustered=False),
                     ignores_case=ignores_case(directory.path),
                 )
             self.node_id = directory.node_id

@@ -17,15 +17,6 @@ def test_a_level_is_lowered_and_raised_again(cli):
     assert (level(cli, "share.version"), level(cli, "metadata.version")) == (2, 25)
 
 
-def test_a_downgrade_warns_of_what_an_older_version_cannot_serve(cli):
-    downgrade = "feature downgrade transaction.version=0 share.version=0 --dry-run"
-    assert cli(downgrade).stderr == ""
-    cli("produce used value --transactional-id one")
-    (warning,) = cli(downgrade).stderr.splitlines()
-    assert warning.startswith("warning: transactions were used")
-    assert cli("feature downgrade transaction.version=1 --dry-run").stderr == ""
-
-
 @pytest.mark.parametrize(
     ("words", "code", "why"),
     [

@@ -39,5 +39,5 @@ def test_a_broker_without_the_request_is_not_sent_it(scripted):
     host, port = split_address(scripted.bootstrap)
     brokers = [MetadataResponseBroker(node_id=1, host=host, port=port)]
     scripted.answers["MetadataRequest"] = MetadataResponse(brokers=brokers)
-    assert "Rafka 0.4.0 or later" in CommandLine(scripted.bootstrap)("top", code=1).stderr
+    assert "reports of load need Rafka" in CommandLine(scripted.bootstrap)("top", code=1).stderr
     assert {type(request).__name__ for request in scripted.asked} == {"MetadataRequest"}

@@ -43,13 +43,9 @@ class Case(NamedTuple):
         return list(combinations([*values, self.reader] if self.reader else values, 2))
 
 
-def can_exist(kinds, state, operation):
-    """Return whether a topic can be of these kinds and in this state, and whether the operation would change it."""
-    # Version 0.2.0 cannot erase a diskless topic, so there is no such topic to upgrade.
-    is_new = state is TopicState.ERASED and TopicKind.DISKLESS in kinds
-    if conflicts_of(kinds) or (is_new and operation is TopicOperation.UPGRADE):
-        return False
-    return would_change(kinds, operation)
+def can_exist(kinds, _state, operation):
+    """Return whether a topic can be of these kinds, and whether the operation would change it."""
+    return not conflicts_of(kinds) and would_change(kinds, operation)
 
 
 def situations():

@@ -91,7 +91,7 @@ def restart(scenario):
 
 
 def upgrade(scenario):
-    """Replace 0.2.0, which has written the topic, by this version on one node after the other, and finalize."""
+    """Replace the previous release, which has written the topic, by this version on one node after the other, and finalize."""
     yield
     for site in filter(None, (scenario.east, scenario.west)):
         site.upgrade()

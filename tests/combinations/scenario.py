@@ -68,7 +68,7 @@ class Scenario:
     """The topic under test. An operation may move it to another name or cluster, and updates the model."""
 
     def __init__(self, kinds, state, nodes, *, is_released=False):
-        """With `is_released`, the clusters begin with the brokers of 0.2.0."""
+        """With `is_released`, the clusters begin with the brokers of the previous release."""
         self.nodes = nodes
         self._installations = {name: Installation() for name in ("east", "west") if is_released}
         self.world = World(1, {"east": self._boots("east")})

@@ -2,12 +2,8 @@
 
 from pathlib import Path
 
-import pytest
-
 from rafka.core.api import APIS
 from rafka.core.api.api_versions_request import ApiVersionsRequest
-from rafka.core.metadata.capabilities import BY_API
-from rafka.core.metadata.features import ADVERTISED_FEATURES, SUPPORTED
 from rafka.core.tenant.rules import NAME_FIELDS
 from tests.core.node.fleet import Fleet
 from tests.core.node.quorum_nodes import CLIENTS, CONTROLLERS
@@ -36,12 +32,6 @@ def test_api_versions_lists_none_of_them():
         listed = {one.api_key for one in host.answer(request, port).api_keys}
         assert ApiVersionsRequest.API_KEY in listed
         assert not listed & OWN.keys()
-
-
-@pytest.mark.parametrize("name", [api.name for api in OWN.values()])
-def test_each_needs_a_capability_that_only_newer_releases_have(name):
-    assert BY_API[name].is_in(ADVERTISED_FEATURES)
-    assert not BY_API[name].is_in(SUPPORTED)
 
 
 def test_all_but_the_description_of_load_are_closed_to_tenants():

@@ -5,9 +5,7 @@ from random import Random
 import pytest
 
 from rafka.client.erasure import erase_keys, erasure_status
-from rafka.client.errors import BrokerError, ClientError
-from rafka.core.config.combinations import TopicKind, TopicState
-from tests.combinations.scenario import Scenario
+from rafka.client.errors import ClientError
 from tests.mirrors.pair import sites
 
 pytestmark = pytest.mark.simulator
@@ -74,18 +72,6 @@ def test_an_open_transaction_keeps_its_bundles_and_the_report_says_so():
     site.transact("open", "visits", b"committed", "commit")  # which aborts the first
     site.until(lambda: not pending(site))
     assert (holders(site), site.values("visits")) == ([], [b"committed"])
-
-
-def test_what_the_previous_release_lacks_waits_until_the_upgrade_is_finalized():
-    scenario = Scenario({TopicKind.DISKLESS}, TopicState.WRITTEN, 1, is_released=True)
-    scenario.site.restart_upgraded()
-    with pytest.raises(BrokerError, match="lacks erasures in diskless topics"):
-        scenario.erase(b"ada")
-    with pytest.raises(BrokerError, match="lacks legal holds that preserve"):
-        scenario.alter({"legal.hold": "preserve"})
-    scenario.site.finalize()
-    scenario.erase(b"ada")
-    scenario.alter({"legal.hold": "preserve"})
 
 
 @pytest.mark.parametrize("seed", [1, *(pytest.param(seed, marks=pytest.mark.long) for seed in range(2, 6))])

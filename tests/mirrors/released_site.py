@@ -1,4 +1,4 @@
-"""A simulated cluster that begins with the brokers of release 0.2.0, and can be upgraded to this version."""
+"""A simulated cluster that begins with the brokers of the previous release, and can be upgraded to this version."""
 
 from functools import partial
 
@@ -6,28 +6,30 @@ from rafka.client.errors import check
 from rafka.client.script import call
 from rafka.core.api.update_features_request import FeatureUpdateKey, UpdateFeaturesRequest
 from rafka.core.api.update_features_response import UpdateFeaturesResponse
-from rafka.core.metadata.features import RELEASE, RELEASE_0_2, RELEASE_FEATURE
-from rafka.core.metadata.nodes.releases import node_releases, previous_release
+from rafka.core.metadata.features import PREVIOUS_RELEASE, RELEASE, RELEASE_FEATURE
+from rafka.core.metadata.nodes.releases import previous_release, release_level
 from rafka.core.shape import evolve
 from rafka.sim.upgrade.release import ReleasedBroker
 from rafka.sim.upgrade.rollout import is_serving
 from rafka.sim.world.cluster import cluster, current_broker
 from tests.mirrors.pair import SETTINGS, Site
-from tests.releases import THIRD, require_commit
+from tests.releases import PREVIOUS, require_commit
 
 
 class Installation:
     """The version that each node of one cluster starts with. Pass `make_broker` to `cluster`."""
 
-    def __init__(self):
-        require_commit(THIRD)
+    def __init__(self, created_by=PREVIOUS_RELEASE):
+        """If an older release has created the data directories, nobody has finalized the upgrade from it."""
+        require_commit(PREVIOUS)
+        self.created_by = created_by
         self.upgraded_nodes = set()
 
     def make_broker(self, settings, identity, entropy, quorum):
+        identity = evolve(identity, created_by=self.created_by)
         if identity.node_id in self.upgraded_nodes:
-            # A data directory says which release has made it.
-            return current_broker(settings, evolve(identity, created_by=RELEASE_0_2), entropy, quorum)
-        return ReleasedBroker(RELEASE_0_2, settings, (), identity, entropy, quorum)
+            return current_broker(settings, identity, entropy, quorum)
+        return ReleasedBroker(PREVIOUS_RELEASE, settings, (), identity, entropy, quorum)
 
 
 class ReleasedSite(Site):
@@ -52,7 +54,7 @@ class ReleasedSite(Site):
             self._installation.upgraded_nodes.add(node_id)
             self.serve()
             self.until(partial(self._has_rejoined, node_id))
-        assert all(previous_release(node.image) == RELEASE_0_2 for node in self.nodes())
+        self.until(lambda: all(release_level(node.image) == PREVIOUS_RELEASE for node in self.nodes()))
 
     def finalize(self):
         self.script(_finalize)
@@ -60,7 +62,8 @@ class ReleasedSite(Site):
 
     def _has_rejoined(self, node_id):
         """Whether every node knows of a node's new version, and all replicas are in sync."""
-        if any(node_releases(node.image).get(node_id, RELEASE) != RELEASE for node in self.nodes()):
+        others = [node.image for node in self.nodes() if node.image.node_id != node_id]
+        if any(image.brokers[node_id].features[RELEASE_FEATURE] != (0, RELEASE) for image in others):
             return False
         topics = [topic for node in self.nodes() for topic in node.image.topics.values()]
         partitions = [partition for topic in topics for partition in topic.partitions]
@@ -74,15 +77,14 @@ def _finalize(_topology):
     check(response.error_code, "the upgrade", response.error_message)
 
 
-def unfinalized(world):
-    """Add a single broker that was upgraded from 0.2.0."""
-    installation = Installation()
+def unfinalized(world, created_by, settings=SETTINGS):
+    """Add a single broker of the previous release, on which nobody has finalized the upgrade from an older one."""
+    installation = Installation(created_by)
     world.add_cluster(
-        "north", cluster(["north-1"], SETTINGS, "north-cluster", make_broker=installation.make_broker)
+        "north", cluster(["north-1"], settings, "north-cluster", make_broker=installation.make_broker)
     )
     north = ReleasedSite(world, "north", installation)
     north.serve()
-    north.restart_upgraded()
     return north
 
 

@@ -61,9 +61,9 @@ def test_a_target_without_the_key_copies_nothing_until_the_operator_chooses():
     assert (west.status().problems, west.status().notices) == ([], [])
 
 
-def test_a_mirror_of_the_previous_release_still_copies_new_topics_without_the_key():
+def test_a_mirror_without_the_mark_still_copies_new_topics_without_the_key():
     (east,) = sites(1, encryption_keys=FIRST_KEY)
-    installation = Installation()
+    installation = Installation(created_by=200)
     east.world.add_cluster(
         "west", cluster(["west-1"], SETTINGS, "west-cluster", make_broker=installation.make_broker)
     )

@@ -1,18 +1,17 @@
-"""A mirror stores nothing that is new since 0.2.0 until the upgrade is finalized, and does so afterwards."""
+"""A mirror gets what an unfinalized upgrade from 0.2.0 has withheld from it, as soon as this release runs."""
 
 import pytest
 
-from rafka.client.mirrors.failover import fail_over, promote
+from rafka.client.mirrors.failover import fail_over
 from rafka.client.positions import Continuity
-from rafka.core.backup.metadata import restored_image, switched_off
+from rafka.core.backup.metadata import restored_image
 from rafka.core.metadata.capabilities import HISTORIES, MIRROR_PROTECTIONS, lacks_required
 from rafka.core.metadata.features import ADVERTISED_FEATURES
 from rafka.core.metadata.mirrors.model import NEEDS_KEY
 from rafka.core.metadata.topics.histories import earlier_ids
-from tests.core.metadata.node_releases import OLD_NODES
-from tests.mirrors.pair import sites
+from tests.core.metadata.node_releases import KAFKA
 from tests.mirrors.released_site import image, unfinalized
-from tests.mirrors.steps import end_position, follow_back, history, mirrored, resumed
+from tests.mirrors.steps import end_position, history, mirrored, resumed
 
 pytestmark = pytest.mark.simulator
 
@@ -24,18 +23,17 @@ def new_entries(metadata):
     return {name for name in names if name.startswith(("rafka.history.", "rafka.mirror.held", NEEDS_KEY))}
 
 
-def test_a_copy_gets_its_history_and_its_hold_when_the_upgrade_is_finalized():
+def test_a_copy_gets_its_history_and_its_hold_without_finalize():
     east, west = mirrored(configs={"legal.hold": "true"})
-    north = unfinalized(east.world)
+    north = unfinalized(east.world, 200)
     north.follow(west)
     north.has("t", 2)
     north.until(lambda: any("legal.hold of t stays behind" in notice for notice in north.status().notices))
     assert new_entries(image(north)) == set()
     assert "legal.hold" not in image(north).own_config("t")
-    assert not lacks_required(OLD_NODES["56d6f019"], image(north))
     assert resumed(north, end_position(west)).continuity is Continuity.INTACT
 
-    north.finalize()
+    north.restart_upgraded()
     north.until(lambda: new_entries(image(north)) == {"rafka.history.ids", "rafka.mirror.held.0"})
     assert image(north).own_config("t")["legal.hold"] == "true"
     assert MIRROR_PROTECTIONS.is_used(image(north))
@@ -46,29 +44,11 @@ def test_a_copy_gets_its_history_and_its_hold_when_the_upgrade_is_finalized():
     assert NEEDS_KEY in image(north).mirror_configs["second"]
 
 
-def test_a_failback_a_failover_and_a_restore_store_nothing_new_before_finalization():
-    (east,) = sites(1)
-    north = unfinalized(east.world)
-    north.admin("create_topic", "t")
-    north.write("t", b"one")
-    east.follow(north)
-    east.has("t", 1)
-    east.drive(promote("m"), north)
-    east.write("t", b"two")
-    follow_back(north, east)
-    north.has("t", east.range("t")[1])
-    north.drive(fail_over("m"))
-    assert resumed(north, end_position(east)).continuity is Continuity.INTACT
-    assert new_entries(image(north)) == new_entries(restored_image(image(north), [], [1])) == set()
-    assert any("forget the topic ids of their sources: t" in note for note in switched_off(image(north)))
-
-
 def test_a_restored_former_copy_keeps_out_brokers_that_do_not_know_its_history():
     east, west = mirrored()
     restored = restored_image(image(west), [], [1])
     assert earlier_ids(restored, "t") == [history(east).topic_id]
     assert HISTORIES.is_used(restored)
-    for node in ("Kafka 4.4", "56d6f019"):
-        assert lacks_required(OLD_NODES[node], restored)
-        assert not lacks_required(OLD_NODES[node], restored_image(image(east), [], [1]))
+    assert lacks_required(KAFKA, restored)
+    assert not lacks_required(KAFKA, restored_image(image(east), [], [1]))
     assert not lacks_required(ADVERTISED_FEATURES, restored)

@@ -129,15 +129,14 @@ def test_a_promotion_takes_the_latest_group_settings_along():
     assert image(west).group_configs == {"workers": {"share.auto.offset.reset": "earliest"}}
 
 
-def test_nothing_is_copied_or_marked_before_the_upgrade_is_finalized():
+def test_group_settings_follow_after_an_upgrade_that_nobody_has_finalized():
     east, west = mirrored()
     set_group(west, "workers", {"share.auto.offset.reset": "earliest"})
-    north = unfinalized(east.world)
-    with pytest.raises(ClientError, match="finalize"):
-        north.follow(west, quotas_enable="true")
+    north = unfinalized(east.world, 200)
     north.follow(west)
     assert (entities(north), marked_entities(image(north), "m")) == ({}, [])
-    assert "group settings follow only after `rafka upgrade finalize`" in north.status().notices
+    north.restart_upgraded()
+    north.until(lambda: entities(north) == entities(west) != {})
 
 
 def test_users_and_quotas_follow_on_request_and_what_changes_after_a_failover_follows_back():

@@ -16,12 +16,11 @@ from rafka.core.errors import ErrorCode
 from rafka.core.log.log import Log
 from rafka.core.log.retention import bytes_left, expired, time_left_ms
 from rafka.core.log.segment import Segment
-from rafka.core.metadata.features import RELEASE_FEATURE
-from rafka.core.node.lag import legacy, messages, monitor, reader
+from rafka.core.node.lag import messages, monitor, reader
 from rafka.core.node.lag.messages import OFFSETS_MAX, lag_request
-from rafka.core.node.lag.reader import LagReader
 from rafka.core.recording.frozen import freeze, thaw
 from tests.core.coordinator.transaction.conftest import TransactionWorld
+from tests.core.metadata.node_releases import pass_for_kafka
 from tests.core.node.fleet import Fleet
 from tests.core.node.requests.groups import Groups
 from tests.observe.lag import MEASURED, commit_of, lag_of, produce_at
@@ -111,23 +110,16 @@ def test_nothing_is_left_exactly_when_retention_deletes(shapes, limit):
         )
 
 
-@pytest.mark.parametrize("form", [messages, legacy])
-def test_markers_and_aborted_records_have_no_age(form):
+def test_markers_and_aborted_records_have_no_age():
     world = TransactionWorld()
     one = world.producer("tx")
     assert [one.send(0, b"a"), one.end(True), one.send(0, b"b"), one.end(False)] == [0] * 4
     world.wait(5000)
-    lags = form.lags_in(
-        world.ask(form.lag_request([("t", 0, 0), ("t", 0, 1), ("t", 7, 0), ("missing", 0, 0)]))
+    lags = messages.lags_in(
+        world.ask(messages.lag_request([("t", 0, 0), ("t", 0, 1), ("t", 7, 0), ("missing", 0, 0)]))
     )
     assert lags.pop(("t", 0, 0)).age_ms >= 5000
     assert lags == {("t", 0, 1): (3, 0, 0, -1)}
-
-
-@pytest.mark.parametrize("offsets", [[-1], ["x"], range(OFFSETS_MAX + 1)])
-def test_a_malformed_or_large_legacy_request_is_refused(offsets):
-    response = Groups().connect().ask(legacy.lag_request(("t", 0, one) for one in offsets))
-    assert response.results[0].error_code == ErrorCode.INVALID_REQUEST
 
 
 @pytest.mark.parametrize("offsets", [[(0, -1)], [(-1, 0)], [(0, one) for one in range(OFFSETS_MAX + 1)]])
@@ -136,15 +128,8 @@ def test_a_negative_or_large_request_is_refused(offsets):
     assert (response.error_code, response.lags) == (ErrorCode.INVALID_REQUEST, [])
 
 
-@pytest.mark.parametrize("form", ["DescribeLagRequest", "DescribeConfigsRequest"])
-def test_the_coordinator_reports_partitions_of_which_it_has_no_replica(form, monkeypatch):
-    forms, serve = set(), LagReader._serve
-
-    def watched(reader, request, *more):
-        forms.add(type(request.body).__name__)
-        serve(reader, request, *more)
-
-    monkeypatch.setattr(LagReader, "_serve", watched)
+@pytest.mark.parametrize("loss", ["stops", "goes back to Kafka"])
+def test_the_coordinator_reports_partitions_of_which_it_has_no_replica(loss):
     fleet = Fleet(1)
     told = MEASURED | {"offsets.topic.replication.factor": "1", "offsets.topic.num.partitions": "1"}
     first = fleet.found(1, **told)
@@ -163,14 +148,14 @@ def test_the_coordinator_reports_partitions_of_which_it_has_no_replica(form, mon
         assert not host.answer(request).responses[0].partition_responses[0].error_code
     commit = commit_of("o", 0, 0)
     commit.topics[0].topic_id = topic_id
-    if form == "DescribeConfigsRequest":
-        del first.node.image.brokers[2].features[RELEASE_FEATURE]  # as an older release registers
     first.answer(commit)
     fleet.until(lambda: lag_of(first.node)["unmeasured_partitions"] == 0)
-    assert forms == {form}
     assert lag_of(first.node)["lag_records"] == 3
     assert 500 <= lag_of(first.node)["lag_seconds"] < 505
     assert lag_of(second.node) == {}
-    fleet.down.add(2)
+    if loss == "stops":
+        fleet.down.add(2)
+    else:
+        pass_for_kafka(first.node.image.brokers[2])
     fleet.until(lambda: lag_of(first.node)["unmeasured_partitions"] == 1)
     assert lag_of(first.node)["lag_records"] == 1

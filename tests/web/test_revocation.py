@@ -8,7 +8,6 @@ from click.testing import CliRunner
 import rafka.testing
 from rafka.cli.main import rafka as command
 from rafka.client import Admin, BrokerError, ClientSecurity
-from rafka.core.metadata import capabilities
 from rafka.core.metadata.credentials import scram_users
 from rafka.web.clients import ClusterAccess
 from rafka.web.rest.app import rest_app
@@ -89,14 +88,14 @@ def test_a_name_that_nobody_knows_is_pointed_out(run):
     assert "warning" not in run("user revoke anne --forget")
 
 
-def test_a_deletion_names_what_older_nodes_leave_of_the_user(broker, run, monkeypatch):
+def test_a_deletion_names_what_nodes_of_apache_kafka_leave_of_the_user(broker, run, monkeypatch):
     for name in ("first", "second"):
         run(f"user create {name} --generate")
     run("user token create --owner first")
     assert run("user delete first") == "deleted first\n"
     token = json.loads(run("user token create --owner second --json"))["id"]
     monkeypatch.setattr(scram_users, "token_removals", lambda *_: [])
-    monkeypatch.setattr(capabilities, "REVOCATIONS", capabilities.Capability("revocations", 10**4))
+    monkeypatch.setattr("rafka.client.capabilities.is_rafka", lambda _: False)
     output = run("user delete second")
     assert "broker 1 keeps open connections" in output
     assert f"token {token} is still valid" in output

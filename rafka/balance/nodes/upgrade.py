@@ -1,7 +1,7 @@
 """The state of a rolling upgrade between two releases, and the next step to complete it or to roll it back.
 
-Rafka numbers its releases with integers: FIRST_RELEASE (100) is version 0.1.0, and RELEASE is this one. Nodes can
-go back to the previous release until the upgrade is "finalized", which raises the cluster's feature levels.
+Rafka numbers its releases with integers, and RELEASE is this one. Nodes can go back to PREVIOUS_RELEASE until the
+upgrade is "finalized", which raises the level of `rafka.release`.
 """
 
 from collections.abc import Collection, Mapping, Sequence
@@ -9,6 +9,7 @@ from collections.abc import Collection, Mapping, Sequence
 from rafka.balance.nodes.facts import ClusterFacts, observe_cluster
 from rafka.balance.nodes.planner import NodeGoal, NodeStep, PlannedNode, next_step
 from rafka.client.admin_requests import describe_upgrade_request
+from rafka.client.capabilities import is_rafka
 from rafka.client.errors import Unanswered, check
 from rafka.client.network.topology import Topology
 from rafka.client.reports.probes.prober import BrokerProber
@@ -16,12 +17,9 @@ from rafka.client.reports.quorum import describe_quorum
 from rafka.client.script import PROBE_MS, Sleep, Steps
 from rafka.core.api.api_versions_response import ApiVersionsResponse
 from rafka.core.api.describe_upgrade_response import DescribeUpgradeResponse
-from rafka.core.metadata.capabilities import UPGRADES
 from rafka.core.metadata.features import (
-    COORDINATOR_LEVELS,
-    FIRST_RELEASE,
+    PREVIOUS_RELEASE,
     RELEASE,
-    RELEASE_FEATURE,
     release_of,
     supported_in,
     versions_request,
@@ -43,8 +41,6 @@ class UpgradeFacts:
     """The Rafka release that each node runs, by node id; 0 for Apache Kafka."""
     previous: int
     """The release to which the cluster can roll back; 0 if there is none."""
-    obstacles: Sequence[str] = ()
-    """The reasons that prevent a rollback."""
     withheld: Sequence[str] = ()
     """The features that are refused until the upgrade is finalized."""
 
@@ -62,6 +58,19 @@ class UpgradeFacts:
         return sorted(
             self.releases.keys() - self.cluster.racks.keys() - {replica.node_id for replica in present}
         )
+
+    @property
+    def too_old(self) -> list[int]:
+        """The controllers that follow the quorum, and are registered with a release from before the previous one."""
+        quorum = self.cluster.quorum
+        replicas = [] if quorum is None else [*quorum.voters, *quorum.observers]
+        following = {replica.node_id for replica in replicas if not replica.is_silent}
+        running = following - self.cluster.racks.keys()
+        return [
+            node
+            for node, release in self.releases.items()
+            if node in running and 0 < release < PREVIOUS_RELEASE
+        ]
 
     @property
     def upgraded(self) -> list[int]:
@@ -85,21 +94,6 @@ class UpgradeFacts:
         controllers = [node for node in self.upgraded if node not in self.cluster.racks]
         has_one_upgraded_broker = len(self.upgraded) == len(controllers) + 1
         return controllers if controllers and has_one_upgraded_broker else self.upgraded
-
-    @property
-    def final_levels(self) -> dict[str, int]:
-        """The feature levels that finalize the upgrade.
-
-        The first release lacks the coordinators' features, such as transaction.version, so an upgrade from it
-        raises those too.
-        """
-        return {RELEASE_FEATURE: RELEASE, **(COORDINATOR_LEVELS if self.previous == FIRST_RELEASE else {})}
-
-    @property
-    def former_levels(self) -> dict[str, int]:
-        """The features to switch off before the previous release can start, each with the level 0."""
-        unknown = COORDINATOR_LEVELS if self.previous == FIRST_RELEASE else ()
-        return {name: 0 for name in unknown if self.cluster.levels.get(name)}
 
     def step(self, restarting: Collection[int]) -> NodeStep | None:
         """Return the restart of one of these nodes, or a wait; None if there are none, and the cluster is sound."""
@@ -134,33 +128,27 @@ def _with_fresh_quorum(cluster: ClusterFacts) -> Steps[ClusterFacts]:
 
 
 def observe_upgrade(topology: Topology) -> Steps[UpgradeFacts]:
-    """Return the facts of an upgrade. Raises ClientError.
-
-    While all brokers run 0.1.0, only the releases of the running brokers are known.
-    """
+    """Return the facts of an upgrade. Raises ClientError, also if a broker runs a release that is too old."""
     cluster = yield from _with_fresh_quorum((yield from observe_cluster(topology)))
     prober = BrokerProber(topology)
     versions = yield from prober.ask(dict.fromkeys(prober.brokers, versions_request()), ApiVersionsResponse)
-    features = {node: supported_in(response) for node, response in versions.items()}
-    running = {node: release_of(supported) for node, supported in features.items()}
-    upgrade_aware = [node for node, supported in features.items() if UPGRADES.is_in(supported)]
+    running = {node: release_of(supported_in(response)) for node, response in versions.items()}
+    rafka_brokers = [node for node, response in versions.items() if is_rafka(response)]
     answers = yield from prober.ask(
-        dict.fromkeys(upgrade_aware, describe_upgrade_request()), DescribeUpgradeResponse
+        dict.fromkeys(rafka_brokers, describe_upgrade_request()), DescribeUpgradeResponse
     )
-    if not versions or (upgrade_aware and not answers):
+    if not versions or (rafka_brokers and not answers):
         raise Unanswered("no broker has told the state of the upgrade")
     if not answers:
-        # No broker knows about upgrades, so the oldest Rafka release among them counts as the previous one.
-        return UpgradeFacts(cluster, running, min(filter(None, running.values()), default=0))
-    # Only the newest release knows what the older ones lack.
+        return UpgradeFacts(cluster, running, 0)
+    # Only the newest release knows what the previous one lacks.
     informant = max(answers, key=lambda node: (running[node], answers[node].metadata_offset))
     newest = answers[informant]
     check(newest.error_code, "the upgrade", newest.error_message)
     releases = {node.node_id: node.release for node in newest.nodes}
     # A broker that has just gone back may still be registered as upgraded, so take the lower of the two releases.
     releases |= {node: release for node, release in running.items() if release <= releases.get(node, release)}
-    previous = newest.previous_release
-    if not previous and running[informant] < RELEASE:
-        # The broker runs an older release and reports no upgrade. So the upgrade will start from its release.
-        previous = running[informant]
-    return UpgradeFacts(cluster, releases, previous, newest.obstacles, newest.withheld)
+    if running[informant] < RELEASE:
+        # The upgrade has yet to begin, or has been rolled back. The broker's answer is about an earlier upgrade.
+        return UpgradeFacts(cluster, releases, PREVIOUS_RELEASE)
+    return UpgradeFacts(cluster, releases, newest.previous_release, newest.withheld)

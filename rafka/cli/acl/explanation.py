@@ -78,7 +78,7 @@ def check_principal(scope: AclScope, principal: str) -> None:
     if has_other_type(principal):
         why = f"no principal has the type {principal.partition(':')[0]}: for a user, write User:{principal}"
     elif principal.startswith(USER_GROUP) and (node := scope.broker_without_groups()) is not None:
-        why = f"broker {node} does not read groups from tokens: that needs Rafka 0.2.0 or later"
+        why = f"broker {node} does not read groups from tokens: that needs Rafka"
     else:
         return
     if broker_settings(scope.admin) is not None:

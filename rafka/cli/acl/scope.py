@@ -16,7 +16,6 @@ from rafka.client.admin_requests import describe_acls_request
 from rafka.client.blocking import Admin
 from rafka.core.api.describe_acls_response import DescribeAclsResponse
 from rafka.core.errors import RafkaError
-from rafka.core.metadata.capabilities import GROUP_ACLS
 from rafka.core.security.acl.model import Acl, AclFilter
 from rafka.core.shape import value
 from rafka.core.tenant.image import Tenant
@@ -45,9 +44,9 @@ class AclScope:
             cluster.await_brokers(lambda node: not any(_lacks(cluster.node(node), acl) for acl in stored))
 
     def broker_without_groups(self) -> int | None:
-        """Return a broker that answers, and whose version ignores ACLs for groups."""
+        """Return a broker that answers, and ignores ACLs for groups because it runs Apache Kafka."""
         with ConnectionPool(self.bootstrap, []) as cluster:
-            return next(cluster.brokers_without(GROUP_ACLS), None)
+            return next(cluster.kafka_brokers(), None)
 
     def describe(self, filters: Sequence[AclFilter]) -> list[Acl]:
         """Return the ACLs that match any filter."""

@@ -1,8 +1,8 @@
 """`rafka backup folders`: say which cluster each folder of an object store belongs to.
 
 A cluster keeps its tiered records in `segments/<home>`, and its backup in `backups/<source>`. The folders outlive
-their cluster. A small object, the mark, names a folder's cluster (`core/store/owners.py`). Folders of version 0.2.0
-have no mark, but the restore points of a backup name the cluster and its home too.
+their cluster. A small object, the mark, names a folder's cluster (`core/store/owners.py`). A folder may have no mark,
+but the restore points of a backup name the cluster and its home too.
 """
 
 from collections.abc import Iterator, Mapping

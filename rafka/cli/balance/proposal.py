@@ -20,7 +20,6 @@ from rafka.cli.terminal.output import show_table
 from rafka.client.blocking import Admin
 from rafka.client.reports.durability import min_in_sync
 from rafka.core.errors import RafkaError
-from rafka.core.metadata.topics.names import OTHER_INTERNAL
 from rafka.core.shape import value
 from rafka.formats.units import size_text, time_text
 
@@ -149,7 +148,7 @@ def _moves(admin: Admin, placement: ClusterPlacement, options: BalanceOptions) -
     replicas_max = options.replicas_max
     crowded = [partition for partition in movable if _has_too_many(partition, options)]
     if replicas_max is None or not crowded:
-        return _planned(brokers, movable, options, placement.unfit)
+        return _planned(brokers, movable, options)
     # First remove the surplus replicas, and plan on the result. Then combine both changes into one move for each
     # partition.
     topics = sorted({partition.topic for partition in crowded})
@@ -160,7 +159,7 @@ def _moves(admin: Admin, placement: ClusterPlacement, options: BalanceOptions) -
         for partition in trim(brokers, crowded, replicas_max, options.drained, placement)
     }
     remaining = [trimmed.get((partition.topic, partition.index), partition) for partition in movable]
-    planned = _planned(brokers, remaining, options, placement.unfit)
+    planned = _planned(brokers, remaining, options)
     after = {key: partition.replicas for key, partition in trimmed.items()}
     after |= {(move.topic, move.index): move.after for move in planned}
     moves = [
@@ -179,28 +178,11 @@ def _moves(admin: Admin, placement: ClusterPlacement, options: BalanceOptions) -
 
 
 def _planned(
-    brokers: Sequence[PlanBroker],
-    partitions: Sequence[PlanPartition],
-    options: BalanceOptions,
-    unfit: Collection[int],
+    brokers: Sequence[PlanBroker], partitions: Sequence[PlanPartition], options: BalanceOptions
 ) -> list[Move]:
-    """Plan the moves.
-
-    The `unfit` brokers lack the transaction and share coordinators, and so cannot host their internal topics. Those
-    topics get a separate plan, in which these brokers are closed to new replicas.
-    """
-    restricted_topics = OTHER_INTERNAL if unfit else ()
-    restricted = [partition for partition in partitions if partition.topic in restricted_topics]
-    unrestricted = [partition for partition in partitions if partition.topic not in restricted_topics]
-    brokers_for_restricted = [
-        PlanBroker(broker.node_id, broker.rack, is_open=broker.is_open and broker.node_id not in unfit)
-        for broker in brokers
-    ]
-    moves: list[Move] = []
-    for candidates, subset in ((brokers, unrestricted), (brokers_for_restricted, restricted)):
-        moves += plan(
-            candidates, subset, options.drained, replicas_min=options.replicas_min, topics=options.topics
-        )
+    moves = plan(
+        brokers, partitions, options.drained, replicas_min=options.replicas_min, topics=options.topics
+    )
     return sorted(moves, key=lambda move: (move.topic, move.index))
 
 

@@ -41,7 +41,7 @@ def broker() -> None:
 def list_brokers(*, bootstrap: str, as_json: bool) -> None:
     """List the brokers, including those that are down, with the replicas they hold and the partitions they lead.
 
-    `version` is empty for a broker that does not answer, and for Apache Kafka and Rafka 0.1.0, which report none.
+    `version` is empty for a broker that does not answer, and for Apache Kafka, which reports none.
     """
     with ConnectionPool(bootstrap) as cluster:
         brokers = run(cluster, lambda _: describe_brokers(cluster.described))

@@ -10,10 +10,8 @@ node is
  departed      if it is a registered controller that neither votes nor follows the quorum;
  dispensable   if it is a registered broker that is down and holds no replicas.
 
-The journal is a broker's shared write-ahead log, which it cannot use while the previous release would not read it.
-
-The facts also have the `obstacles` to a rollback, the features that are `withheld` until the upgrade is finalized,
-and the nodes to roll back next (`next_back`).
+The facts also have the features that are `withheld` until the upgrade is finalized, and the nodes to roll back next
+(`next_back`).
 """
 
 import sys
@@ -33,8 +31,7 @@ from rafka.cli.network.scripts import run
 from rafka.cli.options import Seconds, with_broker
 from rafka.cli.terminal.output import show_json, show_rows
 from rafka.core.errors import RafkaError
-from rafka.core.metadata.features import FIRST_RELEASE, RELEASE, release_text
-from rafka.core.metadata.nodes.releases import allows_journal
+from rafka.core.metadata.features import RELEASE, RELEASE_FEATURE, release_text, too_old_text
 from rafka.core.metadata.update_features import UpgradeType
 from rafka.core.shape import value
 
@@ -87,7 +84,8 @@ def upgrade() -> None:
 def check(*, wait_s: float, bootstrap: str, as_json: bool) -> None:
     """Show each node's version, whether a rollback is possible, and the next step. Nothing is changed.
 
-    The exit code is 1 if that step is not safe now.
+    The exit code is 1 if that step is not safe now. With --json, the field `next` is restart, finalize, none or
+    refused.
     """
     facts, step = _awaited(bootstrap, wait_s, is_rollback=False)
     _report(facts, step, as_json=as_json)
@@ -122,37 +120,28 @@ def finalize(*, yes: bool, wait_s: float, bootstrap: str, as_json: bool) -> None
         raise RafkaError(f"{closing}: pass --yes to finalize")
     if not yes and not click.confirm(f"{closing[0].upper()}{closing[1:]}. Finalize?", err=True):
         raise RafkaError("nothing was changed")
-    update_levels(bootstrap, facts.final_levels, UpgradeType.UPGRADE)
+    update_levels(bootstrap, {RELEASE_FEATURE: RELEASE}, UpgradeType.UPGRADE)
     text = f"finalized {release_text(RELEASE)}"
-    if not allows_journal(facts.previous):
-        text += "; each broker uses the journal from its next start"
     if facts.withheld:
         text += f"\nnow available: {'; '.join(facts.withheld)}"
     _done({"finalized": True}, text, as_json=as_json)
 
 
 @upgrade.command(
-    short_help="Prepare a rollback, and show which node to restart next.",
-    examples=["rafka upgrade rollback", "rafka upgrade rollback --dry-run"],
+    short_help="Show which node to restart next with the previous version.",
+    examples=["rafka upgrade rollback", "rafka upgrade rollback --wait 600"],
 )
-@click.option("--dry-run", is_flag=True, help="Do not lower any feature level.")
 @_wait
 @with_broker
-def rollback(*, dry_run: bool, wait_s: float, bootstrap: str, as_json: bool) -> None:
-    """Lower the feature levels that the previous version lacks, and name the next node to restart with it.
+def rollback(*, wait_s: float, bootstrap: str, as_json: bool) -> None:
+    """Name the next node to restart with the previous version. Nothing is changed.
 
-    Run this command again after each restart. It fails while the cluster uses something that the previous version
-    lacks.
+    Run this command again after each restart.
     """
     facts, step = _awaited(bootstrap, wait_s, is_rollback=True)
     if not facts.previous:
         why = "the cluster was finalized, or has never run an older version: only a backup leads back"
         _refuse("rolled back", [why])
-    if facts.obstacles:
-        _refuse("rolled back", facts.obstacles)
-    if levels := facts.former_levels:
-        update_levels(bootstrap, levels, UpgradeType.SAFE_DOWNGRADE, dry_run=dry_run)
-        click.echo(f"{'would disable' if dry_run else 'disabled'} {', '.join(levels)}", err=True)
     _report(facts, step, as_json=as_json)
 
 
@@ -182,12 +171,15 @@ def _next_upgrade_step(facts: UpgradeFacts) -> _NextStep:
     """Return the next step of an upgrade."""
     if not facts.previous and not facts.outdated:
         return _NextStep("none", "none, as no upgrade is under way")
+    if facts.too_old:  # `--wait` gives a node that has just been upgraded the time to register
+        why = too_old_text(f"node {facts.too_old[0]}", facts.releases[facts.too_old[0]])
+        return _NextStep("refused", f"none, as {why}", reasons=[why])
     departed = [node for node in facts.outdated if node in facts.departed]
     if step := _restart(facts, [node for node in facts.outdated if node not in departed], RELEASE):
         return step
     if not departed:
         return _NextStep("finalize", "run `rafka upgrade finalize`")
-    why = f"controller {departed[0]} is registered with an older version, but neither votes nor runs"
+    why = f"controller {departed[0]} is registered with another version, but neither votes nor runs"
     text = f"start node {departed[0]} with {_version(RELEASE)}, or run `rafka unregister {departed[0]}`"
     return _NextStep(
         "refused", f"{text}: it is registered as a controller, but neither votes nor runs", reasons=[why]
@@ -197,7 +189,7 @@ def _next_upgrade_step(facts: UpgradeFacts) -> _NextStep:
 def _next_rollback_step(facts: UpgradeFacts) -> _NextStep:
     """Return the next step of a rollback."""
     done = _NextStep("none", f"none, as the brokers run {_version(facts.previous)}")
-    if facts.obstacles or not facts.previous:
+    if not facts.previous:
         return done
     return _restart(facts, facts.next_back, facts.previous) or done
 
@@ -235,7 +227,6 @@ def _report(facts: UpgradeFacts, step: _NextStep, *, as_json: bool) -> None:
             {
                 "nodes": nodes,
                 "previous_release": facts.previous or None,
-                "obstacles": list(facts.obstacles),
                 "withheld": list(facts.withheld),
                 "next": step.action,
                 "node": step.node,
@@ -268,22 +259,13 @@ def _advice_to_unregister(nodes: Iterable[int]) -> list[str]:
 def _rollback_lines(facts: UpgradeFacts) -> list[str]:
     if not facts.previous:
         return ["rollback: only by restoring a backup"]
-    state = "blocked" if facts.obstacles else "possible"
-    lines = [
-        f"rollback to {_version(facts.previous)}: {state}",
-        *(f"  {obstacle}" for obstacle in facts.obstacles),
-    ]
-    if facts.previous == FIRST_RELEASE and not facts.obstacles:
-        lines.append("  the first transaction or encrypted topic rules it out")
-    withheld = [*facts.withheld] if allows_journal(facts.previous) else ["journal", *facts.withheld]
-    if facts.upgraded and withheld:
-        lines.append(f"until finalize: no {', no '.join(withheld)}")
+    lines = [f"rollback to {_version(facts.previous)}: possible"]
+    if facts.upgraded and facts.withheld:
+        lines.append(f"until finalize: no {', no '.join(facts.withheld)}")
     return lines
 
 
 def _version(release: int) -> str:
-    if release == FIRST_RELEASE:
-        return f"{release_text(release)} without transactions"
     return release_text(release) if release else "Apache Kafka"
 
 

@@ -52,7 +52,7 @@ from rafka.client.mirrors.findings import FOLLOWS
 from rafka.client.mirrors.inventory import ItemKind
 from rafka.client.mirrors.procedure import MirrorProcedure, MirrorSide, Patience, at, status_of
 from rafka.client.mirrors.rejoin import rejoin as undo_failover
-from rafka.client.mirrors.status import MirrorStatus, alter_mirror, describe_mirrors, stores_failovers
+from rafka.client.mirrors.status import MirrorStatus, alter_mirror, describe_mirrors
 from rafka.client.mirrors.verify import PartitionComparison
 from rafka.client.mirrors.verify import verify as compare
 from rafka.client.offsets import TopicPartition
@@ -507,7 +507,6 @@ def failover(
             findings += point_findings(before, int(time.time() * 1000)) if consistent else ()
             show_findings(name, findings, as_json=as_json, is_dry_run=True)
             return
-        is_stored = clusters.run(at(MirrorSide.TARGET, lambda _: stores_failovers()))
         if consistent:
             done = clusters.run(fail_over_consistently(name, Compression(), is_drill=drill), timeout)
             stopped, report = done.topics, consistent_report(done, int(time.time() * 1000))
@@ -533,9 +532,6 @@ def failover(
         show_programs(programs)
     warn(report.warnings)
     warn_of_uncopied_kinds(findings)
-    if not is_stored:
-        why = "pipelines will not report this failover, because the upgrade from 0.2.0 is not finalized"
-        warn([f"{why}: check their output for missing or repeated records"])
 
 
 @mirror.command(

@@ -8,7 +8,7 @@ import socket
 from collections.abc import Iterator
 from contextlib import contextmanager
 from types import TracebackType
-from typing import TYPE_CHECKING, Self, TypeVar
+from typing import Self, TypeVar
 
 import click
 
@@ -25,9 +25,6 @@ from rafka.core.errors import RafkaError, RemoteProtocolError
 from rafka.core.message import Message
 from rafka.formats.address import split_address
 from rafka.net.kafka.client_session import ClientSession
-
-if TYPE_CHECKING:
-    from rafka.core.metadata.capabilities import Capability
 
 R = TypeVar("R", bound=Message)
 
@@ -92,8 +89,9 @@ class BrokerConnection:
 
     def call(self, request: Message, answer: type[R], *, version_max: int | None = None) -> R:
         """Send a request and return its response. Raises RafkaError, and Unavailable if there is no response."""
-        if (api := APIS[request.API_KEY]).is_own:  # type: ignore[attr-defined]  # every request has a key
-            self._require(api.name)
+        api = APIS[request.API_KEY]  # type: ignore[attr-defined]  # every request has a key
+        if api.is_own and not self.is_rafka():  # the broker would close the connection
+            raise RafkaError(f"this needs Rafka, and {self.address} runs Apache Kafka")
         if (pause_s := self._direct.throttled_s) >= THROTTLE_NOTICE_S:
             click.echo(f"waiting {pause_s:.0f} s: this client is over its quota at {self.address}", err=True)
         self._direct.socket.settimeout(self._answer_timeout_s)
@@ -104,19 +102,12 @@ class BrokerConnection:
         assert isinstance(response, answer), "the request decides the class of its answer"
         return response
 
-    def has(self, capability: "Capability") -> bool:
-        """Ask whether the broker's version has a capability. Raises like `call`."""
-        from rafka.core.metadata.features import supported_in, versions_request
+    def is_rafka(self) -> bool:
+        """Ask whether the broker knows Rafka's own APIs. Raises like `call`, and Unsupported if it is too old."""
+        from rafka.client.capabilities import is_rafka
+        from rafka.core.metadata.features import versions_request
 
-        return capability.is_in(supported_in(self.call(versions_request(), ApiVersionsResponse)))
-
-    def _require(self, api: str) -> None:
-        """Raise RafkaError if the broker does not know one of Rafka's own APIs, and would close the connection."""
-        from rafka.core.metadata.capabilities import BY_API
-
-        needed = BY_API[api]
-        if not self.has(needed):
-            raise RafkaError(f"{self.address} runs a version without {needed.subject}: {needed.remedy}")
+        return is_rafka(self.call(versions_request(), ApiVersionsResponse))
 
     def unblock(self) -> tuple[socket.socket, ClientSession]:
         """Hand the socket, non-blocking, and the session to a caller that pipelines requests instead of `call`."""

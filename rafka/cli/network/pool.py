@@ -3,19 +3,17 @@
 from collections.abc import Callable, Iterator, Sequence
 from contextlib import ExitStack, suppress
 from types import TracebackType
-from typing import TYPE_CHECKING, Self, TypeVar
+from typing import Self, TypeVar
 
 from rafka.cli.network.connection import BrokerConnection
 from rafka.cli.network.errors import Unavailable, check
 from rafka.cli.network.missing_topics import no_such_topic, topic_names
 from rafka.cli.network.retry import CREATION_S, START_S, RetryTimer, at_most, persist, until_ready
+from rafka.client.errors import Unsupported
 from rafka.client.network.topology import Topology, metadata_request
 from rafka.core.api.metadata_response import MetadataResponse
 from rafka.core.errors import ErrorCode, RafkaError
 from rafka.formats.address import join_address
-
-if TYPE_CHECKING:
-    from rafka.core.metadata.capabilities import Capability
 
 T = TypeVar("T")
 
@@ -71,12 +69,16 @@ class ConnectionPool:
                 while not has_change(node) and timer.wait(f"broker {node} does not have the change yet"):
                     pass
 
-    def brokers_without(self, capability: "Capability") -> Iterator[int]:
-        """Yield the brokers that answer, and whose version lacks a capability."""
+    def kafka_brokers(self) -> Iterator[int]:
+        """Yield the brokers that answer, and run Apache Kafka. Raises Unsupported for a Rafka that is too old."""
         for node in self.nodes:
-            with suppress(RafkaError):
-                if not self.node(node).has(capability):
+            try:
+                if not self.node(node).is_rafka():
                     yield node
+            except Unsupported:
+                raise
+            except RafkaError:
+                continue
 
     def learn(self) -> None:
         """Fetch the metadata again, on new connections. Raises RafkaError."""

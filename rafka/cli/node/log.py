@@ -190,7 +190,7 @@ def repair(path: Path, *, drop_damaged: bool, cut: bool, keep_in: Path | None, a
     segments are missing, both make the log start at the first remaining segment.
 
     After a crash, the command first writes any acknowledged records that are missing from their segments. If PATH is
-    a data directory, it does nothing else: Apache Kafka and older Rafka versions can then open the directory.
+    a data directory, it does nothing else: Apache Kafka can then open the directory.
     """
     from rafka.io.storage.datadir import META
 
@@ -526,7 +526,7 @@ def cut_log(path: Path, report: "LogReport", keep_in: Path) -> list[range]:
         topic, _, partition = path.name.rpartition("-")
         click.echo(
             "note: share groups go back to the cut by themselves. For one that has acknowledged nothing since its last"
-            " reset or the finalized upgrade to 0.4.0, use `rafka group reset-offsets GROUP"
+            " reset or the cluster's last upgrade, use `rafka group reset-offsets GROUP"
             f" --topic {topic}:{partition} --to-offset {newest.start} --execute`",
             err=True,
         )

@@ -54,14 +54,12 @@ def fork(
     The two share those records in the object store, and are independent from then on. Settings and the replication
     factor are the parent's, unless they are given. Each partition ends before its first open transaction.
     """
-    from rafka.core.metadata.capabilities import TIERING
-
     if prefix_of(parent) != prefix_of(name):
         raise RafkaError("a fork must belong to the same tenant as its parent")
     settings = [*read_pairs(pairs, "--config"), (FORK_OF, visible_name(parent))]
     with ConnectionPool(bootstrap, [parent]) as cluster:
-        if not cluster.any.has(TIERING):
-            raise RafkaError(f"the broker runs a version without forks: {TIERING.remedy}")
+        if not cluster.any.is_rafka():
+            raise RafkaError("forks need Rafka, and the broker runs Apache Kafka")
         high_watermarks = _offsets(cluster, parent, LATEST)
         cluster.isolation = READ_COMMITTED
         last_stable_offsets = _offsets(cluster, parent, LATEST)

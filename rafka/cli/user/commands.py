@@ -197,16 +197,15 @@ def _check_login_change(cluster: ConnectionPool, name: str) -> None:
 
 
 def _warn_of_survivors(cluster: ConnectionPool, deleted: list[str]) -> None:
-    """Name what Apache Kafka's nodes and those of Rafka 0.1.0 leave of deleted users."""
+    """Name what Apache Kafka's nodes leave of deleted users."""
     from rafka.cli.user.tokens import tokens_owned_by
-    from rafka.core.metadata.capabilities import REVOCATIONS
 
-    for node in cluster.brokers_without(REVOCATIONS):
+    for node in cluster.kafka_brokers():
         click.echo(
             f"warning: broker {node} keeps open connections of deleted users until its restart", err=True
         )
     for token_id in tokens_owned_by(cluster, deleted):
-        why = "is still valid: once all nodes run Rafka 0.2.0, `rafka user revoke` removes it"
+        why = "is still valid: once all nodes run Rafka, `rafka user revoke` removes it"
         click.echo(f"warning: the delegation token {printable(token_id)} {why}", err=True)
 
 

@@ -45,7 +45,7 @@ def begin() -> None:
     lines: deque[str] = deque(maxlen=LOG_LINES_MAX)
     with ExitStack() as stack:
         trusted = None
-        if orders.get("trusted"):  # after an upgrade on disk, the orders are those of an older broker
+        if orders.get("trusted"):
             from rafka.tls.contexts import temporary_file
 
             trusted = stack.enter_context(temporary_file())

@@ -38,7 +38,7 @@ INSTANCE_ID: Final = "redrive"
 SESSION_MS: Final = 45_000
 JOIN_LANE: Final = "redrive"
 """A broker delays the first join of a group, which must not hold up the client's other requests."""
-# Consoles up to 0.3.0 take every number in the metadata for a redriven letter, so a batch is written without digits.
+# The numbers in the metadata are the redriven letters, so a batch is written without digits.
 _HIDE_DIGITS: Final = str.maketrans("0123456789", "abcdefghij")
 _SHOW_DIGITS: Final = str.maketrans("abcdefghij", "0123456789")
 

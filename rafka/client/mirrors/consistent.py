@@ -18,7 +18,7 @@ A *drill* is a failover that can be undone.
 """
 
 from rafka.client.errors import ClientError
-from rafka.client.mirrors.failover import chosen, fail_over, need_drills
+from rafka.client.mirrors.failover import chosen, fail_over
 from rafka.client.mirrors.group_moves import move_share_groups_back
 from rafka.client.mirrors.groups import CommittedGroup, GroupCommit, GroupCommits, set_offsets, within_cuts
 from rafka.client.mirrors.procedure import MirrorProcedure, MirrorSide, at, offsets_of, status_of
@@ -77,8 +77,6 @@ def fail_over_consistently(
     if not is_still_copying:
         return ConsistentFailover((yield from fail_over(name, is_drill=is_drill)))
     _need_point(status)
-    if is_drill:
-        yield from need_drills()
     revision = yield from at(TARGET, alter_mirror, name, MirrorAction.PAUSE)
     yield from await_truncation(name, revision)
     status = yield from status_of(name, revision=revision, with_point_offsets=True)

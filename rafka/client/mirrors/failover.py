@@ -12,6 +12,7 @@ settings and group offsets.
 
 from collections.abc import Sequence
 
+from rafka.client.capabilities import ask_is_rafka
 from rafka.client.errors import ClientError
 from rafka.client.mirrors.group_moves import await_groups
 from rafka.client.mirrors.procedure import (
@@ -33,8 +34,6 @@ from rafka.client.mirrors.status import (
     MirrorStatus,
     MirrorTopicStatus,
     alter_mirror,
-    has_mirrors,
-    stores_failovers,
 )
 from rafka.client.offsets import LATEST, READ_COMMITTED, TopicPartition
 from rafka.core.api.alter_mirror_request import AlteredMirrorTopic
@@ -93,8 +92,6 @@ def fail_over(
     With `is_drill`, the topics keep all copied records until `rejoin` undoes the failover.
     `is_consistent` says that the topics have been truncated to a consistent point, which `reverse` must know.
     """
-    if is_drill:
-        yield from need_drills()
     wanted = [AlteredMirrorTopic(name=topic) for topic in topics]
     revision = yield from at(
         TARGET,
@@ -124,12 +121,6 @@ def fail_over(
             return chosen(status, topics)
         else:
             yield Patience("a broker does not know yet that the topics take writes")
-
-
-def need_drills() -> MirrorProcedure[None]:
-    """Raise ClientError if the cluster would take a drill for a real failover."""
-    if not (yield from at(TARGET, lambda _: stores_failovers())):
-        raise ClientError("a drill needs Rafka 0.3.0 on all nodes, and `rafka upgrade finalize`")
 
 
 def need_no_drill(status: MirrorStatus, topics: Sequence[str], where: str) -> None:
@@ -194,7 +185,7 @@ def promote(
             f"or keep it with `rafka mirror failover {name} --topic {min(gone)}`, and promote again"
         )
     # Only Rafka, which is recognised by its support for mirrors, can make topics read-only.
-    is_fenced = yield from at(SOURCE, lambda _: has_mirrors())
+    is_fenced = yield from at(SOURCE, lambda _: ask_is_rafka())
     full_name = yield from _full_name(name)
     frozen: list[str] = []
     if is_fenced:

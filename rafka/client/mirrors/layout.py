@@ -2,10 +2,11 @@
 
 from collections.abc import Sequence
 
+from rafka.client.capabilities import ask_is_rafka
 from rafka.client.errors import ClientError, check
 from rafka.client.mirrors.failover import chosen, need_source
 from rafka.client.mirrors.procedure import MirrorProcedure, MirrorSide, Patience, at, offsets_of
-from rafka.client.mirrors.status import MirrorStatus, has_mirrors
+from rafka.client.mirrors.status import MirrorStatus
 from rafka.client.network.discovery import fetch_metadata
 from rafka.client.network.topology import Topology
 from rafka.client.offsets import TopicPartition
@@ -57,7 +58,7 @@ def layout_of(status: MirrorStatus, topics: Sequence[str], sample_ms: int) -> Mi
             end - target_ends.get(TopicPartition(prefix + partition.topic, partition.partition), 0), 0
         )
     irreversible = "the mirror has a prefix" if prefix else ""
-    if not (yield from at(MirrorSide.SOURCE, lambda _: has_mirrors())):
+    if not (yield from at(MirrorSide.SOURCE, lambda _: ask_is_rafka())):
         irreversible = "the source cannot have mirrors"
     return MirrorLayout(
         source_brokers,

@@ -7,7 +7,7 @@ partition's leader knows how far the copying has come.
 from collections.abc import Iterable, Iterator, Mapping
 from typing import Any, Final
 
-from rafka.client.capabilities import is_understood, is_usable
+from rafka.client.capabilities import ask_is_rafka
 from rafka.client.errors import ClientError, Unanswered, Unsupported, check
 from rafka.client.network.discovery import fetch_metadata
 from rafka.client.network.topology import Topology
@@ -15,7 +15,6 @@ from rafka.client.offsets import TopicPartition
 from rafka.client.script import PROBE_MS, RequestStep, Steps, call
 from rafka.core.api.alter_mirror_request import AlteredMirrorTopic, AlterMirrorRequest, MirrorSettingChange
 from rafka.core.api.alter_mirror_response import AlterMirrorResponse
-from rafka.core.api.api_versions_response import ApiVersionsResponse
 from rafka.core.api.describe_mirrors_request import DescribeMirrorsRequest
 from rafka.core.api.describe_mirrors_response import (
     DescribedMirrorPartition,
@@ -25,12 +24,6 @@ from rafka.core.api.describe_mirrors_response import (
 )
 from rafka.core.config.topic import MIRRORING
 from rafka.core.message.wire import STRING_LENGTH_MAX
-from rafka.core.metadata.capabilities import HISTORIES, MIRRORS
-from rafka.core.metadata.features import (
-    release_of,
-    supported_in,
-    versions_request,
-)
 from rafka.core.metadata.mirrors.model import MirrorAction, MirrorFact
 from rafka.core.shape import value
 from rafka.core.types import Uuid
@@ -240,28 +233,9 @@ def _some(names: list[str]) -> str:
     return ", ".join(names) if len(names) <= 3 else f"{names[0]} and {len(names) - 1} more partitions"
 
 
-def knows_mirrors(versions: ApiVersionsResponse) -> bool:
-    """Return whether a broker knows mirrors and `read.only`. One that does not would close the connection."""
-    return is_understood(MIRRORS, versions)
-
-
-def has_mirrors() -> Steps[bool]:
-    """Ask a broker whether it `knows_mirrors`."""
-    return knows_mirrors((yield from call(versions_request(), ApiVersionsResponse)))
-
-
-def stores_failovers() -> Steps[bool]:
-    """Ask a broker whether its cluster stores failovers, which drills and the reports of pipelines need."""
-    versions = yield from call(versions_request(), ApiVersionsResponse)
-    return is_usable(HISTORIES, versions)
-
-
 def _need_mirrors() -> Steps[None]:
-    versions = yield from call(versions_request(), ApiVersionsResponse)
-    if not release_of(supported_in(versions)):
+    if not (yield from ask_is_rafka()):
         raise Unsupported("this is not Rafka, so it can be a mirror's source, but cannot have mirrors")
-    if not knows_mirrors(versions):
-        raise Unsupported(f"the broker runs a version without {MIRRORS.subject}: {MIRRORS.remedy}")
 
 
 def _need_short(key: str, text: str) -> None:

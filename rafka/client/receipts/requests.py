@@ -33,7 +33,7 @@ def fetch_document(topology: Topology, request: DocumentRequest) -> Steps[ProofD
     for result in (partition for topic in response.topics for partition in topic.partitions):
         check(result.error_code, about, result.error_message)
     if not response.proof:
-        raise Unsupported("this broker gives no receipts: they need Rafka, in a version after 0.1.0")
+        raise Unsupported("this broker gives no receipts: they need Rafka")
     return parse_document(response.proof)
 
 

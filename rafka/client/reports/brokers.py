@@ -45,7 +45,7 @@ def describe_brokers(metadata: MetadataResponse) -> Steps[list[BrokerStatus]]:
 
 
 def broker_versions(nodes: Sequence[int]) -> Steps[dict[int, str]]:
-    """Return the Rafka version of each broker that answers. Apache Kafka and Rafka 0.1.0 report none."""
+    """Return the Rafka version of each broker that answers. Apache Kafka reports none."""
     request = versions_request()
     replies = (yield [RequestStep(request, node, timeout_ms=PROBE_MS) for node in nodes]) if nodes else []
     return {

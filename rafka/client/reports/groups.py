@@ -33,7 +33,7 @@ def describe_any_group(
 ) -> Steps[GroupDescription | None]:
     """Return a group's type, state and members; None if there is no such group.
 
-    `with_rebalances` is sent as a tagged field, which Apache Kafka and older releases ignore.
+    `with_rebalances` is sent as a tagged field, which Apache Kafka ignores.
     """
     for describe in (_classic, _consumer, _share, _streams):
         if group := (yield from _if_found(describe(node, group_id, with_rebalances=with_rebalances))):

@@ -7,9 +7,9 @@ advertised address forever, and a leader whether or not it serves. So each broke
 from collections import defaultdict
 from collections.abc import Iterable, Mapping, Sequence
 
-from rafka.client.capabilities import is_usable
+from rafka.client.capabilities import is_rafka
 from rafka.client.errors import ClientError, NotAuthorized, Unsupported, is_retriable
-from rafka.client.mirrors.status import knows_mirrors, merged
+from rafka.client.mirrors.status import merged
 from rafka.client.network.discovery import fetch_metadata
 from rafka.client.network.topology import Topology
 from rafka.client.offsets import TopicPartition
@@ -33,7 +33,6 @@ from rafka.core.api.metadata_response import (
     MetadataResponse,
     MetadataResponseTopic,
 )
-from rafka.core.metadata.capabilities import LOG_COMPARISON, STRICTNESS
 from rafka.core.metadata.features import is_in_strict_mode, versions_request
 from rafka.core.metadata.mirrors.model import PAUSED
 from rafka.core.shape import field, value
@@ -70,10 +69,7 @@ class ClusterHealth:
     unchecked: Mapping[str, str] = field(factory=dict)
     """Each thing that could not be checked, with the reason. These leave the cluster healthy."""
     compares_logs: bool = False
-    """Whether elections compare the replicas' logs.
-
-    They do if all brokers that have answered report their release, and none has an upgrade to finalize.
-    """
+    """Whether elections compare the replicas' logs, as they do unless a broker runs Apache Kafka."""
     mirrors: Sequence[str] = ()
     """The problems of mirrors. They leave the cluster healthy: a failover needs it most when the source is gone."""
     racks: RackRules = field(factory=RackRules)
@@ -125,17 +121,14 @@ def cluster_health(topology: Topology) -> Steps[ClusterHealth]:
         for broker in metadata.brokers
         if broker.node_id in prober.silent
     }
-    compares_logs = bool(versions) and all(
-        is_usable(LOG_COMPARISON, response) for response in versions.values()
-    )
+    are_all_rafka = bool(versions) and all(map(is_rafka, versions.values()))
     is_strict = any(map(is_in_strict_mode, versions.values()))
     leniencies: list[str] = []
     if (
         quorum is not None and not unreachable
     ):  # only a user who may describe the quorum may describe the ACLs
-        has_mode = bool(versions) and all(is_usable(STRICTNESS, response) for response in versions.values())
         topics = {topic.name or "" for topic in metadata.topics}
-        leniencies = yield from leniency_notes(topics, could_be_stricter=has_mode and not is_strict)
+        leniencies = yield from leniency_notes(topics, could_be_stricter=are_all_rafka and not is_strict)
     return ClusterHealth(
         cluster_id=metadata.cluster_id or "",
         has_controller=has_controller,
@@ -152,7 +145,7 @@ def cluster_health(topology: Topology) -> Steps[ClusterHealth]:
         faults=faults,
         unchecked=prober.unchecked,
         mirrors=mirrors,
-        compares_logs=compares_logs,
+        compares_logs=are_all_rafka,
         racks=racks,
         saturated=saturated,
         is_strict=is_strict,
@@ -165,9 +158,7 @@ def cluster_health(topology: Topology) -> Steps[ClusterHealth]:
 
 
 def _mirror_problems(prober: BrokerProber, versions: Mapping[int, ApiVersionsResponse]) -> Steps[list[str]]:
-    requests = {
-        node: DescribeMirrorsRequest() for node, response in versions.items() if knows_mirrors(response)
-    }
+    requests = {node: DescribeMirrorsRequest() for node, response in versions.items() if is_rafka(response)}
     answers = [
         response
         for response in (yield from prober.ask(requests, DescribeMirrorsResponse)).values()

@@ -3,8 +3,8 @@
 from collections.abc import Collection, Iterable, Mapping
 from typing import Final
 
-from rafka.client.capabilities import is_understood
-from rafka.client.errors import ClientError, Unsupported, check
+from rafka.client.capabilities import is_rafka, kafka_lacks
+from rafka.client.errors import ClientError, check
 from rafka.client.network.discovery import fetch_metadata
 from rafka.client.network.topology import Topology
 from rafka.client.reports.probes.prober import BrokerProber
@@ -12,7 +12,6 @@ from rafka.client.script import Steps
 from rafka.core.api.api_versions_response import ApiVersionsResponse
 from rafka.core.api.describe_load_request import DescribeLoadRequest
 from rafka.core.api.describe_load_response import DescribedLoadSource, DescribeLoadResponse
-from rafka.core.metadata.capabilities import LOAD_REPORTS
 from rafka.core.metadata.features import versions_request
 from rafka.core.shape import value
 
@@ -98,7 +97,7 @@ def describe_load(topology: Topology, limit: int, brokers: Collection[int] = ())
     versions = yield from prober.ask(dict.fromkeys(wanted, versions_request()), ApiVersionsResponse)
     capable = _capable(versions)
     if versions and not capable:
-        raise Unsupported("only brokers of Rafka 0.4.0 or later report their load")
+        raise kafka_lacks("reports of load")
     responses = yield from _ask(prober, capable, limit)
     for response in responses.values():
         check(response.error_code, "the brokers' load", response.error_message)
@@ -126,7 +125,7 @@ def saturated_brokers(
 
 
 def _capable(versions: Mapping[int, ApiVersionsResponse]) -> list[int]:
-    return [node for node, response in versions.items() if is_understood(LOAD_REPORTS, response)]
+    return [node for node, response in versions.items() if is_rafka(response)]
 
 
 def _ask(prober: BrokerProber, nodes: Iterable[int], limit: int) -> Steps[dict[int, DescribeLoadResponse]]:

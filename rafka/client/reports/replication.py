@@ -117,7 +117,7 @@ def _problem(partition: MetadataResponsePartition, min_isr: int, *, lacks_racks:
 
 
 def eligible_leaders(topics: Collection[str]) -> Steps[dict[TopicPartition, tuple[int, ...]]]:
-    """Return the eligible leader replicas (KIP-966) of the partitions that have any; none on an older broker."""
+    """Return the eligible leader replicas (KIP-966) of the partitions that have any; none on an older Apache Kafka."""
     eligible: dict[TopicPartition, tuple[int, ...]] = {}
     cursor: Cursor | None = None
     # Each round fetches one page of the response, for the topics from the cursor on.

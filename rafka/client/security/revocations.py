@@ -3,10 +3,9 @@
 from collections.abc import Callable
 from functools import partial
 
-from rafka.client.errors import Unsupported, check
+from rafka.client.capabilities import need_rafka
+from rafka.client.errors import check
 from rafka.client.script import Steps, call, persist
-from rafka.core.api.api_versions_request import ApiVersionsRequest
-from rafka.core.api.api_versions_response import ApiVersionsResponse
 from rafka.core.api.describe_user_request import DescribeUserRequest
 from rafka.core.api.describe_user_response import DescribeUserResponse
 from rafka.core.api.revoke_user_request import RevokeUserRequest
@@ -53,17 +52,6 @@ def revocation(principal: str, before_ms: int, *, forget: bool) -> Callable[[], 
 
 def revoke_user(principal: str, *, forget: bool) -> Steps[None]:
     """Revoke a user or forget its revocation, with retries. Raises Unsupported if the broker cannot."""
-    yield from persist(_check_support)
+    yield from persist(partial(need_rafka, "revocations"))
     before = yield from persist(partial(describe_user, principal))
     yield from persist(revocation(principal, before.revoked_at_ms, forget=forget))
-
-
-def _check_support() -> Steps[None]:
-    """Ask first, because a broker closes the connection at a request that it does not know."""
-    from rafka.client.capabilities import is_understood
-    from rafka.core.metadata.capabilities import REVOCATIONS
-
-    request = ApiVersionsRequest(client_software_name="rafka", client_software_version="unknown")
-    versions = yield from call(request, ApiVersionsResponse)
-    if not is_understood(REVOCATIONS, versions):
-        raise Unsupported(f"the broker runs a version without {REVOCATIONS.subject}: {REVOCATIONS.remedy}")

@@ -22,7 +22,7 @@ def read_owner(folder: str) -> Script[FolderOwner | None]:
 
 def read_namesakes(cluster_id: str, own_source: str) -> Script[list[str]]:
     """Return the other backups in the store that a cluster with the same id has made. Raises BackupError."""
-    unmarked_source = source_of(cluster_id, 0)  # the folder of a cluster that 0.2.0 has formatted
+    unmarked_source = source_of(cluster_id, 0)  # a folder without a backup id may lack a mark too
     namesakes = []
     for source in (yield from read_sources()):
         if source != own_source:

@@ -22,7 +22,6 @@ from rafka.core.config.transfers import TRANSFERS, SettingFate
 from rafka.core.errors import ConfigError
 from rafka.core.message import Message
 from rafka.core.message.base import replaced
-from rafka.core.metadata.capabilities import HISTORIES, is_available
 from rafka.core.metadata.image import BROKER, MIRROR, NO_BROKER, NO_LEADER, RECEIPT_FACTS, TOPIC, Image
 from rafka.core.metadata.opaque_records import ERASURE, STORE_FACTS, TIERING_END
 from rafka.core.metadata.records import decode, encode
@@ -105,16 +104,8 @@ def switched_off(old: Image) -> list[str]:
     configs = old.topic_configs
     receipts = [name for name, config in configs.items() if config.get(RECEIPTS) == "on"]
     nodes = [name for name in old.broker_configs if name]
-    # A mirrored topic remembers its sources' topic ids, which can be stored only with the capability HISTORIES.
-    former_copies = (
-        [] if is_available(HISTORIES, old) else [name for name in old.topics if earlier_ids(old, name)]
-    )
     changes = (
         ("mirrors are removed, and their topics take writes", list(old.mirror_configs)),
-        (
-            "the upgrade is not finalized, so former copies forget the topic ids of their sources",
-            former_copies,
-        ),
         (
             "the backup leaves out the records of these topics, so they are empty",
             sorted(topics_left_out(old)),

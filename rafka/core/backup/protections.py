@@ -22,7 +22,6 @@ from rafka.core.config.security.topic_bounds import BOUND_SETTINGS
 from rafka.core.config.setting import entries
 from rafka.core.config.topic import LEGAL_HOLD, PRESERVE, READ_ONLY, SCHEMA_VALIDATION
 from rafka.core.message import Message
-from rafka.core.metadata.capabilities import PRESERVATION, is_available
 from rafka.core.metadata.image import BROKER, TOPIC, Image, TopicImage
 from rafka.core.metadata.opaque_records import USER
 from rafka.core.metadata.topics.histories import earlier_ids
@@ -120,9 +119,6 @@ def _of_topics(old: Image, new: Image) -> Iterator[LaterProtection]:
                 current_id = entries(new.own_config(topic.name)[KEY_IDS])[0]
                 ids = dict.fromkeys([current_id, *entries(old.own_config(topic.name).get(KEY_IDS, ""))])
                 records.append(_setting(TOPIC, topic.name, KEY_IDS, ",".join(ids)))
-            elif text == PRESERVE and not is_available(PRESERVATION, old):
-                change += ", which needs `rafka upgrade finalize`"
-                records = []
             yield LaterProtection(change, records, prevents_loss=name == LEGAL_HOLD)
 
 

@@ -11,7 +11,7 @@ for good if it is older than a listing of the markers and no listed chain may re
 deletes chains meanwhile.
 
 A pin is an object by which a restored cluster says which segments it still reads. It has the format of a marker, and
-the segments that it lists are not deleted. An empty pin, as version 0.2.0 stores it, keeps all segments.
+the segments that it lists are not deleted. An empty pin keeps all segments.
 
 A marker has the number of the maker and the nonce of each segment, as uint32 each, and then a CRC. A marker that
 lists no segment is empty.

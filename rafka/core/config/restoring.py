@@ -33,7 +33,7 @@ class RestoreMark(NamedTuple):
     earlier_ids: tuple[Uuid, ...] = ()
     """The ids of the topics that the backed-up topic had continued (`metadata/topics/histories.py`)."""
     failover_epoch: int = 0
-    """The first leader epoch after the backed-up topic's last failover, or 0. Brokers before 0.4.0 refuse it."""
+    """The first leader epoch after the backed-up topic's last failover, or 0."""
 
     @property
     def keeps_offsets(self) -> bool:

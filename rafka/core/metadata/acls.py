@@ -22,7 +22,7 @@ from rafka.core.api.describe_acls_request import DescribeAclsRequest
 from rafka.core.api.describe_acls_response import AclDescription, DescribeAclsResource, DescribeAclsResponse
 from rafka.core.errors import ErrorCode
 from rafka.core.message import Message
-from rafka.core.metadata.capabilities import ACLS, GROUP_ACLS, capability_refusal
+from rafka.core.metadata.capabilities import GROUP_ACLS, capability_refusal
 from rafka.core.metadata.decision import ControllerContext, ControllerResult, Refusal
 from rafka.core.metadata.features import METADATA_FEATURE
 from rafka.core.metadata.image import Image
@@ -198,7 +198,7 @@ def _refusal_of_creations(request: CreateAclsRequest, context: ControllerContext
     )
     if len(request.creations) > CHANGES_MAX or sum(sizes) > TEXT_BYTES_MAX:
         return _TOO_LARGE
-    return capability_refusal(ACLS, context)
+    return None
 
 
 def refusal_of_acl(acl: Acl, image: Image, tenant: str) -> Refusal | None:

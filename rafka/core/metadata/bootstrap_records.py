@@ -8,7 +8,7 @@ A standalone node registers itself unfenced, since writing the record proves tha
 again only if its listeners, rack, directory or features have changed. It also elects itself for leaderless
 partitions.
 
-A new cluster and a node that stands alone enable the coordinator features, since no older node has to read their
+A new cluster and a node that stands alone enable the coordinator features, since no other node has to read their
 records. With features.auto.upgrade.enable=false they do not, and a standalone node keeps them out of its registration.
 
 Sources: `BootstrapMetadata`, `ActivationRecordsGenerator` and `ClusterControlManager.registerBroker` of Kafka 4.4.
@@ -77,9 +77,14 @@ def boot_records(
 
 def upgrade_records(image: Image, settings: Settings) -> list[Message]:
     """Return the records that raise the coordinator features; none if any other node is registered."""
-    if not _may_upgrade(settings) or any(
-        node_id != image.node_id for node_id in (*image.brokers, *image.controllers)
-    ):
+    if any(node_id != image.node_id for node_id in (*image.brokers, *image.controllers)):
+        return []
+    return coordinator_records(image, settings)
+
+
+def coordinator_records(image: Image, settings: Settings) -> list[Message]:
+    """Return the records that raise the coordinator features, unless the settings forbid that."""
+    if not _may_upgrade(settings):
         return []
     return [
         FeatureLevelRecord(name=name, feature_level=level)

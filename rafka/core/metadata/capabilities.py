@@ -1,15 +1,17 @@
-"""The table of capabilities: things that not every release understands, and whether all nodes of a cluster do.
+"""The table of capabilities: features that not every node understands, and whether all nodes of a cluster do.
 
-All code that depends on the version of another node asks this module. A node registers its release as the highest
-supported level of RELEASE_FEATURE. That feature has no feature record, so it does not keep older nodes or Apache
-Kafka out of the cluster.
+A node asks two questions about its peers. Is one of them Apache Kafka, which lacks every capability? Is one of them
+the previous release, which lacks the rows with `release=RELEASE`? Still older nodes are refused while they run
+(`node/cluster/old_nodes.py`), so the registration of one only stands for a stopped node that will come back upgraded.
+
+A node registers its release as the highest supported level of RELEASE_FEATURE. That feature has no feature record,
+so it does not keep Apache Kafka out of the cluster.
 
 The controller refuses to switch a capability on while a registered node, running or not, lacks it. Once a
-capability is in use, the controller refuses to register a broker that would ignore it. An older controller cannot
-be kept out, because it votes without registering; `configs/protections.py` reports such a controller.
+capability is in use, the controller refuses to register a broker that would ignore it. A controller cannot be kept
+out, because it votes without registering; `configs/protections.py` reports such a controller.
 
-Until an upgrade is finalized (`nodes/releases.py`), the controller also withholds capabilities whose use would make
-a return to the previous release impossible.
+Until an upgrade is finalized (`nodes/releases.py`), the controller also withholds what the previous release lacks.
 
 In this module, `own` is the settings that a topic, a broker or a tenant overrides. `image.carried` has the records
 that the image keeps verbatim. The key of a ConfigRecord there is (CONFIG, resource type, resource name, setting name).
@@ -22,7 +24,7 @@ from typing import Final
 from rafka.core.api import APIS
 from rafka.core.config.group import RETRY_BACKOFF, RETRY_BACKOFF_MAX
 from rafka.core.config.racks import CLUSTER_WIDE, LEADER_RACK
-from rafka.core.config.remote.store import STORE_URL, chooses_topics, is_backed_up
+from rafka.core.config.remote.store import STORE_URL, is_backed_up
 from rafka.core.config.remote.tiering import is_diskless, is_tiered
 from rafka.core.config.restoring import RESTORE_MARK
 from rafka.core.config.security.authorization import STRICT_MODE
@@ -34,7 +36,6 @@ from rafka.core.config.topic import (
     READ_ONLY,
     SCHEMA_VALIDATION,
     is_held,
-    is_preserved,
 )
 from rafka.core.config.topic import RECEIPTS as RECEIPTS_SETTING
 from rafka.core.errors import ErrorCode
@@ -42,11 +43,8 @@ from rafka.core.events import Requested
 from rafka.core.metadata.decision import ControllerContext, Refusal
 from rafka.core.metadata.features import (
     ENCRYPTION_FEATURE,
-    LATE_0_1,
-    RELEASE_0_2,
-    RELEASE_FEATURE,
+    PREVIOUS_RELEASE,
     STORE_FEATURE,
-    TRANSACTION_FEATURE,
     Range,
     release_of,
     release_text,
@@ -75,41 +73,29 @@ from rafka.core.tenant.image import TENANT
 
 @value
 class Capability:
-    """Something that only some nodes understand. A node has it if it registers `feature` up to `level` or higher."""
+    """Something that only some nodes understand."""
 
     subject: str
     """The capability's name in messages, as a plural such as "ACLs for groups"."""
-    level: int
-    """The lowest level of `feature` that has the capability. For RELEASE_FEATURE it is a release: 200 is 0.2.0."""
-    feature: str = RELEASE_FEATURE
+    release: int = PREVIOUS_RELEASE
+    """RELEASE if the previous release lacks the capability, which then waits for `rafka upgrade finalize`."""
+    feature: str = ""
+    """The feature that a node registers if its settings give it the capability; empty if it needs no settings."""
     is_required: Callable[[Image], bool] | None = None
     """Whether the metadata holds something that a broker must not ignore."""
     is_on_topic: Callable[[Mapping[str, str]], bool] | None = None
     """Whether a topic with these overrides needs it on every broker."""
-    apis: tuple[str, ...] = ()
-    """The requests that a node without it does not understand."""
-    undo: str = ""
-    """How to stop using the capability before a return to an older release.
-
-    If empty, its use cannot be undone, and it is withheld until the upgrade is finalized.
-    """
 
     def is_in(self, features: Mapping[str, Range]) -> bool:
         """Whether a node that registered these features has it."""
-        if self.feature in features:
-            return features[self.feature][1] >= self.level
-        return self.feature == RELEASE_FEATURE and self.level <= release_of(features)
-
-    @property
-    def release(self) -> int:
-        """The first release of Rafka that has it."""
-        return self.level if self.feature == RELEASE_FEATURE else LATE_0_1
+        if self.feature:
+            return self.feature in features
+        release = release_of(features)
+        return release > 0 and self.release <= max(release, PREVIOUS_RELEASE)
 
     def is_withheld(self, image: Image) -> bool:
         """Whether the capability must stay off, because using it would prevent a return to the previous release."""
-        if self.feature != RELEASE_FEATURE or self.undo:
-            return False
-        return 0 < previous_release(image) < self.level and not self.is_used(image)
+        return self.release > PREVIOUS_RELEASE and previous_release(image) > 0 and not self.is_used(image)
 
     def is_used(self, image: Image) -> bool:
         """Whether the cluster relies on it."""
@@ -122,11 +108,11 @@ class Capability:
         """The advice for an operator whose node lacks the capability."""
         if self.feature == ENCRYPTION_FEATURE:
             return "run Rafka with the settings for encryption on it"
-        # Two releases call themselves 0.1.0, so that number would not tell which one is needed.
-        version = release_text(max(self.release, RELEASE_0_2))
         if self.feature == STORE_FEATURE:
-            return f"run Rafka {version} or later with {STORE_URL} on it"
-        return f"upgrade it to Rafka {version} or later"
+            return f"run Rafka with {STORE_URL} on it"
+        if self.release > PREVIOUS_RELEASE:
+            return f"upgrade it to Rafka {release_text(self.release)}"
+        return "run Rafka on it"
 
     def refusal(self, node_id: int) -> Refusal:
         """Return the error that names a node without it."""
@@ -246,10 +232,6 @@ def _has_erasures(image: Image) -> bool:
     return bool(image.erasures)
 
 
-def _has_diskless_erasures(image: Image) -> bool:
-    return any(is_diskless(image.own_config(topic)) for topic in image.erasures)
-
-
 def _is_restoring(own: Mapping[str, str]) -> bool:
     return bool(own.get(RESTORE_MARK))
 
@@ -259,12 +241,8 @@ def has_backup(image: Image) -> bool:
     return is_backed_up(image.broker_configs.get("", {}))
 
 
-def _chooses_topics(image: Image) -> bool:
-    return chooses_topics(image.broker_configs.get("", {}))
-
-
 def _has_backup_id(image: Image) -> bool:
-    """Whether the backup's folder has a name that an older broker would not compute. A restore voids the id."""
+    """Whether the backup's folder has a random part in its name. A restore voids the id."""
     return config_key(STORE_FACTS, "", BACKUP_ID) in image.carried and not image.first_producer_id
 
 
@@ -280,127 +258,65 @@ def _checks_schemas(own: Mapping[str, str]) -> bool:
     return any(own.get(name) == "true" for name in SCHEMA_VALIDATION)
 
 
-# Apache Kafka enforces these too. Only Rafka's first release does not, which also lacks transactions.
-ACLS: Final = Capability("ACLs", 1, TRANSACTION_FEATURE, apis=("CreateAcls",))
-QUOTAS: Final = Capability("quotas", 1, TRANSACTION_FEATURE, apis=("AlterClientQuotas",))
-SCRAM: Final = Capability("SCRAM credentials", 1, TRANSACTION_FEATURE, apis=("AlterUserScramCredentials",))
-TOKENS: Final = Capability("delegation tokens", 1, TRANSACTION_FEATURE, apis=("CreateDelegationToken",))
-
-TENANTS: Final = Capability("tenants", LATE_0_1, is_required=_has_tenants, undo="delete them")
-RECEIPTS: Final = Capability("receipts", LATE_0_1, is_on_topic=_has_receipts, undo="set receipts=off")
-SCHEMA_CHECKS: Final = Capability(
-    "checks of schema ids", LATE_0_1, is_on_topic=_checks_schemas, undo="switch them off"
+TENANTS: Final = Capability("tenants", is_required=_has_tenants)
+RECEIPTS: Final = Capability("receipts", is_on_topic=_has_receipts)
+SCHEMA_CHECKS: Final = Capability("checks of schema ids", is_on_topic=_checks_schemas)
+ENCRYPTION: Final = Capability(
+    "encrypted topics", feature=ENCRYPTION_FEATURE, is_required=_has_encrypted_topics
 )
-ENCRYPTION: Final = Capability("encrypted topics", 1, ENCRYPTION_FEATURE, is_required=_has_encrypted_topics)
 """It is switched on by `configs/encryption.py`, which also compares the brokers' keys."""
-
-LOG_COMPARISON: Final = Capability("comparisons of logs before an election", 200)
-OUTDATED_LOGS: Final = Capability("requests to copy an outdated log anew", 200)
-GROUP_ACLS: Final = Capability(
-    "ACLs for groups of users", 200, is_required=denies_groups, undo="remove those that deny"
-)
-SETTING_COMPARISON: Final = Capability("the security settings of other nodes", 200)
-TOPIC_BOUNDS: Final = Capability(
-    "ceilings and floors of topics",
-    200,
-    is_required=_bounds_topics,
-    undo="remove topic.ceilings and topic.floors",
-)
-REVOCATIONS: Final = Capability(
-    "revocations",
-    200,
-    is_required=_has_revocations,
-    apis=("RevokeUser", "DescribeUser"),
-    undo="run `rafka user revoke NAME --forget`",
-)
-LAG_REQUESTS: Final = Capability("typed requests for lag", 200, apis=("DescribeLag",))
-UPGRADES: Final = Capability("descriptions of upgrades", 200, apis=("DescribeUpgrade",))
+GROUP_ACLS: Final = Capability("ACLs for groups of users", is_required=denies_groups)
+TOPIC_BOUNDS: Final = Capability("ceilings and floors of topics", is_required=_bounds_topics)
+REVOCATIONS: Final = Capability("revocations", is_required=_has_revocations)
+STRICTNESS: Final = Capability("rules of strict mode", is_required=_has_strict_mode)
 RACKS: Final = Capability(
-    "min.insync.racks and preferred.leader.rack",
-    200,
-    is_required=_cluster_names_racks,
-    is_on_topic=names_racks,
-    undo="remove these settings",
+    "min.insync.racks and preferred.leader.rack", is_required=_cluster_names_racks, is_on_topic=names_racks
 )
-MIRRORS: Final = Capability(
-    "mirrors and read-only topics",
-    200,
-    is_required=_has_mirrors,
-    is_on_topic=_is_mirrored,
-    apis=("AlterMirror", "UpdateMirror", "DescribeMirrors"),
-)
-TIERING: Final = Capability(
-    "tiered topics", 200, is_required=_has_extents, is_on_topic=is_tiered, apis=("UpdateExtents",)
-)
-DISKLESS_TOPICS: Final = Capability("diskless topics", 200, is_on_topic=is_diskless)
-STORAGE_REPORTS: Final = Capability("descriptions of storage", 200, apis=("DescribeStorage",))
-OBJECT_STORE: Final = Capability("the object store", 1, STORE_FEATURE, _needs_store, is_tiered)
-BACKUPS: Final = Capability(
-    "backups",
-    200,
-    is_required=has_backup,
-    apis=("BackUpLogs", "DescribeBackup"),
-    undo="run `rafka backup disable`",
-)
-ERASURES: Final = Capability(
-    "erasures and legal holds",
-    200,
-    is_required=_has_erasures,
-    is_on_topic=is_held,
-    apis=("EraseRecords", "DescribeErasures"),
-)
+DELAYED_RETRIES: Final = Capability("delayed retries in share groups", is_required=_has_delayed_retries)
+TOPIC_ORIGINS: Final = Capability("stored origins of derived topics", is_required=_has_origins)
 
-HISTORIES: Final = Capability("stored histories of mirrored topics", 300, is_required=_has_histories)
+MIRRORS: Final = Capability(
+    "mirrors and read-only topics", is_required=_has_mirrors, is_on_topic=_is_mirrored
+)
+HISTORIES: Final = Capability("stored histories of mirrored topics", is_required=_has_histories)
 MIRROR_PROTECTIONS: Final = Capability(
-    "copied legal holds and required encryption keys in mirrors", 300, is_required=_has_mirror_protections
+    "copied legal holds and required encryption keys in mirrors", is_required=_has_mirror_protections
 )
 MIRROR_RECOVERY: Final = Capability(
-    "drills and consistent points of mirrors",
-    300,
-    is_required=_has_consistent_points,
-    is_on_topic=_is_in_drill,
-    apis=("CutLogs",),
+    "drills and consistent points of mirrors", is_required=_has_consistent_points, is_on_topic=_is_in_drill
 )
 MIRRORED_ENTITIES: Final = Capability(
-    "mirrored group settings, users and quotas", 300, is_required=_has_mirrored_entities
+    "mirrored group settings, users and quotas", is_required=_has_mirrored_entities
 )
-TIERING_ENDS: Final = Capability("safe restarts of tiering", 300, is_required=_has_tiering_ends)
-STORE_IDENTITIES: Final = Capability("checks of the object store's identity", 300, is_required=_has_backup_id)
-BACKUP_CHOICES: Final = Capability("backups of chosen topics", 300, is_required=_chooses_topics)
-CLOSED_RESTORES: Final = Capability("closed topics during a restore", 300, is_on_topic=_is_restoring)
-PRESERVATION: Final = Capability("legal holds that preserve all records", 300, is_on_topic=is_preserved)
-DISKLESS_ERASURES: Final = Capability("erasures in diskless topics", 300, is_required=_has_diskless_erasures)
+UNDONE_FAILOVERS: Final = Capability("records of undone failovers", is_required=_has_discarded_epochs)
+RESUMABLE_PROMOTIONS: Final = Capability("records of interrupted promotions", is_required=_has_freezes)
 
-LOAD_REPORTS: Final = Capability("descriptions of load", 400, apis=("DescribeLoad",))
-DELAYED_RETRIES: Final = Capability("delayed retries in share groups", 400, is_required=_has_delayed_retries)
-UNDONE_FAILOVERS: Final = Capability("records of undone failovers", 400, is_required=_has_discarded_epochs)
-TOPIC_ORIGINS: Final = Capability("stored origins of derived topics", 400, is_required=_has_origins)
-RESUMABLE_PROMOTIONS: Final = Capability("records of interrupted promotions", 400, is_required=_has_freezes)
-KEY_COUNTS: Final = Capability("counts of records by encryption key", 400)
-SHARE_LOG_EPOCHS: Final = Capability("log epochs in the state of share groups", 400)
-
-STRICTNESS: Final = Capability("rules of strict mode", 500, is_required=_has_strict_mode)
+TIERING: Final = Capability("tiered topics", is_required=_has_extents, is_on_topic=is_tiered)
+DISKLESS_TOPICS: Final = Capability("diskless topics", is_on_topic=is_diskless)
+TIERING_ENDS: Final = Capability("safe restarts of tiering", is_required=_has_tiering_ends)
+OBJECT_STORE: Final = Capability(
+    "the object store", feature=STORE_FEATURE, is_required=_needs_store, is_on_topic=is_tiered
+)
+STORE_IDENTITIES: Final = Capability("checks of the object store's identity", is_required=_has_backup_id)
+BACKUPS: Final = Capability("backups", is_required=has_backup)
+CLOSED_RESTORES: Final = Capability("closed topics during a restore", is_on_topic=_is_restoring)
+ERASURES: Final = Capability("erasures and legal holds", is_required=_has_erasures, is_on_topic=is_held)
 
 CAPABILITIES: Final[tuple[Capability, ...]] = (
-    *(ACLS, QUOTAS, SCRAM, TOKENS),
-    *(TENANTS, RECEIPTS, SCHEMA_CHECKS, ENCRYPTION),
-    *(LOG_COMPARISON, OUTDATED_LOGS, GROUP_ACLS, SETTING_COMPARISON, TOPIC_BOUNDS, REVOCATIONS, LAG_REQUESTS),
-    UPGRADES,
-    RACKS,
-    MIRRORS,
-    *(TIERING, DISKLESS_TOPICS, STORAGE_REPORTS, OBJECT_STORE),
-    BACKUPS,
-    ERASURES,
-    *(HISTORIES, MIRROR_PROTECTIONS, MIRROR_RECOVERY, MIRRORED_ENTITIES, TIERING_ENDS),
-    *(STORE_IDENTITIES, BACKUP_CHOICES),
-    CLOSED_RESTORES,
-    *(PRESERVATION, DISKLESS_ERASURES),
-    LOAD_REPORTS,
-    DELAYED_RETRIES,
-    *(UNDONE_FAILOVERS, TOPIC_ORIGINS, RESUMABLE_PROMOTIONS, KEY_COUNTS, SHARE_LOG_EPOCHS),
-    STRICTNESS,
+    *(TENANTS, RECEIPTS, SCHEMA_CHECKS, ENCRYPTION, GROUP_ACLS, TOPIC_BOUNDS, REVOCATIONS, STRICTNESS),
+    *(RACKS, DELAYED_RETRIES, TOPIC_ORIGINS),
+    *(MIRRORS, HISTORIES, MIRROR_PROTECTIONS, MIRROR_RECOVERY, MIRRORED_ENTITIES),
+    *(UNDONE_FAILOVERS, RESUMABLE_PROMOTIONS),
+    *(TIERING, DISKLESS_TOPICS, TIERING_ENDS, OBJECT_STORE, STORE_IDENTITIES),
+    *(BACKUPS, CLOSED_RESTORES, ERASURES),
 )
-BY_API: Final = {name: capability for capability in CAPABILITIES for name in capability.apis}
+OWN_REQUESTS: Final = Capability("Rafka's own requests")
+"""The APIs and fields that Rafka adds to Kafka's protocol. They leave nothing behind, so this row is in no table."""
+
+
+def kafka_node(image: Image) -> int | None:
+    """Return a registered node that runs Apache Kafka, or None."""
+    return node_without(OWN_REQUESTS, image)
 
 
 def node_without(capability: Capability, image: Image) -> int | None:
@@ -431,9 +347,9 @@ def is_available(capability: Capability, image: Image) -> bool:
 def compares_logs(image: Image) -> bool:
     """Whether elections may compare the replicas' logs.
 
-    All nodes must support it, because an older controller would never elect one of the candidates that it stores.
+    A controller of Apache Kafka would never elect one of the candidates that such an election stores.
     """
-    return is_available(LOG_COMPARISON, image)
+    return kafka_node(image) is None
 
 
 def capability_refusal(capability: Capability, context: ControllerContext) -> Refusal | None:
@@ -443,7 +359,7 @@ def capability_refusal(capability: Capability, context: ControllerContext) -> Re
         return capability.refusal(node_id)
     if not capability.is_withheld(context.image):
         return None
-    previous = release_text(previous_release(context.image))
+    previous = release_text(PREVIOUS_RELEASE)
     message = f"The cluster can still go back to Rafka {previous}, which lacks {capability.subject}"
     return Refusal(ErrorCode.UNSUPPORTED_VERSION, f"{message}: run `rafka upgrade finalize` first.")
 
@@ -464,9 +380,6 @@ def topic_refusal(topic: str, own: Mapping[str, str], context: ControllerContext
 
 def backup_refusal(cluster: Mapping[str, str], context: ControllerContext) -> Refusal | None:
     """Return an error if the wanted settings of all brokers switch on a backup that some node cannot make."""
-    is_new_choice = chooses_topics(cluster) and not _chooses_topics(context.image)
-    if is_new_choice and (refusal := capability_refusal(BACKUP_CHOICES, context)):
-        return refusal
     if not is_backed_up(cluster) or has_backup(context.image):
         return None
     if STORE_URL not in context.settings.given:
@@ -483,8 +396,10 @@ def forwarding_refusal(request: Requested, image: Image, leader_id: int) -> Refu
     is_for_tenant = any(
         resource.resource_type == TENANT for resource in getattr(request.body, "resources", ())
     )
-    needed = TENANTS if is_for_tenant else BY_API.get(APIS[request.api_key].name)
-    return None if needed is None or needed.is_in(leader.features) else needed.refusal(leader_id)
+    if not (is_for_tenant or APIS[request.api_key].is_own):
+        return None
+    needed = TENANTS if is_for_tenant else OWN_REQUESTS
+    return None if needed.is_in(leader.features) else needed.refusal(leader_id)
 
 
 def lacks_required(features: Mapping[str, Range], image: Image) -> bool:

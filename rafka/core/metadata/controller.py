@@ -150,8 +150,6 @@ class Controller:
     """The lost brokers whose replicas are being copied to other brokers."""
     bootstrap_users: list[Message] = field(factory=list)
     """The credentials with which the data directory was formatted."""
-    is_upgrading: bool = False
-    """Whether an older release may have written this node's registration."""
     created_by: int = RELEASE
     """The release that created the data directory; see `NodeIdentity`."""
     ignores_case: bool = False
@@ -205,7 +203,7 @@ class Controller:
         """
         advertised = listeners or self.settings.advertised_listeners or self.settings.listeners
         records = boot_records(self.image, self.settings, self.entropy, self.directory, advertised)
-        way_back = self._way_back() if self.is_upgrading or self.created_by < RELEASE else []
+        way_back = self._way_back() if self.created_by < RELEASE else []
         return Decision([*records, *way_back, *self._initial_users()], [])
 
     def found(self) -> Decision[Message]:
@@ -218,10 +216,10 @@ class Controller:
         return Decision([*levels, *self._way_back(), *self._initial_users()], [])
 
     def _way_back(self) -> list[Message]:
-        """Return the record that names the release to which the cluster can still go back, if one is needed."""
+        """Return the record that keeps the way back to the previous release open, if one is needed."""
         from rafka.core.metadata.nodes.releases import leader_records
 
-        return leader_records(self.image, is_upgrading=self.is_upgrading, created_by=self.created_by)
+        return leader_records(self.image, self.created_by)
 
     def _initial_users(self) -> Sequence[Message]:
         if INITIAL_USERS not in self.settings.given:

@@ -40,7 +40,7 @@ class Draft:
     _settings: dict[tuple[int, str, str], str | None] = field(factory=dict)
     """Changed settings by resource type, resource name and setting name; None: deleted."""
     all_report_logs: bool | None = None
-    """Whether every node is new enough for elections that compare logs; None until it is looked up."""
+    """Whether all nodes report their logs for elections, as Apache Kafka does not; None until it is looked up."""
 
     def add(self, record: Message) -> None:
         """Append a record and apply it to the draft."""

@@ -36,25 +36,15 @@ STREAMS_FEATURE: Final = "streams.version"
 COORDINATOR_LEVELS: Final = {TRANSACTION_FEATURE: 2, GROUP_FEATURE: 1, SHARE_FEATURE: 2, STREAMS_FEATURE: 1}
 """The highest level of each coordinator feature."""
 RELEASE_FEATURE: Final = "rafka.release"
-RELEASE: Final = 500
+RELEASE: Final = 600
 """This release, as major * 10000 + minor * 100 + patch; see `capabilities.py`."""
-RELEASE_MARKER: Final = b"%d\n" % RELEASE
-"""What this release writes into the file `.finalized`."""
-RELEASE_0_4: Final = 400
-RELEASE_0_3: Final = 300
+PREVIOUS_RELEASE: Final = 500
+"""The only other release that may run beside this one, and to which an upgrade can be rolled back."""
 RELEASE_0_2: Final = 200
 """Release 0.2.0: the first with the journal (a write-ahead log that all partitions share) and finalized upgrades."""
 FIRST_RELEASE: Final = 100
 LATE_0_1: Final = 101
 """The two releases that call themselves 0.1.0, and register no RELEASE_FEATURE. The second has transactions."""
-RELEASE_COMMITS: Final = {
-    FIRST_RELEASE: "d79be88",
-    LATE_0_1: "cd8a2fb",
-    RELEASE_0_2: "56d6f019",
-    RELEASE_0_3: "0a3c58e0",
-    RELEASE_0_4: "5ec66af3",
-}
-"""The commit of each earlier release, oldest first. The tests and the simulator run them beside this release."""
 _METADATA_OF_0_1: Final = (25, 33)
 """The range of metadata.version in both releases of 0.1.0. Apache Kafka's begins at 7 or below."""
 ENCRYPTION_FEATURE: Final = "rafka.encryption"
@@ -106,9 +96,8 @@ def supported_in(response: ApiVersionsResponse) -> dict[str, Range]:
 
 
 def release_in(response: ApiVersionsResponse) -> int | None:
-    """Return a node's release; None for Apache Kafka and Rafka 0.1.0."""
-    levels = supported_in(response).get(RELEASE_FEATURE)
-    return None if levels is None else levels[1]
+    """Return a node's release; None for Apache Kafka."""
+    return release_of(supported_in(response)) or None
 
 
 def is_unfinalized(response: ApiVersionsResponse, release: int = RELEASE) -> bool:
@@ -131,15 +120,24 @@ def release_of(features: Mapping[str, Range]) -> int:
     return LATE_0_1 if TRANSACTION_FEATURE in features else FIRST_RELEASE
 
 
+def is_too_old(features: Mapping[str, Range]) -> bool:
+    """Whether a node with these features runs a Rafka from before the previous release."""
+    return 0 < release_of(features) < PREVIOUS_RELEASE
+
+
+def too_old_text(node: str, release: int) -> str:
+    """Return the sentence that refuses a node from before the previous release. `node` is its name in a message."""
+    return (
+        f"{node} runs Rafka {release_text(release)}, which {release_text(RELEASE)} cannot work with: upgrade the "
+        f"cluster to {release_text(PREVIOUS_RELEASE)} first, or stop all its nodes and start them with "
+        f"{release_text(RELEASE)}"
+    )
+
+
 def release_text(release: int) -> str:
     """Return a level of RELEASE_FEATURE as a version, such as "0.2.0"."""
     release = FIRST_RELEASE if release == LATE_0_1 else release
     return f"{release // 10_000}.{release // 100 % 100}.{release % 100}"
-
-
-def release_in_marker(content: bytes) -> int:
-    """Return the release that wrote a data directory's file `.finalized`, which 0.2.0 left empty."""
-    return int(content) if content.strip().isdigit() else RELEASE_0_2
 
 
 def level_of_quorum(voters: Collection[int]) -> int:

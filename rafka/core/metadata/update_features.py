@@ -29,11 +29,12 @@ from rafka.core.metadata.features import (
     SUPPORTED,
     Range,
     has_new_records,
+    is_too_old,
     level_of_quorum,
     unsupported_reason,
 )
 from rafka.core.metadata.image import BROKER
-from rafka.core.metadata.nodes.releases import previous_release, release_record
+from rafka.core.metadata.nodes.releases import release_record
 from rafka.core.metadata.nodes.upgrades import finalization_refusal
 from rafka.core.stored.clear_elr_record import ClearElrRecord
 from rafka.core.stored.config_record import ConfigRecord
@@ -143,11 +144,12 @@ def _missing_support(name: str, level: int, context: ControllerContext) -> str |
 
 def _supported_ranges(name: str, context: ControllerContext) -> Iterator[tuple[str, Range | None]]:
     yield f"Local controller {context.node_id}", SUPPORTED.get(name)
+    # A node whose registration is too old has stopped, and can only come back upgraded.
     for broker in context.image.brokers.values():
-        if broker.node_id != context.node_id:
+        if broker.node_id != context.node_id and not is_too_old(broker.features):
             yield f"Broker {broker.node_id}", broker.features.get(name)
     for controller in context.image.controllers.values():
-        if controller.node_id != context.node_id:
+        if controller.node_id != context.node_id and not is_too_old(controller.features):
             yield f"Controller {controller.node_id}", controller.features.get(name)
 
 
@@ -156,9 +158,7 @@ def _records(update: FeatureUpdateKey, context: ControllerContext) -> list[Messa
     if name == KRAFT_FEATURE:
         return []
     if name == RELEASE_FEATURE:
-        # Raising `rafka.release` finalizes an upgrade. A request for an older level must not lower it again.
-        is_raised = level == RELEASE or 0 < previous_release(context.image) < level
-        return [release_record(level)] if is_raised else []
+        return [release_record(level)] if level == RELEASE else []
     current_level = context.image.features.get(name, 0)
     records: list[Message] = []
     if name == ELR_FEATURE and current_level == 0 and level > 0:

@@ -92,6 +92,10 @@ BROKER_REQUESTS: Final = Channel(
 BARRIER: Final = Channel("barrier", CONTROLLER, ("ApiVersions",), timeout_ms=1_000)
 """Asks how far the controller's metadata goes, so that this broker can wait until it has as much."""
 
+# To a node whose registration is from before the previous release, to see whether it still runs that release.
+CONTROLLER_RELEASE: Final = Channel("controller-release", CONTROLLER, ("ApiVersions",), timeout_ms=5_000)
+BROKER_RELEASE: Final = Channel("broker-release", INTER_BROKER, ("ApiVersions",), timeout_ms=5_000)
+
 # To a broker.
 REPLICA_FETCH: Final = Channel("replica", INTER_BROKER, ("Fetch", "ListOffsets"))
 LIVENESS_PROBE: Final = Channel("knocking", INTER_BROKER, ("ApiVersions",))
@@ -123,7 +127,7 @@ AUDIT: Final = Channel("audit", INTER_BROKER, ("Produce",), timeout_ms=5_000, ba
 TENANT_USAGE: Final = Channel("tenant-usage", INTER_BROKER, ("DescribeConfigs",), timeout_ms=5_000)
 HASH_TREES: Final = Channel("hash-trees", INTER_BROKER, ("DescribeProducers",), timeout_ms=10_000)
 """Compares and copies the hash trees behind receipts, the signed proofs that a record is at an offset."""
-LAG: Final = Channel("lag", INTER_BROKER, ("DescribeLag", "DescribeConfigs"), timeout_ms=10_000)
+LAG: Final = Channel("lag", INTER_BROKER, ("DescribeLag",), timeout_ms=10_000)
 MIRRORED_OFFSETS: Final = Channel(
     "mirrored-offsets",
     INTER_BROKER,
@@ -151,5 +155,3 @@ BUSY_CHANNELS: Final = (REPLICA_FETCH, RAFT_FETCH, TRANSACTION_PARTITIONS, TRANS
 
 The other channels would not gain enough to justify the memory of a UCX connection.
 """
-PARTITION_LAG: Final = 120
-"""The resource type of a DescribeConfigs on LAG; see `lag/legacy.py`."""

@@ -2,7 +2,7 @@
 
 `core/expiry_clock.py` has the rules. The file CLOCK_FILE in the data directory holds the wall time at which the node
 last ran, and the state of its last leap. The file is only a hint: if it is missing or damaged, the node trusts its
-clock, and if it is stale, for example because an older release has run in between, deletions are delayed once. It is
+clock, and if it is stale, for example because Apache Kafka has run in between, deletions are delayed once. It is
 therefore overwritten in place, and never synced.
 """
 

@@ -126,9 +126,7 @@ class NodeIdentity:
     data_dir: str
     """The path that DescribeLogDirs shows."""
     allows_journal: bool = False
-    """Whether the node may write a journal. If so, the directory is marked so that older releases refuse it."""
-    is_upgrading: bool = False
-    """Whether a release without a journal may have used the directory last, or may use it again."""
+    """Whether the node may write a journal. If so, the directory is marked so that Apache Kafka refuses it."""
     created_by: int = RELEASE
     """The release that created the data directory, as noted in its file `.finalized`.
 
@@ -589,7 +587,6 @@ class Node:
             self.served,
             partition_for,
             identity.directory_id,
-            is_upgrading=identity.is_upgrading,
             created_by=identity.created_by,
             ignores_case=identity.ignores_case,
         )

@@ -49,7 +49,6 @@ from rafka.core.events import Requested
 from rafka.core.metadata.image import BROKER_LOGGER, Image
 from rafka.core.metadata.opaque_records import QUOTA
 from rafka.core.metadata.topics.names import REMOTE_EXTENTS
-from rafka.core.node.channels import PARTITION_LAG
 from rafka.core.node.context import NodeContext, PolicyContext
 from rafka.core.node.routing.router import CheckChain, RequestHandler
 from rafka.core.receipts.documents import ProofKind
@@ -109,14 +108,6 @@ def _has_quotas(image: Image, _topics: list[str]) -> bool:
     return rate < INT32_MAX or bool(image.tenant_configs) or any(key[0] == QUOTA for key in image.carried)
 
 
-def _has_previous_release(image: Image, _topics: list[str]) -> bool:
-    if not image.controllers:
-        return False
-    from rafka.core.metadata.nodes.releases import previous_release
-
-    return previous_release(image) > 0
-
-
 def _has_tiering(image: Image, topics: list[str]) -> bool:
     return REMOTE_EXTENTS in image.topics or any(is_tiered(image.own_config(topic)) for topic in topics)
 
@@ -159,7 +150,6 @@ SERVICES: Final = {
         if_set=lambda settings: settings.membership.is_clustered,
         modules=("cluster.protection_monitor",),
     ),
-    "upgrade": ServiceRow("cluster.upgrade_marker:UpgradeMarker", if_changed=_has_previous_release),
     "transport": ServiceRow(
         "cluster.transport_requests:TransportRequests",
         if_set=lambda settings: settings.given.get(TRANSPORT) == UCX,
@@ -187,14 +177,7 @@ SERVICES: Final = {
         checks=("AlterConfigs", "IncrementalAlterConfigs"),
     ),
     "lag_reader": ServiceRow(
-        "lag.reader:LagReader",
-        if_set=_measures_lag,
-        if_asked=lambda request: any(
-            resource.resource_type == PARTITION_LAG for resource in request.body.resources
-        ),
-        families=(Family.LAG,),
-        checks=("DescribeConfigs",),
-        modules=("lag.reader", "lag.legacy"),
+        "lag.reader:LagReader", if_set=_measures_lag, families=(Family.LAG,), modules=("lag.reader",)
     ),
     "lag": ServiceRow(
         "lag.monitor:LagMonitor", if_set=_measures_lag, uses=("lag_reader",), modules=("lag.monitor",)
@@ -334,8 +317,6 @@ class ServiceBuilder:
         for name, row in SERVICES.items():
             if row.if_set is not None and row.if_set(context.settings):
                 self.built(name, context.router.stages.now)
-        if context.control.controller.is_upgrading:
-            self.built("upgrade", context.router.stages.now)
 
     def supervise(self) -> None:
         """Connect the node's supervisor with its services."""

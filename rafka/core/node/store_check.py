@@ -17,7 +17,7 @@ from rafka.core.effects import GetObject, ListObjects, PutObject
 from rafka.core.events import Failed, Listed, PeerEvent
 from rafka.core.metadata.capabilities import STORE_IDENTITIES, is_available
 from rafka.core.metadata.configs.store_marks import NONCE_BYTES, mark_nonce, mark_proposal
-from rafka.core.metadata.nodes.releases import release_level
+from rafka.core.metadata.nodes.releases import is_below_previous, release_level
 from rafka.core.node.context import NodeContext
 from rafka.core.script import Script, run
 from rafka.core.shape import mutable
@@ -65,7 +65,8 @@ class StoreCheck:
         """Check a folder against the present metadata from now on. The folder "" ends all checks."""
         image = self.node.image
         nonce = mark_nonce(image, folder)
-        if folder and not nonce and not is_available(STORE_IDENTITIES, image):
+        # A mark that the controller refuses would keep this broker from storing anything.
+        if folder and not nonce and (is_below_previous(image) or not is_available(STORE_IDENTITIES, image)):
             folder = ""
         if (folder, nonce) == (self._folder, self._nonce):
             return

@@ -5,9 +5,8 @@ Two top-level files have Kafka's names and formats, so that Rafka and Kafka resp
     .lock             locked by the process that uses the directory; `backup.py` describes its content
     meta.properties   Java properties: version=1, cluster.id=<text>, node.id=<int>, directory.id=<uuid>
 
-While the directory may have a journal, the version is 9. Kafka and the Rafkas without a journal refuse that, where
-they would otherwise open logs that lack acknowledged records. The digit is overwritten in place, which is atomic and
-needs no free space.
+While the directory may have a journal, the version is 9. Kafka refuses that, where it would otherwise open logs
+that lack acknowledged records. The digit is overwritten in place, which is atomic and needs no free space.
 
 A uuid is sixteen bytes (RFC 9562, version 4) as URL-safe base64 without padding: 22 characters. It never begins with
 "-", which a command would take for an option. A generated cluster.id is such a uuid; a given one may be any text.
@@ -37,7 +36,7 @@ from rafka.core.errors import DISK_FULL, RafkaError
 from rafka.core.log.formats.checkpoint import LOG_START
 from rafka.core.log.formats.journal import FINALIZED, JOURNAL
 from rafka.core.log.formats.kafka_checkpoints import RECOVERY_POINTS
-from rafka.core.metadata.features import RELEASE, RELEASE_MARKER, release_in_marker
+from rafka.core.metadata.features import RELEASE
 from rafka.core.metadata.topics.names import CLUSTER_METADATA
 from rafka.core.shape import evolve, mutable, value
 from rafka.core.types import Uuid
@@ -97,31 +96,26 @@ class DataDir:
         """Return whether a broker of Apache Kafka has ever used the directory."""
         return any(os.path.exists(f"{self.path}/{name}") for name in (RECOVERY_POINTS, LOG_START))
 
-    def is_upgrading(self) -> bool:
-        """Return whether release 0.1.0 may still need the directory, because an upgrade from it is not finalized.
-
-        A directory that has no metadata log yet is marked as created by this release.
-        """
-        marker, metadata = f"{self.path}/{FINALIZED}", f"{self.path}/{CLUSTER_METADATA}-0"
-        if os.path.exists(marker):
-            return False
-        if os.path.isdir(metadata) and any(name.endswith(".log") for name in os.listdir(metadata)):
-            return True
-        with contextlib.suppress(OSError), open(marker, "wb", buffering=0) as file:
-            file.write(RELEASE_MARKER)  # if it is lost, the next start is an upgrade
-            sync_file(file.fileno())
-            sync_directory(self.path)
-        return False
-
-    def created_by(self) -> int:
-        """Return the release that marked the directory as its own; this release if there is no mark."""
+    def mark_release(self, *, is_clustered: bool) -> int:
+        """Return the release that created the directory, and note it in the file `.finalized` if that lacks it."""
         try:
             with open(f"{self.path}/{FINALIZED}", "rb") as file:
-                content = file.read(16)
+                mark: bytes | None = file.read(16)
         except OSError:
-            return RELEASE
-        # A full disk can leave the mark of a new directory empty.
-        return RELEASE if self.is_new else release_in_marker(content)
+            mark = None
+        if mark is not None and mark.strip().isdigit():
+            return int(mark)
+        metadata = f"{self.path}/{CLUSTER_METADATA}-0"
+        release = RELEASE
+        if os.path.isdir(metadata) and any(name.endswith(".log") for name in os.listdir(metadata)):
+            from rafka.io.migrations import creator_of_unmarked
+
+            is_lone_broker = not is_clustered and not self.has_kafka_checkpoints()
+            release = creator_of_unmarked(has_empty_mark=mark is not None, is_lone_broker=is_lone_broker)
+        # A full disk must not prevent the start, and the next one tries again.
+        with contextlib.suppress(OSError):
+            _replace(self.path, FINALIZED, b"%d\n" % release)
+        return release
 
     def allow_journal(self) -> None:
         """Make the programs that cannot replay a journal refuse the directory, until `close`. Raises OSError."""

@@ -60,7 +60,7 @@ class NewTopic:
     origins: list[str]
     """The old topic and the topics that it got its data from. Their masks, which hide fields, apply here too."""
     is_closed: bool = True
-    """Whether the topic has the mark. Apache Kafka and older versions of Rafka refuse it."""
+    """Whether the topic has the mark. A cluster with a node of Apache Kafka refuses it."""
     groups: list[str] = attrs.field(factory=list)
     """The groups whose positions were restored."""
     codecs: Counter[int] = attrs.field(factory=Counter)
@@ -234,7 +234,7 @@ class NewTopic:
 
 
 def _refuses_mark(error: BrokerError) -> bool:
-    """Whether a cluster does not know the mark, or may not use it until its upgrade is finalized."""
+    """Whether a cluster does not know the mark, or has a node that would ignore it."""
     return any(words in (error.message or "") for words in (RESTORE_MARK, CLOSED_RESTORES.subject))
 
 

@@ -4,49 +4,31 @@ from collections.abc import Iterator
 from contextlib import suppress
 from functools import partial
 
-from rafka.client.erasure import oldest_release
 from rafka.client.network.discovery import fetch_metadata
 from rafka.client.network.topology import Topology
 from rafka.client.offsets import READ_COMMITTED, TopicPartition
 from rafka.client.reports.lineage.graph import SYSTEM, LineageGraph, LineageNode
-from rafka.client.reports.lineage.record import SQL_CONNECTORS, ProgramRecord, read_record
+from rafka.client.reports.lineage.record import read_record
 from rafka.client.reports.records import fetch_batches
 from rafka.client.script import Steps
 from rafka.core.errors import RafkaError
-from rafka.core.metadata.features import RELEASE_0_3
 from rafka.operations.erasure.programs import group_of, has_passed
 from rafka.operations.erasure.search import TopicSearch
 from rafka.operations.session import ClusterSession, WaitLimit
-from rafka.operations.strictness import is_strict
 
 
 def deleting_pipelines(
     cluster: ClusterSession, graph: LineageGraph, topic: LineageNode
-) -> Iterator[tuple[LineageNode, bool]]:
-    """Yield the pipelines that apply a topic's tombstones to a database, each with whether that is only assumed."""
+) -> Iterator[LineageNode]:
+    """Yield the pipelines that apply a topic's tombstones to a database. One that has not said so may only insert."""
     for read in graph.outgoing(topic.id):
         reader = graph.nodes[read.target]
         if all(graph.nodes[edge.target].kind != SYSTEM for edge in graph.outgoing(reader.id)):
             continue
         with suppress(RafkaError):  # an unreadable record proves nothing
             record = cluster.perform(read_record, group_of(reader))
-            if record is None or record.applies_tombstones is False:
-                continue
-            is_assumed = record.applies_tombstones is None
-            if not is_assumed or _assumes_default_mode(cluster, topic.name, record):
-                yield reader, is_assumed
-
-
-def _assumes_default_mode(cluster: ClusterSession, topic: str, record: ProgramRecord) -> bool:
-    """Whether a sink that has not reported its mode causes a warning, instead of failing the erasure.
-
-    Such a sink may only insert rows. The erasures of 0.2.0 succeeded beside any sink, and those of 0.3.0 failed.
-    Scripts rely on either, so a cluster keeps the behavior of the release that created it.
-    """
-    sink_type, _, _ = record.sink.partition(" ")
-    if sink_type not in SQL_CONNECTORS or record.dead_letters or cluster.perform(is_strict):
-        return False
-    return cluster.perform(oldest_release, topic) < RELEASE_0_3
+            if record is not None and record.applies_tombstones:
+                yield reader
 
 
 def has_applied_tombstones(

@@ -29,7 +29,7 @@ def readers_behind(
         return []
     targets = (graph.nodes[edge.target] for edge in graph.outgoing(topic.id))
     readers = [target for target in targets if target.kind in (VIEW, APPLICATION)]
-    readers += [pipeline for pipeline, _ in deleting_pipelines(cluster, graph, topic)]
+    readers += deleting_pipelines(cluster, graph, topic)
     behind = []
     limit = WaitLimit(cluster, CATCH_UP_MS)
     for reader in readers:

@@ -1,6 +1,6 @@
 """Finds the restored copies of a topic that the lineage does not show.
 
-A topic remembers its origins only if it was created after the upgrade to 0.4.0 was finalized. An older copy can be
+In an upgraded cluster, a topic may have been restored without a record of its origins. Such a copy can be
 recognised by its contents: a restore keeps each record's partition, timestamp, key and value, so the copy has the
 oldest record of the original. That no longer holds once retention has passed the restore point, so the search also
 warns of the topics that it cannot judge.
@@ -11,7 +11,6 @@ from contextlib import suppress
 from typing import Final, NamedTuple
 
 from rafka.client.catalogs import STATE_TOPICS
-from rafka.client.erasure import oldest_release
 from rafka.client.network.discovery import fetch_metadata
 from rafka.client.network.topology import Topology
 from rafka.client.offsets import TopicPartition, ask_leaders
@@ -22,7 +21,6 @@ from rafka.client.reports.topic_scan import FETCH_BYTES, offset_ranges
 from rafka.client.script import Steps, call
 from rafka.core.api.api_versions_response import ApiVersionsResponse
 from rafka.core.errors import RafkaError
-from rafka.core.metadata.capabilities import TOPIC_ORIGINS
 from rafka.core.metadata.features import RELEASE_FEATURE, versions_request
 from rafka.core.record.reader import RecordRow
 from rafka.core.tenant.names import prefix_of, visible_name
@@ -33,7 +31,7 @@ from rafka.operations.session import ClusterSession
 PARTITIONS_MAX: Final = 3
 """The number of partitions whose oldest record is looked for in the other topics."""
 UNRECORDED: Final = (
-    "a topic that was restored before the upgrade to 0.4.0 was finalized may be missing from this report: "
+    "a topic that was restored before this cluster was upgraded may be missing from this report: "
     "`rafka erase --dry-run` with the keys and without a topic searches all topics"
 )
 
@@ -77,12 +75,10 @@ def _is_internal(topic: str) -> bool:
 
 
 def _may_lack_origins(cluster: ClusterSession, topic: str) -> bool:
-    """Whether the cluster has run an earlier release, or has got the topic from a cluster that may have."""
+    """Whether the cluster has been upgraded, or has got the topic from a cluster that may have been."""
     versions = cluster.perform(lambda _: call(versions_request(), ApiVersionsResponse))
     # Only a cluster that has been upgraded has a level of this feature.
     if any(feature.name == RELEASE_FEATURE for feature in versions.finalized_features):
-        return True
-    if cluster.perform(oldest_release, topic) < TOPIC_ORIGINS.release:
         return True
     return any(history.earlier_ids for history in cluster.perform(look_up_histories, [topic]).values())
 

@@ -307,15 +307,9 @@ class LineageErasure:
         if not has_all_keys and (search.complete_since_ms or is_compacted(self._cluster, node.name)):
             return
         limit = WaitLimit(self._cluster, 0) if self._choices.is_dry_run else self._limit
-        for pipeline, is_assumed in pipelines:
-            if not has_applied_tombstones(self._cluster, pipeline, search, limit):
-                continue
-            self._deleted_by_sink.add((node.name, pipeline.id))
-            if is_assumed:
-                self._outcome.warnings.append(
-                    f"{pipeline.title} has read the tombstones, but has not reported its mode: if it has "
-                    'mode = "insert", a transform or the setting `key`, its database may still have the person'
-                )
+        for pipeline in pipelines:
+            if has_applied_tombstones(self._cluster, pipeline, search, limit):
+                self._deleted_by_sink.add((node.name, pipeline.id))
 
     def _check_topic(self, node: LineageNode) -> None:
         """Report whether a program's output has the keys, and leave its records as they are."""

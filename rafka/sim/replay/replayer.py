@@ -437,7 +437,6 @@ def broker_of(header: RecordingHeader, chance: Entropy) -> CheckedBroker:
         Uuid(bytes.fromhex(str(recorded["directory_id"]))),
         str(recorded["data_dir"]),
         bool(recorded.get("allows_journal")),
-        bool(recorded.get("is_upgrading")),
         created_by,
         saved_clock=bytes.fromhex(str(recorded["saved_clock"])) if "saved_clock" in recorded else None,
         ignores_case=bool(recorded.get("ignores_case")),

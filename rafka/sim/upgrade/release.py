@@ -26,18 +26,18 @@ from rafka.core.effects import Effect
 from rafka.core.errors import RafkaError
 from rafka.core.events import Event, Listed
 from rafka.core.machine import Entropy
-from rafka.core.metadata.features import FIRST_RELEASE, RELEASE_COMMITS
+from rafka.core.metadata.features import PREVIOUS_RELEASE
 from rafka.core.node.node import NodeIdentity
 from rafka.core.node.quorum.config import QuorumConfig
 from rafka.core.types import MonoNs, Now
 
-COMMITS: Final = {release: commit for release, commit in RELEASE_COMMITS.items() if release != FIRST_RELEASE}
+COMMITS: Final = {PREVIOUS_RELEASE: "18c328f06"}
 """The commit of each release from which a simulated upgrade can begin."""
 _PREFIX: Final = "rafka_"
 """A release is imported as the package with this prefix and its commit."""
 _TOP_LEVEL: Final = {
     "__init__.py": b"",
-    "speedups.py": b"MODULE = None\nhot = has_c_twin = lambda definition: definition",
+    "speedups.py": b"MODULE = None\nBUILD = 'pure'\nhot = has_c_twin = lambda definition: definition",
 }
 """Replaces the modules that would load today's compiled code, so that a release runs its own Python."""
 _OWN_MODULE: Final = re.compile(rb'(from |import_module\(f")rafka\b')
@@ -105,7 +105,8 @@ def _released(commit: str, module: str) -> Any:
 def _as_released(commit: str, original: object, module: str) -> Any:
     """Return a copy in the release's class, without the fields that are newer."""
     released_class = getattr(_released(commit, module), type(original).__name__)
-    return released_class(*[getattr(original, name) for name in released_class.__match_args__])
+    names = [name for name in released_class.__match_args__ if hasattr(original, name)]
+    return released_class(**{name: getattr(original, name) for name in names})
 
 
 def _as_current(effect: Any) -> Any:

@@ -14,7 +14,6 @@ from rafka.core.metadata.features import (
     RELEASE,
     RELEASE_0_2,
     RELEASE_FEATURE,
-    release_in_marker,
     release_text,
 )
 from rafka.core.metadata.nodes.releases import previous_release
@@ -74,10 +73,7 @@ class Rollout:
         """Return a starting node's identity as `rafka run` finds it."""
         self.check()
         self._ledger.count(f"starts of the {'new' if host in self.upgraded else 'previous'} release")
-        marker = host.disk.files.get(FINALIZED)
-        if marker is None:
-            return evolve(identity, allows_journal=False, is_upgrading=True)
-        return evolve(identity, created_by=release_in_marker(bytes(marker.data)))
+        return evolve(identity, created_by=self._previous)
 
     def check(self) -> None:
         """Check that a rollback is possible for as long as the operator has not asked to finalize."""

@@ -74,7 +74,7 @@ ABSENT: dict[str, str] = {
     "V01": "network partitions are healed before progress is required, so no disruption lasts for ever.",
     "V03": "retries are up to the clients, and the simulated clients randomize their backoff.",
     "V04": "a follower behind the leader's log start offset restarts from that offset.",
-    "V05, V06": "UG01 to UG03 cover what two versions do to each other.",
+    "V05, V06": "UG02 and UG03 cover what two versions do to each other.",
     **raft.ABSENT,
 }
 """The ids of known bugs that are not planted, each with the reason."""

@@ -12,16 +12,10 @@ from typing import Any
 from rafka.core.metadata import update_features
 from rafka.core.metadata.features import RELEASE_FEATURE
 from rafka.core.metadata.nodes import releases
-from rafka.core.node.cluster import upgrade_marker
 from rafka.core.stored.feature_level_record import FeatureLevelRecord
 from rafka.sim.zoo.registry import Plant, family
 
 BUGS, bug = family("upgrades", "upgrade", groups=0, producers=1, readers=1)
-
-
-@bug("UG01", "apache/kafka#18424", "a data directory is marked for the journal before `finalize`", "UP1")
-def _marks_early(plant: Plant) -> None:
-    plant.replace_result(upgrade_marker, "previous_release", lambda *_: 0)
 
 
 @bug("UG02", "strimzi#10735", "the previous release is stored in a feature record, which it rejects", "UP1")

@@ -13,11 +13,11 @@ from rafka.core.api.describe_quorum_response import (
     ReplicaState,
     TopicData,
 )
-from rafka.core.metadata.features import RELEASE
+from rafka.core.metadata.features import PREVIOUS_RELEASE, RELEASE
 from tests.balance.nodes.cluster_facts import facts, partition, replica
 from tests.cli.command import in_process
 
-OLD = RELEASE - 1
+OLD = PREVIOUS_RELEASE
 WITHOUT_2 = facts(partition(in_sync=(1, 3)), up=(1, 3), silent=(2,))
 
 
@@ -98,3 +98,16 @@ def test_a_drained_broker_that_is_down_is_named_with_its_remedy(monkeypatch, wor
     cluster, releases = facts(racks=dict.fromkeys(range(1, 5))), dict.fromkeys(range(1, 4), RELEASE)
     monkeypatch.setattr(upgrade, "persist", lambda *_: UpgradeFacts(cluster, releases | {4: release}, OLD))
     assert "`rafka unregister 4`" in in_process("upgrade", *words).stderr
+
+
+def test_a_running_controller_that_is_too_old_is_refused_with_the_way_on(monkeypatch):
+    releases = {1: OLD, 2: OLD, 3: OLD, 4: 400}
+    assert named(monkeypatch, "check", 0, UpgradeFacts(facts(), releases, OLD)) == 2
+    monkeypatch.setattr(
+        upgrade, "persist", lambda *_: UpgradeFacts(facts(voters=(1, 2, 3, 4)), releases, OLD)
+    )
+    done = in_process("upgrade", "check")
+    assert done.returncode == 1
+    assert (
+        "node 4 runs Rafka 0.4.0, which 0.6.0 cannot work with: upgrade the cluster to 0.5.0" in done.stdout
+    )

@@ -14,13 +14,13 @@ from rafka.core.errors import ErrorCode
 
 
 @pytest.mark.parametrize("options", [[], ["--forget"]])
-def test_an_older_broker_gets_no_request_that_it_does_not_know(scripted, options):
+def test_apache_kafka_gets_no_request_that_it_does_not_know(scripted, options):
     scripted.answers["MetadataRequest"] = MetadataResponse()
     result = CliRunner().invoke(
         command, ["user", "revoke", "alice", *options, "--bootstrap", scripted.bootstrap]
     )
     assert result.exit_code == 1
-    assert "without revocations: upgrade it to Rafka 0.2.0 or later" in result.stderr
+    assert f"this needs Rafka, and {scripted.bootstrap} runs Apache Kafka" in result.stderr
     assert {type(one) for one in scripted.asked} == {MetadataRequest}
 
 

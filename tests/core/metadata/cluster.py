@@ -9,9 +9,10 @@ from rafka.core.api.create_topics_request import (
     CreateTopicsRequest,
 )
 from rafka.core.machine import Decision
-from rafka.core.metadata.features import ADVERTISED_FEATURES, ELR_FEATURE, RELEASE_FEATURE
+from rafka.core.metadata.features import ADVERTISED_FEATURES, ELR_FEATURE
 from rafka.core.stored.feature_level_record import FeatureLevelRecord
 from rafka.core.types import MonoNs, Now, Uuid, WallMs
+from tests.core.metadata.node_releases import KAFKA
 from tests.core.metadata.world import StandaloneController
 
 SESSION_MS = 9000
@@ -31,7 +32,7 @@ def incarnation_of(node_id, number):
 class ControllerWithBrokers(StandaloneController):
     """brokers: node ids that are registered and active from the start; racks: by node id.
 
-    compares: whether the brokers report their logs, unlike Apache Kafka's and those of Rafka 0.1.0.
+    compares: whether the brokers report their logs, unlike Apache Kafka's.
     """
 
     def __init__(self, brokers=(), racks=None, elr=False, level=25, compares=True, **settings):
@@ -66,8 +67,7 @@ class ControllerWithBrokers(StandaloneController):
         number = self.incarnations[node_id] if incarnation is None else incarnation
         features = [
             Feature(name=name, min_supported_version=low, max_supported_version=high)
-            for name, (low, high) in ADVERTISED_FEATURES.items()
-            if self.compares or name != RELEASE_FEATURE
+            for name, (low, high) in (ADVERTISED_FEATURES if self.compares else KAFKA).items()
         ]
         given = {
             "broker_id": node_id,

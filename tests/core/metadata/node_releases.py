@@ -1,7 +1,7 @@
 """The features that nodes of each release advertise, and the requests that register such nodes."""
 
 from rafka.core.api.broker_registration_request import Feature
-from rafka.core.metadata.features import ADVERTISED_FEATURES, RELEASE_FEATURE
+from rafka.core.metadata.features import RELEASE_FEATURE
 from rafka.core.metadata.image import BROKER, TOPIC
 from rafka.core.stored.register_controller_record import ControllerFeature, RegisterControllerRecord
 from rafka.core.tenant.image import TENANT
@@ -14,21 +14,27 @@ SECOND = FIRST | {
     "share.version": (0, 2),
     "streams.version": (0, 1),
 }
-NODES = {"d79be88": FIRST, "cd8a2fb": SECOND, "Kafka 4.4": SECOND | {"metadata.version": (7, 33)}}
-"""What the released versions and Apache Kafka register."""
+KAFKA = SECOND | {"metadata.version": (7, 33)}
+PREVIOUS = SECOND | {RELEASE_FEATURE: (0, 500)}
+TOO_OLD = {100: FIRST, 101: SECOND} | {one: SECOND | {RELEASE_FEATURE: (0, one)} for one in (200, 300, 400)}
+"""What Apache Kafka 4.4, the previous release and those before it register."""
 SWITCHES = {
-    "tenants": ("alpha", TENANT, "id", "new", {"cd8a2fb"}),
-    "receipts": ("t", TOPIC, "receipts", "on", {"cd8a2fb"}),
-    "schema checks": ("t", TOPIC, "confluent.key.schema.validation", "true", {"cd8a2fb"}),
-    "encryption": ("t", TOPIC, "encryption.key", "k", set()),
-    "bounds": ("", BROKER, "topic.floors", "partitions:1", set()),
+    "tenants": ("alpha", TENANT, "id", "new"),
+    "receipts": ("t", TOPIC, "receipts", "on"),
+    "schema checks": ("t", TOPIC, "confluent.key.schema.validation", "true"),
+    "encryption": ("t", TOPIC, "encryption.key", "k"),
+    "bounds": ("", BROKER, "topic.floors", "partitions:1"),
+    "strict mode": ("", BROKER, "strict.mode.enable", "true"),
+    "legal holds": ("t", TOPIC, "legal.hold", "true"),
+    "retry backoffs": ("workers", 32, "share.retry.backoff.ms", "1000"),
 }
-"""The setting that switches a capability on, and those of NODES that have it."""
-OLD_NODES = NODES | {
-    "56d6f019": {**ADVERTISED_FEATURES, RELEASE_FEATURE: (0, 200)},
-    "0a3c58e0": {**ADVERTISED_FEATURES, RELEASE_FEATURE: (0, 300)},
-    "5ec66af3": {**ADVERTISED_FEATURES, RELEASE_FEATURE: (0, 400)},
-}
+"""The setting that switches a capability on."""
+
+
+def pass_for_kafka(registration):
+    """Make a registration in one node's image look like Apache Kafka's."""
+    registration.features.clear()
+    registration.features.update(KAFKA)
 
 
 def register(cluster, node_id, features):
@@ -48,5 +54,5 @@ def add_controller(cluster, node_id, features):
 
 
 def switch(cluster, feature, *, on=True):
-    name, kind, setting, text, _ = SWITCHES[feature]
+    name, kind, setting, text = SWITCHES[feature]
     return alter(cluster, name, kind, **{setting: text if on else None})

@@ -238,7 +238,7 @@ def test_a_new_minimum_keeps_the_last_known_leader():
 # ---- controllers -------------------------------------------------------------------------------
 
 
-def register(cluster, node_id, low=25, high=33):
+def register(cluster, node_id, low=7, high=33):
     request = ControllerRegistrationRequest(
         controller_id=node_id,
         listeners=[Listener(name="CONTROLLER", host=f"c{node_id}", port=node_id)],
@@ -255,7 +255,7 @@ def test_every_controller_must_have_registered_and_know_the_level():
     code, message = update(cluster, (METADATA_FEATURE, 30, UPGRADE))
     assert (code, "controller 10 has not registered" in message) == (ErrorCode.INVALID_UPDATE_VERSION, True)
     register(cluster, 10, high=29)
-    assert "Controller 10 only supports versions 25-29" in update(cluster, (METADATA_FEATURE, 30, UPGRADE))[1]
+    assert "Controller 10 only supports versions 7-29" in update(cluster, (METADATA_FEATURE, 30, UPGRADE))[1]
     register(cluster, 10)
     assert update(cluster, (METADATA_FEATURE, 30, UPGRADE))[0] == 0
 

@@ -123,7 +123,6 @@ def check_single(folder: Path) -> None:
             take_jobs(node, contents)
         if contents.level >= 200:
             check_erasure_finds_restored_topic(node)
-            node.command("upgrade", "finalize", "--yes", "--wait", PATIENCE_S)
             check_mirror(node, contents)
             check_tiering_restarts(node, contents)
             check_store_is_marked(node)

@@ -32,6 +32,8 @@ sys.stdin.read()
 """
 WHOLE = "#\n#Tue Mar 03 10:00:00 UTC 2026\nnode.id=7\ndirectory.id=rHnhdadkRHe6TaxGiEI_DA\nversion=1\ncluster.id=cmFma2FfcGVlcnNfMDAwMQ\n"
 
+METADATA_LOG = "__cluster_metadata-0/00000000000000000000.log"
+
 
 def contents(path):
     return {p.relative_to(path): p.read_bytes() if p.is_file() else None for p in Path(path).rglob("*")}
@@ -316,3 +318,24 @@ def test_a_directory_with_any_meta_properties_is_used_or_refused(junk):
         (Path(path) / "meta.properties").write_bytes(junk)
         with pytest.raises(DataDirError):
             open_data_dir(path, None)
+
+
+@pytest.mark.parametrize(
+    ("files", "is_clustered", "release"),
+    [
+        ({}, False, 600),
+        ({METADATA_LOG: "", ".finalized": "400\n"}, False, 400),
+        ({METADATA_LOG: "", ".finalized": ""}, True, 200),
+        ({METADATA_LOG: ""}, False, 100),
+        ({METADATA_LOG: ""}, True, 600),  # the registrations tell Rafka from Apache Kafka
+        ({METADATA_LOG: "", "recovery-point-offset-checkpoint": ""}, False, 600),
+    ],
+)
+def test_a_directory_is_marked_with_the_release_that_created_it(tmp_path, files, is_clustered, release):
+    directory = open_data_dir(str(tmp_path), 1)
+    for name, text in files.items():
+        (tmp_path / name).parent.mkdir(exist_ok=True)
+        (tmp_path / name).write_text(text)
+    marked = [directory.mark_release(is_clustered=is_clustered) for _ in range(2)]
+    directory.close()
+    assert (marked, (tmp_path / ".finalized").read_text()) == ([release] * 2, f"{release}\n")

@@ -391,7 +391,7 @@ ADMINISTRATION = long(
         reads("feature downgrade group.version=0 --dry-run", r"group.version", ALTER_CLUSTER),
         reads("upgrade check", r"no upgrade", SEE_CLUSTER),
         reads("upgrade finalize --yes", r"no upgrade", ALTER_CLUSTER),
-        reads("upgrade rollback --dry-run", r"finalized", ALTER_CLUSTER),
+        reads("upgrade rollback", r"finalized", ALTER_CLUSTER),
         reads("migrate check", r"(?i)kafka", f"{SEE_ALL}; describe describe_configs: *"),
         reads("slo report", r"(?i)probe", "read: __rafka_slo"),
         changes(

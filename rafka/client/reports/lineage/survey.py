@@ -18,11 +18,12 @@ from typing import Final, NamedTuple
 
 import attrs
 
+from rafka.client.capabilities import is_rafka
 from rafka.client.catalogs import team_topics
 from rafka.client.dead_letters.share_groups import drop_warnings, share_queues
 from rafka.client.errors import ClientError, NotAuthorized, Unanswered, Unsupported, check
 from rafka.client.group.requests import read_offsets
-from rafka.client.mirrors.status import MirrorStatus, knows_mirrors, merged
+from rafka.client.mirrors.status import MirrorStatus, merged
 from rafka.client.network.topology import Topology, metadata_request, tenant_refusal
 from rafka.client.offsets import LATEST, TopicPartition, ask_leaders
 from rafka.client.reports.groups import SHARE, describe_any_group
@@ -282,7 +283,7 @@ class LineageSurvey:
         versions = yield from prober.ask(
             dict.fromkeys(prober.brokers, versions_request()), ApiVersionsResponse
         )
-        brokers_with_mirrors = [node for node, response in versions.items() if knows_mirrors(response)]
+        brokers_with_mirrors = [node for node, response in versions.items() if is_rafka(response)]
         if not brokers_with_mirrors:
             return
         operations = yield from _cluster_operations()

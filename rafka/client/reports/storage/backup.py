@@ -3,8 +3,8 @@
 from collections.abc import Mapping
 from typing import Final
 
-from rafka.client.capabilities import is_understood
-from rafka.client.errors import Unanswered, Unsupported, check
+from rafka.client.capabilities import is_rafka, kafka_lacks
+from rafka.client.errors import Unanswered, check
 from rafka.client.network.discovery import fetch_metadata
 from rafka.client.network.topology import Topology
 from rafka.client.reports.probes.prober import BrokerProber
@@ -13,7 +13,6 @@ from rafka.core.api.api_versions_response import ApiVersionsResponse
 from rafka.core.api.describe_backup_request import DescribeBackupRequest
 from rafka.core.api.describe_backup_response import DescribeBackupResponse
 from rafka.core.message.base import replaced
-from rafka.core.metadata.capabilities import BACKUPS
 from rafka.core.metadata.features import versions_request
 from rafka.formats.units import size_text, time_text
 
@@ -26,8 +25,8 @@ def describe_backup(topology: Topology) -> Steps[DescribeBackupResponse]:
     metadata = yield from fetch_metadata([], topology)
     nodes, prober = [broker.node_id for broker in metadata.brokers], BrokerProber(topology)
     versions = yield from prober.ask(dict.fromkeys(nodes, versions_request()), ApiVersionsResponse)
-    if versions and not any(map(_knows_backups, versions.values())):
-        raise Unsupported(f"the brokers run a version without {BACKUPS.subject}: {BACKUPS.remedy}")
+    if versions and not any(map(is_rafka, versions.values())):
+        raise kafka_lacks("backups")
     answers = yield from _ask(prober, versions)
     for answer in answers.values():
         check(answer.error_code, "the backup")
@@ -88,7 +87,7 @@ def backup_warnings(description: DescribeBackupResponse) -> list[str]:
 def _ask(
     prober: BrokerProber, versions: Mapping[int, ApiVersionsResponse]
 ) -> Steps[dict[int, DescribeBackupResponse]]:
-    capable = [node for node, response in versions.items() if _knows_backups(response)]
+    capable = [node for node, response in versions.items() if is_rafka(response)]
     return prober.ask(dict.fromkeys(capable, DescribeBackupRequest()), DescribeBackupResponse)
 
 
@@ -102,7 +101,3 @@ def _coordinators(answers: Mapping[int, DescribeBackupResponse]) -> DescribeBack
         return description
     brokers = f"broker{'s' if len(misplaced) > 1 else ''} {', '.join(map(str, misplaced))}"
     return replaced(description, store_problem=f"{brokers}: {enabled[misplaced[0]].store_problem}")
-
-
-def _knows_backups(versions: ApiVersionsResponse) -> bool:
-    return is_understood(BACKUPS, versions)

@@ -6,8 +6,8 @@ A fork is a topic that shares the stored objects of its parent. The shared bytes
 from collections.abc import Iterator, Mapping
 from typing import Final
 
-from rafka.client.capabilities import is_understood
-from rafka.client.errors import ClientError, Unanswered, Unsupported, check
+from rafka.client.capabilities import is_rafka, kafka_lacks
+from rafka.client.errors import ClientError, Unanswered, check
 from rafka.client.network.discovery import fetch_metadata
 from rafka.client.network.topology import Topology
 from rafka.client.reports.probes.prober import BrokerProber
@@ -16,7 +16,6 @@ from rafka.core.api.api_versions_response import ApiVersionsResponse
 from rafka.core.api.describe_storage_request import DescribeStorageRequest
 from rafka.core.api.describe_storage_response import DescribedStorageTopic, DescribeStorageResponse
 from rafka.core.grouping import grouped
-from rafka.core.metadata.capabilities import STORAGE_REPORTS
 from rafka.core.metadata.features import versions_request
 from rafka.core.metadata.topics.names import REMOTE_EXTENTS
 from rafka.core.shape import field, value
@@ -96,7 +95,7 @@ def ask_for_storage(
 ) -> Steps[dict[int, DescribeStorageResponse]]:
     """Ask the brokers that know the request. Any other would close the connection."""
     request = DescribeStorageRequest(only_tiered=only_tiered)
-    capable = [node for node, response in versions.items() if _knows_storage(response)]
+    capable = [node for node, response in versions.items() if is_rafka(response)]
     return prober.ask(dict.fromkeys(capable, request), DescribeStorageResponse)
 
 
@@ -114,15 +113,9 @@ def describe_storage(topology: Topology, *, only_tiered: bool = False) -> Steps[
 
 
 def _failure(versions: Mapping[int, ApiVersionsResponse]) -> ClientError:
-    if not versions or any(map(_knows_storage, versions.values())):
+    if not versions or any(map(is_rafka, versions.values())):
         return Unanswered("no broker has described its storage")
-    return Unsupported(
-        f"the brokers run a version without {STORAGE_REPORTS.subject}: {STORAGE_REPORTS.remedy}"
-    )
-
-
-def _knows_storage(versions: ApiVersionsResponse) -> bool:
-    return is_understood(STORAGE_REPORTS, versions)
+    return kafka_lacks("descriptions of storage")
 
 
 def _summed(rows: list[DescribedStorageTopic]) -> TopicStorage:

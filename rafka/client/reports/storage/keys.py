@@ -2,15 +2,13 @@
 
 from typing import NamedTuple
 
+from rafka.client.capabilities import ask_is_rafka
 from rafka.client.errors import ClientError, Unanswered, Unsupported, check, check_exists
 from rafka.client.network.discovery import fetch_metadata
 from rafka.client.network.topology import Topology
-from rafka.client.script import RequestStep, Steps, call
-from rafka.core.api.api_versions_response import ApiVersionsResponse
+from rafka.client.script import RequestStep, Steps
 from rafka.core.api.describe_storage_request import DescribeStorageRequest
 from rafka.core.api.describe_storage_response import DescribeStorageResponse
-from rafka.core.metadata.capabilities import KEY_COUNTS
-from rafka.core.metadata.features import supported_in, versions_request
 
 
 class KeyUse(NamedTuple):
@@ -59,6 +57,5 @@ def count_keys(topology: Topology, topic: str) -> Steps[list[KeyUse]]:
 def _need_support(topology: Topology, broker: int) -> Steps[None]:
     if broker not in topology.addresses:
         raise Unanswered(f"broker {broker} has a replica, but is not running")
-    versions = yield from call(versions_request(), ApiVersionsResponse, node=broker)
-    if not KEY_COUNTS.is_in(supported_in(versions)):
-        raise Unsupported(f"broker {broker} cannot count records by key: {KEY_COUNTS.remedy}")
+    if not (yield from ask_is_rafka(broker)):
+        raise Unsupported(f"broker {broker} cannot count records by key, as it runs Apache Kafka")

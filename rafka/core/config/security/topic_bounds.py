@@ -127,7 +127,7 @@ def _limits(text: str) -> tuple[tuple[str, str], ...]:
             limits[name] = _BOUNDED[name].parse(limit)
         except ConfigError as error:
             raise ValueError(f"{entry}: {error.why}") from None
-        if limits[name] == PRESERVE:  # version 0.2.0 could not read this bound
+        if limits[name] == PRESERVE:
             raise ValueError(f"{entry}: a bound of {name} is false or true")
     return tuple(limits.items())
 

@@ -240,7 +240,7 @@ def delete(
         for partition in topic.partitions:
             index = partition.partition_index
             code = ErrorCode.NONE
-            # Version 0.1.0 stored offsets of partitions that do not exist. They must remain deletable.
+            # The log may hold offsets of partitions that do not exist. They must remain deletable.
             is_stored = offsets.find(request.group_id, (topic.name, index)) is not None
             if not is_stored and not 0 <= index < topics.count_of(topic.name):
                 code = ErrorCode.UNKNOWN_TOPIC_OR_PARTITION

@@ -2,8 +2,8 @@
 
 Each cleaning finds the next horizon, so that a log without further writes is cleaned again at that time.
 `delete-horizon-checkpoint` carries it over a restart, together with the end of the clean part that it describes.
-The file is not synced. If it is missing, damaged or about another clean part, as after a cleaning by release 0.2.0,
-the horizon counts as past, and one more cleaning finds it again.
+The file is not synced. If it is missing, damaged or about another clean part, the horizon counts as past, and one
+more cleaning finds it again.
 """
 
 from rafka.core.effects import Read, Unlink, Write

@@ -33,7 +33,7 @@ BEGINS_ANEW: the segment does not continue the previous one, whose final chain w
 REWRITTEN: compaction changed the batches, so the next segment does not continue this one.
 INTERIM: only end_offset, position and chain are valid, and the link states nothing about syncs.
 TIMES_VALIDATED: the segment was started by a version that corrects max_timestamp, and no wrong one was seen in it
-(`read/time_scan.py`). Older versions ignore this flag.
+(`read/time_scan.py`).
 """
 
 from struct import Struct

@@ -22,11 +22,7 @@ from rafka.speedups import hot
 
 JOURNAL: Final = File("journal")
 FINALIZED: Final = File(".finalized")
-"""The marker file that allows a journal: it says that no release without journal replay will open this data
-directory.
-
-It holds the number of the release that wrote it, such as 300. Release 0.2.0 left it empty.
-"""
+"""The file that names the release which created a data directory. The previous release needs it to use a journal."""
 ID_BYTES: Final = 8
 FRAME: Final = Struct(">8sII")
 ENTRY: Final = Struct(">qIH")

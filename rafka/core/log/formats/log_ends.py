@@ -6,9 +6,7 @@ of text, or zeros. Each other slot is either zeros or the entry of one log:
     topic id (16)   partition (4)   synced offset (8)   committed offset (8)   zeros (24)   CRC-32 of all that (4)
 
 An entry keeps its slot, and has its own checksum. A torn write therefore leaves each entry old, new or invalid.
-
-In release 0.2.0 the file has only the digest. That release removes the file durably at each start, before it changes
-a log, so no entry survives a rollback and becomes outdated.
+The file may also end after the digest.
 """
 
 from struct import Struct
@@ -18,6 +16,8 @@ from zlib import crc32
 from rafka.core.types import File, TopicIdPartition, Uuid
 
 LOG_ENDS: Final = File(".log-ends")
+HIGH_WATERMARKS: Final = File(".high-watermarks")
+"""A file that stands in for this one until its first save; see `core/migrations.py`."""
 SLOT_BYTES: Final = 64
 EMPTY_SLOT: Final = bytes(SLOT_BYTES)
 _FIELDS: Final = Struct(">16siqq24x")

@@ -1,6 +1,6 @@
 """Lookups by time that read records instead of trusting the max_timestamp in batch headers.
 
-A segment's time index is built from batch headers, and older versions stored them as they were sent: unset by
+A segment's time index is built from batch headers, and a segment may have them as they were sent: unset by
 Sarama before 1.45.1, too small by kafka-go. The first lookup in a segment without the flag TIMES_VALIDATED
 therefore probes it: a small segment completely, a large one in PROBES places. If a header is wrong, the whole
 segment is read once into `Segment.spans`, which replaces its time index until the broker stops. The stored batches

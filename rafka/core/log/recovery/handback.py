@@ -38,7 +38,7 @@ CHECKPOINTS = (LOG_START, CLEANED_UP_TO, REPLICATED_UP_TO)
 def unapplied_log_starts() -> Script[dict[str, int]]:
     """Return the start offsets in Kafka's checkpoint that lie above those of their logs. Raises RafkaError.
 
-    A takeover by Rafka 0.3.0 or earlier leaves them. They cannot be applied later, because the checkpoint has no topic
+    They are left if the takeover did not apply them. That cannot be done later, because the checkpoint has no topic
     ids, and a topic may have been created again since.
     """
     root_sizes = yield from _sizes_in(ROOT)

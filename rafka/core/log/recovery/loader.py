@@ -9,8 +9,8 @@ link is checked without reading batches: the file must be as long as it states, 
 offset, and continue that segment's chain.
 
 The last link names the files with the producer state and the leader epochs. If one is unreadable or does not match,
-all batches are read instead. A segment without links (written by Kafka or an earlier version, or after a power
-failure) is read completely and gets new files.
+all batches are read instead. A segment without links (written by Kafka, or after a power failure) is
+read completely and gets new files.
 
 After a process crash, directory entries may be in the page cache only. They are synced before a file is removed
 because of them, and before the log shows a start offset that only the checkpoint records. Otherwise a power failure

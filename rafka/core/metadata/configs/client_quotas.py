@@ -22,7 +22,6 @@ from rafka.core.api.describe_client_quotas_response import (
 )
 from rafka.core.errors import ErrorCode
 from rafka.core.message import Message
-from rafka.core.metadata.capabilities import QUOTAS, capability_refusal
 from rafka.core.metadata.decision import ControllerContext, ControllerResult, Refusal
 from rafka.core.metadata.image import Image
 from rafka.core.metadata.opaque_records import quota_key
@@ -96,9 +95,7 @@ def _records(entity: QuotaEntity, entry: Alteration, context: ControllerContext)
         problem = problem or wrong_quota(op.key, op.value, keys_of(entity))
     if problem is not None:
         return Refusal(ErrorCode.INVALID_REQUEST, problem)
-    # Every node must run a version that has quotas, and a tenant may store only a limited number of them.
-    if settings and (refusal := capability_refusal(QUOTAS, context)) is not None:
-        return refusal
+    # A tenant may store only a limited number of quotas.
     added = sum(stored_quota(context.image, entity, op.key) is None for op in settings)
     if refusal := reserve_entries("quotas", added, lambda: len(list(_visible_quotas(context))), context):
         return refusal

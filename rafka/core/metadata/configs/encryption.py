@@ -165,8 +165,7 @@ def _shared_key_id(name: str, context: ControllerContext) -> str | Refusal:
         if node is None or not ENCRYPTION.is_in(node.features):
             setting = KEY_FILE if node_id in image.brokers else f"{ALLOW_MISSING}=true"
             return _invalid(
-                f"Node {node_id} cannot serve encrypted topics: start it with {setting}, on a version of Rafka "
-                "that has this setting, or unregister it."
+                f"Node {node_id} cannot serve encrypted topics: run Rafka with {setting} on it, or unregister it."
             )
     holders: dict[str, int] = {}
     start = f"{_KEY_FEATURE}{name}:"

@@ -1,8 +1,8 @@
 """Finds security settings that differ between nodes, although they protect a cluster only if they are equal.
 
 A node registers each such setting that differs from its default as a feature `rafka.setting.NAME=VALUE`, which is
-never finalized. None of these settings is a secret. Nodes that are too old to register them are left out of the
-comparison, but an old controller is reported if it ignores a protection that is in use.
+never finalized. None of these settings is a secret. Apache Kafka does not register them, and is left out of the
+comparison. But any controller is reported if it ignores a protection that is in use.
 """
 
 from collections.abc import Collection, Iterator, Mapping
@@ -21,8 +21,8 @@ from rafka.core.config.security.topic_bounds import BOUND_SETTINGS
 from rafka.core.config.setting import entries
 from rafka.core.config.settings import Listener, Settings
 from rafka.core.grouping import grouped
-from rafka.core.metadata.capabilities import CAPABILITIES, SETTING_COMPARISON, TOPIC_BOUNDS
-from rafka.core.metadata.features import Range
+from rafka.core.metadata.capabilities import CAPABILITIES, TOPIC_BOUNDS
+from rafka.core.metadata.features import RELEASE_FEATURE, Range
 from rafka.core.metadata.image import BrokerImage, ControllerImage, Image
 from rafka.core.shape import value
 
@@ -89,25 +89,27 @@ def protection_gaps(image: Image, settings: Settings) -> Iterator[ProtectionGap]
 
 
 def _ignored(image: Image, *, has_bounds: bool) -> Iterator[ProtectionGap]:
-    """Yield the protections in use that an older controller ignores. Nothing keeps such a controller out.
+    """Yield the protections in use that a controller ignores. Nothing keeps such a controller out.
 
-    A capability is a feature of Rafka that only some versions have. `has_bounds` says whether any node's static
+    A capability is a feature of Rafka that only some nodes have. `has_bounds` says whether any node's static
     settings put maximums or minimums on topic settings.
     """
     for capability in CAPABILITIES:
-        older = [
+        ignoring = [
             str(node_id)
             for node_id, node in sorted(image.controllers.items())
             if node_id != image.node_id and not capability.is_in(node.features)
         ]
-        if older and ((capability is TOPIC_BOUNDS and has_bounds) or capability.is_used(image)):
-            yield ProtectionGap(capability.subject, f"ignored by node {', '.join(older)}", capability.remedy)
+        if ignoring and ((capability is TOPIC_BOUNDS and has_bounds) or capability.is_used(image)):
+            yield ProtectionGap(
+                capability.subject, f"ignored by node {', '.join(ignoring)}", capability.remedy
+            )
 
 
 def has_unguarded_controller(image: Image) -> bool:
     """Whether a controller is known to run without the authorizer."""
     return any(
-        SETTING_COMPARISON.is_in(controller.features) and AUTHORIZER not in _values_in(controller.features)
+        RELEASE_FEATURE in controller.features and AUTHORIZER not in _values_in(controller.features)
         for controller in image.controllers.values()
     )
 
@@ -167,14 +169,14 @@ def _short(text: str) -> str:
 
 
 def _registered(image: Image) -> Iterator[tuple[int, _NodeProtections]]:
-    """Yield the roles and security settings of each registered node that is new enough to register them."""
+    """Yield the roles and security settings of each node that has registered them, together with its release."""
     for node_id in {**image.brokers, **image.controllers}:
         both: dict[str, BrokerImage | ControllerImage | None] = {
             CONTROLLER: image.controllers.get(node_id),
             BROKER: image.brokers.get(node_id),
         }
         registrations = {
-            role: node for role, node in both.items() if node and SETTING_COMPARISON.is_in(node.features)
+            role: node for role, node in both.items() if node and RELEASE_FEATURE in node.features
         }
         if registrations:
             listeners = [_LISTENER + end.name for node in registrations.values() for end in node.endpoints]

@@ -2,7 +2,7 @@
 
 A receipt proves that a record is in a partition's log, by a path in a hash tree over the records. Brokers propose
 their keys and the start offsets ("facts") in an IncrementalAlterConfigs with the resource type RECEIPT_FACTS. Each
-fact becomes a ConfigRecord whose name is not a known setting, which every version of Rafka and Kafka preserves.
+fact becomes a ConfigRecord whose name is not a known setting, which both Rafka and Apache Kafka preserve.
 
 A key stays until it is deleted by its name. The first start offset that is proposed for a partition stays until the
 topic's receipts are turned off.

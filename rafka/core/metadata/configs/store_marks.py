@@ -8,7 +8,7 @@ The *backup id* is a random number that a newly formatted cluster gets when its 
 part of the name of the backup's folder, so that a cluster which is formatted under an old cluster id does not continue
 the old cluster's backup. An upgraded cluster gets none, because it may already have a folder.
 
-Both are stored as ConfigRecords, which every version preserves.
+Both are stored as ConfigRecords, which Apache Kafka preserves too.
 """
 
 import re

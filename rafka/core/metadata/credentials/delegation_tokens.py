@@ -27,7 +27,6 @@ from rafka.core.config.setting import INT64_MAX
 from rafka.core.errors import ErrorCode
 from rafka.core.message import Message
 from rafka.core.message.base import replaced
-from rafka.core.metadata.capabilities import TOKENS, capability_refusal
 from rafka.core.metadata.credentials.lookup import delegation_tokens, has_expired
 from rafka.core.metadata.decision import ControllerContext, ControllerResult
 from rafka.core.metadata.image import Image
@@ -147,8 +146,7 @@ def _creation_error(types: set[str], principals: list[str], context: ControllerC
     renewers_length = sum(len(name) for token in owned for name in token.renewers)
     if len(owned) >= OWNED_MAX or renewers_length >= OWNED_RENEWERS_LENGTH_MAX:
         return ErrorCode.POLICY_VIOLATION
-    refusal = capability_refusal(TOKENS, context)
-    return ErrorCode.NONE if refusal is None else refusal.code
+    return ErrorCode.NONE
 
 
 def _renewable(

@@ -1,7 +1,7 @@
 """RevokeUser: nodes end the user's sessions, and the tokens that it has at that moment stop working.
 
 The metadata keeps the time of each user's last revocation, by the controller's clock. It is a ConfigRecord, which
-nodes of every version can read, of a resource type that the configuration APIs do not serve.
+Apache Kafka can read too, of a resource type that the configuration APIs do not serve.
 """
 
 from typing import Final

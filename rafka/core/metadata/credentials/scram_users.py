@@ -26,7 +26,6 @@ from rafka.core.api.describe_user_scram_credentials_response import (
 )
 from rafka.core.errors import ErrorCode
 from rafka.core.message import Message
-from rafka.core.metadata.capabilities import SCRAM, capability_refusal
 from rafka.core.metadata.credentials.lookup import scram_credential, scram_credentials, token_removals
 from rafka.core.metadata.decision import ControllerContext, ControllerResult, Refusal
 from rafka.core.security.sasl.credentials import credential_record
@@ -92,7 +91,7 @@ def _record(change: CredentialChange, context: ControllerContext) -> Message | R
         return RemoveUserScramCredentialRecord(name=change.name, mechanism=change.mechanism)
     if problem := _wrong_with(change):
         return Refusal(ErrorCode.UNACCEPTABLE_CREDENTIAL, problem)
-    return capability_refusal(SCRAM, context) or credential_record(
+    return credential_record(
         change.name, _BY_NUMBER[change.mechanism], change.salt, change.salted_password, change.iterations
     )
 

@@ -1,6 +1,6 @@
 """The metadata of mirrors. A mirror copies topics, group offsets and ACLs from another cluster, its source.
 
-All of this metadata is stored as ConfigRecords, which nodes of every version preserve:
+All of this metadata is stored as ConfigRecords, which Apache Kafka preserves too:
 
     a mirror        its settings, state and revision, under the resource type MIRROR
     a topic         the settings `mirror.*`, which only the controller writes
@@ -57,7 +57,7 @@ REVISION: Final = "revision"
 NEEDS_KEY: Final = "needs.key"
 """Marks a mirror that creates no unencrypted copy of an encrypted topic.
 
-A mirror lacks the mark if it was created before the upgrade from 0.2.0 was finalized.
+Every new mirror gets the mark, but a stored one may lack it.
 """
 POINTS_SINCE: Final = "points.since.ms"
 """The time since which compaction waits for the mirror's consistent points (`points.py`)."""

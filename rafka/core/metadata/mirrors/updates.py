@@ -193,8 +193,8 @@ def _follow(
             return refusal
         added = _ahead(new_partitions(len(topic.partitions), placed, overrides, context), wanted)
         records += (partition_record(topic.topic_id, partition) for partition in added)
-    # A copy stores the ids that its records have had in other clusters. It lacks them if it was created before the
-    # upgrade was finalized.
+    # A copy stores the ids that its records have had in other clusters. It lacks them if they could not be stored
+    # when it was created.
     if lacks_history(image, name, wanted.earlier_ids):
         records += history_records(image, name, [*wanted.earlier_ids, *earlier_ids(image, name)])
     records += copied_origin_records(image, name, wanted.derived_from)
@@ -284,7 +284,7 @@ def _create(
     settings = _followed(mirror, wanted) | protections
     if ENCRYPTION_KEY in protections:
         keyed = with_encryption(name, {ENCRYPTION_KEY: protections[ENCRYPTION_KEY]}, context)
-        # If this cluster cannot use the key, only a mirror from an older release, which lacks NEEDS_KEY, goes on.
+        # If this cluster cannot use the key, only a mirror without NEEDS_KEY goes on.
         if isinstance(keyed, Refusal) and NEEDS_KEY not in mirror.given:
             del settings[ENCRYPTION_KEY]  # the broker reports that the key stays behind
         elif isinstance(keyed, Refusal):

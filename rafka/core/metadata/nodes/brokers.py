@@ -27,10 +27,17 @@ from rafka.core.api.unregister_broker_request import UnregisterBrokerRequest
 from rafka.core.api.unregister_broker_response import UnregisterBrokerResponse
 from rafka.core.config.settings import Settings
 from rafka.core.errors import ErrorCode
-from rafka.core.metadata.capabilities import LOG_COMPARISON, lacks_required
+from rafka.core.metadata.capabilities import lacks_required
 from rafka.core.metadata.decision import ControllerContext, ControllerResult
 from rafka.core.metadata.draft import Draft
-from rafka.core.metadata.features import CORDONED_LEVEL, METADATA_FEATURE, Range, unsupported_reason
+from rafka.core.metadata.features import (
+    CORDONED_LEVEL,
+    METADATA_FEATURE,
+    RELEASE_FEATURE,
+    Range,
+    is_too_old,
+    unsupported_reason,
+)
 from rafka.core.metadata.image import BROKER, CORDON_MARKER, BrokerImage, Image
 from rafka.core.metadata.nodes.broker_transitions import (
     begin_controlled_shutdown,
@@ -93,18 +100,18 @@ def _end_previous(draft: Draft, request: BrokerRegistrationRequest, previous: Br
     Return whether the broker has come back with an emptied or older copy of its data directory, which may lack
     records that it has acknowledged.
     """
-    reports_incarnations = LOG_COMPARISON.is_in(_features(request))
+    reports_incarnations = RELEASE_FEATURE in _features(request)
     if not reports_incarnations:
-        # This broker's release does not report the ends of its logs, so no election may compare logs now.
+        # Apache Kafka does not report the ends of its logs, so no election may compare logs now.
         draft.all_report_logs = False
     if previous is None:
         replace_incarnation(draft, request.broker_id, was_clean=False)
         return False
     was_clean = previous.epoch == request.previous_broker_epoch
     # A data directory lists the incarnations that have used it. If the previous one is missing, the directory is
-    # from before that incarnation ran.
+    # from before that incarnation ran. An incarnation that registered no release has not listed itself.
     is_listed = was_clean or previous.incarnation_id in request.earlier_incarnations
-    is_outdated = reports_incarnations and LOG_COMPARISON.is_in(previous.features) and not is_listed
+    is_outdated = reports_incarnations and RELEASE_FEATURE in previous.features and not is_listed
     is_replaced = bool(previous.directories) and not any(
         directory in request.log_dirs for directory in previous.directories
     )
@@ -137,7 +144,7 @@ def _refusal(request: BrokerRegistrationRequest, context: ControllerContext) -> 
     finalized = {**dict.fromkeys(features, 0), **context.image.features}
     if any(unsupported_reason(level, "it", features.get(name)) for name, level in finalized.items()):
         return ErrorCode.UNSUPPORTED_VERSION
-    # The broker lacks a capability that the cluster uses, or runs a release from before a finalized upgrade.
+    # The broker lacks a capability that the cluster uses, or runs a release that may no longer run in it.
     if lacks_required(features, context.image) or is_left_behind(features, context.image):
         return ErrorCode.UNSUPPORTED_VERSION
     return ErrorCode.NONE
@@ -194,7 +201,8 @@ def broker_heartbeat(
 ) -> ControllerResult:
     """Answer a BrokerHeartbeat."""
     broker = context.image.brokers.get(request.broker_id)
-    if broker is None or broker.epoch != request.broker_epoch:
+    # A broker that is too old registers again after this error, and stops when that is refused.
+    if broker is None or broker.epoch != request.broker_epoch or is_too_old(broker.features):
         return ControllerResult(BrokerHeartbeatResponse(error_code=ErrorCode.STALE_BROKER_EPOCH), [])
     is_caught_up = _note_heartbeat(request, broker, context.image, context.settings, heartbeats, now)
     before = _state_of(broker)

@@ -10,7 +10,14 @@ from rafka.core.api.unregister_controller_response import UnregisterControllerRe
 from rafka.core.errors import ErrorCode
 from rafka.core.message import Message
 from rafka.core.metadata.decision import ControllerContext, ControllerResult
-from rafka.core.metadata.features import CONTROLLERS_LEAVE_LEVEL, METADATA_FEATURE, UNREGISTERED
+from rafka.core.metadata.features import (
+    CONTROLLERS_LEAVE_LEVEL,
+    METADATA_FEATURE,
+    UNREGISTERED,
+    is_too_old,
+    release_of,
+    too_old_text,
+)
 from rafka.core.metadata.snapshot import controller_record
 from rafka.core.shape import evolve
 from rafka.core.stored.register_controller_record import (
@@ -23,10 +30,14 @@ from rafka.core.types import Uuid
 
 
 def register_controller(
-    request: ControllerRegistrationRequest, context: ControllerContext
+    request: ControllerRegistrationRequest, _context: ControllerContext
 ) -> ControllerResult:
     """Answer a ControllerRegistration, which replaces any earlier registration of the node."""
-    del context
+    features = {f.name: (f.min_supported_version, f.max_supported_version) for f in request.features}
+    if is_too_old(features):
+        message = too_old_text(f"Node {request.controller_id}", release_of(features))
+        body = ControllerRegistrationResponse(error_code=ErrorCode.UNSUPPORTED_VERSION, error_message=message)
+        return ControllerResult(body, [])
     record = RegisterControllerRecord(
         controller_id=request.controller_id,
         incarnation_id=request.incarnation_id,
@@ -53,7 +64,7 @@ def unregister_controller(
 
     Kafka refuses the request below the metadata.version that has UnregisterControllerRecord. But a controller that
     is gone and still registered holds up every upgrade. Below that version, the registration is therefore written
-    again with the incarnation id `UNREGISTERED`, which other versions take for a restart.
+    again with the incarnation id `UNREGISTERED`, which Apache Kafka takes for a restart.
     """
     node_id, image = request.controller_id, context.image
     if (controller := image.controllers.get(node_id)) is None:

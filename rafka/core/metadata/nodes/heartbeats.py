@@ -23,7 +23,7 @@ CLOCKS_PER_HEARTBEAT = 16
 
 
 class DiskState(IntEnum):
-    """What a broker's heartbeats say about its disk (`node/disk_watchdog.py`). Other releases say WORKING."""
+    """What a broker's heartbeats say about its disk (`node/disk_watchdog.py`). Apache Kafka says WORKING."""
 
     WORKING = 0
     STALLED = 1

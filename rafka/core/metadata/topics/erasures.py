@@ -19,7 +19,7 @@ from rafka.core.config.security.erasures import STORED, Erasure, Erasures, erasu
 from rafka.core.config.topic import LEGAL_HOLD, MIRROR_NAME, is_held, kinds_in
 from rafka.core.errors import ErrorCode
 from rafka.core.message import Message
-from rafka.core.metadata.capabilities import DISKLESS_ERASURES, ERASURES, capability_refusal
+from rafka.core.metadata.capabilities import ERASURES, capability_refusal
 from rafka.core.metadata.decision import ControllerContext, ControllerResult, Refusal
 from rafka.core.metadata.image import TOPIC, Image, TopicImage
 from rafka.core.metadata.mirrors.model import has_copied_hold, saved_name
@@ -177,8 +177,7 @@ def _refusal(request: EraseRecordsRequest, topic: TopicImage, context: Controlle
         if has_copied_hold(context.image, topic.name):
             kinds.discard(TopicKind.HELD)
     refusal = refusal_of_combination(kinds, TopicOperation.ERASE, topic.name, overrides.get(MIRROR_NAME, ""))
-    capability = DISKLESS_ERASURES if TopicKind.DISKLESS in kinds else ERASURES
-    return refusal or capability_refusal(capability, context)
+    return refusal or capability_refusal(ERASURES, context)
 
 
 def _refused(refusal: Refusal) -> ControllerResult:

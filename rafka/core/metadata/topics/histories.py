@@ -4,7 +4,7 @@ A mirror copies a topic with its offsets and leader epochs, but the copy has a t
 remembers the ids of the topics that it continues, and a client can tell it from a topic that was deleted and created
 again (`client/positions.py`). The first of these ids is the *history id*, which all copies of a topic share.
 
-The ids are stored in a ConfigRecord that is not a topic setting. Nodes of every version preserve such a record, it is
+The ids are stored in a ConfigRecord that is not a topic setting. Every node preserves such a record, it is
 deleted with its topic, and neither a fork nor a tool that copies settings passes it on to another topic. A second
 record of that kind holds the leader epoch of the topic's last failover that was no promotion.
 
@@ -30,7 +30,7 @@ def earlier_ids(image: Image, topic: str) -> list[Uuid]:
     record = image.carried.get(config_key(TOPIC, topic, EARLIER_IDS))
     texts = record.value.split(",") if isinstance(record, ConfigRecord) and record.value else []
     # The last id is that of the mirror's source topic, which the topic's settings name.
-    # The copy of an original needs no record, and none is written before the upgrade from 0.2.0 is finalized.
+    # The copy of an original needs no record, and another copy may not have one yet (`lacks_history`).
     source = image.own_config(topic).get(MIRROR_SOURCE)
     if source is not None and source not in texts:
         texts.append(source)

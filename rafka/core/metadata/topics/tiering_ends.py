@@ -5,10 +5,10 @@ It removes the lists of a topic that is no longer tiered. But it may be unavaila
 tiering is off. The old list would then be served again, with records that have been deleted since.
 
 So the controller begins a new leader epoch when tiering ends, and stores that epoch in a ConfigRecord whose name is
-not a known setting, which every version preserves. A list that a leader last opened in an earlier epoch is
+not a known setting, which every node preserves. A list that a leader last opened in an earlier epoch is
 obsolete.
 
-The record is written only while the capability TIERING_ENDS is available. Until then,
+In an upgraded cluster, tiering may have been switched off without this record. Then
 `remote.log.delete.on.disable=true`, without which tiering cannot be switched off, is the only sign that an old list
 may exist. So the record is written later, when that sign is removed or tiering is switched on.
 """

@@ -22,7 +22,7 @@ from rafka.core.effects import Reply
 from rafka.core.errors import ErrorCode
 from rafka.core.events import Answered, PeerEvent, Requested
 from rafka.core.message import Message
-from rafka.core.metadata.capabilities import MIRROR_RECOVERY, node_without
+from rafka.core.metadata.capabilities import kafka_node
 from rafka.core.metadata.topics.names import CONSUMER_OFFSETS
 from rafka.core.node import channels
 from rafka.core.node.backup.cutter import HOLD_NS
@@ -80,8 +80,8 @@ class CutService:
             return
         self._served, self._waiting = self._waiting, []
         self._began_ns = now.mono
-        if (old_node := node_without(MIRROR_RECOVERY, node.image)) is not None:
-            self._fail(f"node {old_node} runs an older version", now)
+        if (node_id := kafka_node(node.image)) is not None:
+            self._fail(f"node {node_id} runs Apache Kafka", now)
             return
         self._offsets = []
         self._mirrored = self._mirrored_now()

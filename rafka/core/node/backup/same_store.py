@@ -1,8 +1,7 @@
 """Lets a leader check that it has the same object store as the backup's coordinator, before it uploads anything.
 
 A restore point would otherwise name objects that are in another store. The coordinator stores a chain's marker before
-it asks for copies, so the leader looks for that marker. This needs nothing from the metadata, and so also works before
-an upgrade is finalized.
+it asks for copies, so the leader looks for that marker. This needs nothing from the metadata.
 """
 
 from typing import Final

@@ -10,6 +10,7 @@
                   while active, probes brokers that appear to be dead                broker_liveness.py
     any node      corrects its clock by the majority                                 clock_skew.py
                   forwards requests to the active controller                         forwarder.py
+                  notices nodes that are too old to work with                        old_nodes.py
 
 A node forwards even if it is the active controller itself, so that a request is retried after a leader change. A
 single node does not import this module.
@@ -38,6 +39,7 @@ from rafka.core.node.cluster.clock_skew import ClusterClock
 from rafka.core.node.cluster.controller_registration import ControllerRegistration, controller_registration_of
 from rafka.core.node.cluster.forwarder import Forwarder
 from rafka.core.node.cluster.network_isolation import IsolationDetector
+from rafka.core.node.cluster.old_nodes import OldNodes
 from rafka.core.node.partitions import Partitions
 from rafka.core.node.quorum.raft_manager import SUPERSEDED, RaftManager
 from rafka.core.node.replicas.directory_assignments import DirectoryAssignments
@@ -72,6 +74,7 @@ class ClusterMembership:
     offline_replicas: OfflineReplicas = field(init=False)
     log_ends: ReportedLogs = field(init=False)
     clock: ClusterClock = field(init=False)
+    old_nodes: OldNodes = field(init=False)
     lifecycle: BrokerLifecycle | None = None
     """None until the node listens, and without the broker role."""
     isolation: IsolationDetector | None = None
@@ -97,6 +100,8 @@ class ClusterMembership:
         )
         self.log_ends = ReportedLogs(self.quorum.image, self.partitions)
         self.clock = ClusterClock(self.out)
+        inter_broker = self.settings.membership.inter_broker if self.is_broker else None
+        self.old_nodes = OldNodes(self.out, self.quorum, inter_broker)
 
     @property
     def is_controller(self) -> bool:
@@ -202,7 +207,7 @@ class ClusterMembership:
             return SUPERSEDED
         if self.quorum.broken is not None:
             return f"{self.quorum.broken}: repair the disk, then start it again"
-        return None if self.lifecycle is None else self.lifecycle.failed
+        return self.old_nodes.fatal_error or (None if self.lifecycle is None else self.lifecycle.failed)
 
     def needs_followers_from(self) -> int:
         """Return the time from which only frequent fetches of its followers show that this broker still leads."""
@@ -307,6 +312,7 @@ class ClusterMembership:
         if self.barrier.held:
             self.barrier.tick(now)
         self.liveness.tick()
+        self.old_nodes.tick(now)
         self.offline_replicas.broker_epoch = self.broker_epoch
         if self.registration is not None:
             self.registration.tick(now)

@@ -5,6 +5,7 @@ A single node has none of them, and does not import this module. Source: KIP-590
 
 from rafka.core.api.broker_heartbeat_request import BrokerHeartbeatRequest
 from rafka.core.api.broker_registration_request import BrokerRegistrationRequest
+from rafka.core.api.controller_registration_request import ControllerRegistrationRequest
 from rafka.core.api.envelope_request import EnvelopeRequest
 from rafka.core.api.envelope_response import EnvelopeResponse
 from rafka.core.api_rules import DISCOVERY, FORWARDED, RULES, ApiRule, Family
@@ -22,6 +23,8 @@ from rafka.core.node.routing.refusals import ErrorResults
 from rafka.core.node.routing.router import CheckChain, Router
 from rafka.core.shape import evolve, mutable
 from rafka.core.types import Now
+
+_FROM_RUNNING_NODES = ("BrokerHeartbeat", "BrokerRegistration", "ControllerRegistration")
 
 
 @mutable
@@ -42,6 +45,7 @@ class ClusterChecks:
         return (
             (self._close_if_isolated, lambda rule: rule.has(DISCOVERY)),
             (self._close_on_wrong_listener, lambda rule: len(rule.api.listeners) == 1),
+            (self._notice_old_node, lambda rule: rule.api.name in _FROM_RUNNING_NODES),
             (self._track_liveness, lambda rule: rule.api.name in ("BrokerHeartbeat", "BrokerRegistration")),
             *local,
             (self._forward, self._is_forwarded),
@@ -75,6 +79,25 @@ class ClusterChecks:
             return False
         reason = f"{api.name} is for the listeners of {api.listeners[0]}s"
         self.member.out.effects.append(Close(event.conn, reason))
+        return True
+
+    def _notice_old_node(self, event: Requested, _client: ClientIdentity, now: Now) -> bool:
+        """Tell `OldNodes` who has sent a request. If this node must stop instead, the sender is spared the refusal."""
+        body, old_nodes = event.body, self.member.old_nodes
+        old_nodes.tick(now)  # a controller can become active and get a request in the same turn
+        if isinstance(body, BrokerHeartbeatRequest):
+            broker = self.member.quorum.image.brokers.get(body.broker_id)
+            if broker is not None and broker.epoch == body.broker_epoch:
+                old_nodes.heard(body.broker_id, broker.features)
+        else:
+            assert isinstance(body, BrokerRegistrationRequest | ControllerRegistrationRequest)
+            node_id = body.broker_id if isinstance(body, BrokerRegistrationRequest) else body.controller_id
+            old_nodes.heard(
+                node_id, {f.name: (f.min_supported_version, f.max_supported_version) for f in body.features}
+            )
+        if old_nodes.fatal_error is None:
+            return False
+        self.member.out.effects.append(Close(event.conn, "this node is stopping"))
         return True
 
     def _track_liveness(self, event: Requested, _client: ClientIdentity, now: Now) -> bool:

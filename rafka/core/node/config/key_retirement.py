@@ -15,7 +15,7 @@ from rafka.core.config.setting import entries
 from rafka.core.effects import Reply
 from rafka.core.errors import ErrorCode
 from rafka.core.events import Answered, PeerEvent, Requested
-from rafka.core.metadata.capabilities import KEY_COUNTS, node_without
+from rafka.core.metadata.capabilities import kafka_node
 from rafka.core.metadata.configs.alter_configs import ConfigOperation
 from rafka.core.metadata.image import TOPIC
 from rafka.core.node import channels
@@ -38,7 +38,7 @@ class KeyRetirementGuard:
         """Hold a request back if it retires a key. Return False if the router is to serve the request as usual."""
         if client.is_forwarded or request is self._released or not self._retired_keys(request):
             return False
-        can_all_nodes_count = node_without(KEY_COUNTS, self.node.image) is None
+        can_all_nodes_count = kafka_node(self.node.image) is None
         if not can_all_nodes_count:
             return False
         # A broker usually leaves the authorization to the controller, but a count is costly and tells of records.

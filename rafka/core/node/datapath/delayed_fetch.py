@@ -147,7 +147,7 @@ class DelayedFetch:
         """Note in which form the client needs its batches.
 
         Followers need them as they are stored. So do mirrors and the commands that compare logs, which fetch as
-        consumers. In every release those use topic ids, and name no other software than Rafka in ApiVersions.
+        consumers. Those use topic ids, and name no other software than Rafka in ApiVersions.
         Other clients that are new enough for topic ids do name their software (KIP-511).
         """
         self.is_native = client.listener.is_native

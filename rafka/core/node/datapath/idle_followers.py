@@ -2,7 +2,7 @@
 
 A broker exchanges a fetch with each of its peers after every such wait, so in a large cluster those exchanges would be
 most of what an idle broker does. A follower that has nothing new to report therefore offers a longer wait, in Rafka's
-own field `idle_wait_ms`. Apache Kafka and earlier releases ignore the field. The leader *extends* the wait if the
+own field `idle_wait_ms`. Apache Kafka ignores the field. The leader *extends* the wait if the
 follower is in sync and knows the high watermark in every partition of its session.
 
 An extension delays nothing, because it ends as soon as either side needs an exchange:

@@ -1,7 +1,7 @@
 """Tells a follower to copy a compacted log again if it may have missed tombstones or transaction markers.
 
 That happens when compaction removes them while the follower is away (`log/compaction/removals.py`). The response
-has OFFSET_OUT_OF_RANGE and, unlike any other error, the leader's offsets. Kafka and Rafka 0.1.0 would repeat the
+has OFFSET_OUT_OF_RANGE and, unlike any other error, the leader's offsets. Apache Kafka would repeat the
 fetch for ever, so such a follower gets the records, and the operator gets a warning.
 """
 
@@ -9,7 +9,7 @@ from rafka.core.api.fetch_request import FetchPartition
 from rafka.core.api.fetch_response import PartitionData
 from rafka.core.errors import ErrorCode
 from rafka.core.log.compaction.removals import FollowerFetch
-from rafka.core.metadata.capabilities import OUTDATED_LOGS
+from rafka.core.metadata.capabilities import OWN_REQUESTS
 from rafka.core.metadata.image import Image
 from rafka.core.node.datapath.delayed_fetch import DelayedFetch
 from rafka.core.node.datapath.fetch_results import empty_partition
@@ -34,9 +34,9 @@ def outdated_refusal(
     if log.removals.admits(position, held_until):
         return None
     broker = image.brokers.get(node_id)
-    if broker is None or broker.epoch < broker_epoch:  # its release is not known yet
+    if broker is None or broker.epoch < broker_epoch:  # its registration is not known yet
         return empty_partition(partition, requested)
-    if not OUTDATED_LOGS.is_in(broker.features):
+    if not OWN_REQUESTS.is_in(broker.features):
         log.out.note(
             "warning",
             "follower may have missed tombstones or markers",

@@ -7,19 +7,17 @@ that the lag is unknown instead of stale. Only a broker that serves metrics has 
 
 from typing import Final
 
-from rafka.core.api.describe_configs_response import DescribeConfigsResponse
 from rafka.core.api.describe_lag_response import DescribeLagResponse
 from rafka.core.config.observability import LAG_INTERVAL_ROW, number_of
 from rafka.core.events import Answered, PeerEvent
 from rafka.core.machine import bind
-from rafka.core.metadata.capabilities import LAG_REQUESTS
+from rafka.core.metadata.capabilities import OWN_REQUESTS
 from rafka.core.metadata.image import NO_LEADER, Image
 from rafka.core.metadata.partition_image import PartitionImage
 from rafka.core.metadata.topics.names import CONSUMER_OFFSETS, SHARE_GROUP_STATE
 from rafka.core.node import channels
 from rafka.core.node.context import NodeContext
 from rafka.core.node.coordinators.table import Coordinators
-from rafka.core.node.lag import legacy
 from rafka.core.node.lag.messages import OFFSETS_MAX, OffsetLag, ReadOffset, lag_request, lags_in
 from rafka.core.node.lag.reader import LagReader, OffsetLags
 from rafka.core.sweep import Sweep
@@ -130,10 +128,10 @@ class LagMonitor:
             self.reader.read(offsets, bind(self._measured, leader), now)
             return
         registered = brokers.image.brokers.get(leader)
-        knows_describe_lag = registered is not None and LAG_REQUESTS.is_in(registered.features)
-        # A broker of an older release takes the same question in a DescribeConfigs.
-        request = lag_request(offsets) if knows_describe_lag else legacy.lag_request(offsets)
-        self._asked[brokers.send(self, leader, request, channels.LAG)] = leader
+        if registered is None or not OWN_REQUESTS.is_in(registered.features):
+            self._store(self._queues.pop(leader), {})  # Apache Kafka would close the connection
+            return
+        self._asked[brokers.send(self, leader, lag_request(offsets), channels.LAG)] = leader
 
     def answered(self, event: PeerEvent, now: Now) -> None:
         """Take a leader's response. Without one, all its remaining offsets are unknown."""
@@ -141,8 +139,6 @@ class LagMonitor:
         response = event.body if isinstance(event, Answered) else None
         if isinstance(response, DescribeLagResponse):
             self._measured(leader, lags_in(response), now)
-        elif isinstance(response, DescribeConfigsResponse):
-            self._measured(leader, legacy.lags_in(response), now)
         else:
             self._store(self._queues.pop(leader), {})
 

@@ -9,7 +9,6 @@ from collections.abc import Callable, Sequence
 from functools import partial
 from typing import Final, NamedTuple
 
-from rafka.core.api.describe_configs_request import DescribeConfigsRequest
 from rafka.core.api.describe_lag_request import DescribeLagRequest
 from rafka.core.client_identity import ClientIdentity
 from rafka.core.config.log import INT64_MAX
@@ -17,10 +16,7 @@ from rafka.core.effects import Reply
 from rafka.core.errors import ErrorCode
 from rafka.core.events import Requested
 from rafka.core.log.log import Log
-from rafka.core.message import Message
-from rafka.core.node.channels import PARTITION_LAG
 from rafka.core.node.context import NodeContext
-from rafka.core.node.lag import legacy
 from rafka.core.node.lag.messages import OffsetLag, ReadOffset, lag_response, offsets_in
 from rafka.core.record.batch import Header
 from rafka.core.replication.partition import Partition
@@ -39,7 +35,6 @@ RATE_WINDOW_NS: Final = 60_000_000_000
 """The window over which a log's growth is measured, to estimate when retention.bytes reaches a record."""
 
 OffsetLags = dict[ReadOffset, OffsetLag]
-_Respond = Callable[[OffsetLags, ErrorCode], Message]
 
 
 class _LogEnd(NamedTuple):
@@ -68,34 +63,20 @@ class LagReader:
         self._ends: dict[tuple[Uuid, int], tuple[_LogEnd, _LogEnd]] = {}
         """The ends of each log with a size limit, at the start of the previous and of the current window."""
 
-    def take(self, request: Requested, _client: ClientIdentity, now: Now) -> bool:
-        """Answer an older broker's DescribeConfigs for lag. It is a `RequestCheck`."""
-        assert isinstance(request.body, DescribeConfigsRequest)
-        is_for_lag = {resource.resource_type for resource in request.body.resources} == {PARTITION_LAG}
-        if is_for_lag:
-            self._serve(
-                request, legacy.offsets_in(request.body), partial(legacy.lag_response, request.body), now
-            )
-        return is_for_lag
-
     def handle(self, request: Requested, _client: ClientIdentity, now: Now) -> None:
         """Answer a DescribeLag."""
         assert isinstance(request.body, DescribeLagRequest)
-        self._serve(request, offsets_in(request.body), lag_response, now)
-
-    def _serve(
-        self, request: Requested, offsets: list[ReadOffset] | None, respond: _Respond, now: Now
-    ) -> None:
+        offsets = offsets_in(request.body)
         if offsets is None or self._serving >= READS_MAX:
             code = ErrorCode.INVALID_REQUEST if offsets is None else ErrorCode.THROTTLING_QUOTA_EXCEEDED
-            self._out.effects.append(Reply(request.conn, request.correlation, respond({}, code)))
+            self._out.effects.append(Reply(request.conn, request.correlation, lag_response({}, code)))
             return
         self._serving += 1
-        self.read(offsets, partial(self._reply, request, respond), now)
+        self.read(offsets, partial(self._reply, request), now)
 
-    def _reply(self, request: Requested, respond: _Respond, lags: OffsetLags, _now: Now) -> None:
+    def _reply(self, request: Requested, lags: OffsetLags, _now: Now) -> None:
         self._serving -= 1
-        self._out.effects.append(Reply(request.conn, request.correlation, respond(lags, ErrorCode.NONE)))
+        self._out.effects.append(Reply(request.conn, request.correlation, lag_response(lags, ErrorCode.NONE)))
 
     def read(
         self, offsets: Sequence[ReadOffset], on_done: Callable[[OffsetLags, Now], None], now: Now

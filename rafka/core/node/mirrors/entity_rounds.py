@@ -27,7 +27,13 @@ from rafka.core.config.resolve import DYNAMIC_GROUP
 from rafka.core.errors import ErrorCode, code_of
 from rafka.core.message import Message
 from rafka.core.metadata.capabilities import MIRRORED_ENTITIES, is_available
-from rafka.core.metadata.features import release_of, supported_in, versions_request
+from rafka.core.metadata.features import (
+    PREVIOUS_RELEASE,
+    release_of,
+    release_text,
+    supported_in,
+    versions_request,
+)
 from rafka.core.metadata.image import GROUP
 from rafka.core.metadata.mirrors.entities import (
     EntityContents,
@@ -96,11 +102,12 @@ class EntityRounds(Rounds):
         )
         if mirror.copies_group_settings and lists_groups:
             requests.append(ListConfigResourcesRequest(resource_types=[GROUP]))
-        if mirror.copies_users and release_of(supported_in(versions)) >= MIRRORED_ENTITIES.level:
+        if mirror.copies_users and release_of(supported_in(versions)) >= PREVIOUS_RELEASE:
             requests.append(DescribeUserScramCredentialsRequest(users=None, with_keys=True))
         elif mirror.copies_users:
+            needed = f"Rafka {release_text(PREVIOUS_RELEASE)} or later"
             self._refusals.append(
-                "users: only Rafka 0.3.0 or later gives out credentials. Reset users.include"
+                f"users: the source must be {needed} to give out credentials. Reset users.include"
             )
         if mirror.copies_quotas:
             requests.append(DescribeClientQuotasRequest())
@@ -191,7 +198,7 @@ class EntityRounds(Rounds):
                 self.failed("group settings", response)
         differing, mirror = self._differing(), self.source.mirror
         if differing and not is_available(MIRRORED_ENTITIES, self.node.image):
-            self._notices.append("group settings follow only after `rafka upgrade finalize`")
+            self._notices.append("group settings follow only once no node of this cluster runs Apache Kafka")
             differing = []
         requests = [
             UpdateMirrorRequest(

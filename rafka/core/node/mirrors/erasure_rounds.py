@@ -16,8 +16,7 @@ from rafka.core.api.erase_records_response import EraseRecordsResponse
 from rafka.core.config.topic import MIRRORING
 from rafka.core.errors import code_of
 from rafka.core.message import Message
-from rafka.core.metadata.capabilities import ERASURES
-from rafka.core.metadata.features import versions_request
+from rafka.core.metadata.features import RELEASE_FEATURE, supported_in, versions_request
 from rafka.core.metadata.mirrors.model import source_id, topics_of
 from rafka.core.node.context import NodeContext
 from rafka.core.node.mirrors.rounds import Receiver, Rounds, StageOutcomes
@@ -67,12 +66,7 @@ class ErasureRounds(Rounds):
         for address, _, response in outcomes:
             if not isinstance(response, ApiVersionsResponse):
                 self.failed("erasures", response)
-            elif ERASURES.is_in(
-                {
-                    feature.name: (feature.min_version, feature.max_version)
-                    for feature in response.supported_features
-                }
-            ):
+            elif RELEASE_FEATURE in supported_in(response):
                 for name, (topic_id, _) in self._due.items():
                     copied_count, _ = self._copied.get(topic_id, (0, 0))
                     requests.append((address, DescribeErasuresRequest(topic=name, list_from=copied_count)))

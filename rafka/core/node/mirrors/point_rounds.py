@@ -28,7 +28,13 @@ from rafka.core.api.update_mirror_response import UpdateMirrorResponse
 from rafka.core.config.topic import MIRRORING
 from rafka.core.errors import ErrorCode, code_of
 from rafka.core.metadata.capabilities import MIRROR_RECOVERY, is_available
-from rafka.core.metadata.features import supported_in, versions_request
+from rafka.core.metadata.features import (
+    PREVIOUS_RELEASE,
+    release_of,
+    release_text,
+    supported_in,
+    versions_request,
+)
 from rafka.core.metadata.image import NO_LEADER, TopicImage
 from rafka.core.metadata.mirrors.model import POINTS_SINCE, source_id, topics_of
 from rafka.core.metadata.mirrors.points import PointAction, PointRange
@@ -95,7 +101,7 @@ class PointRounds(Rounds):
         """Ask the leaders here how far they have copied, if that may lead to a new point."""
         image, mirror = self.node.image, self.source.mirror
         if not is_available(MIRROR_RECOVERY, image):
-            self._stop("this cluster has an older node, or its upgrade is not finalized", now)
+            self._stop("a node of this cluster runs Apache Kafka", now)
         elif not self._candidates and now.mono < self._cut_at:
             self.finish(now)
         elif not mirror.source_cluster_id or not self._followed():
@@ -249,8 +255,10 @@ class PointRounds(Rounds):
         address, _, response = outcomes[0]
         if not isinstance(response, ApiVersionsResponse):
             self._stop(f"the source cannot be reached: {response}", now)
-        elif not MIRROR_RECOVERY.is_in(supported_in(response)):
-            self._stop("the source is not Rafka 0.3.0 or later", now, rest_ms=REST_MS)
+        elif release_of(supported_in(response)) < PREVIOUS_RELEASE:
+            self._stop(
+                f"the source is not Rafka {release_text(PREVIOUS_RELEASE)} or later", now, rest_ms=REST_MS
+            )
         else:
             self._cut_ms = now.wall
             self.ask([(address, CutLogsRequest())], self._ask_topics, now)

@@ -9,7 +9,7 @@ restore remember them. The restored cluster must not hand out the same numbers a
     group generations       need nothing: a member's changes only through its own requests, and member ids are random
 
 The ProducerIdsRecord names no broker, like the one in a snapshot, and has its own offset as the broker epoch. Kafka
-and Rafka 0.1.0 skip the ids too when they read it, but their coordinators keep the old producers.
+skips the ids too when it reads it, but its coordinators keep the old producers.
 """
 
 from typing import Final

@@ -26,6 +26,7 @@ from rafka.core.events import Requested
 from rafka.core.machine import Decision, Outbox
 from rafka.core.message import Message
 from rafka.core.metadata.controller import Controller
+from rafka.core.metadata.features import RELEASE
 from rafka.core.metadata.image import Image
 from rafka.core.node.controller.boot_records import BootRecords, BootStage
 from rafka.core.node.controller.proposer import DecisionProposer, ProposedDecision
@@ -75,6 +76,8 @@ class ControllerRuntime:
     _boot_records: BootRecords = field(factory=BootRecords)
     _queue: deque[tuple[Requested, ClientIdentity]] = field(factory=deque)
     """The requests that wait until the decision in flight is committed or lost."""
+    _may_need_migration: bool = False
+    """Whether the level of `rafka.release` may be below the previous release."""
 
     def __attrs_post_init__(self) -> None:
         self.restored = RestoredCopy(self.out, self.quorum)
@@ -135,6 +138,8 @@ class ControllerRuntime:
         if self.quorum.has_peers:
             return
         self._boot_records.begin([*boot.records, *extra_records])
+        # The level is among the `carried` records. A new broker has none, and starts faster without the migrations.
+        self._may_need_migration = bool(self.image.carried) or self.controller.created_by < RELEASE
         if self._boot_records.stage is BootStage.WAITING:
             self._decide_queued(now)
 
@@ -161,6 +166,7 @@ class ControllerRuntime:
             return
         self.controller.activate(now)
         self.restored.measure_age(now)
+        self._may_need_migration |= self.quorum.has_peers
         if self.quorum.has_peers and not self.proposer.is_busy:
             self.submit(self.controller.upgrade(is_sole=self.quorum.is_alone), now)
         self._token_timer.start(now)
@@ -265,6 +271,8 @@ class ControllerRuntime:
             if not self._awaits_own_election():
                 self.submit(self._boot_records.take(), now)
             return
+        if self._may_need_migration and self.can_decide and self.quorum.refusal is None:
+            self._migrate(now)
         queued = self._queue
         self._queue = deque()
         # Once a decision is in flight, the other requests stay queued: their records would only be dropped again.
@@ -276,6 +284,16 @@ class ControllerRuntime:
                 self.handle(admitted, client, now)
         self._queue += queued
         self.broker_timer.schedule(now)
+
+    def _migrate(self, now: Now) -> None:
+        """Raise a level of `rafka.release` that is below the previous release, as soon as that is safe."""
+        from rafka.core.metadata.nodes.releases import is_below_previous
+
+        self._may_need_migration = is_below_previous(self.image)
+        if self._may_need_migration:
+            from rafka.core.migrations import raised_level_records
+
+            self.submit(Decision(raised_level_records(self.image, self.controller.settings), []), now)
 
 
 def _charge_quota(allowance: "MutationAllowance", response: Any) -> None:

@@ -19,13 +19,11 @@ from typing import Final
 from rafka.core.effects import Unlink
 from rafka.core.errors import StorageError
 from rafka.core.events import Entry
-from rafka.core.log.formats.log_ends import LOG_ENDS, NO_END, DurableEnd
+from rafka.core.log.formats.log_ends import HIGH_WATERMARKS, LOG_ENDS, NO_END, DurableEnd
 from rafka.core.machine import Outbox
-from rafka.core.metadata.capabilities import compares_logs
 from rafka.core.metadata.partition_image import PartitionImage
 from rafka.core.node.partitions import Partitions
 from rafka.core.node.quorum.raft_manager import RaftManager
-from rafka.core.node.restart.high_watermarks import HIGH_WATERMARKS, read_high_watermarks
 from rafka.core.replication.partition import LostRecords, Partition
 from rafka.core.script import Script, run
 from rafka.core.shape import field, mutable
@@ -60,8 +58,6 @@ class EndRecorder:
     """Whether `.high-watermarks` is still to be removed."""
     _has_begun: bool = False
     _is_writing: bool = False
-    _records_syncs: bool = False
-    """False while the node may be rolled back to 0.1.0, which truncates replicas and leaves the record as it is."""
     _sweep: Sweep[Partition] = field(init=False)
 
     def __attrs_post_init__(self) -> None:
@@ -88,6 +84,8 @@ class EndRecorder:
         if record.ends:
             self._committed_before = {key: end.committed for key, end in record.ends.items()}
         elif self._has_old_file:
+            from rafka.core.migrations import read_high_watermarks
+
             self._committed_before = yield from read_high_watermarks(sizes[HIGH_WATERMARKS])
         if is_usable:
             yield from record.clear_digest()
@@ -136,7 +134,7 @@ class EndRecorder:
         """Record the final ends of the closed logs. Raises StorageError."""
         if self._has_begun:
             self._sweep.cancel()
-            for partition in self._prepare():
+            for partition in self._all_partitions():
                 self._visit(partition, now)
             self._drop_unassigned()
             yield from self._write()
@@ -149,11 +147,9 @@ class EndRecorder:
         else:
             self.awaits_move = True
         if not is_busy:
-            self._sweep.begin(self._unsettled(self._prepare()), now)
+            self._sweep.begin(self._unsettled(self._all_partitions()), now)
 
-    def _prepare(self) -> list[Partition]:
-        """Return the partitions to visit."""
-        self._records_syncs = self.shortened is None or compares_logs(self.quorum.image)
+    def _all_partitions(self) -> list[Partition]:
         return [self.quorum.partition, *self.partitions]
 
     def _unsettled(self, partitions: list[Partition]) -> list[Partition]:
@@ -176,9 +172,7 @@ class EndRecorder:
         # The offsets of an offline or truncating log may not describe its files.
         if is_open and not (log.is_offline or log.is_truncating):
             # Only `DurableEnds.lower` lowers the synced offset. A log that is being recovered shows too little.
-            synced = max(
-                record.of(log.identity).synced, log.recoverable_offset() if self._records_syncs else 0
-            )
+            synced = max(record.of(log.identity).synced, log.recoverable_offset())
             record.put(log.identity, DurableEnd(synced, self._committed(partition)))
         return PARTITION_NS
 

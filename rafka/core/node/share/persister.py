@@ -24,7 +24,7 @@ from rafka.core.events import Answered, PeerEvent
 from rafka.core.log.log import Log
 from rafka.core.machine import Alarm
 from rafka.core.message import Message
-from rafka.core.metadata.capabilities import SHARE_LOG_EPOCHS, is_available
+from rafka.core.metadata.capabilities import kafka_node
 from rafka.core.metadata.configs.group_configs import group_config
 from rafka.core.metadata.features import SHARE_FEATURE
 from rafka.core.metadata.image import Image
@@ -214,7 +214,7 @@ class StatePersister:
     def _log_epoch(self, log: Log, end_offset: int) -> int:
         """Return the epoch to store with a state that ends at an offset, or -1 for none."""
         # An operator may have set the start offset beyond the log's end on purpose.
-        if end_offset > log.log_end_offset or not is_available(SHARE_LOG_EPOCHS, self.context.image):
+        if end_offset > log.log_end_offset or kafka_node(self.context.image) is not None:
             return -1
         return log.epochs.latest
 

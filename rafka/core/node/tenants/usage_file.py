@@ -2,7 +2,6 @@
 
 A stopping broker often cannot write to the topic, because it leads the partition itself or the whole cluster stops.
 It saves its last records here, and the next run sends them. Records hold totals, so sending one twice does no harm.
-Earlier releases ignore the file.
 """
 
 import json

@@ -168,7 +168,7 @@ def test_leaders_are_in_the_preferred_rack_whenever_it_has_a_replica_in_sync():
     assert cluster.partition("t").leader == 1
 
 
-def test_an_older_node_keeps_the_settings_off():
+def test_apache_kafka_keeps_the_settings_off():
     cluster = ControllerWithBrokers(RACKS, RACKS, compares=False)
     cluster.topic("t", [1, 3])
     assert "ignores min.insync.racks" in configure(cluster, MIN_RACKS, "2")

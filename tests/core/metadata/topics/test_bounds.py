@@ -14,10 +14,10 @@ from rafka.core.api.describe_configs_request import DescribeConfigsRequest, Desc
 from rafka.core.api.metadata_request import MetadataRequest, MetadataRequestTopic
 from rafka.core.config.settings import Settings
 from rafka.core.errors import ConfigError, ErrorCode
-from rafka.core.metadata.capabilities import lacks_required
+from rafka.core.metadata.capabilities import TOPIC_BOUNDS, lacks_required
 from rafka.core.metadata.image import BROKER, TOPIC
 from rafka.core.stored.register_controller_record import RegisterControllerRecord
-from tests.core.metadata.node_releases import NODES
+from tests.core.metadata.node_releases import KAFKA
 from tests.core.node.topic_steps import alter
 from tests.core.tenant.tenant_world import TenantWorld, call
 
@@ -159,12 +159,17 @@ def test_a_bound_that_cannot_work_is_refused(world, text, reason):
     assert reason in world.change("alpha", {"topic.floors": text}).error_message
 
 
-def test_an_older_broker_stays_out_while_the_metadata_has_bounds(world):
+def test_the_bounds_of_a_tenant_count_as_in_use(world):
     for text in ("partitions:2", None):
         world.change("alpha", {"topic.floors": text})
-        assert lacks_required(NODES["cd8a2fb"], world.node.image) == bool(text)
+        assert TOPIC_BOUNDS.is_used(world.node.image) == bool(text)
+
+
+def test_apache_kafka_stays_out_while_the_metadata_has_bounds():
+    world = TenantWorld()
+    assert not lacks_required(KAFKA, world.node.image)
     alter(world.connect(), "", BROKER, topic_ceilings="partitions:2")
-    assert lacks_required(NODES["cd8a2fb"], world.node.image)
+    assert lacks_required(KAFKA, world.node.image)
 
 
 def test_bounds_are_consistent_shared_by_all_brokers_and_known_to_all_nodes(world):

@@ -5,7 +5,6 @@ import pytest
 from rafka.core.api.alter_user_scram_credentials_request import ScramCredentialDeletion
 from rafka.core.errors import ErrorCode
 from rafka.core.security.sasl.client import SaslCredentials
-from rafka.core.stored.register_broker_record import RegisterBrokerRecord
 from tests.core.node.authentication.world import SHA256, SHA512, SaslWorld, upsertion
 
 CAROL = SaslCredentials(SHA256, "carol", "c-pw")
@@ -72,11 +71,6 @@ def test_users_fail_independently(world):
         "fine": 0,
     }
     assert world.accepts(CAROL)
-
-
-def test_no_user_is_added_while_a_node_would_ignore_it(world):
-    world.node.image.apply(RegisterBrokerRecord(broker_id=7), world.node.image.offset)
-    assert world.alter(upsertion("dave", "x"), deletions=[DELETION]) == {"dave": 35, "carol": 0}
 
 
 @pytest.mark.parametrize(("start_ms", "codes"), [(5_000, [0]), (11_000, [])])

@@ -6,7 +6,7 @@ from rafka.core.backup.choice import topics_left_out
 from rafka.core.backup.metadata import switched_off
 from rafka.core.metadata.image import BROKER
 from tests.core.node.backup.backups import Restored, backed_up, in_folder, live
-from tests.core.node.tiering.tiered import VALUES, Tiered, Upgraded
+from tests.core.node.tiering.tiered import VALUES, Tiered
 from tests.core.node.topic_steps import alter
 
 
@@ -47,6 +47,5 @@ def test_a_topic_that_is_left_out_is_restored_empty_at_its_end_offset_until_it_i
     assert Restored(origin).log.earliest_offset == 12
 
 
-def test_a_choice_needs_valid_patterns_and_a_finalized_upgrade():
+def test_a_choice_needs_valid_patterns():
     assert "is no regular expression" in choose(Tiered(), include="*")
-    assert "rafka upgrade finalize" in choose(Upgraded(), exclude="jobs")

@@ -74,7 +74,7 @@ def test_a_cluster_keeps_its_folder_when_the_backup_is_switched_off_and_on(kind)
     assert (source == source_of("cluster", 0)) is (kind is Upgraded)
     alter(world.connect(), "", BROKER, backup_enable=None)
     if kind is Upgraded:
-        world.finalize()
+        world.raise_level()
     enable(world)
     assert catalogue_of(world).source == source
 

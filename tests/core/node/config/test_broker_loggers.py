@@ -9,7 +9,6 @@ from rafka.core.api.incremental_alter_configs_request import (
     IncrementalAlterConfigsRequest,
 )
 from rafka.core.errors import ConfigError, ErrorCode
-from rafka.core.node.lag import legacy
 from rafka.core.recording.frozen import freeze, thaw
 from tests.core.node.fleet import Fleet, Machine
 from tests.core.node.quorum_nodes import CONTROLLERS
@@ -96,7 +95,6 @@ def test_in_a_cluster_the_node_itself_authorizes_and_applies_a_change(monkeypatc
     request = alter(("root", SET, "DEBUG"), node="2")
     request.resources += alter(("log.retention.ms", SET, "5000"), node="", kind=4).resources
     assert denials(ask_as(broker, "bob", request))
-    assert denials(ask_as(broker, "bob", legacy.lag_request([("t", 0, 0)])))
     assert levels(broker.answer, "2")["root"] == "INFO"
     assert [one.error_code for one in broker.answer(request).responses] == [0, 0]
     assert levels(broker.answer, "2")["root"] == "DEBUG"

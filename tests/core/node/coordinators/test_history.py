@@ -11,7 +11,6 @@ from rafka.core.coordinator.transaction.metadata import TransactionMetadata, tra
 from rafka.core.effects import Note, Read
 from rafka.core.errors import ErrorCode
 from rafka.core.events import Terminated
-from rafka.core.metadata.features import RELEASE_FEATURE
 from rafka.core.metadata.topics.names import (
     CONSUMER_OFFSETS,
     SHARE_GROUP_STATE,
@@ -28,6 +27,7 @@ from rafka.core.stored.offset_commit_value import OffsetCommitValue
 from rafka.sim.clients import requests
 from tests.core.coordinator.transaction.producer import RawProducer, fetch_offset
 from tests.core.metadata.config_requests import SET, alter, step
+from tests.core.metadata.node_releases import pass_for_kafka
 from tests.core.node.brokers import WiredBrokers
 from tests.core.node.requests.groups import Groups
 from tests.core.node.share.share_queue import Queue
@@ -281,9 +281,9 @@ def test_a_failover_replays_only_the_live_state_also_on_a_follower_that_was_away
         assert not log_of(cluster[successor]).transactions.open
 
 
-def test_markers_stay_while_a_broker_is_too_old_to_copy_a_log_anew():
+def test_markers_stay_while_a_broker_of_apache_kafka_cannot_copy_a_log_anew():
     cluster = replicated(CONSUMER_OFFSETS)
-    del cluster[1].node.image.brokers[3].features[RELEASE_FEATURE]
+    pass_for_kafka(cluster[1].node.image.brokers[3])
     for epoch in range(50):
         append(cluster[1], transaction(epoch, epoch))
     cluster.wait(SETTLE_MS, step=500)

@@ -3,7 +3,7 @@
 import pytest
 
 from rafka.core.log.compaction.removals import NOTHING_HELD, FollowerFetch, Removals
-from rafka.core.metadata.features import RELEASE_FEATURE
+from tests.core.metadata.node_releases import pass_for_kafka
 from tests.core.node.brokers import MS
 from tests.core.node.datapath.clusters import Compacted
 from tests.core.node.replicas.replicating import deletion
@@ -142,12 +142,12 @@ def test_a_replica_that_returns_within_delete_retention_keeps_its_log():
     assert COPIED_ANEW not in cluster[3].notes
 
 
-def test_a_follower_of_an_older_release_is_served_with_a_warning():
+def test_a_follower_of_apache_kafka_is_served_with_a_warning():
     cluster = Compacted()
     miss_a_tombstone(cluster)
     with cluster.uninformed(3):
         cluster.start(3)
-        del cluster[1].node.image.brokers[3].features[RELEASE_FEATURE]
+        pass_for_kafka(cluster[1].node.image.brokers[3])
     cluster.wait(3_000)
     assert 3 in cluster.image().isr
     assert cluster[1].notes.count(("warning", "follower may have missed tombstones or markers")) == 1

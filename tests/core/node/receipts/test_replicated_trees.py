@@ -189,7 +189,7 @@ def test_an_unclean_election_is_reported_by_both_replicas_and_found_by_the_audit
 
 
 def test_an_unclean_leader_that_was_elected_while_it_was_down_reports_it(monkeypatch):
-    monkeypatch.setattr(Draft, "compares_logs", lambda *_: False)  # as beside an older node
+    monkeypatch.setattr(Draft, "compares_logs", lambda *_: False)  # as beside Apache Kafka
     cluster = Replicas([2, 3], unclean_leader_election_enable="true", min_insync_replicas="1")
     fleet = cluster.fleet
     fleet.down.add(3)

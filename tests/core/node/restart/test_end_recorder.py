@@ -10,11 +10,10 @@ from rafka.core.api.describe_log_dirs_request import DescribeLogDirsRequest
 from rafka.core.config.log import LogConfig
 from rafka.core.effects import Sync, Write
 from rafka.core.errors import ErrorCode
-from rafka.core.log.formats.log_ends import LOG_ENDS, SLOT_BYTES, decode_entries
+from rafka.core.log.formats.log_ends import HIGH_WATERMARKS, LOG_ENDS, SLOT_BYTES, decode_entries
 from rafka.core.node.quorum.config import DIRECTORY
 from rafka.core.node.quorum.restored_copy import RESTORED
 from rafka.core.node.restart.end_recorder import PARTITION_NS
-from rafka.core.node.restart.high_watermarks import HIGH_WATERMARKS
 from rafka.core.record.batch import split
 from rafka.core.sweep import SWEEP_NS
 from rafka.core.types import ZERO_UUID, MonoNs

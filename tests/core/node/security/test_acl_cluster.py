@@ -51,8 +51,8 @@ STAFF = acl("", "Topic.Create")._replace(principal="Group:staff")
 INTERNS = STAFF._replace(principal="Group:interns", permission=AclPermission.DENY)
 
 
-def make_older(monkeypatch):
-    monkeypatch.setattr(Capability, "is_in", lambda self, _: self.level < 200)
+def make_kafka(monkeypatch):
+    monkeypatch.setattr(Capability, "is_in", lambda *_: False)
 
 
 @pytest.mark.parametrize(
@@ -75,12 +75,12 @@ def test_a_forwarded_request_has_the_rights_of_its_clients_groups(hosts, user, g
 
 @pytest.mark.pure
 def test_an_acl_for_a_group_is_refused_while_a_node_would_ignore_it(hosts, monkeypatch):
-    make_older(monkeypatch)
+    make_kafka(monkeypatch)
     results = hosts[1].answer(creation(INTERNS, acl("bob", "Topic.Create"))).results
     assert [one.error_code for one in results] == [ErrorCode.UNSUPPORTED_VERSION, ErrorCode.NONE]
 
 
-def test_a_denial_for_a_group_keeps_older_brokers_out(hosts):
+def test_a_denial_for_a_group_keeps_apache_kafka_out(hosts):
     controller, broker = hosts
     broker.answer(creation(STAFF))
     assert not lacks_required({}, controller.image)
@@ -94,7 +94,7 @@ def test_a_broker_applies_a_groups_denial_itself_if_the_controller_may_not(hosts
     controller, broker = hosts
     broker.answer(creation(INTERNS._replace(name="t")))
     broker.cluster.until(lambda: "Group:interns" in broker.image.acls.by_principal)
-    make_older(monkeypatch)
+    make_kafka(monkeypatch)
     monkeypatch.setattr(envelope_sender, "ClientIdentity", lambda *fields, **_: ClientIdentity(*fields))
     for name in ("t", "u"):
         ask_as(broker, "alice", creates(name), peer="10.1.1.1", groups=("Group:interns",))

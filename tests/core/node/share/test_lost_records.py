@@ -58,8 +58,8 @@ def test_an_offset_that_an_operator_has_set_in_a_later_epoch_stays():
     assert queue.join().fetch() == {4: 1}
 
 
-def test_no_epoch_is_stored_until_the_upgrade_is_finalized(monkeypatch):
+def test_no_epoch_is_stored_beside_apache_kafka(monkeypatch):
     queue = Queue(2)
-    monkeypatch.setattr("rafka.core.metadata.capabilities.previous_release", lambda _: 300)
+    monkeypatch.setattr("rafka.core.node.share.persister.kafka_node", lambda _: 2)
     consume(queue, (0, 1, ACCEPT))
     assert [state.log_epoch for state in queue.stored.values()] == [-1]

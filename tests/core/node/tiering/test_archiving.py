@@ -8,12 +8,14 @@ from rafka.core.coordinator.extents import shard
 from rafka.core.coordinator.extents.shard import ExtentShard
 from rafka.core.effects import PutObject
 from rafka.core.errors import ConfigError, ErrorCode
-from rafka.core.metadata.features import RELEASE, RELEASE_0_2
+from rafka.core.metadata.features import PREVIOUS_RELEASE
+from rafka.core.metadata.image import TOPIC
 from rafka.core.metadata.nodes.releases import release_record
 from rafka.core.metadata.topics.names import REMOTE_EXTENTS
 from rafka.core.node.requests.list_offsets import EARLIEST, EARLIEST_LOCAL, LATEST
 from rafka.core.node.services import services_of
 from rafka.core.store.failures import StoreFailure
+from rafka.core.stored.config_record import ConfigRecord
 from rafka.sim.clients import requests
 from tests.core.node.datapath.fetching import values
 from tests.core.node.tiering.tiered import (
@@ -194,35 +196,24 @@ def test_the_old_list_ends_although_the_shard_has_missed_the_time_without_tierin
     assert world.fetch(0).error_code == ErrorCode.OFFSET_OUT_OF_RANGE
 
 
-def test_tiering_can_be_switched_off_and_on_before_the_upgrade_is_finalized():
-    world = Tiered().fill()
-    world.node.image.apply(release_record(RELEASE_0_2))
-    stored = dict(world.node.image.carried)
-    assert world.alter(remote_storage_enable="false", remote_log_delete_on_disable="true") is None
-    assert world.delete_before(10) == 10
-    assert world.alter(remote_storage_enable="true") is None
-    world.wait(10 * CHECK_MS)
-    assert (world.listed(EARLIEST), world.read(10)) == (10, VALUES[10:])
-    assert world.node.image.carried == stored
-
-
 @pytest.mark.pure
 @pytest.mark.parametrize("drops_consent_first", [False, True])
-def test_an_end_of_tiering_before_the_upgrade_is_finalized_is_recorded_afterwards(
+def test_an_unrecorded_end_of_tiering_in_an_upgraded_cluster_is_recorded_later(
     monkeypatch, drops_consent_first
 ):
     world = Tiered().fill()
     image = world.node.image
-    image.apply(release_record(RELEASE_0_2))
+    image.apply(release_record(PREVIOUS_RELEASE))
     stored = dict(image.carried)
     with monkeypatch.context() as unavailable:
         unavailable.setattr(ExtentShard, "_tidied", lambda *_: [])
-        assert world.alter(remote_storage_enable="false", remote_log_delete_on_disable="true") is None
+        for name, text in (("remote.log.delete.on.disable", "true"), ("remote.storage.enable", "false")):
+            image.apply(ConfigRecord(resource_type=TOPIC, resource_name="t", name=name, value=text))
+        assert world.alter(segment_ms="1800000") is None
         assert world.delete_before(10) == 10
         assert world.alter(segment_ms="3600000") is None
         assert image.carried == stored
 
-        image.apply(release_record(RELEASE))
         if drops_consent_first:
             assert world.alter(remote_log_delete_on_disable=None) is None
         assert world.alter(remote_storage_enable="true") is None

@@ -99,18 +99,17 @@ def test_an_erasure_is_not_complete_because_another_store_has_no_objects():
     assert world.log.config.erasures.is_stored(0)
 
 
-def test_an_upgraded_cluster_uploads_as_before_and_marks_its_store_once_it_is_finalized():
+def test_an_upgraded_cluster_uploads_as_before_and_marks_its_store_once_its_level_is_raised():
     world = Upgraded().fill()
     assert (len(world.store.names), world.marks.names) == (2, [])
-    assert propose(world, folder(world), "0" * 16) == ErrorCode.UNSUPPORTED_VERSION
-    world.finalize()
+    world.raise_level()
     assert mark_nonce(world.node.image, folder(world))
 
 
 def test_a_broker_that_sees_none_of_an_upgraded_clusters_objects_lets_another_mark_the_store():
     world = Upgraded().fill()
     world.store = empty_store()
-    world.finalize()
+    world.raise_level()
     world.wait(1000)
     assert propose(world, folder(world), "0" * 16) == ErrorCode.NONE
     world.wait(5000)

@@ -7,7 +7,7 @@ from rafka.client.reports.storage.description import StorageReport
 from rafka.core.api.delete_topics_request import DeleteTopicsRequest, DeleteTopicState
 from rafka.core.api.describe_storage_request import DescribeStorageRequest
 from rafka.core.effects import StoreEffect
-from rafka.core.metadata.features import RELEASE, RELEASE_0_2
+from rafka.core.metadata.features import PREVIOUS_RELEASE
 from rafka.core.metadata.nodes.releases import release_record
 from rafka.core.node.services import services_of
 from rafka.core.record.builder import Record, build_batch
@@ -160,12 +160,12 @@ def restart_with_empty_store(world):
 
 
 class Upgraded(Tiered):
-    """A broker that can still go back to 0.2.0."""
+    """A broker whose level of `rafka.release` is that of 0.2.0, as under a controller of the previous release."""
 
     def boot(self):
         super().boot()
-        self.node.image.apply(release_record(RELEASE_0_2))
+        self.node.image.apply(release_record(200))
 
-    def finalize(self):
-        self.node.image.apply(release_record(RELEASE))
+    def raise_level(self):
+        self.node.image.apply(release_record(PREVIOUS_RELEASE))
         self.create("wakes-the-services")

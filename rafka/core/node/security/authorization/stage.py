@@ -150,7 +150,7 @@ class AuthorizationStage:
         self.records.disconnected(conn)
 
     def _may_lose_groups(self, client: ClientIdentity) -> bool:
-        """Return whether an older controller may miss an ACL that denies a group of users. This broker then checks."""
+        """Return whether Kafka's controller may miss an ACL that denies a group of users. This broker then checks."""
         image = self._quorum.image
         if client.groups == () or (image.controllers and node_without(GROUP_ACLS, image) is None):
             return False
