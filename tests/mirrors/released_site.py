@@ -29,7 +29,7 @@ class Installation:
         identity = evolve(identity, created_by=self.created_by)
         if identity.node_id in self.upgraded_nodes:
             return current_broker(settings, identity, entropy, quorum)
-        return ReleasedBroker(PREVIOUS_RELEASE, settings, (), identity, entropy, quorum)
+        return ReleasedBroker(settings, (), identity, entropy, quorum)
 
 
 class ReleasedSite(Site):

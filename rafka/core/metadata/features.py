@@ -40,8 +40,8 @@ RELEASE: Final = 600
 """This release, as major * 10000 + minor * 100 + patch; see `capabilities.py`."""
 PREVIOUS_RELEASE: Final = 500
 """The only other release that may run beside this one, and to which an upgrade can be rolled back."""
-RELEASE_0_2: Final = 200
-"""Release 0.2.0: the first with the journal (a write-ahead log that all partitions share) and finalized upgrades."""
+PREVIOUS_COMMIT: Final = "18c328f06"
+"""The commit from which the tests and the simulator take that release."""
 FIRST_RELEASE: Final = 100
 LATE_0_1: Final = 101
 """The two releases that call themselves 0.1.0, and register no RELEASE_FEATURE. The second has transactions."""

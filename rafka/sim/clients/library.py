@@ -626,11 +626,7 @@ class LibraryAdmin:
             yield Wait(50)
         described_again = self.machine.describe_topic(self._own_topic, self.client.now)
         yield described_again  # a delayed first CreateTopics attempt may have recreated the topic
-        if (
-            described_again.error is None
-            and described_again.result().topic_id == description.topic_id
-            and self.shared.is_current
-        ):
+        if described_again.error is None and described_again.result().topic_id == description.topic_id:
             raise Violation("LB1", f"{self._own_topic} was deleted ({deleted.error}), and is listed")
 
     def _described(self) -> Generator[UserStep, None, Pending[TopicDescription]]:

@@ -57,8 +57,6 @@ class SharedState:
     topics: dict[str, WorkloadTopic] = attrs.field(factory=dict)
     is_over: bool = False
     """Once this is true, clients start no new work, and finish their pending work."""
-    is_current: bool = True
-    """False while a node runs the previous release, which lets internal topics grow and may serve stale metadata."""
     rest_ms: int = 0
     """The producers' extra pause, which lets lagging replicas catch up."""
     history: list[dict[str, Any]] = attrs.field(factory=list)

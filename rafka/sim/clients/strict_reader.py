@@ -21,7 +21,6 @@ from rafka.sim.clients import requests
 from rafka.sim.clients.broker_route import BrokerRoute
 from rafka.sim.clients.compaction import CompactedTopic
 from rafka.sim.clients.scripted_client import Wait, WorkloadScript, WorkloadSubscript
-from rafka.sim.oracles.allowances import RELEASED_EMPTY_BATCHES
 from rafka.sim.oracles.ledger import Violation
 from rafka.sim.random_streams import RandomStream
 
@@ -83,8 +82,6 @@ def _check_readable(
     counts, ledger = [header.count for _, header in batches], keyed.shared.ledger
     if any(counts) and (0, 0) not in pairwise(counts):
         ledger.count("compacted: strict responses")
-    elif ledger.allows(RELEASED_EMPTY_BATCHES, when=not keyed.shared.is_current):
-        return
     # The batch that moves these clients on may be the one that a fault has corrupted.
     elif not ledger.may_be_corrupt(str(place)):
         raise Violation("CO4", f"{place}: the batches at offset {position} have {counts} records")

@@ -270,25 +270,10 @@ LAST_SITE_LOST: Final = _define(
     "SI2",
     loss="the site that went on alone under a limit is lost too",
 )
-RETRY_AFTER_DELETION: Final = _define(
-    "retry-after-deletion",
-    "During an upgrade a retry of a deleted record may be stored again, because the previous release forgets the "
-    "producers of deleted records when it restarts.",
-    "LO2 TX1",
-    is_temporary=True,
-    loss="a retry of a deleted record",
-)
 REWIND_AFTER_DELETION: Final = _define(
     "rewind-after-deletion",
     "During an upgrade a consumer may get deleted records again, because a new leader may not know of the deletion.",
     "LB2",
-    is_temporary=True,
-)
-RELEASED_EMPTY_BATCHES: Final = _define(
-    "released-empty-batches",
-    "During an upgrade a consumer may get empty batches that stop KafkaJS or kafka-go, because releases before 0.5.0 "
-    "send them.",
-    "CO4",
     is_temporary=True,
 )
 COMPACTED_AWAY: Final = _define(

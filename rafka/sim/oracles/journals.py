@@ -83,7 +83,7 @@ def written_bytes(disk: SimDisk, log: Log, file: str) -> bytearray:
     """Return the content of a running log's segment: the file, and then the batches that are still in memory."""
     inode = disk.files.get(file)
     data = bytearray() if inode is None else inode.data
-    buffer = log.head.buffer if hasattr(log, "head") else None  # the logs of earlier releases have no head
+    buffer = log.head.buffer
     if buffer is None or buffer.segment.file != file or len(data) < buffer.start:
         return data
     return data[: buffer.start] + b"".join(buffer.batches)

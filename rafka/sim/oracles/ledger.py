@@ -314,9 +314,8 @@ class Ledger:
         del position
         return self.may_lose(key)
 
-    def may_repeat(self, book: PartitionLedger, offset: int) -> bool:
+    def may_repeat(self, book: PartitionLedger) -> bool:
         """Return whether a record's retry may be stored: a log that was emptied and lost data knows no producer."""
-        del offset
         return bool(self.deletes or book.may_delete) and self.may_lose(book.key)
 
     def refused_sequence(self, key: str, values: list[str]) -> None:
@@ -334,7 +333,7 @@ class Ledger:
         if known_value is None:
             known_offset = book.of.get(value)
             if known_offset is not None and known_offset != offset and value not in book.forgiven:
-                if self.may_repeat(book, known_offset):
+                if self.may_repeat(book):
                     return
                 raise Violation("LO2", f"{book.key}: {value} is {how} at {offset}, and was at {known_offset}")
             book.at[offset] = value

@@ -1,6 +1,6 @@
 """A simulated operator who upgrades and rolls back amid faults, and checks that a rollback stays possible.
 
-All nodes begin with the same earlier release. The operator installs a version on one host after the
+All nodes begin with the previous release. The operator installs a version on one host after the
 other, and stops or kills its broker; a fault may restart it first. The operator often turns round half-way, tries
 to finalize too early, and in some runs finalizes for good. Finalizing ends the possibility of a rollback.
 """
@@ -9,13 +9,8 @@ from collections.abc import Callable
 from typing import Final
 
 from rafka.core.api.update_features_request import FeatureUpdateKey, UpdateFeaturesRequest
-from rafka.core.log.formats.journal import FINALIZED, JOURNAL
-from rafka.core.metadata.features import (
-    RELEASE,
-    RELEASE_0_2,
-    RELEASE_FEATURE,
-    release_text,
-)
+from rafka.core.log.formats.journal import FINALIZED
+from rafka.core.metadata.features import PREVIOUS_RELEASE, RELEASE, RELEASE_FEATURE
 from rafka.core.metadata.nodes.releases import previous_release
 from rafka.core.node.node import Node, NodeIdentity
 from rafka.core.shape import evolve
@@ -48,11 +43,9 @@ def is_serving(host: Host) -> bool:
 class Rollout:
     """The operator of one run."""
 
-    def __init__(self, nemesis: Nemesis, ledger: Ledger, chance: RandomStream, previous: int) -> None:
+    def __init__(self, nemesis: Nemesis, ledger: Ledger, chance: RandomStream) -> None:
         self.upgraded: set[Host] = set()
         """The hosts on which the new version is installed."""
-        self._previous = previous
-        """The release with which all nodes begin."""
         self._nemesis, self._world, self._ledger, self._chance = nemesis, nemesis.world, ledger, chance
         self._clients = RoutedClients(self._world, chance.fork("clients"))
         self._ever_upgraded: set[Host] = set()
@@ -61,19 +54,17 @@ class Rollout:
         self._may_be_final = False
         """Whether the operator has asked to finalize a complete upgrade."""
         self._is_final = False
-        # Since 0.2.0, a broker marks a new data directory as finalized. The simulator does not run that I/O code.
-        if previous >= RELEASE_0_2:
-            content = b"" if previous == RELEASE_0_2 else b"%d\n" % previous
-            for host in self._world.hosts:
-                marker = Inode()
-                marker.data[:] = marker.synced[:] = content
-                host.disk.plant(FINALIZED, marker)
+        # A broker marks a new data directory as finalized. The simulator does not run that I/O code.
+        for host in self._world.hosts:
+            marker = Inode()
+            marker.data[:] = marker.synced[:] = b"%d\n" % PREVIOUS_RELEASE
+            host.disk.plant(FINALIZED, marker)
 
     def identity_of(self, host: Host, identity: NodeIdentity) -> NodeIdentity:
         """Return a starting node's identity as `rafka run` finds it."""
         self.check()
         self._ledger.count(f"starts of the {'new' if host in self.upgraded else 'previous'} release")
-        return evolve(identity, created_by=self._previous)
+        return evolve(identity, created_by=PREVIOUS_RELEASE)
 
     def check(self) -> None:
         """Check that a rollback is possible for as long as the operator has not asked to finalize."""
@@ -82,20 +73,15 @@ class Rollout:
         for host in self._world.hosts:
             self._check_journal(host)
             node = self._new_node(host)
-            if node is not None and previous_release(node.image) != self._previous:
+            if node is not None and previous_release(node.image) != PREVIOUS_RELEASE:
                 raise Violation("UP1", f"{host.name} knows no way back before the upgrade is finalized")
             self._ledger.count("UP1")
 
     def _check_journal(self, host: Host) -> None:
-        """Release 0.1.0 cannot replay a journal. After 0.2.0, an upgrade must not switch the journal off."""
-        if self._previous >= RELEASE_0_2:
-            if FINALIZED not in host.disk.files:
-                raise Violation("UP4", f"{host.name} has lost {FINALIZED}, and with it the journal")
-            self._ledger.count("UP4")
-            return
-        for name in (FINALIZED, JOURNAL):
-            if name in host.disk.files:
-                raise Violation("UP1", f"{host.name} has {name} before the upgrade is finalized")
+        """The previous release uses the journal only in a data directory that has the marker."""
+        if FINALIZED not in host.disk.files:
+            raise Violation("UP4", f"{host.name} has lost {FINALIZED}, and with it the journal")
+        self._ledger.count("UP4")
 
     def _new_node(self, host: Host) -> Node | None:
         """Return a host's node if it serves with today's release, or else None."""
@@ -163,7 +149,7 @@ class Rollout:
         while not (yield from _is_finalized(route)):
             yield Wait(5 * RETRY_MS)
         self._is_final = True
-        self._ledger.count(f"upgrades from {release_text(self._previous)} finalized")
+        self._ledger.count("upgrades finalized")
 
     def _finalize_early(self, _name: str, route: BrokerRoute, _chance: RandomStream) -> WorkloadScript:
         """Check that finalizing is refused while a node has never been upgraded.
@@ -190,7 +176,7 @@ class Rollout:
         await_health()
         self.check()
         if not is_forward:
-            self._ledger.count(f"upgrades from {release_text(self._previous)} rolled back")
+            self._ledger.count("upgrades rolled back")
             return
         if not self._may_be_final:
             self._finalize()

@@ -1,34 +1,31 @@
-"""Simulated runs in which the nodes change between an earlier release and this one: see `rollout.py`.
+"""Simulated runs in which the nodes change between the previous release and this one: see `rollout.py`.
 
 A single broker gets all the checks of an ordinary run. The checks of a cluster read the internals of today's nodes,
 so a mixed cluster is checked from outside instead: by its responses, its metadata, and the replicas on its disks.
 
 The ledger compares what clients read with what they wrote. Its `deletes` says whether retention is on, and a
-partition's `book` has in `may_delete` the highest offset of any DeleteRecords request. `keyed` is the run's compacted
-topic.
+partition's `book` has in `may_delete` the highest offset of any DeleteRecords request.
 """
 
 from collections.abc import Iterator
-from functools import cached_property
 from typing import Any
 
 from rafka.core.config.settings import Settings
 from rafka.core.coordinator.group.partitioner import OFFSETS_TOPIC, partition_for
 from rafka.core.machine import Entropy
-from rafka.core.metadata.features import RELEASE_0_2
 from rafka.core.node.node import Node, NodeIdentity
 from rafka.core.node.quorum.config import QuorumConfig
 from rafka.core.time_units import MS
 from rafka.core.types import Now, Uuid
 from rafka.net.assembly import limits_of, peers_of, protocol_of
 from rafka.net.compression import Compression
-from rafka.sim.oracles.allowances import RETRY_AFTER_DELETION, REWIND_AFTER_DELETION
-from rafka.sim.oracles.ledger import Ledger, PartitionLedger, Violation
+from rafka.sim.oracles.allowances import REWIND_AFTER_DELETION
+from rafka.sim.oracles.ledger import Ledger, Violation
 from rafka.sim.oracles.node_probe import key_of
 from rafka.sim.runs.cluster import ReplicatedRun
 from rafka.sim.runs.multi_host import STEP_MS
 from rafka.sim.runs.single_node import SETTLE_MS, Run
-from rafka.sim.upgrade.release import COMMITS, ReleasedBroker
+from rafka.sim.upgrade.release import ReleasedBroker
 from rafka.sim.upgrade.rollout import Rollout, is_serving
 from rafka.sim.world.broker import IDENTITY, CheckedBroker, beyond_bounds, with_journal
 from rafka.sim.world.cluster import CLUSTER, PORT, running_nodes
@@ -40,11 +37,6 @@ class _TwoReleases(Run):
     """The base of both upgrade runs: it boots either release on a host, and drives the operator."""
 
     _rollout: Rollout | None = None
-
-    @cached_property
-    def _previous(self) -> int:
-        """The release with which all nodes begin."""
-        return self.chance.fork("release").one_of(*COMMITS)
 
     def _either(self, settings: Settings, identity: NodeIdentity, quorum: QuorumConfig | None) -> Boot:
         """Return the boot function of the version that is installed on a node's host."""
@@ -60,14 +52,12 @@ class _TwoReleases(Run):
                     return CheckedBroker(node, protocol_of(node.served), limits_of(settings), peers)
             # These are the settings that the simulator sets outside their valid ranges.
             beyond = {*self.knobs.beyond(), "replica.fetch.max.bytes"}
-            return ReleasedBroker(self._previous, settings, beyond, boot_identity, entropy, quorum)
+            return ReleasedBroker(settings, beyond, boot_identity, entropy, quorum)
 
         return boot
 
     def _begin_rollout(self) -> None:
-        # Tell the clients not to expect what only this release guarantees.
-        self.shared.is_current = False
-        self._rollout = Rollout(self.nemesis, self.ledger, self.chance.fork("rollout"), self._previous)
+        self._rollout = Rollout(self.nemesis, self.ledger, self.chance.fork("rollout"))
         self._rollout.begin()
 
     def _end_rollout(self) -> None:
@@ -116,13 +106,6 @@ class _OutsideLedger(Ledger):
         """Allow a consumer to get deleted records again: a new leader may not have heard of the deletion."""
         return self.allows(REWIND_AFTER_DELETION, when=self.deletes or position < self.book(key).may_delete)
 
-    def may_repeat(self, book: PartitionLedger, offset: int) -> bool:
-        """Allow a retry where records are deleted: with an earlier release, a restarted log forgets its producers."""
-        if not self.deletes and offset >= book.may_delete:
-            return False
-        self.excuse(RETRY_AFTER_DELETION)
-        return True
-
 
 class ClusterUpgradeRun(_TwoReleases, ReplicatedRun):
     """The run of a cluster."""
@@ -150,9 +133,6 @@ class ClusterUpgradeRun(_TwoReleases, ReplicatedRun):
         shared.await_convergence = self._await_convergence
         shared.has_former_leader = self._has_former_leader
         shared.has_former_coordinator = self._has_former_coordinator
-        # With 0.1.0, replicas can miss tombstones that have expired.
-        if self.keyed is not None and self._previous < RELEASE_0_2:
-            self.keyed.delete_retention_ms = 86_400_000
         self._await_health()
         Run._begin(self)  # noqa: SLF001 – without the oracles of the base
         self._await_health()

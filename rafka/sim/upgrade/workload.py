@@ -1,4 +1,4 @@
-"""Registers the simulator's workload of upgrades from an earlier release, and rollbacks to it (`rollout.py`)."""
+"""Registers the simulator's workload of upgrades from the previous release, and rollbacks to it (`rollout.py`)."""
 
 from typing import Any, Final
 
@@ -7,10 +7,10 @@ from rafka.sim.knobs import Knob
 from rafka.sim.workloads.interface import Simulation, Workload
 
 UPGRADES: Final = Knob(
-    "upgrades", "Whether the nodes change between an earlier release and this one.", default=False
+    "upgrades", "Whether the nodes change between the previous release and this one.", default=False
 )
 FAULTS: Final = swarm("net", "proc", "client", "loss", "part", "node", without=("node.blank",))
-"""The faults of an upgrade run. Those of disks and clocks are left out: earlier releases cannot be fixed any more."""
+"""The faults of an upgrade run. Those of disks and clocks are left out: a release cannot be fixed any more."""
 
 
 def _upgrade_run(seed: int, profile: Profile, *arguments: Any) -> Simulation:
@@ -33,7 +33,7 @@ WORKLOAD: Final = Workload(
         "UP1": "Until an upgrade is finalized, the previous release can open every data directory",
         "UP2": "An upgrade is not finalized while a node has the previous release",
         "UP3": "A complete upgrade can be finalized, and every node hears of it",
-        "UP4": "An upgrade from a release with a journal leaves the journal on",
+        "UP4": "An upgrade leaves the journal on",
     },
     run=_upgrade_run,
     unavailable=_missing_history,

@@ -41,7 +41,7 @@ TABLE: dict[str, tuple[str, str]] = {
     "restore": ("rafka.sim.restore.workload", "all nodes go back to a backup, under running producers"),
     "topologies": ("rafka.streams.simulation.workload", "the stream engine, with every kind of operator"),
     "stretch": ("rafka.sim.stretch.workload", "two sites and a witness, and the loss of a site"),
-    "upgrade": ("rafka.sim.upgrade.workload", "upgrades from an earlier release, and rollbacks to it"),
+    "upgrade": ("rafka.sim.upgrade.workload", "upgrades from the previous release, and rollbacks to it"),
     "tiering": ("rafka.sim.tiering.workload", "tiered topics, with an object store that fails"),
     "erasure": ("rafka.sim.erasure.workload", "keys that are erased while replicas move and fail"),
     "mirrors": ("rafka.sim.mirrors.workload", "three clusters with mirrors, failovers and failbacks"),

@@ -87,15 +87,6 @@ class Inode:
             position < (bad + 1) * SECTOR_BYTES and bad * SECTOR_BYTES < position + length for bad in self.bad
         )
 
-    def forget_from(self, position: int) -> None:
-        """Undo the unsynced appends from a position on, which have never reached the page cache."""
-        del self.data[max(position, len(self.synced)) :]
-        self.unsynced = [
-            (start, data and data[: position - start])
-            for start, data in self.unsynced
-            if start < position or data is None
-        ]
-
     def flip(self, position: int, bit: int) -> None:
         """Flip a bit, in the cache and on the medium."""
         for content in (self.data, self.synced):
@@ -167,11 +158,6 @@ class SimDisk:
         except OSError as os_error:
             error_number = os_error.errno or errno.EIO
             return Failed(effect.file, effect.token, op, error_number, str(os_error.strerror))
-
-    def append_behind(self, inode: Inode, effect: Write) -> None:
-        """Make the bytes of a write-behind visible. It cannot fail; `DiskScheduler` decides whether they last."""
-        inode.apply(effect.position, b"".join(effect.buffers))
-        self._touch(inode)
 
     def fail_now(self, effect: DiskEffect, error: int, share: float) -> DiskEvent:
         """Fail one effect with its side effects: a `share` of a write is applied, and a sync drops its dirty pages."""

@@ -4,11 +4,6 @@ Operations on one file run in submission order, each at its own time; operations
 order. Completions are delayed and can overtake each other, except for the syncs of one file. When the process dies,
 a prefix of each file's pending operations still runs, because the kernel had already accepted it.
 
-A broker of release 0.3.0 leaves the buffering of appends to its driver. Such a *write-behind*, a Write to a segment
-without a token, is visible at once. It counts as being in the process's memory until the next operation on its file.
-A change or a sync then fails if the disk refuses writes at that time. A process that dies loses any suffix of such
-bytes.
-
 A disk that hangs (`DiskScheduler.hang`) holds operations back until it is healed, however long that takes.
 
 Faults (`disk.*`) are injected when an operation runs. A fault that strikes has a strength of up to 1, which scales
@@ -20,14 +15,13 @@ from collections.abc import Callable
 from enum import Enum
 from typing import Any, Protocol
 
-from rafka.core.effects import DiskEffect, MakeDir, Measure, Read, Rename, Sync, SyncDir, Truncate, Write
+from rafka.core.effects import DiskEffect, MakeDir, Measure, Read, Rename, Sync, SyncDir, Write
 from rafka.core.events import DiskEvent, Failed, Loaded, Measured, Synced, Written
-from rafka.core.log.segment import SUFFIX
 from rafka.core.time_units import MS
 from rafka.core.types import NO_ANSWER
 from rafka.sim.faults import FaultSchedule, Source, no_faults
 from rafka.sim.random_streams import RandomStream
-from rafka.sim.world.disk import OPS, SECTOR_BYTES, VOLUME_BYTES, Inode, SimDisk
+from rafka.sim.world.disk import SECTOR_BYTES, VOLUME_BYTES, SimDisk
 
 FULL_NS = 1_500 * MS
 """The longest time that the disk stays full."""
@@ -88,8 +82,6 @@ class DiskScheduler:
         self._synced_at: dict[str, int] = {}
         """The time at which each file's last sync is answered."""
         self._unperformed: dict[_Operation, None] = {}
-        self._behind: dict[str, tuple[Inode, int]] = {}
-        """The files with write-behinds that may still be in memory, each with the position of the first."""
         self._unanswered = 0
         self._faults = faults or DiskFaults(no_faults(), disk)
         self._hang: Hang | None = None
@@ -127,9 +119,6 @@ class DiskScheduler:
 
     def submit(self, effect: DiskEffect) -> None:
         """Schedule an operation. Its completion is reported if it has a token or fails."""
-        if type(effect) is Write and not effect.token and effect.file.endswith(SUFFIX):
-            self._write_behind(effect)
-            return
         now = self._clock.time_ns
         due_ns = now + self._chance.around(self._mean_ns) + self._faults.delay_ns(self._mean_ns)
         performed_at = self._performed_at
@@ -148,24 +137,8 @@ class DiskScheduler:
         self._unanswered += 1
         self._clock.at(due_ns, self._perform, operation)
 
-    def _write_behind(self, effect: Write) -> None:
-        inode = self._disk.files.get(effect.file)
-        if inode is not None:  # a fault may have removed the file
-            self._behind.setdefault(effect.file, (inode, effect.position))
-            self._disk.append_behind(inode, effect)
-
-    def _write_out(self, effect: DiskEffect) -> Failed | None:
-        """Move the write-behinds of an effect's file to the page cache. If that fails, return the effect's failure."""
-        if isinstance(effect, Write | Sync | Truncate):
-            error = self._faults.write_error(self._clock.time_ns)
-            if error:
-                return Failed(effect.file, effect.token, OPS[type(effect)], error, "injected")
-        del self._behind[effect.file]
-        return None
-
     def _read(self, effect: Read, at: int) -> None:
         """Read a file without pending operations at once: the result does not depend on the timing."""
-        self._behind.pop(effect.file, None)
         operation = _Operation(effect)
         operation.event = self._faults.perform(effect, self._clock.time_ns)
         self._unanswered += 1
@@ -180,13 +153,8 @@ class DiskScheduler:
             if kept.get(name, True):
                 kept[name] = self._chance.happens(0.5)
                 if kept[name]:
-                    self._behind.pop(name, None)
                     self._disk.perform(operation.effect)
         self._unperformed.clear()
-        for inode, position in self._behind.values():
-            kept_bytes = self._chance.below(max(len(inode.data) - position, 0) + 1)
-            inode.forget_from(position if self._chance.happens(0.5) else position + kept_bytes)
-        self._behind.clear()
 
     def _perform(self, operation: _Operation) -> None:
         if not self.is_alive:
@@ -196,8 +164,7 @@ class DiskScheduler:
             return
         del self._unperformed[operation]
         effect = operation.effect
-        failure = self._write_out(effect) if effect.file in self._behind else None
-        event = operation.event = failure or self._faults.perform(effect, self._clock.time_ns)
+        event = operation.event = self._faults.perform(effect, self._clock.time_ns)
         answer_ns = self._clock.time_ns + self._chance.around(self._mean_ns)
         if type(effect) is Sync:
             answer_ns = self._synced_at[effect.file] = max(answer_ns, self._synced_at.get(effect.file, 0))
@@ -286,13 +253,6 @@ class DiskFaults:
                 return Synced(effect.file, effect.token)
             self.lied.pop(effect.file, None)
         return self._disk.perform(effect)
-
-    def write_error(self, time_ns: int) -> int:
-        """Return the errno with which the disk refuses the bytes of write-behinds now; 0 if it takes them."""
-        if self._is_full(time_ns):
-            return errno.ENOSPC
-        source = self._eio[Write]
-        return errno.EIO if source is not None and source.strikes() else 0
 
     def _is_full(self, time_ns: int) -> bool:
         strength = self._full.strikes() if self._full is not None else 0.0

@@ -35,7 +35,7 @@ BUGS, bug = family("mirrors", "calm", mirrors=True, nodes=3, segment_bytes=500)
 
 
 def _reuse_producer_ids(plant: Plant) -> None:
-    """Let a cluster that has failed over hand out its source's producer ids, as version 0.2.0 does."""
+    """Let a cluster that has failed over hand out its source's producer ids."""
     plant.patch(admin, "leap_records", lambda _original, _context: [])
 
 

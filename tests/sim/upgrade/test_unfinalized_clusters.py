@@ -11,7 +11,6 @@ from rafka.sim.world.cluster import cluster
 from rafka.sim.world.world import World
 from tests.mirrors.pair import SETTINGS
 from tests.mirrors.released_site import Installation, ReleasedSite
-from tests.releases import PREVIOUS
 
 pytestmark = pytest.mark.simulator
 
@@ -67,7 +66,7 @@ def old_site(monkeypatch):
             host.crash(power=False)
     site.hosts[0].start()  # this imports the release
     site.hosts[0].crash(power=False)
-    advertised = sys.modules[f"rafka_{PREVIOUS}.core.metadata.features"].ADVERTISED_FEATURES
+    advertised = sys.modules["rafka_previous.core.metadata.features"].ADVERTISED_FEATURES
     monkeypatch.setitem(advertised, RELEASE_FEATURE, (0, 400))
     site.serve()
     site.admin("create_topic", "t")
