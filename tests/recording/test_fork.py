@@ -248,3 +248,12 @@ def test_bytes_from_before_are_taken_from_the_data_directory_or_asked_for(tmp_pa
     shadow.complete(str(tmp_path))
     assert bytes(shadow.disk.inode(LOG).data) == b"0123456789x"
     assert bytes(shadow.disk.inode(LOG).synced) == b"0123456789"
+
+
+def test_a_snapshot_that_cannot_be_loaded_names_the_installation_that_can_replay_it(segmented, monkeypatch):
+    segments = lives_in(str(segmented[0]))[0].segments
+    monkeypatch.delattr("rafka.core.node.node.Node")  # as if this version had renamed the class
+    with pytest.raises(
+        RecordingError, match=r"cannot load .* Run `rafka replay .* with the installation that"
+    ):
+        replayed(Chain(segments[1:]))

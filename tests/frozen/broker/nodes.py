@@ -147,3 +147,16 @@ def cluster_in(folder: Path, source: Path = ROOT, level: int = sys.maxsize) -> l
             one.controller_address for one in nodes
         )
     return nodes
+
+
+def format_cluster(nodes: list[Node], source: Path) -> None:
+    """Create the data directories of the voters from `cluster_in`, with the version in `source`."""
+    cluster_id = command_of(source, "random-uuid").strip()
+    voters = ",".join(
+        f"{node.settings['node.id']}@{node.controller_address}:{command_of(source, 'random-uuid').strip()}"
+        for node in nodes
+    )
+    for node in nodes:
+        command_of(
+            source, "format", *node.options(), "--cluster-id", cluster_id, "--initial-controllers", voters
+        )

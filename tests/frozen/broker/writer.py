@@ -42,7 +42,7 @@ from tests.frozen.broker.contents import (
     producing,
     results,
 )
-from tests.frozen.broker.nodes import PATIENCE_S, Node, cluster_in, serving
+from tests.frozen.broker.nodes import PATIENCE_S, Node, cluster_in, format_cluster, serving
 from tests.frozen.write import unpack_source
 from tests.process.programs import command_of
 
@@ -371,15 +371,7 @@ def write_crashed(folder: Path, source: Path, level: int) -> None:
 def write_cluster(folder: Path, source: Path, level: int) -> None:
     folder.mkdir()
     nodes, contents = cluster_in(folder, source, level), Contents(level)
-    cluster_id = command_of(source, "random-uuid").strip()
-    voters = ",".join(
-        f"{node.settings['node.id']}@{node.controller_address}:{command_of(source, 'random-uuid').strip()}"
-        for node in nodes
-    )
-    for node in nodes:
-        command_of(
-            source, "format", *node.options(), "--cluster-id", cluster_id, "--initial-controllers", voters
-        )
+    format_cluster(nodes, source)
     first = nodes[0]
     with serving(*nodes):
         write_records(first, contents, replicas=3)
