@@ -1,4 +1,4 @@
-"""The released versions, whose sources tests take from the git history."""
+"""The previous release, whose source tests take from the git history."""
 
 import os
 import subprocess
@@ -10,18 +10,10 @@ from tempfile import mkdtemp
 
 import pytest
 
-from rafka.core.metadata.features import release_text
+from rafka.core.metadata.features import PREVIOUS_COMMIT
 
 ROOT = Path(__file__).parents[1]
-PREVIOUS = "18c328f06"
-"""The commit of the previous release."""
-RELEASE_COMMITS = {100: "d79be88", 101: "cd8a2fb", 200: "56d6f019", 300: "0a3c58e0", 400: "5ec66af3"}
-RELEASES = tuple(RELEASE_COMMITS.values())
-FIRST, SECOND, THIRD, FOURTH, FIFTH = RELEASES
-"""The commits of the two releases that call themselves 0.1.0, of 0.2.0, of 0.3.0 and of 0.4.0."""
-VERSIONS = {commit: release_text(release) for release, commit in RELEASE_COMMITS.items()}
-SINCE_0_2 = [RELEASES[-1], *(pytest.param(commit, marks=pytest.mark.long) for commit in RELEASES[2:-1])]
-"""The parameters of a test that needs 0.2.0 or later. Only the newest release is tested in every run."""
+PREVIOUS = PREVIOUS_COMMIT
 
 
 @cache

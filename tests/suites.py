@@ -190,8 +190,8 @@ SUITES = {
         "tests/core tests/net tests/testing " + COMPILED_CLIENT_TESTS,
     ),
     # The release check adds this suite on the newest Python, because the other parts use most of the standard
-    # library. The ignored tests belong to the suite `python`, test the checkout's own tools, or start released
-    # versions, not all of which work on that Python.
+    # library. The ignored tests belong to the suite `python`, test the checkout's own tools, or start the previous
+    # release, which may not work on that Python.
     "python-parts": Suite(
         "on request",
         without("slow", "simulator", *NOT_ORDINARY),

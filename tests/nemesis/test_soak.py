@@ -18,7 +18,7 @@ from tests.nemesis.growth import descriptors_by_kind, growth_errors, measure, me
 from tests.nemesis.hosts import ALL, require_programs
 from tests.nemesis.secured_hosts import secured_hosts
 from tests.nemesis.traffic import Traffic
-from tests.releases import RELEASES, source_of
+from tests.releases import PREVIOUS, source_of
 
 MINUTE_S = float(os.environ.get("SOAK_MINUTES", "60"))
 """How long one minute of the hour's schedule lasts. A shorter soak has the same steps, closer together."""
@@ -129,7 +129,7 @@ class Soak:
 def test_nothing_is_lost_and_memory_descriptors_and_latency_stay_flat(tmp_path, tmp_path_factory):
     require_programs("ip", "nft", "go")
     programs = commands(with_go=True)
-    released = source_of(RELEASES[-1], tmp_path_factory.getbasetemp())
+    released = source_of(PREVIOUS, tmp_path_factory.getbasetemp())
     with secured_hosts(tmp_path, released) as cluster, closing(Traffic(cluster)) as traffic:
         with open_bank(cluster, programs, seed=1, pause_s=0.4) as bank:
             soak = Soak(bank, traffic)

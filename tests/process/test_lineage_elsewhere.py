@@ -1,12 +1,11 @@
-"""A pipeline registers its lineage on brokers that know nothing of lineage: Rafka 0.2.0 and Apache Kafka."""
+"""A pipeline registers its lineage on Apache Kafka, which knows nothing of lineage."""
 
 import pytest
 
 from tests.cli.command import CommandLine
-from tests.cli.process import rafka, running
+from tests.cli.process import rafka
 from tests.jvm.apache import kafka
 from tests.jvm.support import MISSING
-from tests.releases import THIRD, source_of
 
 pytestmark = pytest.mark.long
 ONE_REPLICA = "transaction.state.log.replication.factor=1\ntransaction.state.log.min.isr=1\n"
@@ -28,11 +27,6 @@ def check_lineage(bootstrap, folder):
     assert [row[0] for row in cli.rows("group list")[1:]] == ["connect-copy"]
     cli("lineage --forget copy")
     assert "└─ group connect-copy: " in cli("lineage").stdout
-
-
-def test_on_the_previous_release(tmp_path, tmp_path_factory):
-    with running(tmp_path / "data", cwd=source_of(THIRD, tmp_path_factory.getbasetemp())) as broker:
-        check_lineage(broker.bootstrap, tmp_path)
 
 
 @pytest.mark.skipif(bool(MISSING), reason=f"needs {', '.join(MISSING)}")

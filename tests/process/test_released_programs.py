@@ -1,4 +1,4 @@
-"""Pipelines and stream applications that run with a released version, then with this one, and with the release again."""
+"""Pipelines that run with the previous release, then with this one, and with the previous one again."""
 
 import json
 import sqlite3
@@ -17,20 +17,15 @@ from tests.clients.support import until
 from tests.connect.bridges.servers import PASSWORD, is_listening, redis_server
 from tests.connect.postgres import server as postgres
 from tests.connect.support import committed, values
-from tests.releases import RELEASES, SECOND, SINCE_0_2, source_of
+from tests.releases import PREVIOUS, source_of
 
 pytestmark = pytest.mark.timeout(400)
-WORDS = """
-from rafka.streams import stream
-
-topology = stream("lines", "text").flat_map(str.split).key_by(str.lower).count(name="words").to("counts")
-"""
 
 
-@pytest.fixture(params=RELEASES[1:])
-def versions(request, tmp_path_factory):
+@pytest.fixture
+def versions(tmp_path_factory):
     """The sources of the versions in the order in which they run."""
-    released = source_of(request.param, tmp_path_factory.getbasetemp())
+    released = source_of(PREVIOUS, tmp_path_factory.getbasetemp())
     return [released, ROOT, released]
 
 
@@ -73,7 +68,6 @@ def check_source(versions, broker, folder, source, add, password=""):
         assert numbers_in(broker, "out") == list(range(n + 1))
 
 
-@pytest.mark.parametrize("versions", [SECOND, *SINCE_0_2], indirect=True)
 def test_a_file_source_and_a_sql_sink(versions, broker, tmp_path):
     (tmp_path / "load.toml").write_text(
         'source = { type = "file", path = "in.csv" }\nsink = { type = "sqlite", path = "out.db", table = "t" }\n'
@@ -134,15 +128,3 @@ def test_a_postgres_source_takes_no_second_snapshot(versions, broker, tmp_path):
             database.run(f"INSERT INTO {table} VALUES ({n}, {n})")
 
         check_source(versions, broker, tmp_path, source, insert, postgres.PASSWORD)
-
-
-@pytest.mark.long
-def test_a_stream_application_keeps_its_state(versions, broker, tmp_path):
-    (tmp_path / "words.py").write_text(WORDS)
-    broker.create_topic("lines", 2)
-    broker.create_topic("counts", 1)
-    for count, version in enumerate(versions, 1):
-        broker.produce("lines", b"be")
-        with command_running(version, broker, tmp_path, "streams", "run", "words.py:topology"):
-            until(lambda count=count: len(committed(broker, "counts")) >= count, "the word is counted")
-    assert values(committed(broker, "counts")) == [1, 2, 3]

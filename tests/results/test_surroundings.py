@@ -31,7 +31,7 @@ from tests.connect.mysql.server import mysql_process
 from tests.connect.postgres.server import postgres_server
 from tests.connect.services import MARKS, wait_until
 from tests.connect.support import committed, drain, latest, running, unique
-from tests.releases import FIFTH, source_of
+from tests.releases import PREVIOUS, source_of
 
 OPEN_ONLY = 'transform = [{ type = "filter", field = "status", equals = "open" }]'
 COMPACTED = {"type": "topic", "topic": "copy", "compact": True}
@@ -280,7 +280,7 @@ def test_the_advice_for_stray_offsets_leads_to_an_equal_table(shop):
 
 @pytest.mark.usefixtures("orders")
 def test_a_sink_with_notes_goes_back_to_the_previous_release_and_forward_again(shop, tmp_path_factory):
-    released = source_of(FIFTH, tmp_path_factory.getbasetemp())
+    released = source_of(PREVIOUS, tmp_path_factory.getbasetemp())
 
     def run_released(*words):
         environment = ENVIRONMENT | {"PYTHONPATH": str(released)}
@@ -299,8 +299,7 @@ def test_a_sink_with_notes_goes_back_to_the_previous_release_and_forward_again(s
     run_released("connect", "run", "--once")
     assert shop.report.rows("orders") == [(1, "open"), (3, "open")]
     shop.report.run("DELETE FROM orders WHERE id = 1")
-    # Only the released command ends without a comparison.
-    assert run_released("rebuild").endswith("1 row inserted, 0 updated, 0 deleted\n")
+    assert "1 row inserted, 0 updated, 0 deleted" in run_released("rebuild")
     shop.write("orders", {4: {"status": "paid"}})
     assert not drain(shop.broker, task).is_diverged
     assert (shop.report.rows("orders"), shop.differences("copy")) == (

@@ -1,8 +1,6 @@
 """The SQL that people bring from their databases, which the planner builds from its ordinary steps."""
 
 import json
-import subprocess
-import sys
 from random import Random
 
 import pytest
@@ -10,7 +8,6 @@ import pytest
 from rafka.sql.views import group_steps
 from rafka.sql.views.planner import ViewPlanner, definition_of
 from rafka.testing import broker as started_broker
-from tests.releases import FIFTH, source_of
 from tests.sql.generated_queries import SOURCES, TABLES, deliver, generated, judge, planned
 from tests.sql.planned_views import deliver_batch
 from tests.sql.running_views import order, warnings_of
@@ -167,34 +164,3 @@ def test_create_and_explain_say_that_an_order_is_ignored():
                 broker, f"{verb} FROM orders ORDER BY who"
             )
         assert "ORDER BY" not in warnings_of(broker, "EXPLAIN FROM orders ORDER BY who LIMIT 1")
-
-
-PLAN_EACH = """
-import json, sys
-from rafka.client.views import ViewSource
-from rafka.core.errors import RafkaError
-from rafka.sql.views.planner import ViewPlanner
-
-queries, columns = json.load(sys.stdin)
-tables = {"a": "a", "b": "b", "latest(a)": "a", "latest(b)": "b"}
-sources = {table: ViewSource(topic, columns, {}, is_latest=table != topic) for table, topic in tables.items()}
-for query in queries:
-    try:
-        ViewPlanner(query, sources, 2, None)
-        print("planned")
-    except RafkaError as error:
-        print(error)
-"""
-
-
-def test_a_runner_of_the_last_release_refuses_each_form(tmp_path_factory):
-    stored = [definition_of("v", query, SOURCES, 2, {}, is_view=True).query for query in ONE_OF_EACH_FORM]
-    answers = subprocess.check_output(
-        [sys.executable, "-c", PLAN_EACH],
-        input=json.dumps([stored, SOURCES["a"].columns]),
-        cwd=source_of(FIFTH, tmp_path_factory.getbasetemp()),
-        text=True,
-    )
-    assert [line.partition(" does not support ")[0] for line in answers.splitlines()] == [
-        "a continuous query"
-    ] * len(stored)

@@ -1,8 +1,6 @@
 """What the commands make of captured columns' traits and of guessed types, on a broker and across releases."""
 
 import json
-import subprocess
-import sys
 
 import attrs
 import pytest
@@ -20,8 +18,7 @@ from rafka.sql.guesses import GuessWatch, TypeGuess
 from rafka.sql.views.catalog import ViewCatalog
 from rafka.web.clients import ClusterAccess
 from rafka.web.registry.app import registry_app
-from tests.cli.process import ENVIRONMENT, until
-from tests.releases import FIFTH, source_of
+from tests.cli.process import until
 from tests.sql.running_views import runner, sql, warnings_of
 from tests.web.support import served
 
@@ -136,25 +133,6 @@ def test_a_stored_view_keeps_its_results_when_the_capture_begins_to_write_traits
     with runner(broker, catalog, tmp_path):
         until(lambda: sql(broker, "FROM old") == [[3, "PT9H", 0]], "the view has the third row")
     assert catalog.definitions() == stored
-
-
-@pytest.mark.long
-def test_a_runner_of_0_4_fails_for_a_view_with_conversions(broker, tmp_path, tmp_path_factory):
-    capture(broker, TICKETS)
-    sql(broker, "CREATE MATERIALIZED VIEW gold AS SELECT id FROM latest(tickets) WHERE tier = 'gold'")
-    sql(broker, "CREATE MATERIALIZED VIEW cheap AS SELECT id FROM latest(tickets) WHERE fee < 1.02")
-    environment = ENVIRONMENT | {"PYTHONPATH": str(source_of(FIFTH, tmp_path_factory.getbasetemp()))}
-    words = [sys.executable, "-m", "rafka", "sql", "--run", "--state-dir", "state", "-b", broker.bootstrap]
-    with subprocess.Popen(words, cwd=tmp_path, env=environment) as process:
-        try:
-            until(lambda: sql(broker, "FROM cheap") == [[1]], "the view without a conversion runs")
-            until(
-                lambda: "padded_column_needs_rafka_0_5" in str(sql(broker, "SHOW VIEWS")),
-                "the other has failed",
-            )
-        finally:
-            process.terminate()
-    assert sql(broker, "FROM gold") == []
 
 
 @pytest.mark.long

@@ -1,4 +1,4 @@
-"""For the same batches, a view writes and stores the same bytes as in release 0.4.0, so either can continue the other."""
+"""A view writes and stores the same bytes as in the previous release, so either can continue the other."""
 
 import json
 import os
@@ -8,7 +8,7 @@ from pathlib import Path
 
 import pytest
 
-from tests.releases import FIFTH, ROOT, source_of
+from tests.releases import PREVIOUS, ROOT, source_of
 
 PROGRAM = Path(__file__).with_name("written_bytes.py")
 LONG_GROUPS = [pytest.param(group, marks=pytest.mark.long) for group in ("other", "generated", "nexmark")]
@@ -16,8 +16,10 @@ LONG_GROUPS = [pytest.param(group, marks=pytest.mark.long) for group in ("other"
 
 @pytest.mark.timeout(600)
 @pytest.mark.parametrize("group", ["short", *LONG_GROUPS])
-def test_a_view_writes_and_stores_the_bytes_of_0_4(group, tmp_path_factory):
-    release = source_of(FIFTH, tmp_path_factory.getbasetemp(), with_tests=group in ("generated", "nexmark"))
+def test_a_view_writes_and_stores_the_bytes_of_the_previous_release(group, tmp_path_factory):
+    release = source_of(
+        PREVIOUS, tmp_path_factory.getbasetemp(), with_tests=group in ("generated", "nexmark")
+    )
     command = [sys.executable, PROGRAM, group, release]
     expected, actual = (
         json.loads(subprocess.check_output(command, env=os.environ | {"PYTHONPATH": str(checkout)}))

@@ -1,12 +1,6 @@
-"""The state of a view: what a change costs, how the state grows, and that the state of release 0.2.0 stays valid."""
+"""The state of a view: what a change costs, and how the state grows."""
 
 import json
-import os
-import pickle
-import subprocess
-import sys
-from collections import Counter
-from random import Random
 
 import attrs
 import duckdb
@@ -18,10 +12,8 @@ from rafka.sql.views.catalog import view_statement
 from rafka.sql.views.growth import Growth
 from rafka.sql.views.key_expressions import sort_key
 from rafka.sql.views.planner import ViewPlanner, definition_of
-from rafka.streams import TestDriver
 from rafka.streams.stores import MemoryStore
-from tests.releases import THIRD, source_of
-from tests.sql.generated_queries import SOURCES, comparable, deliver, once, planned, records_of
+from tests.sql.generated_queries import SOURCES, deliver, planned
 from tests.sql.planned_views import defined, stored_entries
 
 
@@ -108,62 +100,11 @@ def test_the_plan_says_how_each_state_grows(query, growths):
     assert [state.growth for state in states] == [Growth[name] for name in growths.split()]
 
 
-def test_release_0_2_sees_a_view_only_if_it_can_read_its_state():
+def test_a_definition_records_whether_the_state_is_sorted():
     view = defined("SELECT customer, max(total) FROM latest(orders) GROUP BY customer")
     assert json.loads(view.encode())["has_sorted_state"]
     assert ViewDefinition.decode(view.encode()).has_sorted_state
     assert "has_sorted_state" not in json.loads(attrs.evolve(view, has_sorted_state=False).encode())
-
-
-IN_THE_OLD_RELEASE = """
-import json, pickle, sys
-from rafka.client.views import ViewSource
-from rafka.sql.views.planner import ViewPlanner, definition_of
-from rafka.streams import TestDriver
-
-queries, sources, records = pickle.load(sys.stdin.buffer)
-sources, results = {name: ViewSource(**fields) for name, fields in sources.items()}, []
-for query in queries:
-    view = definition_of("v", query, sources, 2, {}, is_view=True)
-    driver = TestDriver(ViewPlanner(query, sources, 2, None).topology(view), partitions=2)
-    for topic, key, value in records:
-        if topic in driver._readers:
-            driver.send(topic, value and json.dumps(value).encode(), key=key.encode())
-    driver.restart()
-    results.append((view.encode(), driver._stores, dict(driver._offsets), dict(driver.read("v", "text"))))
-pickle.dump(results, sys.stdout.buffer)
-"""
-
-
-@pytest.mark.long
-def test_views_of_release_0_2_go_on_with_their_state(tmp_path_factory):
-    queries = [
-        "SELECT k, count(*), sum(n), max(d) FROM latest(a) GROUP BY k",
-        "SELECT k, sum(d), min(s) FROM a GROUP BY k",
-        "SELECT k, n FROM (SELECT *, rank() OVER (PARTITION BY k ORDER BY n) AS r FROM latest(a)) WHERE r <= 2",
-        "SELECT k, n FROM a QUALIFY rank() OVER (PARTITION BY k ORDER BY n) <= 2",
-        "SELECT DISTINCT x.s, y.n FROM latest(a) x FULL JOIN latest(b) y ON x.k = y.k LEFT JOIN b ON b.s = x.s",
-    ]
-    records, source = list(records_of(Random(4), 50)), source_of(THIRD, tmp_path_factory.getbasetemp())
-    sources = {name: table.as_json() for name, table in SOURCES.items()}
-    output = subprocess.check_output(
-        [sys.executable, "-c", IN_THE_OLD_RELEASE],
-        input=pickle.dumps((queries, sources, records[:25])),
-        cwd=source,
-        env=os.environ | {"PYTHONPATH": str(source)},
-    )
-    for query, (definition, stores, offsets, rows) in zip(queries, pickle.loads(output), strict=True):
-        view = ViewDefinition.decode(definition)
-        driver = TestDriver(ViewPlanner(view.query, view.sources, 2, None).topology(view), partitions=2)
-        assert {task: set(names) for task, names in driver._stores.items()} == {
-            task: set(names) for task, names in stores.items()
-        }
-        driver._stores = stores
-        driver._offsets.update(offsets)
-        driver.restart()
-        deliver(driver, records[25:])
-        rows.update(driver.read("v", "text"))
-        assert Counter(comparable(row) for row in rows.values() if row) == once(query, records), query
 
 
 def test_explain_goes_before_a_statement_that_has_a_query():

@@ -1,7 +1,7 @@
 """A program that consumes in ways that seeds choose: `drawn_consumer.py BOOTSTRAP TOPIC GROUP_PREFIX SEEDS`.
 
 Each seed has a group of its own. The program prints a line of JSON for each: the seed's plan, and the result of each of
-the plan's calls. It must also run with the sources of 0.4.0.
+the plan's calls. It must also run with the previous release.
 """
 
 import asyncio

@@ -1,4 +1,4 @@
-"""A program gets the records, and commits the offsets, that it did with the client of 0.4.0."""
+"""A program gets the records, and commits the offsets, that it did with the client of the previous release."""
 
 import json
 import subprocess
@@ -10,7 +10,7 @@ import pytest
 
 from rafka.client import Producer, TopicPartition
 from tests.cli.process import ENVIRONMENT, ROOT
-from tests.releases import FIFTH, source_of
+from tests.releases import PREVIOUS, source_of
 
 PROGRAM = Path(__file__).with_name("drawn_consumer.py")
 
@@ -39,7 +39,7 @@ def test_drawn_programs_commit_what_they_did_with_the_release(live, live_admin, 
             offsets = live_admin.group_offsets(outcome.pop("group"))
             yield outcome | {"committed": offsets.get(TopicPartition(topic, 0))}
 
-    released = list(outcomes(source_of(FIFTH, tmp_path_factory.getbasetemp()), "released"))
+    released = list(outcomes(source_of(PREVIOUS, tmp_path_factory.getbasetemp()), "released"))
     assert len({outcome["committed"] for outcome in released}) > 5
     for expected, outcome in zip(released, outcomes(ROOT, "checkout"), strict=True):
         assert outcome == expected

@@ -20,7 +20,6 @@ from tests.process import fault_scenarios as faults
 from tests.process import kill_scenarios as kills
 from tests.process.cluster import NODES, ProcessCluster
 from tests.process.trial import LONG_SESSIONS, QUIET
-from tests.releases import SECOND, source_of
 
 pytestmark = [QUIET, NEEDS_UCX]
 ON_UCX = {"inter.node.transport": "ucx"}
@@ -118,19 +117,6 @@ def check_replication_on_tcp(node: Member) -> None:
     replicate(node.client)
     assert set(re.findall(r"connection stays on TCP .*lane=(\S+)", node.said)) == {"raft-fetch", "replica-0"}
     assert "peer lost" not in node.said.partition("connection stays on TCP")[2]
-
-
-@pytest.mark.long
-def test_a_node_stays_on_tcp_with_a_released_one(tmp_path, tmp_path_factory, monkeypatch) -> None:
-    released = source_of(SECOND, tmp_path_factory.getbasetemp())
-    with Members(tmp_path) as members:
-        with monkeypatch.context() as old:
-            old.setitem(ENVIRONMENT, "PYTHONPATH", str(released))
-            old.chdir(released)
-            members.add(1, "broker,controller", "--standalone", features_auto_upgrade_enable="false")
-        node = members.add(2, "broker", **ON_UCX)
-        members.serve()
-        check_replication_on_tcp(node)
 
 
 @pytest.mark.long

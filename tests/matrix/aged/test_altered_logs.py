@@ -1,7 +1,8 @@
 """Every client reads the topics that erasure, mirroring, promotion, failover, forking and a restore leave behind.
 
-Release 0.2.0 makes each kind of topic and restores its backup. This version then takes over the data directory, does
-the same, and serves the topics of both. Every client must get exactly the remaining records, and end without a lag.
+The previous release makes each kind of topic and restores its backup. This version then takes over the data
+directory, does the same, and serves the topics of both. Every client must get exactly the remaining records, and end
+without a lag.
 """
 
 from contextlib import ExitStack, closing
@@ -18,7 +19,7 @@ from tests.matrix.aged.sites import Site, serve
 from tests.matrix.support import MARKS
 from tests.process.programs import command_of
 from tests.process.restartable_broker import RestartableBroker
-from tests.releases import THIRD, source_of
+from tests.releases import PREVIOUS, source_of
 
 pytestmark = MARKS
 SETTINGS = {
@@ -91,7 +92,7 @@ def end_of(broker, topic):
 @pytest.fixture(scope="module")
 def sites(tmp_path_factory):
     """The broker that made the topics and the two that were restored from it, all in this version."""
-    released = source_of(THIRD, tmp_path_factory.getbasetemp())
+    released = source_of(PREVIOUS, tmp_path_factory.getbasetemp())
     store = tmp_path_factory.mktemp("store")
     with ExitStack() as stack:
 

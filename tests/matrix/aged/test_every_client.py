@@ -1,8 +1,8 @@
 """What a client does correctly on Apache Kafka, it does on Rafka, whatever the logs have been through.
 
 Both get the same seeded histories on three nodes. Rafka also serves these from a single broker, from the files of
-earlier releases and of Kafka, and from copies. The acknowledgements say what is right. Where a client gets something
-else from Rafka, it must make the same mistake on Kafka. The variable AGED_SEED replaces the round's seed.
+the previous release and of Kafka, and from copies. The acknowledgements say what is right. Where a client gets
+something else from Rafka, it must make the same mistake on Kafka. The variable AGED_SEED replaces the round's seed.
 """
 
 import os
@@ -16,7 +16,7 @@ from tests.cli.command import in_process
 from tests.cli.process import running
 from tests.clients.support import until
 from tests.matrix.aged.agents import CLIENTS, JAVA, named
-from tests.matrix.aged.histories import HISTORIES, Compacted, Diskless, Idle, OpenTransaction, age
+from tests.matrix.aged.histories import Compacted, Diskless, OpenTransaction, age
 from tests.matrix.aged.producing import EVENTS, nothing, send_around, send_to_new_topic
 from tests.matrix.aged.readings import BEGINNING, FETCH_SIZES, Reading, plan, read_all, write_on
 from tests.matrix.aged.sites import (
@@ -29,7 +29,7 @@ from tests.matrix.aged.sites import (
     with_store,
 )
 from tests.matrix.support import MARKS, needs
-from tests.releases import RELEASES, THIRD, VERSIONS, source_of
+from tests.releases import PREVIOUS, source_of
 from tests.suites import ROUND
 
 pytestmark = [*MARKS, needs(*JAVA), pytest.mark.long]
@@ -75,12 +75,11 @@ def single_broker(request, directory):
 
 
 @contextmanager
-def upgraded(release, request, directory):
-    source = source_of(release, request.getfixturevalue("tmp_path_factory").getbasetemp())
+def upgraded(request, directory):
+    source = source_of(PREVIOUS, request.getfixturevalue("tmp_path_factory").getbasetemp())
     with rafka_broker(directory, with_store(directory / "store")) as broker:
         with Site(serve(broker, source), has_store=True) as released:
-            # Like Kafka, 0.2.0 does not compact the last segment of an idle log.
-            age(released, SEED, [kind for kind in HISTORIES if release != THIRD or kind is not Idle])
+            age(released, SEED)
         broker.stop()
         with Site(serve(broker)) as site:
             site.logs = released.logs
@@ -144,7 +143,7 @@ def restored(request, directory):
 SITES = {
     "cluster": three_nodes,
     "single": single_broker,
-    **{f"written-by-{VERSIONS[release]}": partial(upgraded, release) for release in RELEASES[2:]},
+    "upgraded": upgraded,
     "taken-over": taken_over,
     "restored": restored,  # before the promotion, which leaves the cluster's topics read-only
     "mirror": partial(mirrored, None),

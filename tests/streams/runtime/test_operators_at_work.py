@@ -1,17 +1,13 @@
-"""Global tables, timers and the state of the last release, in real instances."""
+"""Global tables and timers, in real instances."""
 
 import logging
-import subprocess
-import sys
 
 import pytest
 
 import rafka.testing
 from rafka.client import Admin
 from rafka.streams import TestDriver, global_table, tumbling
-from rafka.streams.runtime.loading import load_topology
-from tests.cli.process import ENVIRONMENT, until
-from tests.releases import SECOND, source_of
+from tests.cli.process import until
 from tests.streams.runtime.applications import QUICK, Site
 
 
@@ -87,41 +83,3 @@ def test_timers_and_regrouped_windows_run_on_a_backlog(site):
     ):
         until(lambda: len(site.broker.records(site.sink)) == 8, "all is closed")
     assert sorted(site.output()) == [*((key, "rang") for key in "abcdefg"), ("top", [3, 2])]
-
-
-PROGRAM = """
-import dataclasses, sys, time
-from rafka.streams import Application, stream
-
-@dataclasses.dataclass
-class LabelTotal:
-    count: int
-
-labels = stream("{name}.in").key_by(lambda labels: labels)
-typed = labels.map(lambda _: LabelTotal(1)).reduce(lambda a, b: LabelTotal(a.count + b.count), name="totals")
-topology = typed.map(lambda total: total.count).to("{name}.out")
-
-if __name__ == "__main__":
-    with Application(topology, sys.argv[1], name="{name}", state_dir=sys.argv[2], commit_interval_ms=10) as app:
-        while (status := app.status()).processed < 6 or any(task.lag for task in status.tasks):
-            app.wait(0.05)
-"""
-
-
-def test_the_state_of_the_last_release_is_taken_over_with_its_keys_and_classes(
-    site, tmp_path_factory, monkeypatch
-):
-    program = site.folder / "labelled.py"
-    program.write_text(PROGRAM.format(name=site.name))
-    for labels in ('{"b":2,"a":1}', '{"b":2,"a":1}', '{"a":1,"b":2}'):
-        site.send("any", value=labels)
-    released = source_of(SECOND, tmp_path_factory.getbasetemp())
-    words = [sys.executable, program, site.broker.bootstrap, site.folder]
-    subprocess.run(words, env=ENVIRONMENT | {"PYTHONPATH": str(released)}, check=True, timeout=60)
-    assert [count for _, count in site.output()] == [1, 2, 1]
-    monkeypatch.setattr(sys, "path", sys.path.copy())
-    with site.app(load_topology(str(program))) as app:
-        until(lambda: [row.value.count for row in app.query("totals")] == [3], "the two rows are one")
-        site.send("any", value='{"b":2,"a":1}')
-        until(lambda: app.wait(0) or len(site.broker.records(site.sink)) == 4, "it has gone on")
-    assert site.output()[-1] == ('{"a":1,"b":2}', 4)

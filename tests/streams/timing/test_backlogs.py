@@ -1,10 +1,7 @@
-"""Backlogs, lost offsets, namesakes and a released version, on a real broker."""
+"""Backlogs, lost offsets and namesakes, on a real broker."""
 
 import json
 import logging
-import subprocess
-import sys
-from contextlib import contextmanager
 
 import pytest
 
@@ -14,19 +11,10 @@ from rafka.streams import Application, table, tumbling, upgrade
 from rafka.streams.operators.packing import pack
 from rafka.streams.runtime.engine.errors import StateUnusable
 from tests.cli.command import in_process
-from tests.cli.process import ENVIRONMENT, until
-from tests.releases import SECOND, source_of
+from tests.cli.process import until
 from tests.streams.runtime.applications import Site
 
 SOON = {"idle_ms": 100, "fetch_wait_ms": 50}
-RELEASED = """
-import sys
-from rafka.streams import Application, stream, tumbling
-
-source, sink, bootstrap, name, folder = sys.argv[1:]
-topology = stream(source).key_by(lambda _: "all").window(tumbling("1m")).count().to(sink)
-Application(topology, bootstrap, name=name, state_dir=folder, commit_interval_ms=10).run()
-"""
 
 
 @pytest.fixture
@@ -131,35 +119,3 @@ def test_records_without_a_tag_in_a_topic_with_watermarks_are_counted(site):
 def test_watermarks_cannot_be_switched_off(site):
     with pytest.raises(RafkaError, match="watermarks"):
         Application(minutes(site).to(site.sink), site.broker.bootstrap, name=site.name, watermarks="off")
-
-
-@contextmanager
-def released_instance(site, source, folder):
-    words = [sys.executable, "-c", RELEASED, site.source, site.sink, site.broker.bootstrap, site.name, folder]
-    surroundings = {**ENVIRONMENT, "PYTHONPATH": str(source)}
-    with subprocess.Popen(words, cwd=source, env=surroundings, stderr=subprocess.PIPE, text=True) as process:
-        try:
-            yield process
-        finally:
-            process.kill()
-
-
-@pytest.mark.timeout(300)
-def test_the_released_versions_state_is_kept_and_its_instances_stop_at_the_first_mark(
-    site, admin, tmp_path_factory
-):
-    source = source_of(SECOND, tmp_path_factory.getbasetemp())
-    send(site, range(4))
-    with released_instance(site, source, site.folder) as old:
-        until(lambda: counts(site) == {0: 4}, "the old instance has counted")
-        topics = set(admin.list_topics())
-        with site.app(minutes(site).to(site.sink), state_dir=site.folder / "new", quiet_ms=0, **SOON):
-            send(site, range(4, 8))
-            until(lambda: old.poll() is not None, "the old instance has stopped")
-            assert "is unreadable" in old.stderr.read()
-            until(lambda: counts(site) == {0: 8}, "the new instance has taken over")
-    send(site, range(8, 10))
-    with site.app(minutes(site).to(site.sink), quiet_ms=0, **SOON):  # on the old instance's disk
-        until(lambda: counts(site) == {0: 10}, "it has counted on")
-    assert [count for _, count in site.output()] == list(range(1, 11))
-    assert set(admin.list_topics()) == topics

@@ -1,4 +1,4 @@
-"""Clients and followers get the responses that 0.4.0 gave to the same scripts of valid and malformed requests."""
+"""Clients and followers get the responses of the previous release to scripts of valid and malformed requests."""
 
 import pytest
 
@@ -6,21 +6,17 @@ from rafka.core.config.combinations import TopicKind
 from tests.core.node.datapath.recorded.script import (
     SCENARIOS,
     SEEDS,
-    comparable_transcript,
     digest_of,
     recorded_digests,
     transcript,
 )
 
 QUICK = ["one-tenant-1", "one-acls-1", "three-plain-1"]
-CORRECTED = {"one-compacted-1", "one-compacted-2", "one-recompressed-2"}
-"""The only scripts whose responses differ on purpose. They run without the corrections."""
 
 
 def assert_as_recorded(name):
     hint = f"`python -m tests.core.node.datapath.recorded diff {name}` shows the difference"
-    lines = comparable_transcript(name) if name in CORRECTED else transcript(name)
-    assert digest_of(lines) == recorded_digests()[name], hint
+    assert digest_of(transcript(name)) == recorded_digests()[name], hint
 
 
 @pytest.mark.parametrize("name", QUICK)

@@ -1,4 +1,4 @@
-"""Records the responses of 0.4.0 to the scripts, or shows where those of this checkout differ.
+"""Records the responses of the previous release to the scripts, or shows where those of this checkout differ.
 
 python -m tests.core.node.datapath.recorded record          rewrite digests.txt, after a change of the scripts
 python -m tests.core.node.datapath.recorded diff NAME...    show the first difference; any seed may be named
@@ -7,6 +7,7 @@ python -m tests.core.node.datapath.recorded show NAME...    print this checkout'
 
 import argparse
 import os
+import shutil
 import subprocess
 import sys
 from itertools import zip_longest
@@ -17,7 +18,6 @@ from tests.core.node.datapath.recorded.script import (
     DIGESTS,
     SCENARIOS,
     SEEDS,
-    comparable_transcript,
     digest_of,
     transcript,
 )
@@ -26,14 +26,16 @@ CONTEXT_LINES = 12
 
 
 def released_transcripts(names):
-    """Run scripts in a process that imports the release's `rafka`, and return their lines by name."""
-    from tests.releases import FIFTH, ROOT, source_of  # which that process could not import
+    """Run today's scripts with the release's `rafka` and test helpers, and return their lines by name."""
+    from tests.releases import PREVIOUS, ROOT, source_of  # which that process could not import
 
     with TemporaryDirectory() as directory:
+        source, scripts = source_of(PREVIOUS, Path(directory), with_tests=True), Path(__file__).parent
+        shutil.copytree(scripts, source / scripts.relative_to(ROOT), dirs_exist_ok=True)
         output = subprocess.check_output(
             [sys.executable, "-m", __package__, "show", *names],
-            cwd=source_of(FIFTH, Path(directory)),
-            env=os.environ | {"PYTHONPATH": str(ROOT), "RAFKA_PURE": "1"},
+            cwd=source,
+            env=os.environ | {"PYTHONPATH": str(source), "RAFKA_PURE": "1"},
             text=True,
         )
     return dict(zip(names, map(str.splitlines, output.rstrip().split("\n\n")), strict=True))
@@ -41,7 +43,7 @@ def released_transcripts(names):
 
 def first_difference(name, released):
     """Return the first line that differs, after the lines before it; None if all are equal."""
-    for number, (old, new) in enumerate(zip_longest(released, comparable_transcript(name))):
+    for number, (old, new) in enumerate(zip_longest(released, transcript(name))):
         if old != new:
             return "\n".join([f"== {name}", *released[:number][-CONTEXT_LINES:], f"- {old}", f"+ {new}"])
     return None

@@ -113,8 +113,7 @@ class Producer(ScriptedClient):
 class IdempotentProducer(Producer):
     """A producer with one request in flight, which sometimes repeats a batch or has a wrong sequence or epoch.
 
-    It leaves no gap after a refusal or a change of leader, for which 0.3.0 has a wrong error code. `test_produce.py` and
-    `test_early_batches.py` cover those gaps.
+    It leaves no gap after a refusal or a change of leader. `test_produce.py` and `test_early_batches.py` cover those.
     """
 
     transactional_id = None

@@ -1,13 +1,12 @@
 """Runs seeded scripts of producers and consumers, and writes down all that clients and followers receive.
 
 A script's name, such as "three-compacted-1", gives its brokers, the kind of its topic, and its seed. The modules of
-this directory must also run with the sources of 0.4.0.
+this directory must also run with the previous release.
 """
 
 from hashlib import sha256
 from pathlib import Path
 from random import Random
-from unittest.mock import patch
 
 from rafka.core.api.delete_records_request import (
     DeleteRecordsPartition,
@@ -30,8 +29,6 @@ DIGESTS = Path(__file__).with_name("digests.txt")
 STEPS = 80
 SEEDS = (1, 2)
 SCENARIOS = [f"{size}-{kind}" for size, (_, kinds) in SITES.items() for kind in kinds]
-NEW_REQUEST_FIELDS = ("is_waiting", "known_topics")
-"""The tagged fields of ShareGroupHeartbeatRequest that 0.4.0 lacks. The scripts never set them."""
 
 
 class Trimmer(ScriptedClient):
@@ -49,26 +46,12 @@ class Trimmer(ScriptedClient):
 def text_of(content):
     """Return a message as text, with a digest in place of any bytes."""
     if isinstance(content, Message):
-        names = [name for name in content.__slots__ if name not in NEW_REQUEST_FIELDS]
-        return "(" + " ".join(f"{name}={text_of(getattr(content, name))}" for name in names) + ")"
+        return "(" + " ".join(f"{name}={text_of(getattr(content, name))}" for name in content.__slots__) + ")"
     if isinstance(content, list):
         return "[" + " ".join(map(text_of, content)) + "]"
     if isinstance(content, bytes | bytearray | memoryview):
         return f"{len(content)}:{sha256(content).hexdigest()[:8]}"
     return repr(content)
-
-
-def comparable_transcript(name):
-    """Return this checkout's transcript, without the three corrections of Fetch since 0.4.0."""
-    with (
-        # 0.4.0 showed the batches that compaction had emptied.
-        patch("rafka.core.log.fillers.FillerRuns.around", lambda _, piece: [piece]),
-        # A response that is searched for a thinned batch loses the partial batch at its end.
-        patch("rafka.core.node.datapath.partition_reader._PASSES_THINNED_BATCHES_FROM", 0),
-        # 0.4.0 sent the batches before an old open transaction one at a time.
-        patch("rafka.core.log.log.Log.locate_stable_offset", lambda *_: ()),
-    ):
-        return list(transcript(name))
 
 
 def transcript(name):

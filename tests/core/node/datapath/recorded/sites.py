@@ -225,7 +225,7 @@ class ThreeBrokers:
             settings["replica.selector.class"] = RACK_AWARE
         self.cluster = ObservedCluster(**settings)
         self.brokers = self.cluster.brokers
-        if kind in ("encrypted", "held"):
+        if kind in ("encrypted", "held", "receipts"):
             features = [
                 Feature(name=name, min_supported_version=low, max_supported_version=high)
                 for name, (low, high) in registered_features(self.brokers[1].node.settings).items()
