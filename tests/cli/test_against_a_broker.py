@@ -100,7 +100,7 @@ def test_the_settings_of_a_topic(broker, topic):
 def test_lines_come_back_as_they_were_sent(broker, topic, codec):
     lines = b"".join(b"%d\xff line\n" % n for n in range(2000))
     piped = {"run": rafka, "text": False}
-    sent = ask(broker, "produce", topic, "--compression", codec, input=lines, **piped)
+    sent = ask(broker, "produce", topic, "--binary", "--compression", codec, input=lines, **piped)
     assert sent == f"sent 2000 record(s) to {topic}\n".encode()
     assert ask(broker, "consume", topic, "--from-beginning", "--to-end", **piped) == lines
 
