@@ -21,8 +21,11 @@ from confluent_kafka.admin import (
     ResourceType,
 )
 
+from rafka.cli.network.connection import BrokerConnection
 from rafka.client import Admin
 from rafka.client.positions import look_up_histories
+from rafka.core.api.api_versions_response import ApiVersionsResponse
+from rafka.core.metadata.features import PREVIOUS_RELEASE, versions_request
 from tests.cli.process import ROOT, until
 from tests.frozen.archives import Release
 from tests.frozen.broker.contents import (
@@ -40,12 +43,17 @@ from tests.process.programs import command_of
 
 RESTORED_EPOCH_MIN = 1000
 """A restored copy skips more leader epochs than these, and no directory of an archive has used as many."""
+COORDINATOR_LEVELS = {"transaction.version": 2, "group.version": 1, "share.version": 2, "streams.version": 1}
 
 
 def check(release: Release, folder: Path) -> None:
-    # The cluster mostly waits, for its voters to find each other at their new addresses.
+    # The checks mostly wait. Those that run commands stay in this thread, because a command takes over `sys.stdout`.
     with ThreadPoolExecutor() as threads:
-        cluster = threads.submit(check_cluster, folder / "cluster")
+        others = [
+            threads.submit(check_cluster, folder / "cluster"),
+            threads.submit(check_compacted, folder / "compacted"),
+            threads.submit(check_crashed, folder / "crashed"),
+        ]
         check_copy(Path(shutil.copytree(folder / "single", folder / "copy")))
         for single in (folder / "single", *folder.glob("upgraded-from-*")):
             if Contents.load(single).level >= 200:
@@ -53,9 +61,8 @@ def check(release: Release, folder: Path) -> None:
             check_single(single)
         if release.number >= 200:
             check_pin(folder / "single")
-        check_compacted(folder / "compacted")
-        check_crashed(folder / "crashed")
-    cluster.result()
+    for other in others:
+        other.result()
 
 
 def in_place(node: Node) -> Node:
@@ -71,6 +78,18 @@ def leader_epoch(node: Node, topic: str) -> int:
     admin = AdminClient(client_settings(node.bootstrap))
     (end,) = results(admin.list_offsets({TopicPartition(topic, 0): OffsetSpec.latest()}))
     return end.leader_epoch
+
+
+def feature_levels(node: Node) -> dict[str, int]:
+    with BrokerConnection(node.bootstrap) as connection:
+        versions = connection.call(versions_request(), ApiVersionsResponse)
+    return {feature.name: feature.max_version_level for feature in versions.finalized_features}
+
+
+def await_raised_levels(node: Node) -> None:
+    """Without `upgrade finalize`, a cluster gets all features of the previous release, and can still go back to it."""
+    expected = {"rafka.release": PREVIOUS_RELEASE} | COORDINATOR_LEVELS
+    until(lambda: expected.items() <= feature_levels(node).items(), f"the levels are {expected}", PATIENCE_S)
 
 
 def errors_of(node: Node) -> list[str]:
@@ -114,7 +133,10 @@ def check_single(folder: Path) -> None:
     backup = {path: path.read_bytes() for path in folder.glob("store/backups/**/*") if path.is_file()}
     with serving(node):
         compare_single(node, contents)
-        assert leader_epoch(node, "orders") < RESTORED_EPOCH_MIN
+        await_raised_levels(node)
+        assert (node.directory / ".finalized").read_bytes().strip().isdigit()
+        # The digest in `.log-ends` proves a clean stop, after which a log keeps its epoch. Level 100 has no digest.
+        assert leader_epoch(node, "orders") < (1 if contents.level >= 101 else RESTORED_EPOCH_MIN)
         write_more(node, contents)
         if "astray" in contents.offsets:
             node.command("group", "delete-offsets", "astray", "--topic", "orders:7")
@@ -127,6 +149,7 @@ def check_single(folder: Path) -> None:
             check_tiering_restarts(node, contents)
             check_store_is_marked(node)
             node.command("backup", "status", "--wait", PATIENCE_S)
+        node.command("upgrade", "finalize", "--yes", "--wait", PATIENCE_S)
     assert errors_of(node) == []
     with serving(node):
         compare_single(node, contents)
@@ -322,6 +345,7 @@ def check_cluster(folder: Path) -> None:
         await_in_sync(nodes)
         contents.compare(first.bootstrap)
         write_more(first, contents)
+        await_raised_levels(first)
     if contents.level >= 200:
         assert "log shortened log=shortened-0 end=0 was=3" in shortened.output()
     assert [*folder.glob("*/.high-watermarks")] == []
