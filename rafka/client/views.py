@@ -38,6 +38,7 @@ from rafka.core.record.compression import Codecs
 from rafka.core.record.reader import Headers, RecordRow
 from rafka.core.security.acl.model import AclOperation, is_allowed
 from rafka.formats.column_traits import TableTraits
+from rafka.formats.stored_json import read_stored
 
 VIEWS_TOPIC: Final = "_rafka_views"
 APPLICATION_PREFIX: Final = "_rafka_view-"
@@ -72,13 +73,8 @@ class ViewLineage:
     @classmethod
     def of(cls, headers: Headers) -> "ViewLineage | None":
         """Return what the headers of a record say, if a continuous query has written it."""
-        try:
-            topics, columns = json.loads(dict(headers).get(LINEAGE_HEADER) or b"")
-            return cls(
-                list(map(str, topics)), {name: list(map(str, origins)) for name, origins in columns.items()}
-            )
-        except (ValueError, TypeError, AttributeError, RecursionError):
-            return None
+        stored = read_stored(dict(headers).get(LINEAGE_HEADER), tuple[list[str], dict[str, list[str]]])
+        return None if stored is None else cls(*stored)
 
     def made_of(self, fields: Collection[str]) -> set[str]:
         """Return the columns that may show something of these fields."""
@@ -173,33 +169,7 @@ class ViewDetails:
     @classmethod
     def of(cls, headers: Headers) -> "ViewDetails | None":
         """Return the details in the headers of a definition's record, if it has valid ones."""
-        try:
-            fields = json.loads(dict(headers).get(DETAILS_HEADER) or b"")
-            schemas = {
-                table: SourceSchemas(
-                    known["fields"],
-                    known["fingerprints"],
-                    list(map(str, known["key"])),
-                    _traits_in(known),
-                    [list(map(str, path)) for path in known.get("guesses", ())],
-                )
-                for table, known in fields["schemas"].items()
-            }
-            key = list(map(str, fields["key"]))
-            flags = bool(fields["is_key_proven"]), bool(fields["can_retract"])
-            return cls(
-                str(fields["query"]), int(fields["created_ms"]), schemas, key, *flags, _traits_in(fields)
-            )
-        except (ValueError, TypeError, LookupError, AttributeError, ArithmeticError, RecursionError):
-            return None
-
-
-def _traits_in(fields: Mapping[str, Any]) -> TableTraits | None:
-    if stored := fields.get("traits"):
-        return TableTraits(
-            str(stored["database"]), {name: frozenset(traits) for name, traits in stored["fields"].items()}
-        )
-    return None
+        return read_stored(dict(headers).get(DETAILS_HEADER), cls)
 
 
 @attrs.frozen
@@ -217,11 +187,8 @@ class ViewErasure:
     @classmethod
     def of(cls, headers: Headers) -> "ViewErasure | None":
         """Return the mark in the headers of a definition's record, if it has a valid one."""
-        try:
-            until_ms, problem = json.loads(dict(headers).get(ERASURE_HEADER) or b"")
-            return cls(int(until_ms), str(problem))
-        except (ValueError, TypeError, ArithmeticError, RecursionError):
-            return None
+        stored = read_stored(dict(headers).get(ERASURE_HEADER), tuple[int, str])
+        return None if stored is None else cls(*stored)
 
 
 @attrs.frozen
@@ -347,11 +314,8 @@ class ViewReplacement:
     @classmethod
     def of(cls, version: ViewDefinition, headers: Headers) -> "ViewReplacement | None":
         """Return the replacement that a record of the catalog describes, if it has a valid header."""
-        try:
-            replaces, phase = json.loads(dict(headers).get(REPLACEMENT_HEADER) or b"")
-            return cls(attrs.evolve(version, is_staged=True), str(replaces), ReplacementPhase(phase))
-        except (ValueError, TypeError, RecursionError):
-            return None
+        stored = read_stored(dict(headers).get(REPLACEMENT_HEADER), tuple[str, ReplacementPhase])
+        return None if stored is None else cls(attrs.evolve(version, is_staged=True), *stored)
 
 
 @attrs.frozen

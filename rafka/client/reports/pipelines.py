@@ -1,7 +1,6 @@
 """The status that `rafka connect run` publishes for each connector, as JSON in a compacted topic."""
 
 import json
-from contextlib import suppress
 
 import attrs
 
@@ -14,6 +13,7 @@ from rafka.client.reports.records import offsets_at
 from rafka.client.script import Steps
 from rafka.core.errors import ErrorCode
 from rafka.core.record.compression import Codecs
+from rafka.formats.stored_json import read_stored
 
 STATUS_TOPIC = "rafka-connect-status"
 TRANSFORMS_TOPIC = "rafka-transforms"
@@ -65,17 +65,10 @@ class ConnectorStatus:
 
 def decode_status(data: bytes) -> ConnectorStatus | None:
     """Read a status, which any producer may have written; None if it is none. Unknown fields are ignored."""
-    model = attrs.asdict(ConnectorStatus("", "", ""))
-    with suppress(ValueError, TypeError, AttributeError, RecursionError):
-        fields = {name: content for name, content in json.loads(data).items() if name in model}
-        counts = [
-            *(content for content in fields.values() if type(content) is int),
-            *fields.get("lag", {}).values(),
-        ]
-        is_typed = all(type(content) is type(model[name]) for name, content in fields.items())
-        if is_typed and all(type(content) is int and 0 <= content < 1 << 63 for content in counts):
-            return ConnectorStatus(**fields)
-    return None
+    if (status := read_stored(data, ConnectorStatus)) is None:
+        return None
+    counts = [content for content in (*attrs.astuple(status), *status.lag.values()) if type(content) is int]
+    return status if all(0 <= count < 1 << 63 for count in counts) else None
 
 
 def connector_statuses(topology: Topology, codecs: Codecs) -> Steps[list[ConnectorStatus]]:
