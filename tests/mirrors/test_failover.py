@@ -153,7 +153,7 @@ def test_a_promotion_from_kafka_names_the_producers_right_after_its_long_wait(mo
         yield from ()
         return False
 
-    monkeypatch.setattr(failover, "has_mirrors", is_kafka)
+    monkeypatch.setattr(failover, "ask_is_rafka", is_kafka)
     procedure, waits = promote("m"), []
 
     def watched(outcome=None):
