@@ -314,6 +314,12 @@ def check_pin(folder: Path) -> None:
 
 def check_compacted(folder: Path) -> None:
     contents, node = Contents.load(folder), in_place(Node(folder / "data"))
+    # Before the cleaner first runs, rule out a cleaning for the last record, so that only the horizon can start one.
+    with_idle_cleaner = Node(node.directory)
+    with_idle_cleaner.settings["log.cleaner.backoff.ms"] = 3_600_000
+    with serving(with_idle_cleaner):
+        contents.configure(with_idle_cleaner.bootstrap, "prices", "min.cleanable.dirty.ratio", "0.99")
+        contents.compare(with_idle_cleaner.bootstrap)
     contents.drop("prices", lambda row: row["value"] is None)
     with serving(node):
         contents.await_records(node.bootstrap, "prices", "the tombstone goes although nothing is written")

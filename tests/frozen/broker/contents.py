@@ -16,7 +16,14 @@ from confluent_kafka import (
     Producer,
     TopicPartition,
 )
-from confluent_kafka.admin import AdminClient, ConfigResource, ConfigSource, NewTopic
+from confluent_kafka.admin import (
+    AdminClient,
+    AlterConfigOpType,
+    ConfigEntry,
+    ConfigResource,
+    ConfigSource,
+    NewTopic,
+)
 
 from tests.cli.process import until
 from tests.frozen.broker.nodes import PATIENCE_S
@@ -139,6 +146,14 @@ class Contents:
         admin = AdminClient(client_settings(bootstrap))
         results(
             admin.create_topics([NewTopic(topic, partition_count, replicas, config=self.settings[topic])])
+        )
+
+    def configure(self, bootstrap: str, topic: str, name: str, text: str) -> None:
+        self.settings[topic][name] = text
+        entry = ConfigEntry(name, text, incremental_operation=AlterConfigOpType.SET)
+        admin = AdminClient(client_settings(bootstrap))
+        results(
+            admin.incremental_alter_configs([ConfigResource("topic", topic, incremental_configs=[entry])])
         )
 
     def send(self, producer: Producer, records: Iterable[tuple], *, is_aborted: bool = False) -> None:
