@@ -17,7 +17,7 @@ def cast_advice(error: duckdb.Error, types: Mapping[str, str]) -> str:
     mentioned = set(_TYPE_FAMILY.findall(str(error).partition("\n")[0].upper()))
     return "".join(
         f"\n{name} has the type {kind}. To use it as text, write {_spelled(name)}::VARCHAR,"
-        f" or add --column {name}=VARCHAR for the spelling that the records have."
+        f" or give `rafka sql` the option --column {name}=VARCHAR for the spelling that the records have."
         for name, kind in sorted(types.items())
         if mentioned.intersection(_TYPE_FAMILY.findall(kind))
     )

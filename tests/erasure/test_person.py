@@ -55,6 +55,7 @@ def test_a_file_of_keys_is_found_erased_and_reported_without_personal_data(erasi
 
     erasing.run(*words, tmp_path / "report.json")
     erasing.run(*words, tmp_path / "report.txt")
+    keys.unlink()
     first, second = json.loads((tmp_path / "report.json").read_text())
     assert (sorted(first["occurrences"], key=str), second["occurrences"]) == (occurrences, [])
     assert "line 3: no record found" in (tmp_path / "report.txt").read_text()

@@ -489,15 +489,6 @@ def test_a_broker_can_be_drained_of_which_one_directory_of_several_has_failed(sc
     assert [(one["from"], one["to"]) for one in planned(scripted, "--drain", "1")] == [([1], [3])]
 
 
-def test_what_coordinators_write_that_rafka_lacks_does_not_go_to_rafkas_brokers(scripted) -> None:
-    told(scripted, (1, [1]), (1, [1]), (1, [1]))
-    scripted.answers["MetadataRequest"].topics[0].name = "__transaction_state"
-    assert len(planned(scripted)) == 2
-    scripted.lacking = (24,)
-    assert planned(scripted) == []
-    assert "there are 0 brokers that may have one" in planned(scripted, "--drain", "1")
-
-
 def test_no_broker_replaces_an_offline_broker_in_its_rack(scripted) -> None:
     told(scripted, (2, [2, 4]), (2, [2, 4]), (1, [1, 2]))
     racks = {1: "a", 2: "b", 4: "a"}

@@ -20,7 +20,6 @@ from tests.core.metadata.world import Chance
 from tests.core.node.world import KEYS, MS
 
 CLIENTS, CONTROLLERS = 9092, 9093
-LISTENERS = {CLIENTS: "PLAINTEXT", CONTROLLERS: "CONTROLLER"}
 
 
 def key(node_id):
@@ -75,10 +74,13 @@ class Host:
         now = self.cluster.now
         return Now(now.mono, WallMs(now.wall + self.ahead_ms))
 
+    def listener_at(self, port):
+        return next(listener.name for listener in self.node.settings.listeners if listener.port == port)
+
     def connect(self, port):
         self.conns += 1
         conn = ConnId(self.conns)
-        self.node.handle(Connected(conn, "127.0.0.1:5", "127.0.0.1", port, LISTENERS[port]), self.now)
+        self.node.handle(Connected(conn, "127.0.0.1:5", "127.0.0.1", port, self.listener_at(port)), self.now)
         return conn
 
     def ask(self, body, origin=None, port=CLIENTS):

@@ -20,7 +20,7 @@ from rafka.core.shape import evolve
 from rafka.sim.protocol.requests import NAME, RequestBuilder
 from rafka.sim.random_streams import RandomStream
 from tests.core.node.fleet import Fleet
-from tests.core.node.quorum_nodes import CLIENTS, CONTROLLERS, LISTENERS, creates
+from tests.core.node.quorum_nodes import CLIENTS, CONTROLLERS, creates
 from tests.core.node.world import PORT, Client, World, key_of
 
 SETTINGS = {
@@ -207,7 +207,7 @@ def ask_as(host, user, body, version=None, port=CLIENTS, peer="127.0.0.1", group
     host.conns += 1
     conn, body = host.conns, decode(type(body), version, memoryview(bytearray(encode(body, version))))
     host.node.handle(
-        Connected(conn, f"{peer}:5", "127.0.0.1", port, LISTENERS[port], f"User:{user}"), host.now
+        Connected(conn, f"{peer}:5", "127.0.0.1", port, host.listener_at(port), f"User:{user}"), host.now
     )
     host.node.router.connected(conn, evolve(host.node.router.clients[conn], groups=groups))
     host.node.handle(Requested(conn, 1, key_of(body), version, "test", body), host.now)
@@ -260,6 +260,6 @@ NODES = SETTINGS | {"super.users": "User:node"}
 def connect_as_node(host, port):
     host.conns += 1
     host.node.handle(
-        Connected(host.conns, "127.0.0.1:5", "127.0.0.1", port, LISTENERS[port], "User:node"), host.now
+        Connected(host.conns, "127.0.0.1:5", "127.0.0.1", port, host.listener_at(port), "User:node"), host.now
     )
     return host.conns
