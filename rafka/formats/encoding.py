@@ -26,7 +26,8 @@ class EncodingError(RafkaError):
     def __init__(self, line: int, encoding: str | None, option: str | None, *, is_nul: bool = False) -> None:
         remedy = "save it as UTF-8"
         if option:
-            remedy = f"name its encoding, such as {option} cp1252, latin-1, utf-16 or utf-16-le"
+            others = "utf-16-le or utf-8" if encoding == "utf-16" else "utf-16 or utf-16-le"
+            remedy = f"name its encoding, such as {option} cp1252, latin-1, {others}"
         if is_nul:
             remedy += (
                 " (it has a NUL character, which only naming utf-8 allows)" if option else ", without NULs"

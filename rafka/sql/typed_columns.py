@@ -16,8 +16,8 @@ def cast_advice(error: duckdb.Error, types: Mapping[str, str]) -> str:
     """Return a line for each of these columns whose type an error's first line mentions."""
     mentioned = set(_TYPE_FAMILY.findall(str(error).partition("\n")[0].upper()))
     return "".join(
-        f"\n{name} has the type {kind}. To use it as text, write {_spelled(name)}::VARCHAR,"
-        f" or give `rafka sql` the option --column {name}=VARCHAR for the spelling that the records have."
+        f"\n{name} has the type {kind}. To use it as text, add --column {name}=VARCHAR (in a project, the view's"
+        f" `columns`) for the spelling that the records have, or write {_spelled(name)}::VARCHAR for DuckDB's."
         for name, kind in sorted(types.items())
         if mentioned.intersection(_TYPE_FAMILY.findall(kind))
     )

@@ -183,6 +183,12 @@ def test_a_nul_is_read_if_utf_8_is_named(tmp_path, name, last):
     assert SourceHarness(FileSource, {"path": str(tmp_path), "encoding": "utf-8"}).read()[-1].value == last
 
 
+def test_a_file_without_the_mark_of_the_named_encoding_is_refused_at_its_start(tmp_path):
+    (tmp_path / "a.csv").write_text("n\n1\n", "utf-8")
+    with pytest.raises(FatalError, match=r"a.csv:1: this is not UTF-16 text: .* or utf-8"):
+        SourceHarness(FileSource, {"path": str(tmp_path), "encoding": "utf-16"}).read()
+
+
 @pytest.mark.parametrize(
     ("data", "lines"),
     [(b"a\r\n10%\r20%\r\nb", [b"a", b"10%\r20%", b"b"]), (b"a\rb\r\nc\r", [b"a", b"b", b"c"])],

@@ -61,7 +61,9 @@ def _chosen(ctx: click.Context, param: click.Parameter, text: str | None) -> Oth
 
         file = store.read(profile)
     elif path:
-        file = read_command_config(path, lambda sentence: click.echo(f"warning: {sentence}", err=True))
+        file = read_command_config(
+            path, lambda sentence: click.echo(f"warning: {sentence}", err=True), "--from-config"
+        )
     security = None
     if file.security:
         from rafka.client.security.settings import ClientSecurity

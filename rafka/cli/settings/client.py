@@ -57,11 +57,13 @@ def client_file(path: str, settings: Mapping[str, str]) -> ClientFile:
     return ClientFile(path, re.sub(r"\b\w+://", "", servers), client_id, security, tuple(rest))
 
 
-def read_command_config(path: str, warn: Callable[[str], None]) -> ClientFile:
+def read_command_config(
+    path: str, warn: Callable[[str], None], option: str = "--command-config"
+) -> ClientFile:
     """Read the properties of a Java or librdkafka client. Raises RafkaError."""
     from rafka.cli.settings.files import read_config, warn_of_references
 
-    settings = read_config(path, "--command-config", CLIENT_ENCODING)
+    settings = read_config(path, option, CLIENT_ENCODING)
     file = client_file(path, {name: text.strip() for name, text in settings.items()})
     for name in file.unused:
         # Such a line is not shown, because it may be a part of a key or a password.

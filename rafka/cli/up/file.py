@@ -16,6 +16,7 @@ from rafka.cli.options import DEFAULT_BOOTSTRAP
 from rafka.cli.terminal.text import printable
 from rafka.core.errors import RafkaError
 from rafka.core.metadata.topics.names import wrong_with
+from rafka.formats.encoding import EncodingError, decode
 from rafka.formats.settings.errors import MalformedFile, SettingError
 from rafka.formats.settings.reader import UNKNOWN, VARIABLE, ByteSize, SettingsReader, suggestion
 from rafka.formats.settings.toml import line_of, read_toml
@@ -246,4 +247,7 @@ def _generated_secret(file: Path) -> str:
         with file.open("w", encoding="utf-8") as stream:
             print(secrets.token_hex(), file=stream, flush=True)
             os.fsync(stream.fileno())
-    return file.read_text("utf-8").strip()
+    try:
+        return decode(file.read_bytes(), is_secret=True).strip()
+    except EncodingError as error:
+        raise SettingError((), f"cannot read the file {file}: {error}") from None

@@ -45,6 +45,16 @@ def all_processes(up):
     return [*up.pids, grandchild]
 
 
+def test_a_secret_that_an_editor_has_saved_has_no_byte_order_mark(folder):
+    (folder / "run").mkdir()
+    (folder / "run/key").write_text("s3cret\n", "utf-16")
+    assert "save it as UTF-8" in rafka("up", folder, env=LOCAL).stderr
+    (folder / "run/key").write_text("s3cret\n", "utf-8-sig")
+    with Up(folder) as up:
+        all_processes(up)
+    assert "the key is s3cret" in up.log
+
+
 def test_programs_restart_and_stop_in_order(folder):
     with Up(folder) as up:
         second, _, broker, _ = all_processes(up)

@@ -229,7 +229,7 @@ class FileRound:
                     return codec
         elif named.startswith(("utf-16", "utf-32")) or not WIDE.search(head.partition(HOLE)[0]):
             return named
-        line = head.partition(b"\0")[0].count(b"\n") + 1
+        line = 1 if named in ("utf-16", "utf-32") else head.partition(b"\0")[0].count(b"\n") + 1
         raise FatalError(
             f"{self._name}:{line}: {in_settings_words(EncodingError(line, named, OPTION).problem)}"
         )
