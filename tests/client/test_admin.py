@@ -36,7 +36,7 @@ def net(monkeypatch):
 
 
 def test_a_broker_without_revocations_gets_no_request_that_it_does_not_know(net):
-    with pytest.raises(Unsupported, match="without revocations"):
+    with pytest.raises(Unsupported, match="revocations need Rafka"):
         net.result(net.machine.revoke_user("alice", net.now))
     assert {api for _, api, _ in net.cluster.asked} <= {"ApiVersions", "Metadata"}
 

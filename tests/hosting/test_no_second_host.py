@@ -22,7 +22,6 @@ STARTS = (
 OTHER_STARTS = {
     "operations/backup/trial_broker.py": "a broker that ends with the command, and is never restarted",
     "cli/cluster/processes.py": "nodes that outlive the command",
-    "cli/main.py": "the command itself, where a process cannot be replaced",
     "cli/up/launch_plan.py": "one run of the project's checks",
     "cli/web/activation.py": "the console, which a connection starts and no timer",
     "sim/runs/process_pool.py": "a pool that ends with its seeds",
