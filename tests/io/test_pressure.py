@@ -329,12 +329,16 @@ def test_a_module_can_be_loaded_while_more_files_are_synced_than_descriptors_exi
     soft, hard = resource.getrlimit(resource.RLIMIT_NOFILE)
     module = tmp_path / "handler.py"
     module.write_text("LOADED = True")
+    fillers = []
 
     def script(s):
         port = yield from s.listen()
         clients = [socket.socket() for _ in range(8)]
-        limit = len(open_descriptors()) + 20
-        resource.setrlimit(resource.RLIMIT_NOFILE, (limit, hard))
+        # Earlier tests leave gaps, and the driver needs the highest numbers to be the last free ones, as in a node.
+        highest = max(int(number) for number, _ in open_descriptors())
+        while not fillers or fillers[-1] < highest:
+            fillers.append(os.open(os.devnull, os.O_RDONLY))
+        resource.setrlimit(resource.RLIMIT_NOFILE, (fillers[-1] + 20, hard))
         files = [File(f"{n}.log") for n in range(200)]
         for file in files:
             s.do(Write(file, 0, [b"x"]), Sync(file, s.token()))
@@ -353,3 +357,5 @@ def test_a_module_can_be_loaded_while_more_files_are_synced_than_descriptors_exi
         run(script)
     finally:
         resource.setrlimit(resource.RLIMIT_NOFILE, (soft, hard))
+        for fd in fillers:
+            os.close(fd)
