@@ -49,7 +49,9 @@ def test_groups_of_every_type_and_acls_follow_a_promotion_and_a_failover():
 
 def test_a_segment_is_read_while_the_cleaner_renames_it():
     disk = SimDisk.of({"0.log": bytes(build_batch([Record(b"k", b"v")], timestamp=0))})
-    log = SimpleNamespace(segments=[SimpleNamespace(base_offset=0, file="0.log.swap")])
+    log = SimpleNamespace(
+        head=SimpleNamespace(buffer=None), segments=[SimpleNamespace(base_offset=0, file="0.log.swap")]
+    )
     assert [one.records for one in stored_batches(log, disk, 0, 1)] == [[(0, b"k", b"v")]]
 
 
@@ -106,7 +108,11 @@ def test_a_compacted_mirror_may_lack_only_a_value_whose_successor_was_lost(lost_
         east.add(one, one)
     east.cut(2)
     west.add(copied, copied)
-    log = SimpleNamespace(log_start_offset=0, segments=[SimpleNamespace(base_offset=0, file="0.log")])
+    log = SimpleNamespace(
+        head=SimpleNamespace(buffer=None),
+        log_start_offset=0,
+        segments=[SimpleNamespace(base_offset=0, file="0.log")],
+    )
     replica = SimpleNamespace(topic_id="west", index=0, log=log)
     with nullcontext() if is_excused else pytest.raises(Violation, match="lacks"):
         oracle.ended(replica, disk, east)

@@ -41,7 +41,11 @@ def test_a_producers_state_may_include_compacted_batches_only_as_a_crash_explain
     content = b"".join(map(batch_at, stored_offsets))
     segment = SimpleNamespace(file="t-0/00000000000000000000.log", size_bytes=len(content))
     log = SimpleNamespace(
-        directory="t-0", segments=[segment], producers=producers, epochs=SimpleNamespace(latest=0)
+        directory="t-0",
+        head=SimpleNamespace(buffer=None),
+        segments=[segment],
+        producers=producers,
+        epochs=SimpleNamespace(latest=0),
     )
     disk = SimDisk.of({"t-0": None, segment.file: content})
     with breaks("LO5", "producer 7") if is_violation else nullcontext():
