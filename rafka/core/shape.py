@@ -10,9 +10,9 @@ class that uses `attrs.field`, `super()` or another kind of base.
 """
 
 from collections.abc import Callable
-from functools import partial
+from functools import cache, partial
 from reprlib import recursive_repr
-from types import FunctionType
+from types import CodeType, FunctionType
 from typing import Any, ClassVar, Final, Generic, NamedTuple, TypeVar, dataclass_transform, overload
 
 T = TypeVar("T")
@@ -26,6 +26,9 @@ class _FieldOptions(NamedTuple):
     init: bool = True
     eq: bool = True
     repr: bool = True
+
+
+_REQUIRED: Final = _FieldOptions()
 
 
 def field(
@@ -104,6 +107,8 @@ def _shaped(cls: type[T], *, eq: bool, repr: bool, is_weakly_referable: bool) ->
 
 
 def _options_of(default: object) -> _FieldOptions:
+    if default is _ABSENT:
+        return _REQUIRED
     return default if isinstance(default, _FieldOptions) else _FieldOptions(default)
 
 
@@ -126,27 +131,42 @@ def _arguments(cls: type, fields: dict[str, _FieldOptions]) -> tuple[str, ...]:
 
 
 def _initializer(cls: type, fields: dict[str, _FieldOptions]) -> FunctionType:
-    """Compile `__init__`. In its source, `x__default` and `x__factory` are the options of the field `x`."""
-    names: dict[str, Any] = {"ABSENT": _ABSENT}
-    parameters, body = ["self"], []
-    for name, options in fields.items():
-        names[f"{name}__default"], names[f"{name}__factory"] = options.default, options.factory
+    """Make `__init__`. It is compiled with numbered fields and then renamed, so that similar classes compile once."""
+    variables: dict[str, Any] = {"ABSENT": _ABSENT}
+    parameters, defaults, body = ["self"], [], []
+    real_names = {}
+    for number, (real_name, options) in enumerate(fields.items()):
+        name = f"field{number}"
+        real_names[name] = real_name
+        variables[f"{name}_default"], variables[f"{name}_factory"] = options.default, options.factory
         if options.init and options.factory:
-            parameters.append(f"{name}=ABSENT")
-            body.append(f"self.{name} = {name}__factory() if {name} is ABSENT else {name}")
+            parameters.append(name)
+            defaults.append(_ABSENT)
+            body.append(f"self.{name} = {name}_factory() if {name} is ABSENT else {name}")
         elif options.init:
-            parameters.append(name if options.default is _ABSENT else f"{name}={name}__default")
+            parameters.append(name)
+            if options.default is not _ABSENT:
+                defaults.append(options.default)
             body.append(f"self.{name} = {name}")
         elif options.factory:
-            body.append(f"self.{name} = {name}__factory()")
+            body.append(f"self.{name} = {name}_factory()")
         elif options.default is not _ABSENT:
-            body.append(f"self.{name} = {name}__default")
+            body.append(f"self.{name} = {name}_default")
     if hasattr(cls, "__attrs_post_init__"):
         body.append("self.__attrs_post_init__()")
-    exec(f"def __init__({', '.join(parameters)}): {'; '.join(body) or 'pass'}", names)  # noqa: S102 – only names of fields
-    function: FunctionType = names["__init__"]
-    function.__qualname__ = f"{cls.__qualname__}.__init__"
-    return function
+    numbered = _code_of(f"def __init__({', '.join(parameters)}): {'; '.join(body) or 'pass'}")
+    code = numbered.replace(
+        co_qualname=f"{cls.__qualname__}.__init__",
+        co_varnames=tuple(real_names.get(name, name) for name in numbered.co_varnames),
+        co_names=tuple(real_names.get(name, name) for name in numbered.co_names),
+    )
+    return FunctionType(code, variables, argdefs=tuple(defaults) or None)
+
+
+@cache
+def _code_of(function_source: str) -> CodeType:
+    module = compile(function_source, "<string>", "exec")
+    return next(constant for constant in module.co_consts if isinstance(constant, CodeType))
 
 
 class _OnFirstUse:
@@ -178,7 +198,7 @@ def _needs_attrs(cls: type, own_fields: dict[str, _FieldOptions]) -> bool:
 
 
 def _is_of_attrs(default: object) -> bool:
-    return type(default).__module__.partition(".")[0] in ("attr", "attrs")
+    return default is not _ABSENT and type(default).__module__.startswith(("attr.", "attrs."))
 
 
 def _by_attrs(cls: type[T], own_fields: dict[str, _FieldOptions], *, eq: bool, repr: bool) -> type[T]:

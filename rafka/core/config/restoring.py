@@ -10,10 +10,9 @@ RESTORE_MARK: Final = "restore.in.progress"
 RESTORE_CLIENT_ID: Final = "rafka-restore"
 """The only client that may use a closed topic. The id prevents accidents; it grants nothing that ACLs deny."""
 FIRST_EPOCH_MAX: Final = 1 << 29
-_FORM: Final = re.compile(
+_FORM: Final = (
     r"topic=([0-9a-f]{32}) point=(\d{1,18}) erasures=(\d{1,9}) retention=(none|-1|\d{1,19}) "
-    r"epoch=(\d{1,9}) history=((?:[0-9a-f]{32}){0,32})(?: failover=(\d{1,9}))?",
-    re.ASCII,
+    r"epoch=(\d{1,9}) history=((?:[0-9a-f]{32}){0,32})(?: failover=(\d{1,9}))?"
 )
 
 
@@ -53,7 +52,7 @@ class RestoreMark(NamedTuple):
 
 def restore_mark_in(text: str | None) -> RestoreMark | None:
     """Parse a value of RESTORE_MARK. Return None if it is missing, empty or malformed."""
-    parts = _FORM.fullmatch(text) if text else None
+    parts = re.fullmatch(_FORM, text, re.ASCII) if text else None
     if parts is None or int(parts[5]) > FIRST_EPOCH_MAX:
         return None
     topic_id, point_ms, erasures, retention, first_epoch, history, failover_epoch = parts.groups()

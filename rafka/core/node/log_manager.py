@@ -24,7 +24,6 @@ from rafka.core.log import roll
 from rafka.core.log.compaction.horizon import load_horizon, needs_horizon
 from rafka.core.log.log import Log
 from rafka.core.machine import Alarm, Outbox, bind
-from rafka.core.metadata.capabilities import kafka_node
 from rafka.core.metadata.image import Image
 from rafka.core.metadata.topics.names import REMOTE_EXTENTS
 from rafka.core.node.coordinators.log_growth import COMPACTED_TOPICS, CoordinatorLogs
@@ -240,6 +239,9 @@ class LogManager:
 
         partition = self.partitions.of_log(candidate.log)
         assert partition is not None
+        # A broker starts faster without the table of capabilities.
+        from rafka.core.metadata.capabilities import kafka_node
+
         # A follower that has missed a marker must be able to copy the log anew, which Apache Kafka cannot.
         if partition.topic not in COMPACTED_TOPICS or kafka_node(self.image) is not None:
             return NO_EARLY_REMOVAL

@@ -19,9 +19,6 @@ from rafka.core.node.partitions import Partitions
 from rafka.core.node.purgatory import Purgatory
 from rafka.core.node.quorum.raft_manager import RaftManager
 from rafka.core.node.requests.delete_records import DeleteRecordsHandler
-from rafka.core.node.requests.describe_log_dirs import DescribeLogDirsHandler
-from rafka.core.node.requests.describe_producers import describe_producers
-from rafka.core.node.requests.epoch_ends import offsets_for_leader_epochs
 from rafka.core.node.requests.leader_hints import LeaderHints
 from rafka.core.node.requests.list_offsets import ListOffsetsHandler
 from rafka.core.node.requests.time_lookups import TimeLookups
@@ -48,34 +45,38 @@ class PartitionQueries:
     disk_watchdog: DiskWatchdog
     _offsets: ListOffsetsHandler = field(init=False)
     _deletions: DeleteRecordsHandler = field(init=False)
-    _log_dirs: DescribeLogDirsHandler = field(init=False)
 
     def __attrs_post_init__(self) -> None:
         lookups = TimeLookups(self.out, self.partitions, self.codecs)
         self._offsets = ListOffsetsHandler(self.out, self.partitions, self.hints, lookups)
         self._deletions = DeleteRecordsHandler(self.out, self.partitions, self.hints, self.purgatory)
-        self._log_dirs = DescribeLogDirsHandler(
-            self.out, self.partitions, self.coordinators, self.quorum, self.disk_watchdog
-        )
 
     def handle(self, event: Requested, client: ClientIdentity, now: Now) -> None:
-        """Pass a request to its handler."""
+        """Pass a request to its handler. The rarer ones are imported here, which shortens the start."""
         request = event.body
         match request:
             case ListOffsetsRequest():
                 self._offsets.handle(event, request)
             case OffsetForLeaderEpochRequest():
+                from rafka.core.node.requests.epoch_ends import offsets_for_leader_epochs
+
                 self._reply(event, offsets_for_leader_epochs(request, self.partitions, self.hints))
             case DeleteRecordsRequest():
                 self._deletions.handle(event, request, client, now)
             case DescribeLogDirsRequest():
-                self._log_dirs.handle(event, request, now)
+                from rafka.core.node.requests.describe_log_dirs import DescribeLogDirsHandler
+
+                DescribeLogDirsHandler(
+                    self.out, self.partitions, self.coordinators, self.quorum, self.disk_watchdog
+                ).handle(event, request, now)
             case DescribeProducersRequest() if request.history_offset >= 0:
                 # Rafka's extension of the request, which asks who wrote and read one record.
                 from rafka.core.node.requests.record_history import record_history
 
                 self._reply(event, record_history(request, self.partitions, client))
             case DescribeProducersRequest():
+                from rafka.core.node.requests.describe_producers import describe_producers
+
                 script = describe_producers(request, self.partitions, self.hints)
                 run_inline(script, self.out, lambda response, _now: self._reply(event, response), now)
             case _:
