@@ -8,6 +8,7 @@ reader.py        reads and counts a queue's committed letters
 queues.py        lists the queues, with their programs and waiting letters
 share_groups.py  the queues that share groups name, and whether the brokers would write to them
 sources.py       restores the failed record of a letter
+topics.py        creates queues that keep their letters
 tracebacks.py    stores and finds the exceptions of a worker's letters
 plan.py          says what a redrive would do
 redrive.py       sends each record once
