@@ -5,8 +5,10 @@ Bad input ends the command after all records before it were sent; in a transacti
 """
 
 import os
+import time
 from collections.abc import Callable, Iterable, Iterator
 from contextlib import contextmanager, nullcontext
+from math import inf
 from typing import Any, BinaryIO, NamedTuple, cast
 
 import click
@@ -14,6 +16,7 @@ import click
 from rafka.cli.command import Command
 from rafka.cli.encodings import named_encoding, with_encoding
 from rafka.cli.network.pool import ConnectionPool
+from rafka.cli.network.scripts import perform
 from rafka.cli.options import Seconds, refuse_idle, suggested, with_broker
 from rafka.cli.records.options import at_most_one, unescape
 from rafka.cli.records.producer import InputProducer
@@ -22,6 +25,10 @@ from rafka.cli.records.source import InputFormat
 from rafka.cli.terminal.output import show_json
 from rafka.cli.terminal.progress import ProgressLine
 from rafka.cli.timestamps import read_moment
+from rafka.client.configs import alter_configs, check_as, setting_steps
+from rafka.client.expiry import FRESH_MS, expiry_refusal, oldest_kept_ms
+from rafka.core.errors import RafkaError
+from rafka.core.metadata.image import TOPIC
 from rafka.core.record.builder import Record
 from rafka.core.record.compression import CODEC_NAMES
 from rafka.core.record.reader import Headers
@@ -217,11 +224,13 @@ def produce(  # noqa: PLR0913 – one parameter for each option
         click.echo("Ctrl-D ends the record" if form.whole else "each line is a record; Ctrl-D ends", err=True)
     is_new = not exists(bootstrap, topic, is_required=no_create)
     fixed_key = None if key is None else os.fsencode(key)
-    overrides = Overrides(fixed_key, headers, timestamp, partition, repartition, schemas.encoder(topic))
+    encoder = schemas.encoder(topic)
     report = ProduceSummary(topic, as_json, is_atomic=transactional_id is not None)
     with report.running(), ConnectionPool(bootstrap, [topic], may_create=not no_create) as cluster:
         if is_new:
             report.notify(f"created topic {topic}")
+        retention = RetentionCheck(cluster, topic, report.notify, is_new=is_new)
+        overrides = Overrides(fixed_key, headers, timestamp, partition, repartition, encoder, retention)
         if partition is not None:
             cluster.persist(lambda: cluster.leader(topic, partition))
         producer = InputProducer(
@@ -297,6 +306,43 @@ def located(unit: str, flush: Callable[[], None]) -> Iterator[None]:
         raise BadInput(f"{unit} {error.line}: {error}") from error
 
 
+class RetentionCheck:
+    """Keeps a topic's retention from deleting records with old timestamps as soon as they are sent."""
+
+    def __init__(
+        self, cluster: ConnectionPool, topic: str, notify: Callable[[str], None], *, is_new: bool
+    ) -> None:
+        self._cluster = cluster
+        self._topic = topic
+        self._notify = notify
+        self._is_new = is_new
+        """Whether this command has created the topic."""
+        self._oldest_kept_ms: float | None = None
+        """Looked up for the first old record."""
+
+    def admit(self, timestamp: int | None, line: int) -> None:
+        """Switch the retention of a new topic off if the record needs that. For any other topic, raise InputError."""
+        if timestamp is None or timestamp < 0:
+            return
+        age_ms = time.time_ns() // 1_000_000 - timestamp
+        if age_ms <= FRESH_MS:
+            return
+        if self._oldest_kept_ms is None:
+            self._oldest_kept_ms = perform(self._cluster, oldest_kept_ms, self._topic)
+        if age_ms <= self._oldest_kept_ms:
+            return
+        refusal = expiry_refusal(self._topic, age_ms)
+        if not self._is_new:
+            raise InputError(line, refusal)
+        steps = {(TOPIC, self._topic): setting_steps({"retention.ms": "-1"})}
+        try:
+            perform(self._cluster, lambda _: alter_configs(steps, on_refusal=check_as(self._topic)))
+        except RafkaError as error:
+            raise InputError(line, f"{refusal} ({error})") from error
+        self._oldest_kept_ms = inf
+        self._notify(f"set retention.ms=-1 on {self._topic}, which would have deleted these old records")
+
+
 class Overrides(NamedTuple):
     """The options that apply to every record. Headers are added; the others replace those of the input."""
 
@@ -306,6 +352,7 @@ class Overrides(NamedTuple):
     partition: int | None
     repartition: bool
     encoder: RecordEncoder | None
+    retention: RetentionCheck
 
     def send(self, entries: Iterable[InputRecord | list[bytes]], producer: InputProducer) -> None:
         """Hand records to the producer. Raises InputError, or RafkaError when the broker refuses.
@@ -313,9 +360,11 @@ class Overrides(NamedTuple):
         An entry is either one parsed record, or a list of plain values, which is the fast form for ordinary lines.
         """
         is_plain = self.key is None and not self.headers and self.timestamp is None
+        self.retention.admit(self.timestamp, 1)
         for entry in entries:
             if isinstance(entry, InputRecord):
                 record = entry.record if is_plain else self._applied(entry.record)
+                self.retention.admit(record.timestamp, entry.line)
                 if self.encoder is not None:
                     record = self.encoder(record, entry.line)
                 producer.add(record, self._partition(entry, producer), entry.line)

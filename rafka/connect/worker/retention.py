@@ -2,6 +2,7 @@
 
 A topic refuses timestamps beyond its `message.timestamp.*.max.ms`, and its retention would delete a backfill of old
 records as soon as it is written. Such a record gets the current time, and keeps its original time in a header.
+A copy between topics keeps old timestamps instead, and so needs a retention that is as long as that of its input.
 
 A task's `reads` is None if its records come from a source connector, and not from a topic. A task `is_linked` if its
 topic only joins the two connectors of a pipeline.
@@ -14,15 +15,17 @@ from math import inf
 from typing import NamedTuple
 
 from rafka.client.blocking import Admin
-from rafka.client.errors import NotAuthorized
+from rafka.client.errors import BrokerError, NotAuthorized, NotThere
+from rafka.client.expiry import FRESH_MS, expiry_refusal, retention_ms
+from rafka.client.protections import look_up_protections
+from rafka.connect.errors import FatalError
 from rafka.connect.records import EncodedRecord, RecordOrigin
 from rafka.connect.worker.task import ConnectTask
+from rafka.core.config import resolve
 
 TIME_HEADER = "rafka.connect.timestamp"
 """The first header of a record that was given the present time. It has the record's own."""
 RENEWED = f"get the present time, and their own in {TIME_HEADER}"
-FRESH_MS = 60_000
-"""Younger records keep their time, however short the retention is."""
 TRAVEL_MS = 60_000
 """The most that a record is expected to age on its way to the broker, and that the broker's clock may differ."""
 AGE_SHARE, LINKED_AGE_SHARE = 0.9, 0.1
@@ -46,14 +49,14 @@ def time_bounds(configs: Mapping[str, str | None]) -> TimeBounds:
         return TimeBounds()
     sides = (float(configs.get(f"message.timestamp.{side}.max.ms") or inf) for side in ("before", "after"))
     past_ms, future_ms = (limit_ms - min(limit_ms / 10, TRAVEL_MS) for limit_ms in sides)
-    kept_ms = int(configs["retention.ms"] or -1) if "delete" in (configs["cleanup.policy"] or "") else -1
-    return TimeBounds(past_ms, future_ms, inf if kept_ms < 0 else kept_ms)
+    return TimeBounds(past_ms, future_ms, retention_ms(configs))
 
 
 class RetentionGuard:
     """Replaces the timestamps that a topic would refuse, and those of a source's records that would soon expire.
 
-    A copy from another topic keeps timestamps that would soon expire; the guard only logs a warning.
+    A copy from another topic keeps its timestamps. If they would soon expire, the guard raises the retention of a topic
+    that a pipeline has created, and stops the task for any other.
     """
 
     def __init__(self, admin: Admin, task: ConnectTask, log: Callable[[str], None]) -> None:
@@ -62,7 +65,7 @@ class RetentionGuard:
         self._warned: set[tuple[str, str]] = set()
 
     def kept(self, records: Sequence[EncodedRecord]) -> Sequence[EncodedRecord]:
-        """Return the records as they should be written. Their topics must already exist."""
+        """Return the records as they should be written. Their topics must already exist. Raises FatalError."""
         now_ms = time.time_ns() // 1_000_000
         return [
             record if record.timestamp is None else self._timed(record, record.timestamp, now_ms)
@@ -74,28 +77,55 @@ class RetentionGuard:
         past_ms, future_ms, kept_ms = self._bounds.get(topic) or self._look_up(topic)
         if not -future_ms <= age_ms <= past_ms:
             what, setting = ("old", "before") if age_ms > 0 else ("far ahead", "after")
-            self._warn(topic, what, RENEWED, f"message.timestamp.{setting}.max.ms")
+            self._warn(topic, what, f"message.timestamp.{setting}.max.ms")
         elif age_ms <= max(kept_ms, FRESH_MS):
             return record
         elif self._task.reads is None:
-            self._warn(topic, "old", RENEWED, "retention.ms")
+            self._warn(topic, "old", "retention.ms")
         else:
-            self._warn(topic, "old", "will soon be deleted", "retention.ms")
+            if record_ms >= 0:  # -1 stands for a missing timestamp
+                self._keep_as_long_as(self._task.reads.topic, topic, age_ms)
             return record
         return record._replace(timestamp=None, headers=((TIME_HEADER, b"%d" % record_ms), *record.headers))
 
-    def _warn(self, topic: str, what: str, fate: str, setting: str) -> None:
+    def _keep_as_long_as(self, inputs: Sequence[str], topic: str, age_ms: int) -> None:
+        """Make sure that a topic keeps the copies of old records as long as the inputs keep the originals."""
+        needed_ms = max(retention_ms(self._settings(name)) for name in inputs)
+        if retention_ms(self._settings(topic)) < needed_ms:
+            setting = -1 if needed_ms == inf else int(needed_ms)
+            refusal = FatalError(expiry_refusal(topic, age_ms, setting))
+            if not self._may_change_retention(topic, inputs):
+                raise refusal
+            try:
+                self._admin.alter_configs(topic, {"retention.ms": str(setting)})
+            except BrokerError as error:  # a missing permission, or a bound on the setting
+                raise refusal from error
+            self._log(f"set retention.ms={setting} on {topic}, to keep old records as long as its input does")
+        self._bounds[topic] = self._bounds[topic]._replace(kept_ms=inf)
+
+    def _may_change_retention(self, topic: str, inputs: Sequence[str]) -> bool:
+        """Whether Rafka has created a topic for the data of these inputs, and nobody has chosen its retention."""
+        protections = self._admin.perform(
+            lambda cluster: look_up_protections(cluster.topology, [topic]), f"describing {topic}"
+        )
+        is_derived = topic in protections and not set(inputs).isdisjoint(protections[topic].origins)
+        return is_derived and self._admin.describe_configs(topic)["retention.ms"].source != resolve.TOPIC
+
+    def _warn(self, topic: str, what: str, setting: str) -> None:
         if (topic, setting) not in self._warned and not self._task.is_linked:
             self._warned.add((topic, setting))
             advice = f"to keep them as they are, raise its {setting}"
-            self._log(f"records that are too {what} for {topic} {fate}: {advice}")
+            self._log(f"records that are too {what} for {topic} {RENEWED}: {advice}")
+
+    def _settings(self, topic: str) -> dict[str, str | None]:
+        """Return a topic's settings, or none if they cannot be seen."""
+        with suppress(NotAuthorized, NotThere):
+            return {name: entry.value for name, entry in self._admin.describe_configs(topic).items()}
+        return {}
 
     def _look_up(self, topic: str) -> TimeBounds:
-        bounds = TimeBounds()
-        with suppress(NotAuthorized):
-            bounds = time_bounds(
-                {name: entry.value for name, entry in self._admin.describe_configs(topic).items()}
-            )
+        settings = self._settings(topic)
+        bounds = time_bounds(settings) if settings else TimeBounds()
         share = LINKED_AGE_SHARE if self._task.is_linked else AGE_SHARE
         self._bounds[topic] = bounds._replace(kept_ms=bounds.kept_ms * share)
         return self._bounds[topic]

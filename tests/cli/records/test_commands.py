@@ -41,6 +41,41 @@ def test_a_copy_equals_its_original(run, letters, options):
     assert sorted(copy.splitlines()) == sorted(original.splitlines())
 
 
+def test_a_new_topic_keeps_old_records(run, letters):
+    run(
+        "produce",
+        f"{letters}-new",
+        "--json-lines",
+        "--repartition",
+        stdin=run("consume", letters, "-e", "--json").stdout,
+    )
+    run("produce", f"{letters}-recent", "x", "--timestamp", "6d")
+    assert "retention.ms=-1" in settings_of(run, f"{letters}-new")
+    assert "retention.ms=-1" not in settings_of(run, f"{letters}-recent")
+
+
+def settings_of(run, topic):
+    return ["=".join(line.split()[:2]) for line in run("topic", "config", topic).stdout.splitlines()]
+
+
+def test_records_that_an_existing_topic_would_delete_are_refused(run, name):
+    run("topic", "create", name)
+    lines = f'{{"value": "new"}}\n{{"value": "old", "timestamp": {BASE_MS}}}\n'
+    refusal = run("produce", name, "--json-lines", stdin=lines, code=2).stderr
+    assert "line 2: the retention" in refusal
+    run("produce", name, "old", "--timestamp", "8d", code=2)
+    assert run("consume", name, "-e").stdout == "new\n"
+    run(*refusal.split("`")[1].split()[1:])
+    run("produce", name, "old", "--timestamp", "8d")
+
+
+@pytest.mark.parametrize("setting", ["cleanup.policy=compact", "message.timestamp.type=LogAppendTime"])
+def test_old_records_go_to_a_topic_that_does_not_delete_them_for_their_age(run, name, setting):
+    run("topic", "create", name, "--config", setting)
+    run("produce", name, "-k", "k", "old", "--timestamp", BASE_MS)
+    assert run("consume", name, "-e").stdout == "old\n"
+
+
 def test_a_header_without_an_equals_sign_is_null(run, topic):
     run("produce", topic, "x", "-H", "null", "-H", "empty=", "-H", "a:b=c")
     assert run("consume", topic, "-e", "-f", "%h{%k %V,}").stdout == "null -1,empty 0,a:b 1,"

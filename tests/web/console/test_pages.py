@@ -477,3 +477,10 @@ def test_the_menu_groups_its_pages_under_headings(console):
     headings = re.findall(r'aria-labelledby="(menu-\w+)">\s*<span id="\1">(\w+)<', console.html)
     assert [text for _, text in headings] == ["Data", "Applications", "Access", "Operations"]
     assert "Access ACLs Users Quotas Operations Mirrors Object store Logs" in console.text
+
+
+def test_a_file_with_records_that_retention_would_delete_is_not_sent(broker, console, topic):
+    lines = b'{"value": "new"}\n{"value": "old", "timestamp": 1700000000000}\n'
+    page = console.go(f"/topics/{topic}/produce").press("Send file", kind="records", file=("x.jsonl", lines))
+    assert f"Nothing was sent. Line 2: the retention of {topic}" in page.text
+    assert broker.records(topic) == []

@@ -5,10 +5,12 @@ and offset.
 """
 
 import asyncio
+import time
 from collections.abc import Mapping, Sequence
 
 from starlette.responses import Response
 
+from rafka.client.expiry import expiry_refusal, oldest_kept_ms
 from rafka.core.errors import RafkaError
 from rafka.core.record.builder import Record
 from rafka.formats.stream import InputError
@@ -67,8 +69,13 @@ async def upload(page: PageRequest) -> Response:
     """Write the records of a file. The file is parsed twice, so a mistake in it sends nothing."""
     topic, partitions = page.text("topic"), len((await page.topic()).partitions)
     notices: list[str] = []
+    total = 0
     try:
-        total = sum([len(entries) async for entries in file_records(page, partitions, notices.append)])
+        kept_ms = await page.admin.run(oldest_kept_ms(page.admin.topology, topic), "the retention")
+        async for entries in file_records(page, partitions, notices.append):
+            total += len(entries)
+            for line, record, _ in entries:
+                _check_age(topic, record, line, kept_ms)
     except InputError as error:
         return await _form(
             page, {}, PageError(f"Nothing was sent. Line {error.line}: {reworded(str(error))}")
@@ -103,6 +110,13 @@ async def upload(page: PageRequest) -> Response:
                 raise PageError(f"{sent:,} of {total:,} records were sent. Line {line}: {why}", why.status)
     remarks = "".join(f" Note: {reworded(notice)}." for notice in notices)
     return page.done(f"Sent {counted(sent, 'record')}.{remarks}", url("/topics", topic))
+
+
+def _check_age(topic: str, record: Record, line: int, kept_ms: float) -> None:
+    """Raise InputError for a record that is older than the topic keeps records."""
+    now_ms = time.time_ns() // 1_000_000
+    if record.timestamp is not None and 0 <= record.timestamp < now_ms - kept_ms:
+        raise InputError(line, expiry_refusal(topic, now_ms - record.timestamp))
 
 
 async def _form(

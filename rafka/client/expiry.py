@@ -1,0 +1,39 @@
+"""Tells writers of old timestamps when a topic's retention would delete their records as soon as they arrive."""
+
+from collections.abc import Mapping
+from math import inf
+from typing import Final
+
+from rafka.client.configs import config_values, skip_refused
+from rafka.client.network.topology import Topology
+from rafka.client.script import Steps
+from rafka.core.metadata.image import TOPIC
+from rafka.formats.units import time_text
+
+FRESH_MS: Final = 60_000
+"""Younger records are not old, however short the retention is."""
+
+
+def retention_ms(settings: Mapping[str, str | None]) -> float:
+    """Return the age at which a topic with these settings deletes records, which may be infinite."""
+    limit_ms = int(settings.get("retention.ms") or -1)
+    return limit_ms if limit_ms >= 0 and "delete" in (settings.get("cleanup.policy") or "") else inf
+
+
+def oldest_kept_ms(_topology: Topology, topic: str) -> Steps[float]:
+    """Return the greatest age of a timestamp that can be written to a topic without being deleted for it.
+
+    The age is infinite if the topic replaces timestamps, or if the user may not see its settings.
+    """
+    names = ["cleanup.policy", "retention.ms", "message.timestamp.type"]
+    settings = (yield from config_values(TOPIC, [topic], names, on_refusal=skip_refused)).get(topic, {})
+    keeps_timestamps = settings.get("message.timestamp.type") == "CreateTime"
+    return max(retention_ms(settings), FRESH_MS) if keeps_timestamps else inf
+
+
+def expiry_refusal(topic: str, age_ms: float, needed_ms: int = -1) -> str:
+    """Return why a record of this age is not written, and the command that sets a retention of `needed_ms`."""
+    return (
+        f"the retention of {topic} would soon delete a record that is {time_text(age_ms / 1000)} old:"
+        f" raise it with `rafka topic config {topic} --set retention.ms={needed_ms}`"
+    )
