@@ -17,6 +17,10 @@ from rafka.client.errors import ClientError, NotAuthorized, Unsupported, check, 
 from rafka.client.mirrors.status import describe_mirrors
 from rafka.client.network.discovery import fetch_metadata
 from rafka.client.network.network_client import NetworkClient
+from rafka.client.network.topology import Topology
+from rafka.client.reports.growth import growth_refusal
+from rafka.client.reports.lineage.report import describe_lineage
+from rafka.client.reports.lineage.survey import LineageDetail
 from rafka.client.reports.quotas import list_quotas
 from rafka.client.reports.tenants import tenant_names
 from rafka.client.script import RequestStep, Steps, call
@@ -45,6 +49,7 @@ from rafka.core.quota.entity import QuotaEntity, entity_of
 from rafka.core.security.acl.model import Acl, AclFilter
 from rafka.core.tenant.image import TENANT
 from rafka.core.tenant.names import prefix_of
+from rafka.net.compression import Compression
 
 T = TypeVar("T")
 BATCH: Final = 200
@@ -95,7 +100,9 @@ def observe_contents(
         brokers=tuple(sorted(broker.node_id for broker in metadata.brokers)),
         cluster=(yield from read("cluster", wanted.cluster, _cluster(), {})),
         tenants=(yield from read("tenant", wanted.tenants, _tenants(), {})),
-        topics=(yield from read("topic", wanted.topics, _topics(metadata, wanted, is_whole), {})),
+        topics=(
+            yield from read("topic", wanted.topics, _topics(cluster.topology, metadata, wanted, is_whole), {})
+        ),
         users=(yield from read("user", wanted.users, _users(wanted, salts), {})),
         acls=(yield from read("acl", wanted.acls or wanted.users, _acls(), frozenset())),
         quotas=(yield from read("quota", wanted.quotas or wanted.users, _quotas(), {})),
@@ -163,7 +170,7 @@ def _tenants() -> Steps[Mapping[str, OwnSettings]]:
 
 
 def _topics(
-    metadata: MetadataResponse, wanted: WantedContents, is_whole: bool
+    topology: Topology, metadata: MetadataResponse, wanted: WantedContents, is_whole: bool
 ) -> Steps[Mapping[str, ObservedTopic]]:
     """Describe the topics that are declared, and those that may be pruned."""
 
@@ -195,6 +202,12 @@ def _topics(
             retention[result.resource_name] = {
                 config.name: config.value or "" for config in result.configs if config.name in RETENTION
             }
+    growths = {
+        name: count
+        for name, topic in wanted.topics.items()
+        if name in reported and (count := topic.partitions or 0) > len(reported[name].partitions)
+    }
+    refusals = yield from _growth_refusals(topology, growths)
     return {
         name: ObservedTopic(
             topic_id=topic.topic_id,
@@ -209,9 +222,20 @@ def _topics(
             },
             is_mirrored=settings.get(name, {}).get(MIRROR_STATE, STOPPED) != STOPPED,
             retention=retention.get(name, {}),
+            growth_refusal=refusals.get(name),
         )
         for name, topic in reported.items()
     }
+
+
+def _growth_refusals(topology: Topology, counts: Mapping[str, int]) -> Steps[dict[str, str | None]]:
+    """Ask for each topic whether it may grow to a number of partitions."""
+    refusals = {}
+    if counts:
+        graph = yield from describe_lineage(topology, Compression(), 0, LineageDetail.EDGES)
+        for name, count in counts.items():
+            refusals[name] = yield from growth_refusal(topology, graph, name, count)
+    return refusals
 
 
 def _has_other_factor(wanted: WantedContents, counts: Mapping[str, set[int]]) -> bool:

@@ -281,7 +281,9 @@ def _topic_settings(name: str, topic: WantedTopic, existing: ObservedTopic) -> D
 
 def _partitions(name: str, topic: WantedTopic, existing: ObservedTopic) -> Differences:
     count = topic.partitions or existing.partitions
-    if count > existing.partitions:
+    if count > existing.partitions and existing.growth_refusal:
+        yield ContentsProblem("topic", name, existing.growth_refusal)
+    elif count > existing.partitions:
         reason = f"partitions {existing.partitions} -> {count}, which maps keys to other partitions"
         yield ContentsAction("change", "topic", name, reason, PartitionGrowth(count))
     elif count < existing.partitions:

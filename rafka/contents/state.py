@@ -128,6 +128,8 @@ class ObservedTopic:
     """Whether a mirror still copies the topic from another cluster."""
     retention: Mapping[str, str] = field(factory=dict)
     """The effective values of the settings in RETENTION, whether they are the topic's own or inherited."""
+    growth_refusal: str | None = None
+    """Why the topic must not get the declared number of partitions, if that is greater."""
 
 
 @value

@@ -78,7 +78,7 @@ def test_a_row_that_has_moved_to_a_new_partition_survives_the_erasure_of_its_old
     )
     with running_views(erasing, tmp_path):
         until(lambda: len(erasing.values("guests")) == 5, "the view has its first rows")
-    erasing.run("topic", "alter", "guests", "--partitions", 4)
+    erasing.run("topic", "alter", "guests", "--partitions", 4, "--force")
     for town in towns:
         order(erasing, "visits", "v2", town=town)
     with running_views(erasing, tmp_path):

@@ -316,3 +316,14 @@ def test_voters_change_without_a_restart():
     site.edit_cluster(voters=3)
     scenarios.end(site)
     assert site.pods() == before
+
+
+def test_a_compacted_topic_with_records_does_not_grow():
+    site = SimSite(1)
+    scenarios.begin(site)
+    site.stop_load()
+    site.edit("RafkaTopic", "orders", spec={"config": {"cleanup.policy": "compact"}})
+    site.until(lambda: site.contents().topics["orders"].settings, "the compaction")
+    site.edit("RafkaTopic", "orders", spec={"partitions": 4})
+    site.reaches("RafkaTopic", "orders", "Refused", "rafka topic alter orders --partitions 4 --force")
+    assert site.contents().topics["orders"].partitions == 3

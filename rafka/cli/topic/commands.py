@@ -21,9 +21,6 @@ from rafka.core.api.create_partitions_response import CreatePartitionsResponse
 from rafka.core.api.metadata_response import MetadataResponse
 from rafka.core.errors import ErrorCode, RafkaError
 
-KEYS_MOVE = (
-    "warning: keys go to other partitions now, so a key's newer records may be read before its older ones"
-)
 with_regex = click.option(
     "-r", "--regex", is_flag=True, help="Take each NAME as a regular expression for whole names."
 )
@@ -140,20 +137,27 @@ def expanded(wire: BrokerConnection, wanted: TopicPatterns, *, may_be_empty: boo
 @click.option(
     "-p", "--partitions", type=click.IntRange(min=1), required=True, help="New total number of partitions."
 )
+@click.option("--force", is_flag=True, help="Allow it for a topic that is compacted, or that a program uses.")
 @with_broker
-def alter(*, name: str, partitions: int, bootstrap: str, as_json: bool) -> None:
+def alter(*, name: str, partitions: int, force: bool, bootstrap: str, as_json: bool) -> None:
     """Add partitions to the topic NAME.
 
-    Partitions cannot be removed again, and keys map to different partitions afterwards.
+    Partitions cannot be removed again. Keys map to different partitions afterwards, so a key's newer records may be
+    read before its older ones.
     """
-    from rafka.cli.lineage import known_lineage
-    from rafka.cli.results.warnings import warn_of_harm
-    from rafka.operations.results.harm import harm_of_more_partitions
+    from rafka.cli.lineage import known_lineage, warn_of_users
+    from rafka.cli.network.scripts import perform
+    from rafka.client.reports.growth import growth_refusal
 
     if danger := danger_of_adding_partitions(name):
         raise RafkaError(danger)
+    if not force:
+        with ConnectionPool(bootstrap, []) as cluster:
+            lineage = known_lineage(bootstrap)
+            if refusal := perform(cluster, growth_refusal, lineage, name, partitions):
+                raise RafkaError(refusal)
+        warn_of_users(lineage, [])  # that programs may have been overlooked
     with BrokerConnection(bootstrap) as connection:
-        warn_of_harm(bootstrap, harm_of_more_partitions(known_lineage(bootstrap), name))
         request = create_partitions_request({name: partitions}, answer_ms())
         (altered,) = connection.call(request, CreatePartitionsResponse).results
         check_topic_result(connection, altered.error_code, name, altered.error_message)
@@ -161,7 +165,6 @@ def alter(*, name: str, partitions: int, bootstrap: str, as_json: bool) -> None:
         show_json({"name": name, "partitions": partitions})
     else:
         click.echo(f"{name} has {partitions} partition(s) now")
-        click.echo(KEYS_MOVE, err=True)
 
 
 @topic.command(

@@ -5,10 +5,10 @@ from typing import Final, NamedTuple
 
 from rafka.client.catalogs import team_topics
 from rafka.client.reports.lineage.graph import INSERT, INTERNAL, TOPIC, VIEW, LineageGraph, LineageNode
-from rafka.client.reports.lineage.record import APPLICATION, PIPELINE, TRANSFORM
+from rafka.client.reports.lineage.record import PIPELINE, TRANSFORM
 from rafka.client.reports.pipelines import TRANSFORMS_TOPIC
 from rafka.client.views import APPLICATION_PREFIX, VIEWS_TOPIC
-from rafka.operations.results.programs import is_program, output_topics, readers_of, writers_of
+from rafka.operations.results.programs import is_program, output_topics, readers_of
 
 _CATALOGS: Final = {VIEW: VIEWS_TOPIC, INSERT: VIEWS_TOPIC, TRANSFORM: TRANSFORMS_TOPIC}
 """The shared topic with the definitions of each kind of program."""
@@ -24,34 +24,6 @@ class ProgramHarms(NamedTuple):
 
 def _titles(programs: Iterable[LineageNode]) -> str:
     return ", ".join(program.title for program in programs)
-
-
-def harm_of_more_partitions(graph: LineageGraph, topic: str) -> ProgramHarms:
-    """Name the programs that may read or write a table of a topic's keys."""
-    readers = [
-        reader for reader in readers_of(graph, topic) if reader.kind in (VIEW, INSERT, PIPELINE, APPLICATION)
-    ]
-    writers = [
-        writer
-        for writer in writers_of(graph, topic)
-        if writer.kind in (VIEW, APPLICATION)
-        or (writer.kind == PIPELINE and writer.is_rebuildable and not graph.input_topics(writer.id))
-    ]
-    users = [
-        f"{verb} by {_titles(programs)}"
-        for verb, programs in (("read", readers), ("written", writers))
-        if programs
-    ]
-    if not users:
-        return ProgramHarms([], graph.caveats)
-    text = (
-        f"{topic} is {' and '.join(users)}: old rows stay in their old partitions, so a program that reads the"
-        " topic as a table can keep outdated and deleted rows"
-    )
-    for writer in writers:
-        option = " --application FILE" if writer.kind == APPLICATION else ""
-        text += f"; if the topic holds a table, run `rafka rebuild {writer.name}{option}` afterwards"
-    return ProgramHarms([text], graph.caveats)
 
 
 def harm_of_dropping(graph: LineageGraph, view: str) -> ProgramHarms:

@@ -18,6 +18,8 @@ from rafka.client.reports.descriptions import (
     TopicDescription,
     describe_topic,
 )
+from rafka.client.reports.growth import growth_refusal
+from rafka.client.reports.lineage.graph import LineageGraph
 from rafka.client.reports.lineage.report import describe_lineage
 from rafka.client.reports.lineage.survey import LineageDetail
 from rafka.client.safety import danger_of_adding_partitions, danger_of_deleting
@@ -27,7 +29,6 @@ from rafka.core.api.metadata_response import MetadataResponse
 from rafka.formats.http_error import HttpError
 from rafka.formats.json_fields import JsonObject, json_object, optional, required
 from rafka.net.compression import Compression
-from rafka.operations.results.harm import ProgramHarms, harm_of_more_partitions
 from rafka.operations.strictness import unsafe_refusal
 from rafka.web.json_api import integer, json_body, json_response, short
 from rafka.web.rest.call import RestCall
@@ -82,14 +83,15 @@ async def add_partitions(call: RestCall) -> JsonObject:
     count = required(await json_body(call.request, fields_of("PartitionCount")), "partitions_count", int)
     await _check_change(call, danger_of_adding_partitions(call.name("topic_name")))
     admin = call.caller.admin
-    harms = ProgramHarms([], [])
+    graph = LineageGraph()
     with suppress(ClientError):
         graph = await admin.run(
             describe_lineage(admin.topology, Compression(), 0, LineageDetail.EDGES), "the lineage"
         )
-        harms = harm_of_more_partitions(graph, call.name("topic_name"))
-    await _check_change(call, "; ".join(harms.known))
-    for caveat in harms.caveats:
+    check_growth = growth_refusal(admin.topology, graph, call.name("topic_name"), count)
+    if refusal := await admin.run(check_growth, "checking the topic"):
+        raise HttpError(403, f"{refusal}.")
+    for caveat in graph.caveats:
         logging.getLogger(__name__).warning("a request adds partitions, and %s", caveat)
     await admin.create_partitions(call.name("topic_name"), count)
     return _described(call, call.topic) | {"partitions_count": count}

@@ -80,13 +80,12 @@ def test_create_asks_for_what_was_said_and_tells_what_was_made(scripted, ask):
     assert scripted.asked == [CreateTopicsRequest(topics=[wanted], timeout_ms=30_000)] * 2
 
 
-def test_alter_gives_more_partitions_and_warns_of_keys(scripted, ask):
+def test_alter_gives_more_partitions(scripted, ask):
     more = CreatePartitionsTopicResult(name="orders")
     scripted.answers["MetadataRequest"] = MetadataResponse()
     scripted.answers["CreatePartitionsRequest"] = CreatePartitionsResponse(results=[more])
     answer = ask("alter", "orders", "--partitions", "6")
     assert answer.stdout == "orders has 6 partition(s) now\n"
-    assert answer.stderr.startswith("warning: keys go to other partitions now")
     answer = ask("alter", "orders", "--partitions", "6", "--json")
     assert (json.loads(answer.stdout), answer.stderr) == ({"name": "orders", "partitions": 6}, "")
     wanted = CreatePartitionsTopic(name="orders", count=6, assignments=None)

@@ -91,9 +91,15 @@ TOPICS_AND_GROUPS = [
     changes("topic config @orders --set retention.ms=86400000", r"retention.ms", "alter_configs: @orders"),
     changes("topic create @orders --partitions 2", r"created @orders.*", "create: @orders", scenes.empty),
     changes(
-        "topic alter @orders --partitions 2", r"read by|has 2 partition", "alter: @orders", scenes.used_orders
+        "topic alter @orders --partitions 2 --force", r"has 2 partition", "alter: @orders", scenes.used_orders
     ),
-    changes("topic alter @orders --partitions 3", REFUSED, "alter: @orders", scenes.used_orders, **STRICT),
+    changes(
+        "topic alter @orders --partitions 3",
+        r"is read by",
+        "alter: @orders",
+        scenes.used_orders,
+        may_only_warn=True,
+    ),
     changes("topic delete @orders", r"is read by|deleted @orders", "delete: @orders", scenes.used_orders),
     changes("topic trim @orders --offset 1", r"0 1 1 2", "delete describe_configs: @orders"),
     changes("topic fork @orders @trial", r"@trial", "read: @orders; create describe: @trial"),
@@ -301,6 +307,7 @@ CONSOLE = [
             r"is read by|now has 2",
             "alter: @orders",
             scenes.used_orders,
+            may_only_warn=True,
         ),
         changes(
             "POST /topics/@orders/empty",

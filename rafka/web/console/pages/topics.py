@@ -8,6 +8,8 @@ from rafka.client.errors import ClientError
 from rafka.client.network.discovery import fetch_metadata
 from rafka.client.network.topology import Topology
 from rafka.client.offsets import LATEST, TopicPartition
+from rafka.client.reports.growth import growth_refusal
+from rafka.client.reports.lineage.graph import LineageGraph
 from rafka.client.reports.lineage.survey import LineageDetail
 from rafka.client.reports.lineage.text import usage_text
 from rafka.client.reports.records import offsets_at
@@ -18,7 +20,6 @@ from rafka.core.api.metadata_response import MetadataResponsePartition, Metadata
 from rafka.core.record.schema_id import SCHEMAS_TOPIC
 from rafka.formats.timestamps import duration_ms
 from rafka.formats.units import counted, size_text, without_unit
-from rafka.operations.results.harm import ProgramHarms, harm_of_more_partitions
 from rafka.web.console.page import INT32_MAX, PageError, PageRequest, SortKeys
 from rafka.web.console.pages.lineage import lineage_of
 from rafka.web.console.rates import known_rates, past_growth
@@ -144,10 +145,11 @@ async def add_partitions(page: PageRequest) -> Response:
     """Raise a topic's number of partitions."""
     name, before = page.text("topic"), len((await page.topic()).partitions)
     count, back = page.number("count", low=before + 1, high=INT32_MAX), url("/topics", name, "partitions")
-    harms = ProgramHarms([], [])
+    graph = LineageGraph()
     with suppress(ClientError):
-        harms = harm_of_more_partitions(await lineage_of(page, LineageDetail.EDGES), name)
-    await page.check_unsafe_change(harms.known)
+        graph = await lineage_of(page, LineageDetail.EDGES)
+    if refusal := await page.admin.perform(growth_refusal, graph, name, count):
+        raise PageError(f"{refusal}.", 403)
     if page.is_confirmed:
         await page.admin.create_partitions(name, count)
         await _await_partitions(page, name, count)
@@ -156,8 +158,7 @@ async def add_partitions(page: PageRequest) -> Response:
         f"{name} grows from {before:,} to {count:,} partitions, and cannot shrink again. "
         "New records of a key may go to another partition than its older ones."
     )
-    effect += "".join(f" {harm}." for harm in harms.known) + _sentences(harms.caveats)
-    return page.confirm("Add partitions", effect, back)
+    return page.confirm("Add partitions", effect + _sentences(graph.caveats), back)
 
 
 async def _await_partitions(page: PageRequest, name: str, count: int) -> None:
