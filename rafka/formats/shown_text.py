@@ -5,7 +5,20 @@ from typing import Final
 
 CONTROL: Final = re.compile("[\x00-\x1f\x7f-\x9f\u2028\u2029]")
 FORMULA: Final = re.compile(r"\s*+[-=+@\uff1d\uff0b\uff0d\uff20]|[\t\r]")
-"""The beginning of a cell that a spreadsheet takes for a formula."""
+"""The beginning of a cell that a spreadsheet may take for a formula."""
+_NO_FORMULA: Final = re.compile(
+    r"""
+      [-+=\s]*+                                               # a dash, a rule, or white space
+    | [-+][$€£¥]?[\d.,]++(?:e[-+]?\d++)?\ ?[%$€£¥]?           # a number or an amount
+    | [-+]inf(?:inity)?
+    | [-+]\d++:\d\d(?::\d\d(?:\.\d++)?)?                      # a duration, or the offset of a time zone
+    | \+(?=(?:\D*+\d){6})[\d\ ()./-]++(?:(?:x|ext\.?)\ ?\d++)?  # a telephone number
+    | @[^(|]*+                                                # after @, Excel runs only a function or a DDE link
+    | [^-+=@\uff1d\uff0b\uff0d\uff20].*+                      # ordinary text after a tab
+    """,
+    re.VERBOSE | re.IGNORECASE | re.DOTALL,
+)
+"""Matches all of a stripped cell that only begins like a formula."""
 INNER_FORMULA: Final = re.compile(r"([;\t\r\n][ \"]*+)(?=[-=+@])")
 """Where a spreadsheet that expects another separator would begin a cell with a formula."""
 ERROR_CHARS_MAX: Final = 1200
@@ -13,6 +26,11 @@ _QUOTED: Final = re.compile(r"""(?<!\w)(b?)(['"]).*?(?:(?<!\\)\2(?!\w)|$)""")
 """Matches a quoted string or bytes literal in an error message, even if its closing quote is missing."""
 _REJECTION: Final = re.compile(r"(record .*?is rejected: ).*?(; to set it aside, set dead_letters)?$")
 _EXCEPTION_NAME: Final = re.compile(r"\b[A-Z][A-Za-z]*(?:Error|Exception): ")
+
+
+def escaped_formula(cell: str) -> str:
+    """Put an apostrophe before a CSV cell that a spreadsheet would run, and no other: programs read it as data."""
+    return f"'{cell}" if FORMULA.match(cell) and not _NO_FORMULA.fullmatch(cell.strip()) else cell
 
 
 def printable(text: str) -> str:

@@ -1,5 +1,6 @@
 """Files as a source and as a sink."""
 
+import csv
 import gzip
 import hashlib
 import json
@@ -271,9 +272,56 @@ def test_an_interrupted_append_is_undone_but_a_persons_lines_stay(tmp_path, monk
 def test_cells_are_no_formulas_and_a_new_field_is_not_dropped_in_silence(tmp_path):
     harness = SinkHarness(FileSink, {"path": str(tmp_path / "a.csv")})
     harness.write([{"=a": "=1+1", "b": -2.5}, {"b": {"c": None}}])
-    harness.write([{"b": 1, "new": 2}, {"=a": "@x"}])
-    assert (tmp_path / "a.csv").read_bytes() == b'\'=a,b\r\n\'=1+1,-2.5\r\n,"{""c"":null}"\r\n\'@x,\r\n'
+    harness.write([{"b": 1, "new": 2}, {"=a": "@x(1)"}])
+    assert (tmp_path / "a.csv").read_bytes() == b'\'=a,b\r\n\'=1+1,-2.5\r\n,"{""c"":null}"\r\n\'@x(1),\r\n'
     assert values(harness.dead_letters) == [{"b": 1, "new": 2}]
+
+
+@pytest.mark.parametrize(
+    "text",
+    [
+        "+47 22 55 01 00",
+        "+1 (555) 010-0100 x12",
+        "-",
+        "--",
+        "@ada",
+        "@ada thanks!",
+        "-1,5",
+        "-$5.00",
+        "-01:30",
+        "\tindented",
+    ],
+)
+def test_text_that_only_begins_like_a_formula_is_written_unchanged(tmp_path, text):
+    SinkHarness(FileSink, {"path": str(tmp_path / "a.csv")}).write([{"text": text}])
+    assert list(csv.reader((tmp_path / "a.csv").read_text().splitlines())) == [["text"], [text]]
+
+
+@pytest.mark.parametrize(
+    "text",
+    [
+        "=A1",
+        " =1",
+        "\t=1",
+        "\uff1d1",
+        "-A1",
+        "-2+3",
+        "+1-2",
+        "+47 22 55 01+A1",
+        "@SUM(1)",
+        "@cmd|x!A0",
+        "-1+cmd|x!A0",
+    ],
+)
+def test_a_formula_gets_an_apostrophe(tmp_path, text):
+    SinkHarness(FileSink, {"path": str(tmp_path / "a.csv")}).write([{"text": text}])
+    assert list(csv.reader((tmp_path / "a.csv").read_text().splitlines())) == [["text"], [f"'{text}"]]
+
+
+def test_a_header_with_an_apostrophe_still_fits_its_field(tmp_path):
+    (tmp_path / "a.csv").write_bytes(b"'@timestamp\r\n1\r\n")
+    SinkHarness(FileSink, {"path": str(tmp_path / "a.csv")}).write([{"@timestamp": 2}])
+    assert (tmp_path / "a.csv").read_bytes() == b"'@timestamp\r\n1\r\n2\r\n"
 
 
 def test_a_title_and_a_header_wait_for_their_rows(tmp_path):

@@ -140,9 +140,9 @@ def test_topics_join_each_other_and_files(sql, tmp_path):
 
 
 def test_csv_holds_no_formula_and_keeps_numbers(sql):
-    query = """SELECT '=1+1' AS "@a", -1 b, ' -2;x' c, NULL d, e'"\\n' e"""
+    query = """SELECT '=1+1' AS "=a", -1 b, ' -2;x' c, NULL d, e'"\\n' e"""
     assert list(csv.reader(io.StringIO(sql(query, "-f", "csv").stdout))) == [
-        ["'@a", "b", "c", "d", "e"],
+        ["'=a", "b", "c", "d", "e"],
         ["'=1+1", "-1", "' -2;x", "", '"\n'],
     ]
     assert sql("SELECT who FROM orders LIMIT 0", "-f", "csv").stdout_bytes == b'"who"\r\n'

@@ -23,17 +23,15 @@ import attrs
 from rafka.client.offsets import TopicPartition
 from rafka.connect.connector import SinkConnector
 from rafka.connect.errors import FatalError, RejectedRecord, SettingError
-from rafka.connect.pipeline.fields import NUMBER, text_of_field
+from rafka.connect.pipeline.fields import text_of_field
 from rafka.connect.positions import SinkOffset
 from rafka.connect.records import ConnectRecord, SinkBatch, fields_of, from_json, to_bytes, to_json
 from rafka.formats.encoding import MARK, UTF8
-from rafka.formats.shown_text import INNER_FORMULA
+from rafka.formats.shown_text import FORMULA, INNER_FORMULA, escaped_formula
 from rafka.io.storage.positional_io import pread
 from rafka.platforms import lock_file
 from rafka.syncs import sync_directory, sync_file
 
-ESCAPED_STARTS = ("=", "+", "-", "@", "\t", "\r")
-"""A cell that begins so gets an apostrophe. The console's wider rule would change text that programs read back."""
 QUOTED_CHARACTER = re.compile('["\r\n]')
 HEADER_BYTES_MAX = 1 << 20
 NAME_MAX = 1000
@@ -55,7 +53,7 @@ class FileSinkSettings:
     bom: bool = False
     """CSV: whether a new file begins with the byte-order mark by which Excel recognises UTF-8."""
     escape_formulas: bool = True
-    """CSV: whether a cell that a spreadsheet would take for a formula gets a leading '. Programs need none."""
+    """CSV: whether a cell that a spreadsheet would run as a formula gets a leading '. Programs need none."""
 
     def __attrs_post_init__(self) -> None:
         if self.separator is not None and (len(self.separator) != 1 or self.separator in '"\r\n'):
@@ -69,6 +67,11 @@ class FileSinkSettings:
     @property
     def delimiter(self) -> str:
         return self.separator or ("\t" if self.path.suffix.lower() == ".tsv" else ",")
+
+
+def _column_name(cell: str) -> str:
+    """Return a name without the apostrophe that escapes it, so that a header fits its fields with or without one."""
+    return cell[1:] if cell.startswith("'") and FORMULA.match(cell, 1) else cell
 
 
 class FileSink(SinkConnector):
@@ -201,12 +204,12 @@ class FileSink(SinkConnector):
                 rows.append((record, self._cells(record)))
             except RejectedRecord as error:
                 batch.reject(record, str(error))
-        wanted = list(map(self._cell, self.settings.columns))
+        wanted = list(map(_column_name, self.settings.columns))
         if head.removeprefix(MARK):
             header = self._header(head, wanted)
         elif header := wanted or list({name: None for _, fields in rows for name in fields}):
             byte_order_mark = MARK.encode() if self.settings.bom and not head else b""
-            yield byte_order_mark + self._row(header)
+            yield byte_order_mark + self._row(list(map(self._cell, header)))
         for record, fields in rows:
             if not wanted and (new := fields.keys() - header):
                 batch.reject(record, f"the file has no column {min(new)}: set columns, or begin a new file")
@@ -218,17 +221,19 @@ class FileSink(SinkConnector):
         fields = fields_of(record)
         if not self.settings.columns and (not fields or max(map(len, map(str, fields))) > NAME_MAX):
             raise RejectedRecord(f"it has no field, or one with a name of more than {NAME_MAX:,} characters")
-        return {self._cell(name): content for name, content in fields.items()}
+        cells = {_column_name(text_of_field(name)): content for name, content in fields.items()}
+        if len(cells) < len(fields):
+            raise RejectedRecord("two of its fields would share a column: rename one")
+        return cells
 
     def _cell(self, content: Any) -> str:
         text = "" if content is None else text_of_field(content)
-        is_formula = text.startswith(ESCAPED_STARTS) and not NUMBER.fullmatch(text)
-        return f"'{text}" if is_formula and self.settings.escape_formulas else text
+        return escaped_formula(text) if self.settings.escape_formulas else text
 
     def _header(self, head: str, wanted: list[str]) -> list[str]:
         path = self.settings.path
         text = io.StringIO(head.removeprefix(MARK), newline="")
-        header = next(csv.reader(text, delimiter=self.settings.delimiter))
+        header = list(map(_column_name, next(csv.reader(text, delimiter=self.settings.delimiter))))
         if wanted and set(wanted) != set(header):
             raise FatalError(
                 f"{path} has other columns than the pipeline: move it away, and a new file is begun"

@@ -1,12 +1,13 @@
 """Records as CSV that a spreadsheet neither runs nor changes.
 
 Quotes do not protect a cell: Excel and LibreOffice still run "=A1", and make 7 of "007" and a date of "1-2". So such a
-text gets an apostrophe before it, and so does a number with more digits than they keep.
+text gets an apostrophe before it, and so does a number with more digits than they keep. The download for programs
+is not escaped, and has no byte order mark.
 """
 
 import csv
 import re
-from collections.abc import Iterable, Sequence
+from collections.abc import Callable, Iterable, Sequence
 from io import StringIO
 
 from rafka.formats.shown_text import FORMULA, INNER_FORMULA
@@ -29,15 +30,15 @@ NOT_KEPT = re.compile(
 """The beginning of a formula, or all of a text that would become a number, a date, a truth value or an error."""
 
 
-def csv_head(columns: Sequence[str] | None) -> bytes:
+def csv_head(columns: Sequence[str] | None, *, is_escaped: bool = True) -> bytes:
     """Return the header line. `columns`, if given, replace the columns for the value and the headers."""
     names = ["partition", "offset", "timestamp", "key", *(columns or ["value", "headers"])]
-    return MARK.encode() + _lines([map(as_text, names)])
+    return MARK.encode() + _lines([map(as_text, names)]) if is_escaped else _lines([names])
 
 
-def csv_rows(records: Iterable[ShownRecord]) -> bytes:
+def csv_rows(records: Iterable[ShownRecord], *, is_escaped: bool = True) -> bytes:
     """Return a line for each record."""
-    return _lines(map(_row, records))
+    return _lines(_row(record, as_text if is_escaped else str) for record in records)
 
 
 def as_text(text: str) -> str:
@@ -46,25 +47,25 @@ def as_text(text: str) -> str:
     return prefix + INNER_FORMULA.sub(r"\1'", text)
 
 
-def _row(record: ShownRecord) -> list[object]:
-    cells = [_cell(content) for content in (record.key, *(record.cells or [record.value]))]
+def _row(record: ShownRecord, escape: Callable[[str], str]) -> list[object]:
+    cells = [_cell(content, escape) for content in (record.key, *(record.cells or [record.value]))]
     if not record.cells:
         pairs = [[name, None if content.kind == "null" else content.text] for name, content in record.headers]
-        cells.append(as_text(json_line(pairs)) if pairs else "")
+        cells.append(escape(json_line(pairs)) if pairs else "")
     return [record.partition, record.offset, iso(record.timestamp) if record.timestamp >= 0 else "", *cells]
 
 
-def _cell(content: RecordContent) -> str:
+def _cell(content: RecordContent, escape: Callable[[str], str]) -> str:
     if not (content.is_json or content.kind in NUMBER_FORMATS):
-        return as_text(content.text)
+        return escape(content.text)
     if isinstance(content.data, str):
-        return as_text(content.data)
+        return escape(content.data)
     number = NUMBER.fullmatch(content.text)
     if content.text in ("true", "false") or (
         number and len(number[1].replace(".", "").lstrip("0")) <= DIGITS_MAX
     ):
         return content.text
-    return "" if content.text == "null" else as_text(content.text)
+    return "" if content.text == "null" else escape(content.text)
 
 
 def _lines(rows: Iterable[Iterable[object]]) -> bytes:
