@@ -13,6 +13,7 @@ import pytest
 from rafka.connect import FatalError, SettingError
 from rafka.connect.connectors.files.sink import FileSink
 from rafka.connect.connectors.files.source import FileSource
+from rafka.connect.errors import SettingError
 from rafka.connect.testing import SinkHarness, SourceHarness, check_sink, check_sink_topics, check_source
 from tests.connect.support import values
 
@@ -322,6 +323,22 @@ def test_a_header_with_an_apostrophe_still_fits_its_field(tmp_path):
     (tmp_path / "a.csv").write_bytes(b"'@timestamp\r\n1\r\n")
     SinkHarness(FileSink, {"path": str(tmp_path / "a.csv")}).write([{"@timestamp": 2}])
     assert (tmp_path / "a.csv").read_bytes() == b"'@timestamp\r\n1\r\n2\r\n"
+
+
+@pytest.mark.parametrize(
+    ("name", "settings"),
+    [
+        ("a.parquet", {}),
+        ("a.XLSX", {"format": "csv"}),
+        ("a.csv.gz", {}),
+        ("a.csv", {"format": "jsonl"}),
+        ("a.json", {"format": "csv"}),
+    ],
+)
+def test_the_sink_refuses_a_file_whose_suffix_names_another_format(tmp_path, name, settings):
+    with pytest.raises(SettingError, match="name a "):
+        SinkHarness(FileSink, {"path": str(tmp_path / name), **settings}).write([{"a": 1}])
+    assert list(tmp_path.iterdir()) == []
 
 
 def test_a_title_and_a_header_wait_for_their_rows(tmp_path):

@@ -10,7 +10,8 @@ import click
 
 from rafka.cli.records.options import at_most_one
 from rafka.formats.lines import LineFormat
-from rafka.formats.stream import InputRecord, split, text_of, whole
+from rafka.formats.stream import InputError, InputRecord, split, text_of, whole
+from rafka.formats.suffixes import suffix_in, why_not_text
 
 OPEN_ARRAY = re.compile(rb'\s*+\[[ \t]*+(\n\s*+[{\["\d-]|\{[ \t]*\n|\{[ \t]*".*(,[ \t]*\n|\n\s*+,))')
 """The beginning of a JSON array that continues on the next line: none of its lines is a document."""
@@ -107,7 +108,10 @@ class InputFormat(NamedTuple):
                 self._line_format()._replace(keeps_blank=True).entries(split(chunks, self.delimiter or b"\n"))
             )
         is_lines = not (self.csv or self.json_array or self.json_lines)
-        text = text_of(chunks, self.encoding, FOR_RAW_BYTES if is_lines else "")
+        advice = FOR_RAW_BYTES if is_lines else ""
+        if reason := why_not_text(suffix_in(name)):
+            raise InputError(1, f"this {reason}{advice}")
+        text = text_of(chunks, self.encoding, advice)
         if is_lines:
             return self._of_lines(text, name.lower(), notify)
         if self.csv:
@@ -122,7 +126,7 @@ class InputFormat(NamedTuple):
     ) -> Iterator[InputRecord | list[bytes]]:
         """Read input as lines. Unless --lines was given, look at its start for signs of another format.
 
-        A JSON array that spans lines is read as JSON. The other signs only cause a notice.
+        A JSON array that spans lines is read as JSON. A file whose suffix names another format is refused.
         """
         head = next(text)
         if head.strip() == b"[":
@@ -135,8 +139,15 @@ class InputFormat(NamedTuple):
                 notify("the input is a JSON array, so each element is a record; --lines sends its lines")
                 return self._of_json(text, notify)
             if name.endswith((".csv", ".tsv")):
-                notify("each line is a record, the header too; --csv sends each row as a JSON object")
-            elif head.startswith(b"{\n") or (name.endswith(".json") and head.startswith(b"[")):
+                raise InputError(
+                    1, "this is a table: --csv sends each row as a JSON object, and --lines each line"
+                )
+            if name.endswith(".json") and head.startswith((b"[", b"{\n")):
+                raise InputError(
+                    1,
+                    "this is JSON: --json-array sends each document or array element, and --lines each line",
+                )
+            if head.startswith(b"{\n"):
                 notify("each line is a record; --json-array sends each JSON document or array element")
         return self._line_format().entries(split(text))
 

@@ -248,8 +248,6 @@ def test_a_complete_record_does_not_wait_for_more_input(options, data):
 @pytest.mark.parametrize(
     ("data", "options", "notice"),
     [
-        (b"a,b\n", {"name": "A.CSV"}, "--csv"),
-        (b"[1, 2]", {"name": "a.json"}, "--json-array"),
         (b"[\n1]", {}, "--lines"),
         (b"Title\na,b\n1,2\n", CSV, "line 2 is taken as the header"),
         (b"Report,March,\na,b,c\nd,e,f\n", CSV, "empty names"),
@@ -264,3 +262,19 @@ def test_a_doubtful_reading_is_announced_once(data, options, notice):
     notices = []
     values(data, notify=notices.append, **options)
     assert [notice in one for one in notices] == [True]
+
+
+@pytest.mark.parametrize(
+    ("name", "data", "remedy"),
+    [
+        ("A.CSV", b"a,b\n", "--csv"),
+        ("a.json", b"[1, 2]", "--json-array"),
+        ("a.json", b'{\n"a": 1\n}', "--json-array"),
+        ("a.parquet", b"PAR1\n", "rafka sql"),
+        ("a.csv.bz2", b"BZh91AY\n", "unpack"),
+    ],
+)
+def test_a_file_is_not_cut_into_lines_if_its_suffix_names_another_format(name, data, remedy):
+    with pytest.raises(InputError, match=remedy):
+        values(data, name=name)
+    assert values(data, name=name, binary=True) == data.splitlines()

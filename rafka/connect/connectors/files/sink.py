@@ -28,6 +28,7 @@ from rafka.connect.positions import SinkOffset
 from rafka.connect.records import ConnectRecord, SinkBatch, fields_of, from_json, to_bytes, to_json
 from rafka.formats.encoding import MARK, UTF8
 from rafka.formats.shown_text import FORMULA, INNER_FORMULA, escaped_formula
+from rafka.formats.suffixes import BINARY, format_by_suffix, suffix_in
 from rafka.io.storage.positional_io import pread
 from rafka.platforms import lock_file
 from rafka.syncs import sync_directory, sync_file
@@ -58,6 +59,17 @@ class FileSinkSettings:
     def __attrs_post_init__(self) -> None:
         if self.separator is not None and (len(self.separator) != 1 or self.separator in '"\r\n'):
             raise SettingError("separator", 'expected one character, such as ";" or "\\t"')
+        suffix = suffix_in(self.path.name)
+        if suffix in BINARY:
+            raise SettingError(
+                "path",
+                f"this sink writes only uncompressed text, not {suffix}: name a .csv or .jsonl file;"
+                " for Parquet use the sink s3, or rafka sql --output",
+            )
+        # The format `lines` writes the values as they are, so they decide what the file holds.
+        promised = {"csv": ("csv", "tsv"), "jsonl": ("json",)}.get(self.kind)
+        if promised and format_by_suffix(self.path.name) not in (None, *promised):
+            raise SettingError("format", f"a {suffix} file cannot hold {self.kind}: name a .{self.kind} file")
 
     @property
     def kind(self) -> str:

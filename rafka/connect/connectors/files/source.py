@@ -21,13 +21,13 @@ from rafka.connect.connectors.files.reader import FileEntry, FileRound, FileSour
 from rafka.connect.errors import FatalError
 from rafka.connect.records import ConnectRecord, SourceBatch, SourcePositions
 from rafka.connect.settings import suggestion
+from rafka.formats.suffixes import why_not_text
 
 BATCH_RECORDS = 5000
 BATCH_BYTES = 8 << 20
 BATCH_FILES = 500
 FILES_PER_POLL = 1000
 """For each this many files in the folder, one more idle poll passes between two scans."""
-NOT_TEXT = (".xlsx", ".xls", ".ods", ".zip", ".parquet", ".tar", ".tgz", ".zst")
 
 
 class FileSource(SourceConnector):
@@ -148,8 +148,8 @@ class FileSource(SourceConnector):
         return size
 
     def _entries_of(self, folder: FileFolder, name: str, first_name: str) -> Generator[FileEntry, None, None]:
-        if self.settings.format is None and suffix_of(name) in NOT_TEXT:
-            raise FatalError(f"{folder.root / name} is a workbook or an archive: export or unpack it as CSV")
+        if self.settings.format is None and (reason := why_not_text(suffix_of(name))):
+            raise FatalError(f"{folder.root / name} {reason}")
         this_round = FileRound(first_name, self.settings, folder.marks[name], self.context.log)
         try:
             with folder.reading(name) as (file, is_complete):

@@ -22,6 +22,7 @@ from rafka.formats.documents import documents, element
 from rafka.formats.envelope import read_envelopes
 from rafka.formats.stream import CHUNK_BYTES, InputError, InputRecord, split, text_of
 from rafka.formats.strict_json import JsonText, dump_json, is_json, load_json
+from rafka.formats.suffixes import suffix_in, why_not_text
 from rafka.formats.table import TableFormat
 from rafka.schemas.errors import RegistryError
 from rafka.schemas.wire import schema_data
@@ -172,6 +173,8 @@ def _entries(
         chunks = iter(lambda: file.file.read(CHUNK_BYTES), b"")
         return text_of(chunks, None if charset == CHARSETS[0] else charset)
 
+    if reason := why_not_text(suffix_in(file.filename)):
+        raise InputError(1, f"this {reason}")
     kind = page.choice("kind", FILE_KINDS)
     kind = _kind_of(file.filename, next(text())) if kind == "auto" else kind
     if key is not None and kind in ("records", "lines"):
