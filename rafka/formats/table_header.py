@@ -22,6 +22,8 @@ from rafka.formats.datatypes import INTEGER_BITS, DataType, struct_type
 TABLE_HEADER: Final = "rafka.table"
 MOVED_HEADER: Final = ("rafka.moved", b"")
 """Marks a tombstone that only removes the old copy of a row which is now in another partition."""
+PARTIAL_HEADER: Final = ("rafka.partial", b"")
+"""Marks a row that lacks the large values which its update has not changed."""
 KINDS_LOST_IN_JSON: Final = frozenset({"decimal", "date", "time", "timestamp", "json"})
 _CACHED_HEADERS: Final = 1024
 _TYPE: Final = re.compile(
