@@ -16,6 +16,7 @@ _FORMATS: Final = {suffix: suffix[1:] for suffix in (*BINARY, ".csv", ".tsv", ".
 
 
 def suffix_in(name: str) -> str:
+    """Return a name's last suffix, in lower case."""
     return PurePath(name).suffix.lower()
 
 

@@ -13,7 +13,6 @@ import pytest
 from rafka.connect import FatalError, SettingError
 from rafka.connect.connectors.files.sink import FileSink
 from rafka.connect.connectors.files.source import FileSource
-from rafka.connect.errors import SettingError
 from rafka.connect.testing import SinkHarness, SourceHarness, check_sink, check_sink_topics, check_source
 from tests.connect.support import values
 

@@ -18,11 +18,14 @@ PADDING_MAX = 60
 
 
 class ResultPrinter:
-    """Prints query results. It writes the heading once, and again whenever the columns change."""
+    """Prints query results. It writes the heading once, and again whenever the columns change.
 
-    def __init__(self, form: str, out: BinaryIO, *, escapes_formulas: bool = True) -> None:
+    `form` is "table", "json", "csv", or "unescaped-csv", in which formulas stay as they are.
+    """
+
+    def __init__(self, form: str, out: BinaryIO) -> None:
         self._form = form
-        self._escapes_formulas = escapes_formulas
+        self._is_csv = form in ("csv", "unescaped-csv")
         self._out = out
         self._names: list[str] = []
         self._widths: list[int] = []
@@ -52,17 +55,17 @@ class ResultPrinter:
                 self._align(names, page)
                 self.rows += len(page)
             return
-        is_csv = self._form == "csv"
-        for lines in (
-            result.csv_pages(escapes_formulas=self._escapes_formulas) if is_csv else result.json_pages()
-        ):
+        pages = (
+            result.csv_pages(escapes_formulas=self._form == "csv") if self._is_csv else result.json_pages()
+        )
+        for lines in pages:
             self._head(result)
             self._write(lines)
             self.rows += len(lines)
 
     def _head(self, result: QueryResult) -> None:
-        if self._form == "csv" and result.names != self._names:
-            self._write([result.csv_heading(escapes_formulas=self._escapes_formulas)])
+        if self._is_csv and result.names != self._names:
+            self._write([result.csv_heading(escapes_formulas=self._form == "csv")])
         self._names = result.names
 
     def _align(self, names: list[str], page: Sequence[TextRow]) -> None:
@@ -91,14 +94,14 @@ def _replacing(path: Path) -> AbstractContextManager[Path]:
     return replacing(path.resolve(), path.stat().st_mode & 0o777 if path.exists() else None)
 
 
-def write_whole(result: QueryResult, form: str, path: Path | None, *, escapes_formulas: bool = True) -> None:
+def write_whole(result: QueryResult, form: str, path: Path | None) -> None:
     """Write a result to a file, or to standard output."""
     if path is None:
-        ResultPrinter(form, sys.stdout.buffer, escapes_formulas=escapes_formulas).show_whole(result)
+        ResultPrinter(form, sys.stdout.buffer).show_whole(result)
         return
     with _replacing(path) as draft:
         if form == "parquet":
             result.write_parquet(str(draft))
             return
         with draft.open("wb") as out:
-            ResultPrinter(form, out, escapes_formulas=escapes_formulas).show_whole(result)
+            ResultPrinter(form, out).show_whole(result)
