@@ -26,7 +26,7 @@ class AvroJson(NamedTuple):
 
     value: Any
     prefers_bytes: bool
-    """Whether printable text, such as "22", stands for bytes too."""
+    """Whether printable text, such as "22", stands for bytes too. If not, text with both meanings is refused."""
 
 
 class ParsedSchema(Protocol):

@@ -72,17 +72,6 @@ def shown(kind, data):
         (logical("long", "timestamp-nanos"), '"1970-01-01T00:00:01.000000001Z"', "1000000001"),
         (logical("long", "timestamp-millis"), '"1970-01-02"', '"1970-01-02T00:00:00+00:00"'),
         (
-            logical("long", "timestamp-millis"),
-            '"2026-01-01T12:00:00.123456Z"',
-            '"2026-01-01T12:00:00.123000+00:00"',
-        ),
-        (
-            logical("long", "timestamp-micros"),
-            '"2026-01-01T00:00:00.0000019Z"',
-            '"2026-01-01T00:00:00.000001+00:00"',
-        ),
-        (logical("int", "time-millis"), '"00:00:00.0019"', '"00:00:00.001000"'),
-        (
             [logical("long", "timestamp-millis"), "string"],
             '"2026-01-01T12:00:00.1234Z"',
             '"2026-01-01T12:00:00.1234Z"',
@@ -105,6 +94,13 @@ def test_a_value_arrives_as_it_was_typed(kind, given, read):
         (decimal(4, 2), '"NaN"', "finite"),
         (decimal(4, 2), "true", "valid bytes"),
         (logical("long", "local-timestamp-millis"), '"2026-01-01T00:00+02:00"', "offset"),
+        (logical("long", "timestamp-millis"), '"2026-01-01T12:00:00.123456Z"', "more than 3 digits"),
+        (
+            ["null", logical("long", "timestamp-micros")],
+            '"2026-01-01T00:00:00.0000019Z"',
+            "more than 6 digits",
+        ),
+        (logical("int", "time-millis"), '"00:00:00.0019"', "more than 3 digits"),
         (DURATION, '"P-1D"', "unsigned"),
         ("int", '1,"a":2', '"a" twice'),
     ],

@@ -39,14 +39,6 @@ class LogicalType(NamedTuple):
     """Converts the Python or the JSON form back to the underlying value, and returns other values unchanged."""
 
 
-def truncated_time(avro_type: AvroType, value: object) -> object:
-    """Cut the text of a time or a timestamp to the digits after the second that its type holds."""
-    digits = _DIGITS.get(str(avro_type.props.get("logicalType")).rpartition("-")[2])
-    if digits is None or not isinstance(value, str):
-        return value
-    return re.sub(rf"([.,]\d{{{digits}}})\d+", r"\1", value)
-
-
 def decimal_bytes(avro_type: AvroType, value: object, *, prefers_bytes: bool) -> bytes | None:
     """Return the bytes for which a string stands in Avro's JSON encoding, if they are a decimal of this type.
 

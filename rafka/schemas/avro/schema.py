@@ -10,7 +10,7 @@ from rafka.formats.strict_json import json_line, load_json
 from rafka.schemas.avro.compatibility import AvroComparison
 from rafka.schemas.avro.reading import AvroReaders, AvroStyle, read_long
 from rafka.schemas.avro.types import AvroParser, AvroPrinter, invalid_names, short_name
-from rafka.schemas.avro.writing import AvroMismatch, AvroWriters, write_long
+from rafka.schemas.avro.writing import AvroWriters, write_long
 from rafka.schemas.source import AvroJson, SchemaSource, compact_json
 
 
@@ -62,13 +62,7 @@ class AvroSchema:
         prefers_bytes = None
         if isinstance(value, AvroJson):
             value, prefers_bytes = value
-        try:
-            data = self._writers_with(prefers_bytes=prefers_bytes).data(self.root, value, "$")
-        except AvroMismatch:
-            # Times are truncated only now, so that a union prefers a branch that keeps all their digits.
-            data = self._writers_with(prefers_bytes=prefers_bytes, truncates_times=True).data(
-                self.root, value, "$"
-            )
+        data = self._writers_with(prefers_bytes=prefers_bytes).data(self.root, value, "$")
         # Under the schema "bytes", Confluent's serializers omit Avro's length prefix. It is kept only if the
         # content itself starts with what looks like its length, which `reader` would strip.
         if (

@@ -9,12 +9,12 @@ from datetime import date, time
 from decimal import Decimal
 from functools import partial
 from struct import Struct
-from typing import Any
+from typing import Any, Self
 from uuid import UUID
 
 from rafka.formats.datatypes import UnionValue, plain_json
 from rafka.formats.strict_json import json_line
-from rafka.schemas.avro.logical import decimal_bytes, logical_type, truncated_time
+from rafka.schemas.avro.logical import decimal_bytes, logical_type
 from rafka.schemas.avro.types import AvroField, AvroType
 from rafka.schemas.floats import FLOAT32, NOT_FINITE, json_of_float
 
@@ -34,27 +34,28 @@ class AvroMismatch(ValueError):
     def __init__(self, *reasons: tuple[str, str]) -> None:
         self.reasons = reasons
 
-    def within(self, step: str) -> "AvroMismatch":
-        return AvroMismatch(*((step + path, reason) for path, reason in self.reasons))
+    def within(self, step: str) -> Self:
+        return type(self)(*((step + path, reason) for path, reason in self.reasons))
 
     def __str__(self) -> str:
         return "; ".join(path + reason for path, reason in self.reasons)
+
+
+class AmbiguousDecimal(AvroMismatch):
+    """A string is a valid decimal both as digits and as bytes. A union must not store it in another branch instead."""
 
 
 class AvroWriters:
     """Compiles and caches the functions that encode the types of one schema.
 
     With `are_defaults`, the functions take the default values in a schema's JSON, where a logical type has its
-    underlying value and a union's value is never wrapped. With `truncates_times`, they drop the digits of a time for
-    which its type has no room, instead of refusing the time. Unless `prefers_bytes` is None, a decimal may also be a
+    underlying value and a union's value is never wrapped. Unless `prefers_bytes` is None, a decimal may also be a
     string of its bytes, as in `AvroJson`.
     """
 
-    def __init__(
-        self, *, are_defaults: bool = False, truncates_times: bool = False, prefers_bytes: bool | None = None
-    ) -> None:
+    def __init__(self, *, are_defaults: bool = False, prefers_bytes: bool | None = None) -> None:
         self._prefers_bytes = prefers_bytes
-        self._are_defaults, self._truncates_times = are_defaults, truncates_times
+        self._are_defaults = are_defaults
         self._defaults = self if are_defaults else AvroWriters(are_defaults=True)
         self._compiled: dict[AvroType, AvroWrite] = {}
 
@@ -78,8 +79,6 @@ class AvroWriters:
                 write = partial(_write_logical, one.props["logicalType"], logical.underlying, write)
                 if self._prefers_bytes is not None and one.props["logicalType"] == "decimal":
                     write = partial(_write_decimal, one, self._prefers_bytes, write)
-                if self._truncates_times:
-                    write = partial(_write_truncated, one, write)
             self._compiled[one] = write
         return self._compiled[one]
 
@@ -93,6 +92,8 @@ class AvroWriters:
             try:
                 write_long(index, out)
                 self.of(union.branches[index])(content, out)
+            except AmbiguousDecimal:
+                raise
             except AvroMismatch as error:
                 del out[start:]
                 reasons += error.reasons
@@ -202,21 +203,28 @@ def _loss(kind: str, number: float) -> int:
     return 2 if kind == "float" else 1
 
 
-def _write_truncated(avro_type: AvroType, write: AvroWrite, value: Any, out: bytearray) -> None:
-    write(truncated_time(avro_type, value), out)
-
-
 def _write_decimal(
     avro_type: AvroType, prefers_bytes: bool, write: AvroWrite, value: Any, out: bytearray
 ) -> None:
+    if raw := decimal_bytes(avro_type, value, prefers_bytes=prefers_bytes):
+        write(raw, out)
+        return
+    could_be_bytes = decimal_bytes(avro_type, value, prefers_bytes=True) is not None
     try:
-        write(decimal_bytes(avro_type, value, prefers_bytes=prefers_bytes) or value, out)
+        write(value, out)
     except AvroMismatch as error:
-        if decimal_bytes(avro_type, value, prefers_bytes=True) is None:
+        if not could_be_bytes:
             raise
         raise AvroMismatch(
             ("", f"{error} (to read it as bytes, the server needs --v2-decimals bytes)")
         ) from None
+    if could_be_bytes:
+        advice = (
+            "send a number, or start the server with --v2-decimals digits, or bytes as in Confluent's proxy"
+        )
+        raise AmbiguousDecimal(
+            ("", f": {json_line(value)} is a decimal both as digits and as bytes: {advice}")
+        )
 
 
 def _write_logical(

@@ -3,9 +3,6 @@
 Source: `AbstractProduceAction` and the API reference of REST Proxy.
 """
 
-import logging
-from contextlib import suppress
-from functools import lru_cache
 from typing import Any, Literal, TypeAlias
 
 from starlette.requests import Request
@@ -16,7 +13,6 @@ from rafka.formats.http_error import HttpError
 from rafka.formats.json_fields import JsonObject, json_object, optional, required
 from rafka.formats.stream import InputError
 from rafka.formats.strict_json import dump_json, load_json
-from rafka.schemas.errors import RegistryError
 from rafka.schemas.source import AvroJson
 from rafka.web.json_api import integer, json_response
 from rafka.web.large_json import is_large, off_loop
@@ -45,7 +41,7 @@ _RECORD_ERRORS = {40101: 40101, 40301: 40301, 503: 50003}
 
 
 DecimalForm: TypeAlias = Literal["digits", "bytes"] | None
-"""How an Avro decimal's string is read. With None, printable text is digits, any other is bytes, and the log warns."""
+"""How an Avro decimal's string is read. With None, a string that is valid in both forms is refused."""
 
 
 async def produce(decimals: DecimalForm, call: RestCall) -> Response:
@@ -70,29 +66,9 @@ async def produce(decimals: DecimalForm, call: RestCall) -> Response:
     body: JsonObject = {"offsets": [_offset_of(result) for result in results]}
     for side in _NO_SCHEMA:
         schema_ids = (result[side].get("schema_id") for result in results if side in result)
-        body[f"{side}_schema_id"] = schema_id = next(schema_ids, None)
-        if kind == "AVRO" and decimals is None and schema_id is not None:
-            await _check_for_decimals(call, side, schema_id)
+        body[f"{side}_schema_id"] = next(schema_ids, None)
     denials = (result["error_code"] // 100 for result in results if result["error_code"] in (40101, 40301))
     return json_response(body, next(denials, 200), MEDIA_TYPE)
-
-
-async def _check_for_decimals(call: RestCall, side: str, schema_id: int) -> None:
-    assert call.registry is not None
-    topic = call.name("topic_name")
-    with suppress(RegistryError):  # the records are written, so the request must not fail
-        source = await call.registry.source(schema_id, f"{topic}-{side}")
-        if any('"decimal"' in text for text in (source.text, *dict(source.dependencies).values())):
-            _warn_of_decimals(topic)
-
-
-@lru_cache(maxsize=1000)
-def _warn_of_decimals(topic: str) -> None:
-    logging.getLogger(__name__).warning(
-        "a producer of version 2 sends Avro decimals to %s, and a string such as '22' is read as digits: if it was"
-        " written for Confluent's proxy, set --v2-decimals to bytes, and otherwise to digits",
-        topic,
-    )
 
 
 async def refuse(replacement: str, _request: Request) -> Response:

@@ -507,7 +507,7 @@ def test_v2_produces_json_binary_and_avro(http, topic):
 
 
 @pytest.mark.parametrize("form", [None, "digits", "bytes"])
-def test_v2_reads_decimals_as_digits_and_as_bytes(broker, registry_url, topic, form, caplog):
+def test_v2_reads_decimals_as_digits_and_as_bytes(broker, registry_url, topic, form):
     def as_bytes(cents, size=0):
         return cents.to_bytes(size or cents.bit_length() // 8 + 1, signed=True).decode("latin-1")
 
@@ -542,13 +542,24 @@ def test_v2_reads_decimals_as_digits_and_as_bytes(broker, registry_url, topic, f
             None,
         ]
         ambiguous = [stored(decimal, as_bytes(cents)) for cents in (50, 12850)]
-        assert ambiguous == ([50, 12850] if form == "bytes" else [200, 2200])
+        assert ambiguous == {None: [None, None], "digits": [200, 2200], "bytes": [50, 12850]}[form]
         v3_record = {"value": {"data": {"amount": as_bytes(1999)}}}
         assert (
             http.post(f"/v3/clusters/-/topics/{topic}-bytes/records", json=v3_record).json()["error_code"]
             != 200
         )
-    assert caplog.text.count(f"decimals to {topic}-bytes") == (form is None)
+
+
+@pytest.mark.parametrize("side", ["key", "value"])
+@pytest.mark.parametrize(
+    ("branches", "amount"), [(None, "22"), (["null"], {"bytes": "22"}), (["null"], "22"), (["string"], "22")]
+)
+def test_v2_refuses_a_decimal_with_two_meanings(http, topic, side, branches, amount):
+    decimal = {"type": "bytes", "logicalType": "decimal", "precision": 9, "scale": 2}
+    schema = json.dumps([decimal, *branches] if branches else decimal)
+    refusal = post_v2(http, topic, "avro", {f"{side}_schema": schema, "records": [{side: amount}]})
+    assert (refusal.is_client_error, "--v2-decimals" in refusal.text) == (True, True)
+    assert read(http, topic)[0] == []
 
 
 def test_v2_produces_nothing_if_a_record_is_invalid(http, topic):
