@@ -39,7 +39,7 @@ from rafka.client import Producer, Worker
 with Producer(address) as producer:
     for number in range(jobs):
         producer.enqueue(queue, json.dumps({"id": number}))
-options = {"group_id": queue, "declare": True, "concurrency": threads, "prefetch": prefetch}
+options = {"group_id": queue, "concurrency": threads, "prefetch": prefetch}
 Worker(address, queue, handler=lambda record: handle(json.loads(record.value)), **options).run()
 """
 DRAMATIQ = """

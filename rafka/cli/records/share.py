@@ -12,6 +12,7 @@ from itertools import groupby
 import click
 
 from rafka.cli.network import credentials, retry
+from rafka.cli.network.admin import admin_of
 from rafka.cli.network.errors import Unavailable
 from rafka.cli.records.background import PeriodicThread
 from rafka.cli.records.consumer import WAIT_S
@@ -20,13 +21,12 @@ from rafka.cli.records.session import HINT_AFTER_S
 from rafka.cli.terminal.signals import exit_on_sigterm
 from rafka.client.blocking import ShareConsumer
 from rafka.client.errors import CommitFailed
+from rafka.client.share.first_start import prepare_reader
 from rafka.client.share.records import ShareRecord
 from rafka.core.config.setting import INT32_MAX
 from rafka.core.errors import RafkaError
 
-HINT = (
-    "waiting for records; a new share group starts at the end unless its share.auto.offset.reset is earliest"
-)
+HINT = "waiting for records"
 JOIN_MIN_S = 15.0
 """A new member gets its partitions with a later heartbeat, and this is the longest interval between two."""
 RENEW_S = 3.0
@@ -41,6 +41,10 @@ def read_shared(
     timeout_s: float | None,
 ) -> None:
     """Read until the output is full, or idle for the timeout while it has partitions. Raises RafkaError."""
+    with admin_of(bootstrap) as admin:
+        admin.perform(
+            lambda cluster: prepare_reader(cluster.topology, group, topics), f"preparing group {group}"
+        )
     consumer = ShareConsumer(
         bootstrap,
         *topics,

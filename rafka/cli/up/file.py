@@ -48,7 +48,7 @@ class BrokerTable:
 
 @attrs.frozen(kw_only=True)
 class QueueTable:
-    """A job queue, as `Worker(declare=True)` declares it. Its name is that of its share group."""
+    """A job queue, as a `Worker` declares it. Its name is that of its share group."""
 
     topics: tuple[str, ...]
 

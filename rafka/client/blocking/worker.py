@@ -32,8 +32,9 @@ class Worker:
     when the handler returns, and stays locked until then. If the handler raises one of the exceptions in `reject_on`,
     the record becomes a dead letter. After any other exception it is delivered again.
 
-    With `declare`, the worker creates the missing topics, and gives the group those settings of a job queue that
-    nobody has set: it starts at the beginning, retries with a growing pause, and has the dead letters `dlq.GROUP`.
+    The worker creates the missing topics, and gives the group those settings of a job queue that nobody has set: it
+    starts at the beginning, runs committed jobs, retries with a growing pause, and has the dead letters `dlq.GROUP`.
+    With `declare=False`, or without the permissions, a new group must already have a start and a dead-letter topic.
     `prefetch` is the number of further records that may wait for the handler. A stop or a crash uses up one of their
     deliveries. The `options` are those of `ShareConsumer`.
 
@@ -47,7 +48,7 @@ class Worker:
         handler: Callable[[ShareRecord], object],
         concurrency: int = 1,
         reject_on: type[Exception] | Sequence[type[Exception]] = (),
-        declare: bool = False,
+        declare: bool = True,
         prefetch: int = 0,
         environment: ClientEnvironment = SYSTEM,
         **options: Unpack[ShareConsumerOptions],
@@ -77,7 +78,7 @@ class Worker:
         """Process records until `stop`, or in the main thread until SIGTERM or Ctrl-C. Running jobs are finished.
 
         An `async def` handler gets a new event loop of asyncio.
-        Raises ClientError if the group cannot be read or declared, for example without permission.
+        Raises ClientError if the group cannot be read, or would skip or discard jobs.
         """
         with listening_for_stop(self._on_signal, tells_application=False):
             if self._spec.is_async:

@@ -1,4 +1,4 @@
-"""Declares a job queue: a share group that starts at the beginning, retries with a growing pause, and has dead letters.
+"""Declares a job queue: a share group that runs all committed jobs, pauses between retries, and has dead letters.
 
 A declaration only adds what is missing, so every worker can repeat it at each start, also at the same time.
 """
@@ -8,20 +8,26 @@ from collections.abc import Iterable, Iterator, Mapping, Sequence
 from contextlib import contextmanager, suppress
 from typing import Final, NamedTuple
 
-from rafka.client.configs import alter_configs, check_as, config_values, setting_steps
+from rafka.client.configs import alter_configs, check_as, config_values, setting_steps, skip_refused
 from rafka.client.dead_letters.letters import QUEUE_ENABLED, QUEUE_SETTING, TRACEBACKS_SUFFIX
 from rafka.client.dead_letters.share_groups import QUEUE_PREFIX, drop_warnings, setting_of
-from rafka.client.errors import BrokerError, NotAuthorized, Unanswered, check, is_retriable
+from rafka.client.dead_letters.topics import ensure_lasting_topic
+from rafka.client.errors import BrokerError, ClientError, NotAuthorized, Unanswered, check, is_retriable
 from rafka.client.network.discovery import fetch_metadata
 from rafka.client.network.topology import Topology
-from rafka.client.protections import create_derived_topic, lost_encryption
-from rafka.client.script import PROBE_MS, Sleep, Steps
+from rafka.client.protections import lost_encryption
+from rafka.client.script import PROBE_MS, Sleep, Steps, call
+from rafka.core.api.api_versions_response import ApiVersionsResponse
 from rafka.core.config import resolve
 from rafka.core.config.group import OFFSET_RESET, RETRY_BACKOFF
 from rafka.core.errors import ErrorCode
+from rafka.core.metadata.features import SHARE_FEATURE, versions_request
 from rafka.core.metadata.image import BROKER, GROUP, TOPIC
 
-QUEUE_SETTINGS: Final = {OFFSET_RESET: "earliest", "errors.deadletterqueue.copy.record.enable": "true"}
+ISOLATION_LEVEL: Final = "share.isolation.level"
+READER_SETTINGS: Final = {OFFSET_RESET: "earliest", ISOLATION_LEVEL: "read_committed"}
+QUEUE_SETTINGS: Final = {**READER_SETTINGS, "errors.deadletterqueue.copy.record.enable": "true"}
+_DEAD_LETTERS_LEVEL: Final = 2
 FIRST_PAUSE_MS: Final = 1000
 _POLL_MS: Final = 20
 
@@ -37,36 +43,57 @@ class DeclaredQueue(NamedTuple):
 def declare_queue(topology: Topology, group: str, topics: Sequence[str]) -> Steps[DeclaredQueue]:
     """Create a queue's missing topics, and give its group the settings that nobody has set.
 
-    Raises NotAuthorized, which names the missing permission.
+    Raises NotAuthorized, which names the missing permission, or ClientError if the cluster has no dead letters.
     """
+    if not (yield from has_dead_letters()):
+        raise ClientError(
+            f"a queue needs dead letters, and so the feature level {SHARE_FEATURE}={_DEAD_LETTERS_LEVEL}: run "
+            "`rafka feature upgrade`, or let the group discard failed jobs with Worker(declare=False)"
+        )
     result = DeclaredQueue([], [])
-    with _needing("DescribeConfigs", f"group {group}"):
-        own = yield from _own_settings(GROUP, group)
+    own = yield from own_settings(group)
     for topic in topics:
         yield from _create_if_missing(topology, topic, (), -1, {}, result)
     dead_letters = own.get(QUEUE_SETTING)
     if dead_letters is None:
-        dead_letters = yield from _dead_letter_topic(topology, group)
+        dead_letters = yield from dead_letter_topic(topology, group)
     if dead_letters:  # somebody may have chosen to have none
         yield from _declare_dead_letters(topology, dead_letters, topics, result)
 
-    wanted = {**QUEUE_SETTINGS, QUEUE_SETTING: dead_letters}
-    yield from _set(GROUP, group, {name: text for name, text in wanted.items() if name not in own}, result)
     if RETRY_BACKOFF not in own:
         try:
-            yield from _set(GROUP, group, {RETRY_BACKOFF: str(FIRST_PAUSE_MS)}, result)
+            result.changes.extend((yield from _set(GROUP, group, {RETRY_BACKOFF: str(FIRST_PAUSE_MS)})))
         except BrokerError as error:
             if isinstance(error, NotAuthorized) or is_retriable(error):
                 raise
             # Apache Kafka lacks the setting.
             result.warnings.append(f"share group {group} retries without a pause: {error}")
-    if result.changes:
-        yield from _await_brokers(topology, group, wanted.keys())
+    wanted = {**QUEUE_SETTINGS, QUEUE_SETTING: dead_letters}
+    result.changes.extend((yield from add_group_settings(topology, group, wanted, own)))
     result.warnings.extend((yield from drop_warnings(topology, {group: dead_letters})))
     return result
 
 
-def _dead_letter_topic(topology: Topology, group: str) -> Steps[str]:
+def has_dead_letters() -> Steps[bool]:
+    """Return whether the cluster writes dead letters for share groups."""
+    versions = yield from call(versions_request(), ApiVersionsResponse)
+    return any(
+        feature.name == SHARE_FEATURE and feature.max_version_level >= _DEAD_LETTERS_LEVEL
+        for feature in versions.finalized_features
+    )
+
+
+def add_group_settings(
+    topology: Topology, group: str, wanted: Mapping[str, str], own: Mapping[str, str]
+) -> Steps[list[str]]:
+    """Give a group those of the `wanted` settings that are not among its `own`, and return the changes."""
+    changes = yield from _set(GROUP, group, {name: text for name, text in wanted.items() if name not in own})
+    if changes:
+        yield from _await_brokers(topology, group, wanted.keys())
+    return changes
+
+
+def dead_letter_topic(topology: Topology, group: str) -> Steps[str]:
     """Return the name for a group's dead letters, which begins with the prefix that the brokers require."""
     node = min(topology.addresses)
     prefixes: Mapping[str, str] = {}
@@ -82,13 +109,12 @@ def _declare_dead_letters(
     # Tracebacks are found by the time of their letter, so both need the brokers' clock.
     traceback_settings = {"message.timestamp.type": "LogAppendTime"}
     if not (yield from _create_if_missing(topology, name, origins, 1, enabled, result)):
-        own = None
-        with suppress(NotAuthorized):  # the administrator who has created the topic may have kept it private
-            own = yield from _own_settings(TOPIC, name)
-        if own is not None and QUEUE_ENABLED not in own:
-            yield from _set(TOPIC, name, enabled, result)
-        if own is not None and "retention.ms" in own:
-            traceback_settings["retention.ms"] = own["retention.ms"]
+        # The administrator who has created the topic may have kept its settings private.
+        settings = (yield from config_values(TOPIC, [name], on_refusal=skip_refused)).get(name)
+        if settings is not None:
+            traceback_settings["retention.ms"] = settings["retention.ms"]
+            if settings.get(QUEUE_ENABLED) != "true":
+                result.changes.extend((yield from _set(TOPIC, name, enabled)))
     yield from _create_if_missing(
         topology, name + TRACEBACKS_SUFFIX, [*origins, name], 1, traceback_settings, result
     )
@@ -110,32 +136,28 @@ def _create_if_missing(
         with _needing("Describe, and Create if it is missing,", f"topic {name}"):
             check(metadata.error_code, name)
         return False
-    try:
-        with _needing("Create", f"topic {name}"):
-            yield from create_derived_topic(name, origins, partitions, settings)
-        result.changes.append(f"create topic {name}")
-    except BrokerError as error:
-        if error.code != ErrorCode.TOPIC_ALREADY_EXISTS:
-            raise
+    with _needing("Create", f"topic {name}"):
+        if (yield from ensure_lasting_topic(topology, name, origins, partitions, settings)):
+            result.changes.append(f"create topic {name}")
     return True
 
 
-def _own_settings(kind: int, name: str, node: int | None = None) -> Steps[dict[str, str]]:
-    """Return the settings that somebody has given a group or a topic."""
-    source = resolve.DYNAMIC_GROUP if kind == GROUP else resolve.TOPIC
-    settings = yield from config_values(
-        kind, [name], on_refusal=check, source=source, node=node, timeout_ms=PROBE_MS
-    )
-    return settings[name]
+def own_settings(group: str, node: int | None = None) -> Steps[dict[str, str]]:
+    """Return the settings that somebody has given a group."""
+    with _needing("DescribeConfigs", f"group {group}"):
+        settings = yield from config_values(
+            GROUP, [group], on_refusal=check, source=resolve.DYNAMIC_GROUP, node=node, timeout_ms=PROBE_MS
+        )
+    return settings[group]
 
 
-def _set(kind: int, name: str, settings: Mapping[str, str], result: DeclaredQueue) -> Steps[None]:
-    if not settings:
-        return
+def _set(kind: int, name: str, settings: Mapping[str, str]) -> Steps[list[str]]:
+    """Change settings, and return a phrase for each."""
     resource = f"group {name}" if kind == GROUP else f"topic {name}"
-    with _needing("AlterConfigs", resource):
-        yield from alter_configs({(kind, name): setting_steps(settings)}, on_refusal=check_as(resource))
-    result.changes.extend(f"set {key}={text} for {resource}" for key, text in settings.items())
+    if settings:
+        with _needing("AlterConfigs", resource):
+            yield from alter_configs({(kind, name): setting_steps(settings)}, on_refusal=check_as(resource))
+    return [f"set {key}={text} for {resource}" for key, text in settings.items()]
 
 
 def _await_brokers(topology: Topology, group: str, names: Iterable[str]) -> Steps[None]:
@@ -144,7 +166,7 @@ def _await_brokers(topology: Topology, group: str, names: Iterable[str]) -> Step
     for node in list(topology.addresses):
         with suppress(Unanswered):  # a broker catches up before it serves again
             for _ in range(PROBE_MS // _POLL_MS):
-                if wanted.issubset((yield from _own_settings(GROUP, group, node))):
+                if wanted.issubset((yield from own_settings(group, node))):
                     break
                 yield Sleep(_POLL_MS)
 
@@ -154,4 +176,4 @@ def _needing(operation: str, resource: str) -> Iterator[None]:
     try:
         yield
     except NotAuthorized as error:
-        raise NotAuthorized(error.code, resource, f"declaring the queue needs {operation} on it") from None
+        raise NotAuthorized(error.code, resource, f"preparing the group needs {operation} on it") from None

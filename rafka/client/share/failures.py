@@ -1,17 +1,14 @@
-"""What a worker does before it acknowledges a failed job: it checks the group's settings, and stores the exception."""
+"""What a worker does before it acknowledges a failed job: it stores the exception beside the dead letter."""
 
-from contextlib import suppress
 from typing import Final
 
 from rafka.client.dead_letters.letters import TRACEBACKS_SUFFIX
-from rafka.client.dead_letters.share_groups import drop_warnings, setting_of, share_queues
+from rafka.client.dead_letters.share_groups import setting_of, share_queues
 from rafka.client.dead_letters.tracebacks import JobException, write_traceback
-from rafka.client.errors import ClientError
 from rafka.client.network.discovery import fetch_metadata
 from rafka.client.network.topology import Topology
 from rafka.client.script import Steps, persist
 from rafka.client.share.records import ShareRecord
-from rafka.core.config.group import RETRY_BACKOFF
 from rafka.core.errors import ErrorCode
 from rafka.core.metadata.image import GROUP
 from rafka.core.time_units import MS
@@ -23,16 +20,11 @@ DELIVERY_LIMIT: Final = "share.delivery.count.limit"
 
 
 class JobFailureReporter:
-    """Stores the exceptions of the jobs that become dead letters, if somebody has declared the queue.
+    """Stores the exceptions of the jobs that become dead letters, if somebody has declared the queue."""
 
-    It appends the warnings about settings with which failed jobs are easily lost to `warnings`, once.
-    """
-
-    def __init__(self, topology: Topology, group: str, warnings: list[str]) -> None:
+    def __init__(self, topology: Topology, group: str) -> None:
         self._topology = topology
         self._group = group
-        self._warnings = warnings
-        self._has_warned = False
         self._queue = ""
         """The group's dead-letter topic, if it has tracebacks beside it."""
         self._delivery_limit = 0
@@ -48,10 +40,6 @@ class JobFailureReporter:
             self._settings_expire = now.mono + SETTINGS_AGE_MS * MS if is_allowed else None
         if self._queue and (is_rejected or job.delivery_count >= self._delivery_limit):
             yield from persist(lambda: self._write(job, exception, now))
-        if self._settings_expire is not None and not self._has_warned:
-            self._has_warned = True
-            with suppress(ClientError):
-                self._warnings += yield from _setting_warnings(self._topology, self._group)
 
     def _read_settings(self) -> Steps[bool]:
         """Return whether the user may read the group's settings."""
@@ -70,15 +58,3 @@ class JobFailureReporter:
         queue = self._queue
         yield from fetch_metadata([queue + TRACEBACKS_SUFFIX], self._topology)  # the leader may have moved
         yield from write_traceback(self._topology, queue, self._group, job, exception, now.wall)
-
-
-def _setting_warnings(topology: Topology, group: str) -> Steps[list[str]]:
-    queues = yield from share_queues([group])
-    warnings = yield from drop_warnings(topology, queues)
-    if queues.get(group) == "":
-        warnings.append(
-            f"share group {group} discards the jobs that it gives up on: set errors.deadletterqueue.topic.name"
-        )
-    if (yield from setting_of(GROUP, [group], RETRY_BACKOFF)).get(group) == "":
-        warnings.append(f"share group {group} retries without a pause: set {RETRY_BACKOFF}")
-    return warnings

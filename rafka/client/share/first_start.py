@@ -1,33 +1,41 @@
-"""Finds out where a worker's group will start in the topics that it has never read, and what it will skip.
+"""Prepares a share group for a worker or for `rafka consume`, so that its first start skips and discards nothing.
 
-By default, a share group starts at the end that a partition has at the group's first fetch. A worker must not miss the
-jobs that are sent while it waits, so its heartbeats tell the coordinator which topics existed when it began, and where
-they ended (`core/coordinator/group/share/state_partitions.py`).
+With the broker's defaults, a share group starts at the end of its topics, gets aborted records, and discards a record
+that it gives up on. A *new* group, which has no offsets in these topics, is refused while it would lose records in
+that way. An existing group goes on with the permissions that it has.
+
+A group may choose to start at the end. Its workers must still get the jobs that are sent while they wait, so their
+heartbeats tell the coordinator which topics existed when they began, and where those ended
+(`core/coordinator/group/share/state_partitions.py`).
 """
 
 from collections.abc import Mapping, Sequence
 from contextlib import suppress
 from functools import partial
 from shlex import quote
-from typing import Final, NamedTuple
+from typing import NamedTuple
 
-from rafka.client.dead_letters.share_groups import setting_of
-from rafka.client.errors import BrokerError, ClientError, is_retriable
+from rafka.client.dead_letters.letters import QUEUE_ENABLED, QUEUE_SETTING
+from rafka.client.errors import BrokerError, ClientError, NotAuthorized, is_retriable
 from rafka.client.group.requests import find_coordinator
 from rafka.client.network.discovery import fetch_metadata
 from rafka.client.network.topology import Topology
 from rafka.client.reports.topic_scan import offset_ranges
-from rafka.client.script import PROBE_MS, Steps, call, persist
+from rafka.client.script import PROBE_MS, Steps, persist
+from rafka.client.share.declaration import (
+    ISOLATION_LEVEL,
+    QUEUE_SETTINGS,
+    READER_SETTINGS,
+    add_group_settings,
+    dead_letter_topic,
+    declare_queue,
+    has_dead_letters,
+    own_settings,
+)
 from rafka.client.share.offsets import started_topics
-from rafka.core.api.api_versions_response import ApiVersionsResponse
 from rafka.core.config.group import OFFSET_RESET
 from rafka.core.errors import ErrorCode
-from rafka.core.metadata.features import release_in, versions_request
-from rafka.core.metadata.image import GROUP
 from rafka.core.types import Uuid
-from rafka.formats.units import counted
-
-_LATEST: Final = "latest"
 
 
 class FirstStart(NamedTuple):
@@ -38,64 +46,99 @@ class FirstStart(NamedTuple):
     warnings: list[str]
 
 
-def first_start(topology: Topology, group: str, topics: Sequence[str]) -> Steps[FirstStart]:
-    """Look at a group's topics. Only an unreachable cluster raises an error: joining reports the lasting ones."""
-    result = FirstStart({}, [])
+class _TopicUse(NamedTuple):
+    """The topics that exist, by whether the group has offsets in them."""
+
+    started: list[str]
+    unread: list[str]
+
+
+def prepare_worker(
+    topology: Topology, group: str, topics: Sequence[str], *, declare: bool
+) -> Steps[FirstStart]:
+    """Declare a worker's queue if `declare` is set. Raises ClientError if the group would skip or discard jobs."""
+    warnings: list[str] = []
+    refusal: ClientError | None = None
+    if declare:
+        try:
+            warnings = (yield from declare_queue(topology, group, topics)).warnings
+        except ClientError as error:
+            if is_retriable(error):
+                raise
+            refusal = error
+    use = yield from _topic_use(topology, group, topics)
+    own: dict[str, str] | None = None
+    with suppress(NotAuthorized):
+        own = yield from own_settings(group)
+
+    wanted = dict(READER_SETTINGS)
+    if declare or (yield from has_dead_letters()):
+        wanted |= {**QUEUE_SETTINGS, QUEUE_SETTING: (yield from dead_letter_topic(topology, group))}
+    missing = {name: text for name, text in wanted.items() if name not in (own or {})}
+    would_skip = OFFSET_RESET in missing and bool(use.unread or not use.started)
+    would_discard = QUEUE_SETTING in missing and not use.started
+    if would_skip or would_discard:
+        harm = "skip earlier jobs" if would_skip else "discard failed jobs"
+        raise _refused(group, harm, missing, refusal, is_visible=own is not None)
+    if own is not None and missing.keys() & {QUEUE_SETTING, ISOLATION_LEVEL}:
+        harm = "discards failed jobs" if QUEUE_SETTING in missing else "gets the jobs of aborted transactions"
+        warnings.append(f"share group {group} {harm}: run {_commands(group, missing)}")
+
+    known_topics: dict[Uuid, list[int]] = {topology.topic_id(topic): [] for topic in use.started + use.unread}
+    for topic in use.unread if own and own.get(OFFSET_RESET) == "latest" else ():
+        with suppress(ClientError):  # a partition without a leader must not keep the worker from the others
+            logs = yield from persist(partial(offset_ranges, topology, topic), limit_ms=PROBE_MS)
+            known_topics[topology.topic_id(topic)] = [log.stop for log in logs.values()]
+    return FirstStart(known_topics, warnings)
+
+
+def prepare_reader(topology: Topology, group: str, topics: Sequence[str]) -> Steps[None]:
+    """Let a new group start at the beginning and read committed records, unless somebody has chosen otherwise."""
+    if (yield from _topic_use(topology, group, topics)).started:
+        return
+    own = None
+    try:
+        own = yield from own_settings(group)
+        yield from add_group_settings(topology, group, READER_SETTINGS, own)
+    except NotAuthorized as error:
+        missing = {name: text for name, text in READER_SETTINGS.items() if name not in (own or {})}
+        harm = "skip earlier records" if OFFSET_RESET in missing else "get aborted records"
+        raise _refused(group, harm, missing, error, is_visible=own is not None) from None
+
+
+def _refused(
+    group: str, harm: str, missing: Mapping[str, str], cause: ClientError | None, *, is_visible: bool
+) -> ClientError:
+    text = f"share group {group} {'would' if is_visible else 'might'} {harm}. Run {_commands(group, missing)}"
+    if not is_visible:
+        text += ", and give this user DescribeConfigs on the group"
+    if isinstance(cause, NotAuthorized):
+        reason = "; ".join(filter(None, [cause.message, f"otherwise {text}"]))
+        return NotAuthorized(cause.code, cause.about, reason)
+    return ClientError(text if cause is None else f"{cause}. As it is, {text}")
+
+
+def _commands(group: str, settings: Mapping[str, str]) -> str:
+    options = " ".join(f"--set {name}={text}" for name, text in settings.items())
+    command = f"`rafka group config {quote(group)} {options}`"
+    if queue := settings.get(QUEUE_SETTING):
+        return f"`rafka topic create {queue} --config {QUEUE_ENABLED}=true` and {command}"
+    return command
+
+
+def _topic_use(topology: Topology, group: str, topics: Sequence[str]) -> Steps[_TopicUse]:
     metadata = (yield from fetch_metadata(topics, topology)).topics
-    missing = [
-        topic.name or "" for topic in metadata if topic.error_code == ErrorCode.UNKNOWN_TOPIC_OR_PARTITION
-    ]
-    existing = [topic for topic in topics if topic not in missing]
-    result.known_topics.update((topology.topic_id(topic), []) for topic in existing)
     # The coordinator waits for the end offset of a partition that has no leader, so such a one is the last choice.
     online = {
         topic.name or "": [entry.partition_index for entry in topic.partitions if entry.leader_id >= 0] or [0]
         for topic in metadata
-        if topic.name in existing
+        if topic.error_code != ErrorCode.UNKNOWN_TOPIC_OR_PARTITION
     }
+    node = yield from find_coordinator(topology, group)
     try:
-        node = yield from find_coordinator(topology, group)
-        started = yield from _started_topics(node, group, online)
-    except ClientError as error:
-        if is_retriable(error):
-            raise
-        return result
-    unread = [topic for topic in existing if topic not in started]
-    if not (unread or missing):
-        return result
-    # None means that the user may not read the group's settings.
-    policy = (yield from setting_of(GROUP, [group], OFFSET_RESET)).get(group)
-    if policy not in (None, _LATEST):
-        return result
-    condition = f"unless its {OFFSET_RESET} says otherwise, " if policy is None else ""
-    for topic in unread:
-        with suppress(ClientError):  # a partition without a leader must not keep the worker from the others
-            logs = yield from persist(partial(offset_ranges, topology, topic), limit_ms=PROBE_MS)
-            result.known_topics[topology.topic_id(topic)] = [log.stop for log in logs.values()]
-            if count := sum(map(len, logs.values())):
-                result.warnings.append(condition + _skip_warning(group, topic, count))
-    versions = yield from call(versions_request(), ApiVersionsResponse, node=node)
-    if release_in(versions) is None:  # Apache Kafka's coordinator does not learn which topics were missing
-        result.warnings.extend(
-            f"{condition}share group {group} will skip the first jobs of {topic}, which does not exist yet: "
-            f"set the group's {OFFSET_RESET} to earliest"
-            for topic in missing
-        )
-    return result
-
-
-def _started_topics(node: int, group: str, partitions: Mapping[str, list[int]]) -> Steps[set[str]]:
-    try:
-        return (yield from started_topics(node, group, partitions))
+        started = yield from started_topics(node, group, online)
     except BrokerError as error:
         if error.code != ErrorCode.GROUP_ID_NOT_FOUND:
             raise
-        return set()
-
-
-def _skip_warning(group: str, topic: str, count: int) -> str:
-    return (
-        f"share group {group} starts at the end of {topic}, and skips {counted(count, 'record')}. To get them, stop "
-        f"its workers and run `rafka group reset-offsets {quote(group)} --topic {topic} --to-earliest --execute`. "
-        f"A new group starts at the beginning with Worker(declare=True), or with {OFFSET_RESET}=earliest."
-    )
+        started = set()
+    return _TopicUse(sorted(started), sorted(online.keys() - started))

@@ -20,9 +20,8 @@ from rafka.client.errors import ClientError, Closed
 from rafka.client.outputs import Pending
 from rafka.client.script import PROBE_MS, Steps, persist
 from rafka.client.settings import ClientSettings, ShareConsumerSettings
-from rafka.client.share.declaration import declare_queue
 from rafka.client.share.failures import JobFailureReporter
-from rafka.client.share.first_start import first_start
+from rafka.client.share.first_start import prepare_worker
 from rafka.client.share.machine import ShareConsumerMachine, record_key
 from rafka.client.share.records import AcknowledgeKind, ShareRecord
 from rafka.client.share.session import LockedRecord
@@ -90,7 +89,7 @@ class WorkerMachine(ShareConsumerMachine):
         """Why the worker has stopped by itself."""
         self._on_startable = on_startable
         self._warnings: list[str] = []
-        self._reporter = JobFailureReporter(self.cluster.topology, sharing.group_id, self._warnings)
+        self._reporter = JobFailureReporter(self.cluster.topology, sharing.group_id)
         self._preparation: Pending[None] | None = None
         self._fetched: deque[LockedRecord] = deque()
         self._reports: list[_Report] = []
@@ -220,13 +219,10 @@ class WorkerMachine(ShareConsumerMachine):
 
     def _prepare(self) -> Steps[None]:
         topology, group, topics = self.cluster.topology, self.sharing.group_id, self.working.topics
-        warnings = (
-            (yield from declare_queue(topology, group, topics)).warnings if self.working.declare else []
-        )
-        start = yield from first_start(topology, group, topics)
+        start = yield from prepare_worker(topology, group, topics, declare=self.working.declare)
         self._member.known_topics = start.known_topics
         self._topic_ids = set(map(topology.topic_id, topics))
-        self._warnings += [*warnings, *start.warnings]
+        self._warnings += start.warnings
 
     def _follow_topics(self) -> None:
         """Send a heartbeat as soon as a topic appears, so that its first jobs do not wait for the next one."""

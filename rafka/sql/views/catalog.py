@@ -13,6 +13,7 @@ import attrs
 from rafka.client.blocking import Admin, Producer
 from rafka.client.catalogs import team_topic
 from rafka.client.continuity.guard import ContinuityGuard
+from rafka.client.dead_letters.topics import ensure_lasting_topic
 from rafka.client.errors import BrokerError, NotAuthorized, NotThere
 from rafka.client.offsets import EARLIEST, LATEST, TopicPartition
 from rafka.client.positions import TopicAncestry, look_up_histories
@@ -209,7 +210,7 @@ class ViewCatalog:
         self.session.perform(need_topic_permissions, [self.topic], AclOperation.WRITE)
         # A broken view may have lost its topics.
         self.ensure_topic(version.name, version.partitions, COMPACTED, version.source_topics)
-        self.ensure_topic(version.failed_topic, 1, {}, version.source_topics)
+        self.session.perform(ensure_lasting_topic, version.failed_topic, version.source_topics)
         phase = ReplacementPhase.FINISHING if stops_current else ReplacementPhase.BUILDING
         version = attrs.evolve(version, table_partitions=current.table_partitions)
         replacement = ViewReplacement(self.as_stored(version), current.application, phase)

@@ -21,7 +21,7 @@ def run(request):
 
 @pytest.fixture
 def worker_of(live, own):
-    return partial(Worker, live.bootstrap, own, group_id=own, declare=True, fetch_max_wait_ms=20)
+    return partial(Worker, live.bootstrap, own, group_id=own, fetch_max_wait_ms=20)
 
 
 @pytest.fixture

@@ -1,11 +1,24 @@
 """A declared queue: what it creates, which permissions it needs, and what its dead letters tell."""
 
 import json
+import re
 
 import pytest
 
 from rafka import testing
-from rafka.client import GROUP, Acl, AclOperation, Admin, NotAuthorized, PatternType, ResourceType, Worker
+from rafka.client import (
+    GROUP,
+    Acl,
+    AclOperation,
+    Admin,
+    ClientError,
+    NotAuthorized,
+    PatternType,
+    Producer,
+    ResourceType,
+    ShareConsumer,
+    Worker,
+)
 from rafka.client.dead_letters import tracebacks
 from rafka.testing import WaitTimeout
 from tests.cli.command import CommandLine
@@ -34,23 +47,60 @@ def test_a_declaration_changes_nothing_that_somebody_has_set(live, live_admin, o
     chosen = {"share.retry.backoff.ms": "0", "errors.deadletterqueue.topic.name": f"dlq.mine-{own}"}
     live_admin.alter_configs(own, chosen, GROUP)
     live.create_topic(f"dlq.mine-{own}", retention_ms=10**10)
-    with worker_of(live, own, group_id=own, declare=True):
+    with worker_of(live, own, group_id=own):
         until(lambda: live_admin.group_offsets(own))
     assert own_settings(live_admin, own, kind=GROUP) == chosen | {
         "share.auto.offset.reset": "earliest",
+        "share.isolation.level": "read_committed",
         "errors.deadletterqueue.copy.record.enable": "true",
     }
     assert own_settings(live_admin, f"dlq.mine-{own}")["errors.deadletterqueue.group.enable"] == "true"
     assert own_settings(live_admin, f"dlq.mine-{own}.tracebacks")["retention.ms"] == str(10**10)
 
 
+def send_with_an_aborted_job(broker, topic):
+    with Producer(broker.bootstrap, transactional_id=topic) as producer:
+        with producer.transaction():
+            producer.send(topic, "first", partition=0)
+        with pytest.raises(KeyError), producer.transaction():
+            producer.send(topic, "cancelled", partition=0)
+            producer.flush()
+            raise KeyError
+    broker.produce(topic, "last", partition=0)
+
+
+def test_a_worker_runs_the_committed_jobs_from_before_its_start(live, own):
+    send_with_an_aborted_job(live, own)
+    done = []
+    with worker_of(live, own, group_id=own, handler=lambda job: done.append(job.value)):
+        live.wait_for_jobs(own, own)
+    assert done == [b"first", b"last"]
+
+
+def test_a_new_group_of_the_command_reads_the_committed_records_from_before_its_start(live, own):
+    send_with_an_aborted_job(live, own)
+    assert (
+        CommandLine(live.bootstrap)(f"consume {own} --share {own} -n 2 --timeout 5").stdout == "first\nlast\n"
+    )
+
+
+def test_the_commands_in_a_refusal_make_a_group_that_loses_no_job(live, own):
+    send_with_an_aborted_job(live, own)
+    options = {"group_id": own, "declare": False, "handler": lambda _: 1 / 0}
+    with pytest.raises(ClientError, match="would skip earlier jobs") as refusal:
+        worker_of(live, own, **options).run()
+    for command in re.findall("`rafka (.*?)`", str(refusal.value)):
+        CommandLine(live.bootstrap)(command)
+    with worker_of(live, own, **options):
+        live.wait_for_jobs(own, own, skip_pauses=True)
+    assert sorted(value for _, value in live.records(f"dlq.{own}")) == [b"first", b"last"]
+
+
 def test_the_brokers_clock_ends_a_pause(live, live_admin, own):
     live_admin.alter_configs(own, {"share.retry.backoff.ms": "280000"}, GROUP)
     live.produce(own, "a", partition=0)
     deliveries = []
-    with worker_of(
-        live, own, group_id=own, declare=True, handler=lambda job: (deliveries.append(job), 1 / 0)
-    ):
+    with worker_of(live, own, group_id=own, handler=lambda job: (deliveries.append(job), 1 / 0)):
         until(lambda: deliveries)
         with pytest.raises(WaitTimeout, match=r"oldest unfinished job: 0.*skip_pauses"):
             live.wait_for_jobs(own, own, timeout_s=0.2)
@@ -60,7 +110,7 @@ def test_the_brokers_clock_ends_a_pause(live, live_admin, own):
     assert (len(deliveries), live.records(f"dlq.{own}")) == (5, [(None, b"a")])
 
 
-def test_each_missing_permission_is_named_and_an_undeclared_worker_needs_none():
+def test_each_missing_permission_is_named_and_an_existing_group_needs_none():
     with testing.broker(secure=True, settings=QUICK_GROUPS, topics={"orders": 1}) as broker:
         broker.create_user("ada")
         login = {"security": broker.client_settings("ada")}
@@ -73,9 +123,13 @@ def test_each_missing_permission_is_named_and_an_undeclared_worker_needs_none():
 
             allow("READ", "TOPIC", "orders")
             allow("READ", "GROUP", "billing")
-            with worker_of(broker, **login):
-                broker.produce("orders", "1", key="ada")
-                broker.wait_for_jobs("billing", "orders")
+            as_admin = {"security": broker.client_settings()}
+            with ShareConsumer(broker.bootstrap, "orders", group_id="billing-old", **as_admin) as consumer:
+                until(lambda: consumer.poll(0.02) or admin.group_offsets("billing-old"))
+            broker.produce("orders", "2", key="ada")
+            done = []
+            with worker_of(broker, group_id="billing-old", handler=done.append, **login):
+                until(lambda: done)
             for missing, grant in [
                 ("group billing.*needs DescribeConfigs", ("DESCRIBE_CONFIGS", "GROUP", "billing")),
                 ("topic dlq.billing.*needs Describe", ("DESCRIBE", "TOPIC", "dlq.")),
@@ -83,11 +137,10 @@ def test_each_missing_permission_is_named_and_an_undeclared_worker_needs_none():
                 ("group billing.*needs AlterConfigs", ("ALTER_CONFIGS", "GROUP", "billing")),
             ]:
                 with pytest.raises(NotAuthorized, match=missing):
-                    worker_of(broker, declare=True, **login).run()
+                    worker_of(broker, **login).run()
                 allow(*grant)
             # Without Write on the tracebacks, the job still becomes a letter.
-            with worker_of(broker, declare=True, **login):
-                broker.produce("orders", "2", key="ada")
+            with worker_of(broker, **login):
                 assert broker.wait_for("dlq.billing", 1, timeout_s=60) == [(b"ada", b"2")]
 
 
@@ -98,7 +151,7 @@ def failed():
         broker.create_topic("orders", 1, encryption_key="a")
         broker.produce("orders", json.dumps({"email": "ada@example.com"}), key="ada")
         broker.produce("orders", MARKUP, key="bob")
-        with worker_of(broker, declare=True):
+        with worker_of(broker):
             broker.wait_for_jobs("billing", "orders", skip_pauses=True)
         yield broker
 
@@ -152,7 +205,7 @@ def test_encryption_masks_and_erasure_cover_the_tracebacks(failed):
 def test_each_of_many_letters_finds_its_own_exception(live, own, monkeypatch):
     monkeypatch.setattr(tracebacks, "CHUNK_OFFSETS", 4)
     live.produce(own, *map(str, range(30)), key="ada")
-    with worker_of(live, own, group_id=own, declare=True, concurrency=4):
+    with worker_of(live, own, group_id=own, concurrency=4):
         live.wait_for_jobs(own, own)
     lines = CommandLine(live.bootstrap)(f"dead-letters show dlq.{own} --json").stdout.splitlines()
     messages = {
@@ -163,12 +216,12 @@ def test_each_of_many_letters_finds_its_own_exception(live, own, monkeypatch):
 
 def test_a_topic_that_joins_the_queue_later_keeps_its_masks_and_warns_of_plain_text(caplog):
     with testing.broker(settings=QUICK_GROUPS | {"encryption.keys": f"a={'a' * 64}"}) as broker:
-        with worker_of(broker, "refunds", declare=True):
+        with worker_of(broker, "refunds"):
             broker.produce("refunds", "1", key="bob")
             broker.wait_for_jobs("billing", "refunds", skip_pauses=True)
         broker.create_topic("orders", 1, encryption_key="a")
         broker.produce("orders", json.dumps({"email": "ada@example.com"}), key="ada")
-        with worker_of(broker, declare=True):
+        with worker_of(broker):
             broker.wait_for_jobs("billing", "orders")
         with console_of(broker, masks=["orders:email"]) as console:
             page = console.go("/topics/dlq.billing.tracebacks/0/1")

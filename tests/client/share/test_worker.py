@@ -16,10 +16,16 @@ from rafka.client.dead_letters.letters import QUEUE_ENABLED, QUEUE_SETTING, orig
 from rafka.core.errors import ConfigError
 from tests.client.interfaces import QUICK_GROUPS, until
 
+AT_THE_END = {"share.auto.offset.reset": "latest", QUEUE_SETTING: ""}
+
 
 @pytest.fixture
 def jobs(live_admin, own):
-    settings = {"share.auto.offset.reset": "earliest", "share.delivery.count.limit": "3"}
+    settings = {
+        "share.auto.offset.reset": "earliest",
+        "share.delivery.count.limit": "3",
+        "share.retry.backoff.ms": "0",
+    }
     live_admin.alter_configs(own, settings, kind=GROUP)
     return own
 
@@ -49,11 +55,9 @@ def test_failed_jobs_are_retried_and_become_dead_letters(live, live_admin, jobs,
 
     with working(live, jobs, handler, reject_on=ValueError):
         until(lambda: len(deliveries) == 7 and len(live.records(queue)) == 2)
-        until(lambda: "without a pause" in caplog.text)
     assert sorted(deliveries) == [0, 1, 2, 2, 3, 3, 3]
     assert [origin_of(letter.headers).offset for letter in live.records(queue, details=True)] == [1, 3]
     assert "the bank is down" in caplog.text
-    assert (caplog.text.count("without a pause"), caplog.text.count("discards")) == (1, 0)
 
 
 def test_jobs_run_side_by_side_and_keep_their_locks_during_a_stop(live, live_admin, jobs):
@@ -107,8 +111,9 @@ def test_a_waiting_worker_gets_every_job_of_a_later_topic_and_a_plain_consumer_d
     live, live_admin, own
 ):
     later, done = f"{own}-later", []
+    live_admin.alter_configs(later, AT_THE_END, kind=GROUP)
     with (
-        worker_of(live, later, done.append),
+        worker_of(live, later, done.append, declare=False),
         ShareConsumer(live.bootstrap, later, group_id=own, fetch_max_wait_ms=20) as consumer,
     ):
         until(lambda: all(has_members(live_admin, group) for group in (later, own)))
@@ -123,7 +128,8 @@ def has_members(admin, group):
     return any(listed.group_id == group and listed.state == "Stable" for listed in admin.list_groups())
 
 
-def test_a_skipped_backlog_is_counted_and_no_later_job_is_missed(live, own, caplog):
+def test_a_group_that_starts_at_the_end_misses_no_later_job(live, live_admin, own):
+    live_admin.alter_configs(own, AT_THE_END, kind=GROUP)
     live.produce(own, "old", "old", "old", partition=1)
     done = []
     # The worker cannot fetch before the new job is stored.
@@ -132,14 +138,6 @@ def test_a_skipped_backlog_is_counted_and_no_later_job_is_missed(live, own, capl
         live.produce(own, "new", partition=1)
         live.wait_for_jobs(own, own)
     assert [job.value for job in done] == [b"new"]
-    assert (
-        f"skips 3 records. To get them, stop its workers and run `rafka group reset-offsets {own}"
-        in caplog.text
-    )
-    caplog.clear()
-    with worker_of(live, own, done.append):
-        pass
-    assert "skips" not in caplog.text
     with pytest.raises(ConfigError, match=r"share\.auto\.offset\.reset"):
         worker_of(live, own, print, auto_offset_reset="earliest").run()
 
@@ -235,9 +233,7 @@ def test_a_worker_does_all_jobs_of_three_brokers_while_their_leaders_move():
     done = set()
     with testing.cluster(3, settings=QUICK_GROUPS) as cluster, Admin(cluster.bootstrap) as admin:
         cluster.create_topic("jobs", 3)
-        with worker_of(
-            cluster, "jobs", lambda job: done.add(job.value), declare=True, concurrency=3, prefetch=4
-        ):
+        with worker_of(cluster, "jobs", lambda job: done.add(job.value), concurrency=3, prefetch=4):
             for partition in range(3):
                 cluster.produce("jobs", *(f"{partition}-{n}" for n in range(50)), partition=partition)
                 cluster.move_leader("jobs", partition)
@@ -295,7 +291,7 @@ def test_a_worker_starts_while_one_partition_has_no_leader():
     done = []
     with testing.cluster(3, settings=QUICK_GROUPS) as cluster, Admin(cluster.bootstrap) as admin:
         admin.create_topic("jobs", 3, 1)
-        with worker_of(cluster, "jobs", lambda _: None, declare=True):
+        with worker_of(cluster, "jobs", lambda _: None):
             for partition in range(3):
                 cluster.produce("jobs", "old", partition=partition)
             cluster.wait_for_jobs("jobs", "jobs", timeout_s=120)
