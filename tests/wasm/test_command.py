@@ -46,9 +46,8 @@ def test_each_record_is_written_once_over_kills_and_replacements(broker, kills):
         (row,) = transform("list --json")
         return row
 
-    broker.produce("in", b"too early")
-    deploy("a", "-i in -o out --fuel 100000")
     broker.produce("in", b"L")
+    deploy("a", "-i in -o out --fuel 100000")
     assert (state()["state"], state()["lag"]) == ("stopped", 1)
     with host(broker) as workers, Producer(broker.bootstrap) as producer:
         for number in range(kills):
@@ -107,7 +106,7 @@ def test_a_deployment_that_cannot_work_is_refused(broker):
     assert transform("list --json") == []
     assert "`rafka transform run`" in transform("deploy m.wasm -i in -o out --name first")
     assert "come back to out through first" in transform("deploy m.wasm -i out -o in", 1)
-    assert "delete it first" in transform("deploy m.wasm --name first --from-beginning", 1)
+    assert "delete it first" in transform("deploy m.wasm --name first --from-offset 0", 1)
     assert "did you mean first?" in transform("delete frist", 1)
     assert "did you mean first?" in transform("logs frist", 1)
 
@@ -155,8 +154,8 @@ def test_a_module_is_tried_on_a_sample_or_a_topic(broker):
 @pytest.mark.parametrize(
     ("start", "offsets"),
     [
-        ("", [3, 1]),
-        ("--from-beginning", [0, 0]),
+        ("", [0, 0]),
+        ("--since 0s", [3, 1]),
         ("--from-offset 2", [2, 1]),
         ("--since 1970-01-01T00:00:02Z", [1, 1]),
     ],

@@ -228,11 +228,6 @@ def test(
 @click.option("--name", help="The transform's name; by default the file's name.")
 @click.option("--dead-letters", metavar="TOPIC", help="The topic for rejected records; initially NAME.dlq.")
 @click.option(
-    "--from-beginning",
-    is_flag=True,
-    help="Let a new transform read the records that are already in the topic.",
-)
-@click.option(
     "--from-offset",
     type=click.IntRange(min=0),
     help="Start a new transform at this offset of each partition.",
@@ -248,7 +243,6 @@ def test(
 def deploy(
     file: Path,
     name: str | None,
-    from_beginning: bool,
     from_offset: int | None,
     since: int | None,
     bootstrap: str,
@@ -257,17 +251,17 @@ def deploy(
 ) -> None:
     """Store a transform in the cluster, where `rafka transform run` finds it.
 
-    An existing transform with the same name is replaced while it runs. It keeps its offsets, and any options that you
-    do not give again.
+    A new transform begins at its topic's first record. An existing transform with the same name is replaced while it
+    runs. It keeps its offsets, and any options that you do not give again.
     """
     import attrs
 
     from rafka.cli.terminal.output import show_json
     from rafka.connect.wasm.catalog import TransformStart
 
-    starts = [from_beginning, from_offset is not None, since is not None]
-    if sum(starts) > 1:
-        raise click.UsageError("give only one of --from-beginning, --from-offset and --since")
+    if from_offset is not None and since is not None:
+        raise click.UsageError("give only one of --from-offset and --since")
+    start = None if from_offset is None and since is None else TransformStart(from_offset, since)
     registry = _registry_options(given)
     name = file.stem if name is None else name
     with open_transform_catalog(bootstrap) as catalog:
@@ -275,12 +269,11 @@ def deploy(
             raise RafkaError(f"{name}: {catalog.unreadable[name]}; delete it first")
         if (old := catalog.definitions.get(name)) is None and not (given["input"] and given["outputs"]):
             raise click.UsageError(f"{name} is new, so it needs --input-topic and --output-topic")
-        if old and (any(starts) or given["input"] not in (None, old.input)):
+        if old and (start is not None or given["input"] not in (None, old.input)):
             raise RafkaError(
                 f"{name} goes on where it is in {old.input}: to start elsewhere, delete it first"
             )
         base = attrs.asdict(old, recurse=False) if old else {"name": name, "dead_letters": f"{name}.dlq"}
-        start = None if from_beginning else TransformStart(from_offset, since)
         new = catalog.deploy(*checked_definition(file, base, given, registry), start)
         is_run = any(row["state"] not in ("stopped", "paused") for row in _rows(catalog))
         is_paused = catalog.is_paused(new)

@@ -283,9 +283,7 @@ def transform(scene):
     orders(scene)
     scene.fill("@clean")
     (scene.folder / "copy.wat").write_bytes(module())
-    scene.run(
-        "transform deploy {folder}/copy.wat --name @copier --input-topic @orders --output-topic @clean --from-beginning"
-    )
+    scene.run("transform deploy {folder}/copy.wat --name @copier --input-topic @orders --output-topic @clean")
 
 
 def application(scene):
