@@ -21,7 +21,6 @@ __all__ = [
     "Project",
     "SeedFailed",
     "SimulatedCluster",
-    "UnfiredFaultWarning",
     "WaitTimeout",
     "broker",
     "cluster",
@@ -36,7 +35,6 @@ if TYPE_CHECKING:
     from rafka.testing.simulation.cluster import SimulatedCluster
     from rafka.testing.simulation.launch import SeedFailed, simulate
     from rafka.testing.standalone import Broker, broker
-    from rafka.testing.unfired import UnfiredFaultWarning
     from rafka.testing.waits import WaitTimeout
 else:
     _MODULES = {
@@ -48,7 +46,6 @@ else:
         "Project": "projects",
         "project": "projects",
         "Fault": "faults",
-        "UnfiredFaultWarning": "unfired",
         "WaitTimeout": "waits",
         "simulate": "simulation.launch",
         "SimulatedCluster": "simulation.cluster",

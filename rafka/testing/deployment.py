@@ -44,7 +44,7 @@ from rafka.testing.like_kafka.settings import KAFKA_SETTINGS
 from rafka.testing.log import RECENT
 from rafka.testing.runner import Runner, need_process
 from rafka.testing.scratch import ScratchDirectory, parent_for_data
-from rafka.testing.switches import LIKE_KAFKA, STRICT_FAULTS, is_on
+from rafka.testing.switches import LIKE_KAFKA, is_on
 from rafka.testing.unfired import FaultLedger, report_unfired
 from rafka.testing.waits import WaitTimeout, attempts
 from rafka.tls.references import with_references_resolved
@@ -78,7 +78,6 @@ class DeploymentOptions(TypedDict, total=False):
 
     sasl: Mapping[str, str] | None
     like_kafka: bool | None
-    strict_faults: bool | None
 
 
 class Deployment(FaultTarget, ABC):
@@ -94,9 +93,8 @@ class Deployment(FaultTarget, ABC):
         *,
         sasl: Mapping[str, str] | None = None,
         like_kafka: bool | None = None,
-        strict_faults: bool | None = None,
     ) -> None:
-        super().__init__(FaultLedger(is_strict=is_on(STRICT_FAULTS, strict_faults)))
+        super().__init__(FaultLedger())
         self.bootstrap = ""
         """The value for a client's `bootstrap.servers`."""
         self.data_dir = "" if data_dir is None else os.fspath(data_dir)
@@ -162,7 +160,7 @@ class Deployment(FaultTarget, ABC):
     def _check_faults(self) -> None:
         """Report the faults that never fired, each only once."""
         __tracebackhide__ = True
-        report_unfired(self._ledger.take_unfired(), is_strict=self._ledger.is_strict)
+        report_unfired(self._ledger.take_unfired())
 
     def wait_for_fault(self, fault: Fault, times: int = 1, *, timeout_s: float = WAIT_S) -> None:
         """Wait until a fault has fired at least `times` times. Raises: WaitTimeout."""

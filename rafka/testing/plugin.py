@@ -23,7 +23,6 @@ FLAGS = {
         switches.LIKE_KAFKA,
         "make test brokers answer as Kafka does where Rafka is quicker or more lenient",
     ),
-    "--rafka-strict-faults": (switches.STRICT_FAULTS, "fail a test that injects a fault which never fires"),
 }
 """The environment variable that each command line flag sets, and the flag's help."""
 FIRST_FAULT = pytest.StashKey[int]()

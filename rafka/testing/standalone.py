@@ -127,8 +127,7 @@ def broker(
     secure    Use TLS, SCRAM and ACLs, as `rafka run --secure` does. Clients then need `client_settings()`.
     native    Also listen for Rafka's native protocol, at the broker's `native` and `websocket` addresses.
 
-    sasl           Users with their passwords. Clients must then log in by PLAIN or SCRAM, without TLS.
-    like_kafka     Answer as Kafka does where Rafka is quicker or more lenient.
-    strict_faults  Raise AssertionError, instead of warning, for a fault that never fired.
+    sasl        Users with their passwords. Clients must then log in by PLAIN or SCRAM, without TLS.
+    like_kafka  Answer as Kafka does where Rafka is quicker or more lenient.
     """
     return Broker(topics or {}, settings or {}, port, data_dir, driver, secure, native, **options)

@@ -2,7 +2,7 @@
 
 import os
 
-LIKE_KAFKA, STRICT_FAULTS = "RAFKA_TEST_LIKE_KAFKA", "RAFKA_TEST_STRICT_FAULTS"
+LIKE_KAFKA = "RAFKA_TEST_LIKE_KAFKA"
 
 
 def is_on(variable: str, argument: bool | None = None) -> bool:

@@ -1,10 +1,9 @@
-"""Reports the faults that a test has injected but that no request has met. Such a test has not tested what it says.
+"""Fails a test that has injected a fault which no request has met. Such a test has not tested what it says.
 
 The pytest plugin imports this module in every run, so it imports nothing of the broker.
 """
 
 import inspect
-import warnings
 from collections.abc import Sequence
 from itertools import count
 from pathlib import Path
@@ -14,10 +13,6 @@ from weakref import WeakSet
 ADVICE = "check what it is aimed at, or pass optional=True if it need not fire"
 _serial_numbers = count()
 _ledgers: "WeakSet[FaultLedger]" = WeakSet()
-
-
-class UnfiredFaultWarning(UserWarning):
-    """A test has injected a fault that never fired."""
 
 
 class CountsFirings(Protocol):
@@ -37,9 +32,7 @@ class FaultCall(NamedTuple):
 class FaultLedger:
     """The faults of one broker or cluster that have not been checked yet, including those that were healed."""
 
-    def __init__(self, *, is_strict: bool = False) -> None:
-        self.is_strict = is_strict
-        """Whether a fault that never fired fails the test, instead of causing a warning."""
+    def __init__(self) -> None:
         self._entries: dict[int, tuple[FaultCall, CountsFirings]] = {}
         """By a serial number that all ledgers share."""
         _ledgers.add(self)
@@ -74,20 +67,12 @@ def next_serial_number() -> int:
 def check_faults_since(serial_number: int) -> None:
     """Report the unfired faults that were injected into any broker since `next_serial_number` returned this."""
     __tracebackhide__ = True
-    for ledger in list(_ledgers):
-        report_unfired(ledger.take_unfired(serial_number), is_strict=ledger.is_strict)
+    report_unfired([call for ledger in list(_ledgers) for call in ledger.take_unfired(serial_number)])
 
 
-def report_unfired(calls: Sequence[FaultCall], *, is_strict: bool) -> None:
-    """Warn of faults that never fired, or raise AssertionError if `is_strict`."""
+def report_unfired(calls: Sequence[FaultCall]) -> None:
+    """Raise AssertionError if there are faults that never fired."""
     __tracebackhide__ = True
-    if is_strict and calls:
+    if calls:
         listed = ", ".join(f"{call.text} at {Path(call.file).name} line {call.line}" for call in calls)
         raise AssertionError(f"a fault never fired: {listed}; {ADVICE}")
-    for call in calls:
-        warning = UnfiredFaultWarning(f"the fault {call.text} never fired: {ADVICE}")
-        try:
-            warnings.warn_explicit(warning, UnfiredFaultWarning, call.file, call.line)
-        except UnfiredFaultWarning:
-            # A suite that turns all warnings into errors has not asked for this failure.
-            warnings.showwarning(warning, UnfiredFaultWarning, call.file, call.line)

@@ -1,4 +1,4 @@
-"""A fault that never fires is reported."""
+"""A fault that never fires fails the test."""
 
 import inspect
 
@@ -7,12 +7,12 @@ import pytest
 import rafka.testing
 from rafka.client import Producer
 from rafka.core.errors import ConfigError
-from rafka.testing import UnfiredFaultWarning, WaitTimeout
+from rafka.testing import WaitTimeout
 from tests.testing.simulation.other_project import run
 
 
-def test_the_warning_names_the_call_and_leaves_out_fired_and_optional_faults():
-    with pytest.warns(UnfiredFaultWarning) as caught, rafka.testing.broker(topics={"orders": 1}) as b:
+def test_the_error_names_the_call_and_leaves_out_fired_and_optional_faults():
+    with pytest.raises(AssertionError) as caught, rafka.testing.broker(topics={"orders": 1}) as b:
         line = inspect.currentframe().f_lineno + 1
         misspelt = b.drop_acks(times=1, topic="order")
         b.close("Fetch", optional=True)
@@ -25,13 +25,11 @@ def test_the_warning_names_the_call_and_leaves_out_fired_and_optional_faults():
         with pytest.raises(ConfigError, match="pass the result of slow"):
             b.wait_for_fault("Produce")
         b.heal()
-    (warning,) = caught
-    assert "drop_acks('Produce', topic='order') never fired" in str(warning.message)
-    assert (warning.filename, warning.lineno) == (__file__, line)
+    assert f"fired: drop_acks('Produce', topic='order') at test_unfired.py line {line};" in str(caught.value)
 
 
-def test_a_strict_broker_fails_at_a_reset_and_at_its_end_but_hides_no_other_error():
-    with pytest.raises(AssertionError, match=r"slow\(\) at"), rafka.testing.broker(strict_faults=True) as b:
+def test_a_broker_fails_at_a_reset_and_at_its_end_but_hides_no_other_error():
+    with pytest.raises(AssertionError, match=r"slow\(\) at"), rafka.testing.broker() as b:
         b.close("Heartbeat")
         with pytest.raises(AssertionError, match=r"close\('Heartbeat'\) at test_unfired.py"):
             b.reset()
@@ -58,13 +56,9 @@ async def test_simulated(rafka_simulation):
 
 
 @pytest.mark.long
-def test_pytest_warns_even_if_warnings_are_errors_and_fails_on_request(tmp_path):
+def test_pytest_fails_the_test_that_has_injected_the_fault(tmp_path):
     (tmp_path / "test_suite.py").write_text(SUITE, "utf-8")
-    printed = run("python -m pytest -q -W error", tmp_path)
-    assert "3 passed, 2 warnings" in printed, printed
-    assert "test_suite.py:5: UnfiredFaultWarning: the fault close('Heartbeat') never fired" in printed
-    assert "test_suite.py:11: UnfiredFaultWarning: the fault close('Fetch') never fired" in printed
-    printed = run("python -m pytest -q --rafka-strict-faults", tmp_path)
+    printed = run("python -m pytest -q", tmp_path)
     assert "ERROR test_suite.py::test_shared" in printed, printed
     assert "FAILED test_suite.py::test_simulated" in printed
     assert "1 failed, 2 passed, 1 error" in printed

@@ -75,11 +75,11 @@ class ServedDeployment(Deployment):
         del notes, port
         self._output(note)
 
-    def _check_faults(self) -> None:
-        if self._ledger.is_strict:
-            super()._check_faults()
+    def __exit__(self, *exception: object) -> None:
+        # Only a reset can fail the client's test. At the end of the process, there is no request to answer.
         for call in self._ledger.take_unfired():
             self._output(Note("warning", "fault never fired", {"fault": call.text}))
+        super().__exit__(*exception)
 
 
 class ServedBroker(ServedDeployment, Broker):

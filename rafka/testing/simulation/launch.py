@@ -102,7 +102,7 @@ def simulate(
 
     Another process imports the test, so it is a function at the top of a file. Raises: SeedFailed.
 
-    The options are those of the marker `rafka_simulate`. With `strict_faults`, an injected fault that fires in no
+    The options are those of the marker `rafka_simulate`. An injected fault that fires in no
     seed fails the test. With `isolate_files=True`, so does a seed that passes only with the files of earlier seeds.
     With `strict_files`, so does such a file that cannot be reset.
     """
@@ -166,5 +166,5 @@ def verdict_of(job: FunctionJob | PytestJob) -> WorkerVerdict:
         warning.show()
     for doubt in verdict.doubts:
         warn_without_failing(doubt, job.file)
-    report_unfired(verdict.unfired, is_strict=job.plan.has_strict_faults)
+    report_unfired(verdict.unfired)
     return verdict

@@ -13,7 +13,7 @@ from rafka.sim.faults import KINDS, Kind, kinds_of
 from rafka.sim.profile import levels_named
 from rafka.testing.arguments import need_count, partition_counts, setting_text
 from rafka.testing.like_kafka.settings import KAFKA_SETTINGS
-from rafka.testing.switches import LIKE_KAFKA, STRICT_FAULTS, is_on
+from rafka.testing.switches import LIKE_KAFKA, is_on
 
 SEEDS, REPLAY = "RAFKA_SIMULATE_SEEDS", "RAFKA_SIMULATE_REPLAY"
 """The environment variables that override a test's seeds."""
@@ -83,7 +83,6 @@ class SimulationOptions(TypedDict, total=False):
     faults_s: float
     limit_s: float
     like_kafka: bool
-    strict_faults: bool
     isolate_files: bool
     strict_files: bool
 
@@ -105,8 +104,6 @@ class SimulationPlan:
     only: list[str] | None
     """In a replay, the keys of the only faults that happen. None if any fault may happen."""
     is_like_kafka: bool
-    has_strict_faults: bool
-    """Whether an aimed fault that fires in no seed fails the test."""
     isolates_files: bool
     """Whether a seed that reads the files of earlier seeds is repeated without them."""
     is_isolation_requested: bool
@@ -152,7 +149,6 @@ def plan_of(**options: Unpack[SimulationOptions]) -> SimulationPlan:
         limit_s=_seconds("limit_s", options.get("limit_s", 600)),
         only=only,
         is_like_kafka=is_like_kafka,
-        has_strict_faults=is_on(STRICT_FAULTS, options.get("strict_faults")),
         isolates_files=bool(options.get("isolate_files", True)),
         is_isolation_requested=bool(options.get("isolate_files")),
         has_strict_files=bool(options.get("strict_files")),

@@ -3,7 +3,7 @@
 import pytest
 
 from rafka.core.errors import RafkaError
-from rafka.testing import UnfiredFaultWarning, simulate
+from rafka.testing import simulate
 from tests.testing.simulation import programs
 
 CALM = {"seeds": 1, "faults": {"*": "off"}, "topics": programs.TOPICS}
@@ -40,11 +40,10 @@ def test_rafkas_client_copies_exactly_once(nodes, seeds):
 
 
 def test_aimed_faults_hit_only_the_clients_of_the_test():
-    with pytest.warns(UnfiredFaultWarning) as caught:
+    with pytest.raises(
+        AssertionError, match=r"^a fault never fired: close\('Fetch', topic='wide'\) at [^,]+;"
+    ):
         simulate(programs.meets_aimed_faults, seeds=1, faults={"*": "off"}, topics={"wide": 2})
-    assert [str(warning.message).partition(" never")[0] for warning in caught] == [
-        "the fault close('Fetch', topic='wide')"
-    ]
 
 
 def test_a_leader_moves_without_a_crash_and_a_fault_can_hit_one_node():
