@@ -54,7 +54,10 @@ def page() -> str:
         "## Producer",
         table(ProducerSettings, {"batch_size": "16384", "topic_timeout_ms": "60000"}),
         "## Consumer",
-        table(ConsumerSettings, {"allow_auto_create_topics": "true"}),
+        table(
+            ConsumerSettings,
+            {"allow_auto_create_topics": "true", "isolation_level": "read_uncommitted"},
+        ),
         "## ShareConsumer",
         GROUP_SETTINGS,
         table(ShareConsumerSettings, {"share_acquire_mode": "batch_optimized"}),

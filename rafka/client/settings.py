@@ -129,8 +129,9 @@ class ConsumerSettings:
     delivered."""
     allow_auto_create_topics: bool = False
     """Let the broker create a missing topic. A misspelt name then creates a topic too."""
-    isolation_level: str = "read_uncommitted"
-    """`"read_committed"` hides open and aborted transactions."""
+    isolation_level: str = "read_committed"
+    """`"read_committed"` skips aborted transactions, and waits for open ones. `"read_uncommitted"` returns the
+    records of both."""
     group_protocol: str = "classic"
     """With `"consumer"` (KIP-848) the broker assigns the partitions, and sets the session timeout and the heartbeat
     interval."""

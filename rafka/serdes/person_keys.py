@@ -102,7 +102,10 @@ class _KeysTopic:
         """Yield the records that have come since the last call."""
         topic_id = self.admin.describe_topic(self.place.topic).topic_id
         if self._consumer is None:
-            consumer = Consumer(self._bootstrap, auto_offset_reset="none", **self._options)
+            # Keys are never written in transactions, and a stranger's open one must not hide an erasure.
+            consumer = Consumer(
+                self._bootstrap, auto_offset_reset="none", isolation_level="read_uncommitted", **self._options
+            )
             self._consumer, self._topic_id = self._clients.enter_context(consumer), topic_id
             consumer.assign([self.place])
             consumer.seek_to_beginning()

@@ -13,18 +13,23 @@ PartitionKey = tuple[str, int]
 """A topic's name and a partition."""
 
 
-def list_offsets(cluster: ConnectionPool, asked: Mapping[PartitionKey, int]) -> dict[PartitionKey, int]:
+def list_offsets(
+    cluster: ConnectionPool, asked: Mapping[PartitionKey, int], isolation: int | None = None
+) -> dict[PartitionKey, int]:
     """Return each partition's offset at a timestamp (ms, LATEST or EARLIEST); -1 if all records are older.
 
-    Raises RafkaError if a partition does not exist or its leader returns an error.
+    `isolation` replaces the pool's. Raises RafkaError if a partition does not exist or its leader returns an error.
     """
-    return cluster.persist(lambda: _list_offsets(cluster, asked))
+    level = cluster.isolation if isolation is None else isolation
+    return cluster.persist(lambda: _list_offsets(cluster, asked, level))
 
 
-def _list_offsets(cluster: ConnectionPool, asked: Mapping[PartitionKey, int]) -> dict[PartitionKey, int]:
+def _list_offsets(
+    cluster: ConnectionPool, asked: Mapping[PartitionKey, int], isolation: int
+) -> dict[PartitionKey, int]:
     by_leader(cluster, asked)  # raises for a missing partition or leader
     times = {TopicPartition(*partition): timestamp for partition, timestamp in asked.items()}
-    results, errors = run(cluster, lambda topology: ask_leaders(topology, times, cluster.isolation))
+    results, errors = run(cluster, lambda topology: ask_leaders(topology, times, isolation))
     if errors:
         raise explain(errors[0])
     return {partition: result.offset for partition, result in results.items()}

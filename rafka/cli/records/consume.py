@@ -15,7 +15,7 @@ from rafka.cli.imports import load
 from rafka.cli.network.offsets import PartitionKey
 from rafka.cli.network.pool import ConnectionPool
 from rafka.cli.options import Seconds, refuse_idle, suggested, with_broker
-from rafka.cli.records.bounds import Start, StopCondition, offsets_at
+from rafka.cli.records.bounds import Start, StopCondition, await_transactions, offsets_at
 from rafka.cli.records.consumer import ConsoleConsumer
 from rafka.cli.records.options import at_most_one
 from rafka.cli.records.output import OutputFormat, RecordPrinter
@@ -26,11 +26,13 @@ from rafka.cli.records.tail import last_records
 from rafka.cli.terminal.output import json_of
 from rafka.cli.timestamps import read_moment
 from rafka.cli.topic.patterns import compile_regex
-from rafka.client.offsets import EARLIEST, ISOLATION_LEVELS, LATEST, Position
+from rafka.client.offsets import EARLIEST, ISOLATION_LEVELS, LATEST, READ_COMMITTED, Position
 
 PARTITIONS = re.compile(r"(\d{1,10})(?:-(\d{1,10}))?", re.ASCII)
-TOO_FEW = 3
-"""The exit code if fewer records were printed than --min asks for."""
+INCOMPLETE = 3
+"""The exit code if records are missing from the output, or fewer were printed than --min asks for."""
+TRANSACTION_WAIT_S = 10.0
+"""How long a reading that has an end waits for open transactions, unless --timeout is given."""
 EXAMPLES = (
     "rafka consume orders --to-end --keys",
     "rafka consume orders --tail 10 --follow",
@@ -116,6 +118,11 @@ class Window(NamedTuple):
         default = EARLIEST if self.from_beginning or self.to_end or self.until is not None else LATEST
         return Start(default if self.since is None else self.since, self.last, self.offset)
 
+    @property
+    def has_end(self) -> bool:
+        """Whether reading stops by itself, so that records behind an open transaction would never be printed."""
+        return self.to_end or self.until is not None or (self.tail is not None and not self.follow)
+
     def hint(self, group: str | None) -> str | None:
         """Return the explanation for an empty screen."""
         if self.tail is not None:
@@ -154,10 +161,10 @@ class Window(NamedTuple):
 @click.option(
     "--isolation",
     type=click.Choice(ISOLATION_LEVELS),
-    default=ISOLATION_LEVELS[0],
+    default=ISOLATION_LEVELS[READ_COMMITTED],
     metavar="LEVEL",
     show_default=True,
-    help="With read_committed, skip aborted records and wait for open transactions.",
+    help="With read_uncommitted, also print the records of open and aborted transactions.",
 )
 @click.option("--from-beginning", is_flag=True, help="Start at the oldest record.")
 @click.option(
@@ -183,7 +190,7 @@ class Window(NamedTuple):
     "--min",
     "least",
     type=click.IntRange(min=1),
-    help=f"Exit with {TOO_FEW} if fewer than N records are printed.",
+    help=f"Exit with {INCOMPLETE} if fewer than N records are printed.",
 )
 @click.option(
     "--timeout",
@@ -243,20 +250,42 @@ def consume(  # noqa: PLR0913 – one parameter for each option
             raise click.UsageError("--min is more than --max or --tail allows")
     subscription = Subscription(topics, partitions, is_regex=regex)
     output = printer_of(limit, names_topic=len(topics) > 1 or bool(subscription.patterns), **options)
+    problems: list[str] = []
     with subscription.connect(bootstrap) as cluster, output.progress:
         subscription.check(cluster)
         if share is None:
             cluster.isolation = ISOLATION_LEVELS.index(isolation)
+            if window.has_end and cluster.isolation == READ_COMMITTED:
+                problems += held_back_records(cluster, subscription, window, timeout)
             read_log(cluster, subscription, window, group, timeout, output)
+            if not output.room and window.tail is None:  # --max was reached before any open transaction
+                problems.clear()
         else:
             from rafka.cli.records.share import read_shared
 
             read_shared(bootstrap, subscription.topics(cluster), share, output, ack, timeout)
     if least and output.progress.records < least:
-        problem = f"{output.progress.records} record(s) came, and --min asks for {least}"
+        problems.append(f"{output.progress.records} record(s) came, and --min asks for {least}")
+    if problems:
+        problem = "; ".join(problems)
         is_json = options["as_json"] or options["json_values"]
         click.echo(json_of({"error": problem}) if is_json else f"Error: {problem}", err=True)
-        click.get_current_context().exit(TOO_FEW)
+        click.get_current_context().exit(INCOMPLETE)
+
+
+def held_back_records(
+    cluster: ConnectionPool, subscription: Subscription, window: Window, timeout_s: float | None
+) -> list[str]:
+    """Wait for open transactions, and return a message if some still hide the end. Raises RafkaError."""
+    held_back = await_transactions(
+        cluster,
+        subscription.places(cluster),
+        LATEST if window.until is None else window.until,
+        TRANSACTION_WAIT_S if timeout_s is None else timeout_s,
+    )
+    places = [f"{topic}-{index} from offset {offset}" for (topic, index), offset in held_back.items()]
+    remedy = "see `rafka txn list --open`, wait longer with --timeout, or use --isolation read_uncommitted"
+    return [f"an open transaction holds back {', '.join(places)}: {remedy}"] if places else []
 
 
 def printer_of(

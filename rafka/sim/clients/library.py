@@ -442,6 +442,7 @@ def consumer_settings(
     return ConsumerSettings(
         group_id=group,
         auto_offset_reset="earliest",
+        isolation_level="read_uncommitted",  # the ledger judges reads by the high watermark
         enable_auto_commit=chance.happens(0.5),
         auto_commit_interval_ms=chance.one_of(50, 1000),
         session_timeout_ms=knobs.session_ms,

@@ -416,7 +416,9 @@ class ReplicatedRun(MultiHostRun):
     def _consume_all(self) -> None:
         """Read the topics from their beginning with a new consumer, whose records the ledger checks."""
         name = "verifier"
-        settings = ConsumerSettings(auto_offset_reset="earliest", fetch_max_wait_ms=FETCH_WAIT_MS)
+        settings = ConsumerSettings(
+            auto_offset_reset="earliest", isolation_level="read_uncommitted", fetch_max_wait_ms=FETCH_WAIT_MS
+        )
         reader = LibraryReader(name, self.shared, self.chance.fork(name), self.world, settings)
         self.world.join(reader.client)
         self.world.run(limit_ms=SETTLE_MS, events_max=SETTLE_EVENTS)

@@ -3,19 +3,20 @@
 import uuid
 from contextlib import ExitStack, suppress
 from functools import partial
+from types import SimpleNamespace
 
 import pytest
 
 from rafka import testing
 from rafka.cli.records.producer import InputProducer
-from rafka.client import Closed, Fenced, Producer
+from rafka.client import Closed, Consumer, Fenced, Producer
 from rafka.client.producer.transaction_requests import TransactionRequests
 from rafka.client.reports import transactions
 from rafka.testing.waits import WaitTimeout
 from tests.cli.command import CommandLine
 from tests.client.interfaces import until
 
-COMMITTED = "--isolation read_committed"
+UNCOMMITTED = "--isolation read_uncommitted"
 
 
 @pytest.fixture(scope="module")
@@ -45,17 +46,32 @@ def name(broker, cli):
     return name
 
 
-def test_consume_skips_markers_and_on_request_aborted_records(cli, name):
+def test_consume_skips_markers_and_by_default_aborted_records(cli, name):
     for options, expected in {
-        "--to-end": "abxcy",
-        "--tail 2": "cy",
-        f"--to-end {COMMITTED}": "abc",
-        f"--tail 2 {COMMITTED}": "bc",
-        f"-p 0 -o 3 -e {COMMITTED}": "c",
-        f"-g {name} -e {COMMITTED}": "abc",
+        f"--to-end {UNCOMMITTED}": "abxcy",
+        f"--tail 2 {UNCOMMITTED}": "cy",
+        "--to-end": "abc",
+        "--tail 2": "bc",
+        "-p 0 -o 3 -e": "c",
+        f"-g {name} -e": "abc",
     }.items():
         assert cli(f"consume {name} {options}").stdout.split() == list(expected), options
     assert cli.json(f"group describe {name}")["partitions"][0]["lag"] == 0
+
+
+def test_the_library_skips_aborted_records_by_default(broker, name):
+    with Consumer(broker.bootstrap, name, auto_offset_reset="earliest") as consumer:
+        assert [next(consumer).value for _ in range(3)] == [b"a", b"b", b"c"]
+
+
+def test_consume_to_the_end_waits_for_an_open_transaction(broker, cli, name, monkeypatch):
+    with Producer(broker.bootstrap, transactional_id=name) as producer, ExitStack() as transaction:
+        transaction.enter_context(producer.transaction())
+        producer.send(name, b"d")
+        broker.produce(name, "e")
+        clock = SimpleNamespace(monotonic=lambda: 0, sleep=lambda _: transaction.close())
+        monkeypatch.setattr("rafka.cli.records.bounds.time", clock)
+        assert cli(f"consume {name} -e").stdout.split() == list("abcde")
 
 
 def test_the_helpers_count_only_committed_records(broker, cli, name):
@@ -77,7 +93,11 @@ def test_an_open_transaction_is_shown_and_aborted(broker, cli, name):
     ):
         producer.send(name, b"open")
         broker.produce(name, "d")
-        assert cli(f"consume {name} --tail 1 {COMMITTED}").stdout == "c\n"
+        for options, printed in {"--tail 1": "c", "-e": "abc", "-p 0 -o 10 -e": ""}.items():
+            result = cli(f"consume {name} {options} --timeout 0.5", 3)
+            assert result.stdout.split() == list(printed)
+            assert f"an open transaction holds back {name}-0 from offset 9" in result.stderr
+        assert cli(f"consume {name} -e -n 2 --timeout 0.5").stdout.split() == list("ab")
         with pytest.raises(WaitTimeout, match=r"open transaction hides \S+ from offset 9"):
             broker.wait_for(name, 4, timeout_s=0)
         assert [name, "Ongoing"] in [row[:2] for row in cli.rows("txn list --open")]
@@ -85,7 +105,7 @@ def test_an_open_transaction_is_shown_and_aborted(broker, cli, name):
         assert cli.json(f"txn list --hanging -t {name}") == []
         assert cli(f"txn abort {name}").stdout.startswith("aborted")
     assert transaction.state == "aborted"
-    assert cli(f"consume {name} -e {COMMITTED}").stdout.split() == list("abcd")
+    assert cli(f"consume {name} -e").stdout.split() == list("abcd")
 
 
 @pytest.mark.parametrize(
@@ -108,7 +128,7 @@ def test_an_abort_that_a_commit_overtakes_says_so(broker, cli, name, monkeypatch
 
         monkeypatch.setattr(owner, step, after_the_commit)
         assert sentence in cli(f"txn abort {name}", 1).stderr
-    assert cli(f"consume {name} -e {COMMITTED}").stdout.split() == [*"abc", "won"]
+    assert cli(f"consume {name} -e").stdout.split() == [*"abc", "won"]
 
 
 def test_a_transaction_that_has_lost_its_coordinator_is_found_and_aborted():
@@ -126,7 +146,7 @@ def test_a_transaction_that_has_lost_its_coordinator_is_found_and_aborted():
         assert "--execute" in cli("txn abort --hanging -t t").stderr
         assert [(one["topic"], one["start_offset"]) for one in cli.json("txn list --hanging")] == [("t", 0)]
         cli("txn abort --hanging --execute")
-        assert cli(f"consume t -e {COMMITTED}").stdout == "later\n"
+        assert cli("consume t -e").stdout == "later\n"
 
 
 def test_produce_speaks_transaction_version_1(broker, cli, name, monkeypatch):

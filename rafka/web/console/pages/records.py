@@ -21,7 +21,7 @@ from rafka.formats.envelope import write_envelopes
 from rafka.schemas.numbers import NUMBER_FORMATS
 from rafka.schemas.wire import ID_HEADERS
 from rafka.web.console.errors import explained
-from rafka.web.console.page import PageRequest
+from rafka.web.console.page import PageError, PageRequest
 from rafka.web.console.records.content import NULL, RecordContent, ShownRecord
 from rafka.web.console.records.query import (
     FORMAT_FIELDS,
@@ -34,7 +34,7 @@ from rafka.web.console.records.query import (
 )
 from rafka.web.console.records.scan import FIELDS_MAX, RUN_RECORDS, RecordPage, forward
 from rafka.web.console.records.spreadsheet import csv_head, csv_rows
-from rafka.web.console.records.transactions import record_state
+from rafka.web.console.records.transactions import UNKNOWN, record_state
 from rafka.web.console.rendering import url
 from rafka.web.console.topics import topic_page
 
@@ -120,7 +120,8 @@ async def download_value(page: PageRequest) -> Response:
 async def download(page: PageRequest) -> Response:
     """Stream all records of a query, partition by partition, as `rafka consume --json` prints them.
 
-    With `decoded` they are as the pages show them. With `csv` they are a table, of the chosen columns.
+    With `decoded` they are as the pages show them. With `csv` they are a table, of the chosen columns. A table
+    cannot mark the records of open and aborted transactions, so it leaves them out.
     """
     query = RecordQuery(page)
     ranges = await query.ranges(await query.logs())
@@ -138,7 +139,10 @@ async def _csv_lines(query: RecordQuery, ranges: Mapping[int, range]) -> AsyncIt
     yield csv_head(query.columns.names if query.columns else None)
     for partition, offsets in ranges.items():
         async for rows, _ in forward(query.fetch, partition, offsets):
-            yield csv_rows(record for _, record in await _selected(query, partition, rows))
+            records = [record for _, record in await _selected(query, partition, rows)]
+            if any(record.transaction == UNKNOWN for record in records):
+                raise PageError("A transaction's outcome is not known yet. Download the records again later.")
+            yield csv_rows(record for record in records if not record.transaction)
 
 
 async def _json_lines(

@@ -7,7 +7,7 @@ export RAFKA_BOOTSTRAP="${DEMO_BROKER:-127.0.0.1:9092}" RAFKA_COMMAND_CONFIG=run
 pseudonym=$(PSEUDONYM_KEY=$(cat run/pseudonym.key) python3 pseudonym.py "$@")
 
 records() {
-    rafka consume "$1" --from-beginning --to-end --isolation read_committed --grep "$2" --json
+    rafka consume "$1" --from-beginning --to-end --grep "$2" --json
 }
 
 # Erases all of the patient's keys in a topic, with an optional prefix.
