@@ -56,7 +56,11 @@ def page() -> str:
         "## Consumer",
         table(
             ConsumerSettings,
-            {"allow_auto_create_topics": "true", "isolation_level": "read_uncommitted"},
+            {
+                "auto_offset_reset": "latest",
+                "allow_auto_create_topics": "true",
+                "isolation_level": "read_uncommitted",
+            },
         ),
         "## ShareConsumer",
         GROUP_SETTINGS,

@@ -28,6 +28,7 @@ if TYPE_CHECKING:
         LogTruncated,
         NoOffset,
         NotAuthorized,
+        RecordsDeleted,
         TimedOut,
         TransactionAborted,
         Unanswered,
@@ -77,7 +78,7 @@ else:
             "batches.reader": "ConsumerBatch ConsumerRecord",
             "drivers.factory": "make_admin make_consumer make_producer make_share_consumer",
             "drivers.system": "ClientEnvironment",
-            "errors": "BrokerError ClientError Closed CommitFailed Fenced LogTruncated NoOffset "
+            "errors": "BrokerError ClientError Closed CommitFailed Fenced LogTruncated NoOffset RecordsDeleted "
             "CommitUnknown TransactionAborted TimedOut Unanswered Unsupported AuthenticationFailed NotAuthorized",
             "security.settings": "ClientSecurity",
             "security.acls": "Acl AclFilter AclOperation AclPermission PatternType ResourceType",
@@ -153,6 +154,7 @@ __all__ = [
     "QuorumStatus",
     "RebalanceDescription",
     "ReceiptIncident",
+    "RecordsDeleted",
     "ResourceType",
     "Revoked",
     "ShareConsumer",

@@ -1,5 +1,6 @@
 """The client's exceptions, the error codes that are retriable, and what the codes mean to a person."""
 
+from collections.abc import Mapping
 from typing import Final, Self
 
 from rafka.core.errors import ErrorCode, RafkaError
@@ -19,6 +20,7 @@ __all__ = [
     "NoOffset",
     "NotAuthorized",
     "NotThere",
+    "RecordsDeleted",
     "TimedOut",
     "TransactionAborted",
     "Unanswered",
@@ -150,6 +152,22 @@ class LogTruncated(NoOffset):
         self.partition = partition
         self.offset = offset
         """The first offset at which the leader's log differs."""
+
+
+class RecordsDeleted(ClientError):
+    """Records were deleted before the consumer read them. The next poll goes on at the first stored record."""
+
+    def __init__(self, offsets: Mapping[tuple[str, int], range]) -> None:
+        ranges = ", ".join(
+            f"{topic}-{index} offsets {lost.start} to {lost.stop - 1}"
+            for (topic, index), lost in sorted(offsets.items())
+        )
+        super().__init__(
+            f"records were deleted before they were read: {ranges}. Reading goes on after them. "
+            "To avoid this, raise the topic's retention or read sooner"
+        )
+        self.offsets = dict(offsets)
+        """The deleted offsets of each partition."""
 
 
 class CommitFailed(ClientError):

@@ -103,9 +103,11 @@ class ConsumerSettings:
     """The consumer group, whose members share the partitions and the committed offsets."""
     group_instance_id: str | None = None
     """The id of a static member, which can restart without causing a rebalance."""
-    auto_offset_reset: str = "latest"
-    """Where to start reading a partition for which the consumer has no valid offset: `"earliest"`, `"latest"`, or
-    `"none"` to raise `NoOffset`."""
+    auto_offset_reset: str | None = None
+    """Where to start in a partition without an offset: `"earliest"`, `"latest"`, or `"none"` to raise `NoOffset`.
+    By default a group starts at the beginning, and a consumer without a group at the end. If unread records were
+    deleted, reading goes on at the first stored one: by default after raising `RecordsDeleted`, and with `"earliest"`
+    or `"latest"` after a warning."""
     enable_auto_commit: bool = True
     """Commit the offsets of processed records in the background."""
     auto_commit_interval_ms: int = 5_000
@@ -139,6 +141,13 @@ class ConsumerSettings:
     """The broker-side assignor for `group_protocol="consumer"`: `"uniform"` or `"range"`."""
     wait_for_topics: bool = False
     """For a consumer without a group: wait for a missing topic to be created instead of raising `BrokerError`."""
+
+    @property
+    def default_start(self) -> int | None:
+        """Where a partition without an offset starts: EARLIEST, LATEST, or None if that is an error."""
+        if self.auto_offset_reset is None:
+            return LATEST if self.group_id is None else EARLIEST
+        return RESETS[self.auto_offset_reset]
 
     @property
     def isolation(self) -> int:
@@ -271,7 +280,7 @@ def check_consumer(settings: ConsumerSettings) -> None:
         raise ConfigError(
             "group_remote_assignor", settings.group_remote_assignor, 'needs group_protocol="consumer"'
         )
-    if settings.auto_offset_reset not in RESETS:
+    if settings.auto_offset_reset not in (None, *RESETS):
         raise ConfigError(
             "auto_offset_reset", settings.auto_offset_reset, "no such reset policy", ", ".join(RESETS)
         )
@@ -357,7 +366,7 @@ class ConsumerOptions(ClientOptions, total=False):
 
     group_id: str | None
     group_instance_id: str | None
-    auto_offset_reset: str
+    auto_offset_reset: str | None
     enable_auto_commit: bool
     auto_commit_interval_ms: int
     session_timeout_ms: int
@@ -462,7 +471,8 @@ def _suggestion(name: str, names: list[str]) -> str:
     """Name the setting that was probably meant, or else all of them."""
     if name in ("auto_offset_reset", "share_auto_offset_reset") and "share_acquire_mode" in names:
         return (
-            "set the group's share.auto.offset.reset with `rafka group config`, or use Worker(declare=True)"
+            "set the group's share.auto.offset.reset with `rafka group config`, "
+            "or use a Worker, which starts at the beginning"
         )
     dotted = [known.replace("_", ".") for known in names]
     return nearest(name, dotted).replace(".", "_") or "the settings are " + ", ".join(names)

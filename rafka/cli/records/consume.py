@@ -110,12 +110,10 @@ class Window(NamedTuple):
         if self.since is not None and self.until is not None and self.since >= self.until:
             raise click.UsageError("--since must be earlier than --until, as in --since 2h --until 1h")
 
-    @property
-    def start(self) -> Start:
-        """Where reading starts. Without a start option, that is the beginning if there is a stop, and otherwise the
-        end.
-        """
-        default = EARLIEST if self.from_beginning or self.to_end or self.until is not None else LATEST
+    def start(self, group: str | None) -> Start:
+        """Return where reading starts. Without an option, that is the end only if there is no group and no stop."""
+        has_stop = self.to_end or self.until is not None
+        default = EARLIEST if self.from_beginning or has_stop or group is not None else LATEST
         return Start(default if self.since is None else self.since, self.last, self.offset)
 
     @property
@@ -130,7 +128,7 @@ class Window(NamedTuple):
         if group is not None:
             return f"waiting for new records; `rafka group describe {group}` shows the group's offsets"
         return "waiting for new records" + (
-            "; --from-beginning also prints the existing ones" if self.start == Start() else ""
+            "; --from-beginning also prints the existing ones" if self.start(None) == Start() else ""
         )
 
 
@@ -237,8 +235,8 @@ def consume(  # noqa: PLR0913 – one parameter for each option
 ) -> None:
     """Print the records of each TOPIC, which may be a pattern such as 'orders-*'.
 
-    By default, reading starts at the end and continues until Ctrl-C. With --to-end or --until it starts at the
-    beginning.
+    By default, reading starts at the end and continues until Ctrl-C. With --to-end or --until, and in a new
+    group, it starts at the beginning.
     """
     window = Window(*map(options.pop, Window._fields))
     check_share_options(share)
@@ -257,9 +255,10 @@ def consume(  # noqa: PLR0913 – one parameter for each option
             cluster.isolation = ISOLATION_LEVELS.index(isolation)
             if window.has_end and cluster.isolation == READ_COMMITTED:
                 problems += held_back_records(cluster, subscription, window, timeout)
-            read_log(cluster, subscription, window, group, timeout, output)
+            losses = read_log(cluster, subscription, window, group, timeout, output)
             if not output.room and window.tail is None:  # --max was reached before any open transaction
                 problems.clear()
+            problems += losses
         else:
             from rafka.cli.records.share import read_shared
 
@@ -313,21 +312,22 @@ def read_log(
     group: str | None,
     timeout_s: float | None,
     output: RecordPrinter,
-) -> None:
-    """Print records alone or in a consumer group. Raises RafkaError."""
+) -> list[str]:
+    """Print records alone or in a consumer group, and return messages about deleted ones. Raises RafkaError."""
     partitions = subscription.places(cluster)
     ends = None
     if window.tail is not None:
         ends = print_tail(cluster, partitions, window.tail, window.until, output)
         if not (window.follow and output.room):
-            return
+            return []
     stop = StopCondition(window.to_end, window.until)
     consumer = ConsoleConsumer(cluster, output.take, stop, subscription.names)
-    session = PollLoop(consumer, subscription, window.start, timeout_s, window.hint(group))
+    session = PollLoop(consumer, subscription, window.start(group), timeout_s, window.hint(group))
     if group is None:
         session.read_alone(ends or session.starts(partitions))
-    else:
-        load("rafka.cli.records.member").read_in_group(session, output, group)
+        return []
+    losses: list[str] = load("rafka.cli.records.member").read_in_group(session, output, group)
+    return losses
 
 
 def check_share_options(share: str | None) -> None:
@@ -341,7 +341,7 @@ def check_share_options(share: str | None) -> None:
     # `refuse_idle` completes the sentence "--option goes with ...".
     setting = "no --share: use `rafka group config GROUP --set share.{}`".format
     refuse_idle(ctx, ("from_beginning",), setting("auto.offset.reset=earliest"))
-    refuse_idle(ctx, ("isolation",), setting("isolation.level=read_committed"))
+    refuse_idle(ctx, ("isolation",), setting("isolation.level=LEVEL"))
     refuse_idle(ctx, ("to_end", "until"), "no --share: stop with --max or --timeout")
     refuse_idle(
         ctx, (*Window._fields, "partitions", "group", "grep"), "no --share: the group chooses the records"

@@ -27,7 +27,7 @@ from rafka.cli.records.session import PollLoop
 from rafka.cli.terminal.signals import exit_on_sigterm
 from rafka.client.blocking.base import BlockingClient
 from rafka.client.drivers.system import SYSTEM
-from rafka.client.errors import BrokerError, ClientError, CommitFailed, TimedOut
+from rafka.client.errors import BrokerError, ClientError, CommitFailed, RecordsDeleted, TimedOut
 from rafka.client.group.machine import GroupMemberMachine
 from rafka.client.network.topology import Topology
 from rafka.client.offsets import EARLIEST, Position, TopicPartition
@@ -51,8 +51,11 @@ NO_ANSWER = "its coordinator does not answer"
 
 
 @exit_on_sigterm()
-def read_in_group(session: PollLoop, output: RecordPrinter, group: str) -> None:
-    """Read as a member until the session ends. Raises RafkaError, also if the last commit is lost."""
+def read_in_group(session: PollLoop, output: RecordPrinter, group: str) -> list[str]:
+    """Read as a member until the session ends, and return the messages about records that were deleted unread.
+
+    Raises RafkaError, also if the last commit is lost.
+    """
     with GroupSession(session.consumer.cluster, group) as member:
         try:
             while read_generation(session, output, member):
@@ -68,6 +71,7 @@ def read_in_group(session: PollLoop, output: RecordPrinter, group: str) -> None:
             raise
     if member.uncommitted():
         raise RafkaError(NOT_COMMITTED.format(group, EVICTED))
+    return member.losses
 
 
 def read_generation(session: PollLoop, output: RecordPrinter, member: "GroupSession") -> bool:
@@ -82,13 +86,19 @@ def read_generation(session: PollLoop, output: RecordPrinter, member: "GroupSess
     positions = member.resume(assigned, cluster.topology)
     if positions is None:
         return True
-    # A committed offset that retention has passed moves up to the log start offset.
-    for partition, earliest in offsets_at(cluster, positions, EARLIEST).items():
-        positions[partition] = max(positions[partition], Position(earliest))
+    deleted = {
+        partition: range(positions[partition].offset, earliest)
+        for partition, earliest in offsets_at(cluster, positions, EARLIEST).items()
+        if positions[partition].offset < earliest
+    }
+    if deleted:
+        member.losses.append(str(RecordsDeleted(deleted)))
+        click.echo(f"warning: {member.losses[-1]}", err=True)  # the command may run for long, or be killed
+        positions |= {partition: Position(offsets.stop) for partition, offsets in deleted.items()}
     member.positions = positions | session.starts(
         [partition for partition in assigned if partition not in positions]
     )
-    # Without this commit, the next reader of a partition would start at a later end and skip records.
+    # Without this commit, the next reader would report the same loss, or skip records after --last or --since.
     member.commit()
     consumer.assign(dict(sorted(member.positions.items())))
     if member.is_any_replaced(cluster.topology):  # a look-up above may have fetched newer metadata
@@ -128,6 +138,8 @@ class GroupSession(BlockingClient[GroupMemberMachine]):
         self.group = group
         self.positions: dict[PartitionKey, Position] = {}
         """For each assigned partition, the position after the records that were printed."""
+        self.losses: list[str] = []
+        """The messages about records that were deleted before the group read them."""
         self._committed: dict[PartitionKey, int] = {}
         self._topology = cluster.topology
         """The metadata of the topics that the positions belong to."""

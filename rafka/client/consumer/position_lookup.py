@@ -1,5 +1,7 @@
 """Starting offsets: the group's committed offset, or else the one that `auto_offset_reset` or a seek asks for."""
 
+from collections.abc import Iterable
+
 from rafka.client.batches.fetcher import back_off
 from rafka.client.consumer.partition import AssignedPartition
 from rafka.client.errors import ClientError, NoOffset, TimedOut, is_retriable
@@ -10,7 +12,8 @@ from rafka.client.network.script_runner import ScriptRunner
 from rafka.client.offsets import Position, TopicPartition
 from rafka.client.outputs import Pending
 from rafka.client.script import Steps
-from rafka.client.settings import LATEST
+from rafka.client.settings import EARLIEST, LATEST
+from rafka.core.errors import ErrorCode
 from rafka.core.types import Now
 
 Positions = dict[TopicPartition, Position]
@@ -38,6 +41,20 @@ class PositionLookup:
         self._pending: Pending[Positions] | None = None
         self._versions: dict[AssignedPartition, int] = {}
         """The version of each partition when its look-up began. A seek or a revocation changes the version."""
+        self._first_counts: dict[str, int] = {}
+        """The number of partitions that each subscribed topic had when the consumer first heard of it."""
+
+    @property
+    def is_resetting(self) -> bool:
+        """Whether the look-up that is running replaces a position that was out of range."""
+        return self._pending is not None and any(state.refused is not None for state in self._versions)
+
+    def note_subscription(self, names: Iterable[str]) -> None:
+        """Note the partitions that exist now. One that is created later has only new records, so all are read."""
+        for name in names:
+            topic = None if name in self._first_counts else self._cluster.topology.topics.get(name)
+            if topic is not None and topic.error in (0, ErrorCode.UNKNOWN_TOPIC_OR_PARTITION):
+                self._first_counts[name] = 0 if topic.error else len(topic.leaders)
 
     def tick(self, states: list[AssignedPartition], now: Now) -> bool:
         """Look up the positions that are unknown. Return whether a look-up has ended, which needs another turn."""
@@ -70,15 +87,15 @@ class PositionLookup:
         A partition's `place` is its topic and index, and `reset` is the timestamp that a seek has asked for. Its
         `fallback` is a position that replaces `auto_offset_reset` if the group has no offset.
         """
-        times = {state.place: state.reset for state in states}
+        times = {state.place: self._start_of(state) for state in states}
+        refused = {state.place: state.refused[0].offset for state in states if state.refused is not None}
         positions = {state.place: state.fallback for state in states if state.fallback is not None}
         if self._group is not None:
             asked = [state.place for state in states if not state.ignores_committed and state.reset is None]
             positions |= yield from self._group.committed(asked, is_final=True)
         wanted: dict[TopicPartition, int] = {}
-        for partition, time in times.items():
+        for partition, timestamp in times.items():
             if partition not in positions:
-                timestamp = self._policy if time is None else time
                 if timestamp is None:
                     raise NoOffset(
                         f"{partition}: no valid offset, and auto_offset_reset is none; seek to one"
@@ -89,11 +106,25 @@ class PositionLookup:
             partition: Position(reported.offset)
             for partition, reported in listed.items()
             if reported.offset >= 0
+            and not (
+                self._policy == LATEST and partition in refused and reported.offset <= refused[partition]
+            )
         }
-        # A partition without a record of that time or later starts at its end.
+        # A partition starts at its end if it has no record of that time or later, or, with the policy LATEST, if its
+        # position was beyond the end.
         missing = [partition for partition in listed if partition not in positions]
         ends = yield from try_list_offsets(self._cluster, dict.fromkeys(missing, LATEST), self._isolation)
         return positions | {partition: Position(reported.offset) for partition, reported in ends.items()}
+
+    def _start_of(self, state: AssignedPartition) -> int | None:
+        """Return the timestamp at which a partition starts without a committed offset. None if that is an error."""
+        if state.reset is not None:
+            return state.reset
+        topic, index = state.place
+        is_new = index >= self._first_counts.get(topic, index + 1)
+        if self._policy == LATEST and (is_new or state.refused is not None):
+            return EARLIEST  # the end would skip stored records
+        return self._policy
 
     def _take(self, pending: Pending[Positions], now: Now) -> None:
         error = pending.error

@@ -230,8 +230,18 @@ def test_the_start_is_committed_before_anything_can_end_the_run(broker, run, mon
     run("produce", "t", "old")
     seen = []
     between_polls(monkeypatch, lambda: seen.append(broker.committed("g")))
-    run("consume", "t", "-g", "g", "--timeout", 0)
+    run("consume", "t", "-g", "g", "--since", "2999-01-01", "--timeout", 0)
     assert seen == [{("t", 0): 1}]
+
+
+def test_a_new_group_starts_at_the_beginning_and_reports_deleted_records_once(run):
+    run("produce", "t", *"abcde")
+    assert run("consume", "t", "-g", "g", "-n", 1, "--timeout", 10).stdout == "a\n"
+    run("topic", "trim", "t", "-p", 0, "--offset", 3)
+    result = run("consume", "t", "-g", "g", "-n", 1, code=3)
+    assert result.stdout == "d\n"
+    assert "t-0 offsets 1 to 2" in result.stderr
+    assert run("consume", "t", "-g", "g", "-e").stdout == "e\n"
 
 
 def test_a_share_member_renews_its_locks_while_its_output_blocks(broker, run, monkeypatch):

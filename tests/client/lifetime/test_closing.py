@@ -220,7 +220,9 @@ def test_the_warning_counts_the_records_of_batches(live, jobs, caplog):
 @pytest.mark.parametrize(("case", "done"), [("polled again", 1), ("committed", 1), ("unfinished", 0)])
 def test_the_warning_does_not_count_a_transaction_marker(live, own, caplog, case, done):
     partition = TopicPartition(own, 0)
-    consumer = Consumer(live.bootstrap, own, group_id=own, auto_offset_reset="earliest", fetch_max_wait_ms=20)
+    consumer = Consumer(
+        live.bootstrap, own, group_id=own, isolation_level="read_uncommitted", fetch_max_wait_ms=20
+    )
     with suppress(ConnectionError), closing(consumer):
         with Producer(live.bootstrap, transactional_id=own) as producer, producer.transaction():
             producer.send(own, b"job", partition=0)

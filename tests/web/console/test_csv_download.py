@@ -1,0 +1,19 @@
+"""A CSV download cannot mark records, so it has only the committed ones."""
+
+from contextlib import suppress
+
+from rafka.client import Producer
+
+
+def test_the_records_of_aborted_and_open_transactions_are_left_out(broker, console, topic):
+    with Producer(broker.bootstrap, transactional_id=topic) as producer:
+        with suppress(KeyError), producer.transaction():
+            producer.send(topic, b"aborted", partition=0)
+            raise KeyError
+        with producer.transaction():
+            producer.send(topic, b"committed", partition=0)
+        with producer.transaction():
+            producer.send(topic, b"open", partition=0)
+            broker.produce(topic, "later", partition=0)
+            table = console.go(f"/topics/{topic}/download", csv="on").html
+    assert [line.split(",")[4] for line in table.splitlines()] == ["value", "committed", "later"]
