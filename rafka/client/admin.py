@@ -331,6 +331,9 @@ class AdminMachine(ClientMachine):
         group = CoordinatorClient(self.cluster, group_id)
 
         def once() -> Steps[None]:
+            from rafka.client.dead_letters.progress import check_deletable
+
+            yield from check_deletable(group_id)
             node = yield from group.coordinator()
             request = delete_groups_request(group_id)
             response = yield from call(request, DeleteGroupsResponse, node=node)

@@ -230,8 +230,10 @@ def _rebalance_line(rebalance: RebalanceDescription) -> str:
 @click.argument("names", nargs=-1, required=True, metavar="NAME...", shell_complete=suggested("groups"))
 @with_broker
 def delete(*, names: tuple[str, ...], bootstrap: str, as_json: bool) -> None:
-    """Delete groups that have no members, and their offsets. If one is refused, the others are still deleted."""
+    """Delete groups that have no members, and their offsets. If a broker refuses one, the others are still deleted."""
     with ConnectionPool(bootstrap, []) as cluster:
+        for name in names:
+            refuse_redrive_progress(cluster, name)
         results = [delete_one(cluster, name) for name in names]
     gone = [result.group_id for result in results if result.error_code == ErrorCode.NONE]
     if as_json:
@@ -240,6 +242,13 @@ def delete(*, names: tuple[str, ...], bootstrap: str, as_json: bool) -> None:
         click.echo(printable(f"deleted {', '.join(gone)}"))
     for result in results:
         check(result.error_code, result.group_id, None)
+
+
+def refuse_redrive_progress(cluster: ConnectionPool, name: str) -> None:
+    """Raise ClientError if deleting a group's offsets would let redriven letters be sent again."""
+    from rafka.client.dead_letters.progress import check_deletable
+
+    run(cluster, lambda _: check_deletable(name))
 
 
 def delete_one(cluster: ConnectionPool, name: str) -> DeletableGroupResult:

@@ -8,8 +8,10 @@ from rafka.cli.group.reset_offsets import Offsets, group_offsets, read_topic, se
 from rafka.cli.network.coordinator import CoordinatorConnection
 from rafka.cli.network.errors import check
 from rafka.cli.network.pool import ConnectionPool
+from rafka.cli.network.scripts import run
 from rafka.cli.options import F, suggested, with_broker
 from rafka.cli.terminal.output import show_listing
+from rafka.client.dead_letters.progress import check_deletable
 from rafka.client.reports import offset_reset
 from rafka.client.reports.groups import SHARE, describe_any_group
 from rafka.core.errors import ErrorCode, RafkaError
@@ -67,6 +69,7 @@ def delete_offsets(*, name: str, topics: tuple[str, ...], bootstrap: str, as_jso
     if not wanted:
         raise click.UsageError("name a topic with --topic; `rafka group delete` deletes all offsets")
     with ConnectionPool(bootstrap) as cluster:
+        run(cluster, lambda _: check_deletable(name))
         offsets = selected(group_offsets(cluster, name), wanted)
         coordinator = CoordinatorConnection(cluster, name)
         described = coordinator.perform(lambda node: describe_any_group(node, name))

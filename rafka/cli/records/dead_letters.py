@@ -2,7 +2,7 @@
 
 A *letter* is a record in a dead-letter topic, the *queue*. It names the record that a program has given up on, its
 *origin*. To *redrive* a letter is to append that record to its partition again. A letter is *waiting* until a redrive
-has sent or skipped it, or somebody has dismissed it. `perform` runs a function's requests, with retries.
+has sent it, or somebody has dismissed it. `perform` runs a function's requests, with retries.
 """
 
 import sys
@@ -197,7 +197,7 @@ def _id_text(letter_id: LetterId) -> str:
 )
 @click.argument("topic", shell_complete=suggested("topics"))
 @click.option("--letter", "letter_text", metavar="PARTITION:OFFSET", help="Redrive only this letter.")
-@click.option("--again", is_flag=True, help="Send the --letter even if it was redriven or skipped before.")
+@click.option("--again", is_flag=True, help="Send the --letter even if it was redriven or dismissed before.")
 @click.option("--dry-run", is_flag=True, help="Only show what would be sent, and who would get it.")
 @click.option("-y", "--yes", is_flag=True, help="Do not ask for confirmation.")
 @with_broker
@@ -214,8 +214,8 @@ def redrive(
     """Append the failed records of the waiting letters in TOPIC to the partitions that they came from.
 
     Every reader of those partitions gets the records again, so the readers are named first. Each record is sent
-    once, even if the command is interrupted and repeated. A letter whose exact record cannot be sent is skipped
-    with the reason, and the exit code is then 3.
+    once, even if the command is interrupted and repeated. A letter whose record cannot be sent safely is skipped
+    with the reason and still waits, and the exit code is then 3.
     """
     if again and letter_text is None:
         raise click.UsageError("--again needs --letter")
@@ -249,7 +249,6 @@ def redrive(
                     pass
             run(cluster, lambda _: job.finish())
         finally:
-            # Also after an interruption, because the next redrive does not visit the skipped letters again.
             _show_outcome(job, facts, as_json=as_json)
     if job.skipped:
         click.get_current_context().exit(SOME_SKIPPED)
@@ -264,16 +263,24 @@ def redrive(
 )
 @click.argument("topic", shell_complete=suggested("topics"))
 @click.option("--letter", "letter_text", metavar="PARTITION:OFFSET", help="Dismiss only this letter.")
+@click.option(
+    "--skipped", "only_skipped", is_flag=True, help="Dismiss only the letters that a redrive has skipped."
+)
 @click.option("-y", "--yes", is_flag=True, help="Do not ask for confirmation.")
 @with_broker
-def dismiss(*, topic: str, letter_text: str | None, yes: bool, bootstrap: str, as_json: bool) -> None:
+def dismiss(
+    *, topic: str, letter_text: str | None, only_skipped: bool, yes: bool, bootstrap: str, as_json: bool
+) -> None:
     """Dismiss the waiting letters in TOPIC, so that they no longer count as waiting and a redrive leaves them out.
 
-    The letters stay in the topic. `show --all` shows them, and `redrive --letter … --again` still sends one.
+    `show --all` still shows them, and `redrive --letter … --again` sends one. From a topic that Rafka has created,
+    those that are over a week old are deleted.
     """
+    if only_skipped and letter_text is not None:
+        raise click.UsageError("give either --letter or --skipped")
     with ConnectionPool(bootstrap) as cluster:
         if letter_text is None:
-            ranges, letters = perform(cluster, waiting_letters, topic, CODECS)
+            ranges, letters = perform(cluster, waiting_letters, topic, CODECS, only_skipped=only_skipped)
             if ranges and not (
                 yes or (sys.stdin.isatty() and click.confirm(f"Dismiss {letters}?", err=True))
             ):

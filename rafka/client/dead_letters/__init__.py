@@ -10,7 +10,9 @@ share_groups.py  the queues that share groups name, and whether the brokers woul
 sources.py       restores the failed record of a letter
 topics.py        creates queues that keep their letters
 tracebacks.py    stores and finds the exceptions of a worker's letters
+targets.py       refuses the records that would make their topic wrong
 plan.py          says what a redrive would do
 redrive.py       sends each record once
 progress.py      stores which letters were redriven
+trimming.py      deletes old letters that no longer wait
 """

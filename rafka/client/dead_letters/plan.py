@@ -10,12 +10,13 @@ from collections.abc import Mapping
 
 import attrs
 
-from rafka.client.dead_letters.letters import DeadLetter, LetterContent
+from rafka.client.dead_letters.letters import DeadLetter
 from rafka.client.dead_letters.progress import RedriveProgress, read_progress
 from rafka.client.dead_letters.queues import program_graph
 from rafka.client.dead_letters.reader import count_waiting, visit_letters
 from rafka.client.dead_letters.share_groups import setting_of
 from rafka.client.dead_letters.sources import redrive_refusal
+from rafka.client.dead_letters.targets import owner_refusal
 from rafka.client.network.topology import Topology
 from rafka.client.offsets import LATEST, READ_COMMITTED, TopicPartition, ask_leaders
 from rafka.client.reports.lineage.graph import HIDDEN_PROGRAMS, READS
@@ -25,15 +26,10 @@ from rafka.core.metadata.image import TOPIC
 from rafka.core.record.compression import Codecs
 from rafka.formats.units import counted
 
-STEPS_REPEAT = (
-    "A record that has failed in a later step of a topology is sent as it is in the source topic, so all steps run "
-    "again. Those that had succeeded will count or write it twice."
-)
-
 
 @attrs.define
 class RedrivePlan:
-    """What a redrive would do. Whether the source records still exist shows only during the redrive."""
+    """What a redrive would do. Only the redrive itself finds the records that are deleted or replaced."""
 
     ranges: Mapping[TopicPartition, range]
     """The offsets of the queue that the redrive covers."""
@@ -70,15 +66,17 @@ def plan_all(
     room = offsets_max or sum(map(len, waiting.values()))
     ranges = {}
     for partition, offsets in waiting.items():
-        ranges[partition] = offsets[:room]
-        room -= len(ranges[partition])
+        # The skipped letters do not count, or they could keep every redrive from reaching the later ones.
+        untried = range(max(offsets.start, progress[partition].position), offsets.stop)[:room]
+        ranges[partition] = range(offsets.start, untried.stop)
+        room -= len(untried)
     plan = RedrivePlan(ranges, is_partial=ranges != waiting)
     yield from _fill(topology, plan, progress, codecs)
     return plan
 
 
 def waiting_letters(
-    topology: Topology, queue: str, codecs: Codecs
+    topology: Topology, queue: str, codecs: Codecs, *, only_skipped: bool = False
 ) -> Steps[tuple[dict[TopicPartition, range], str]]:
     """Return the offsets of a queue that dismissing all its letters would pass, and a phrase that counts them."""
     logs = yield from offset_ranges(topology, queue)
@@ -88,6 +86,11 @@ def waiting_letters(
         raise errors[0]
     logs = {partition: range(log.start, ends[partition].offset) for partition, log in logs.items()}
     progress = yield from read_progress(topology, list(logs))
+    if only_skipped:
+        logs = {
+            partition: range(log.start, min(log.stop, progress[partition].position))
+            for partition, log in logs.items()
+        }
     count, is_exact = yield from count_waiting(topology, logs, progress, codecs)
     ranges = {partition: progress[partition].rest(log) for partition, log in logs.items()}
     return ranges if count else {}, ("" if is_exact else "up to ") + counted(count, "letter")
@@ -115,19 +118,23 @@ def _fill(
             return
         assert letter.origin is not None
         plan.targets[letter.origin.topic] += 1
-        if letter.content is LetterContent.INTERMEDIATE and STEPS_REPEAT not in plan.warnings:
-            plan.warnings.append(STEPS_REPEAT)
 
     for partition, offsets in plan.ranges.items():
-        yield from visit_letters(topology, partition, offsets, codecs, count)
+        for span in progress[partition].spans(offsets):
+            yield from visit_letters(topology, partition, span, codecs, count)
     if not plan.targets:
         return
     graph = yield from program_graph(topology, codecs)
     policies = yield from setting_of(TOPIC, plan.targets, "cleanup.policy")
     for topic in sorted(plan.targets):
+        if reason := owner_refusal(graph, topic):
+            plan.refusals[reason] += plan.targets.pop(topic)
+            continue
         plan.readers[topic] = [node.title for node, role in graph.users(topic) if role == READS]
         if "compact" in policies.get(topic, ""):
-            plan.warnings.append(f"{topic} is compacted, so each record replaces any newer value of its key.")
+            plan.warnings.append(
+                f"{topic} is compacted, so a letter is skipped if its key has changed since."
+            )
     plan.warnings += [
         f"The {subject} could not be checked: {reason}." for subject, reason in graph.gaps.items()
     ]

@@ -36,7 +36,7 @@ class DeadLetterQueue:
     programs: tuple[str, ...]
     """The programs that declare the topic for their letters, such as "view revenue"."""
     waiting: int | None
-    """The number of letters that no redrive has dealt with, or None if the topic cannot be read."""
+    """The number of letters that were neither redriven nor dismissed, or None if the topic cannot be read."""
     is_exact: bool
     """If false, `waiting` is an upper bound."""
 

@@ -10,9 +10,10 @@ A *letter* is a record in a dead-letter topic, the *queue*. Its `queue` is its o
 where the failed record was. The *progress* in each partition of the queue is stored as a committed offset with
 metadata:
 
-    position   all letters before this offset were sent or skipped
+    position   all letters before this offset were sent or dismissed, except the skipped ones
+    skipped    the offsets before the position whose letters could not be sent, and still wait
     singles    the offsets of later letters that were sent
-    pending    the batch that is being sent; `moved` advances the two fields above and clears this one
+    pending    the batch that is being sent; `passing` and `passing_each` clear it
     room       how many more offsets fit into the metadata
 """
 
@@ -28,6 +29,8 @@ from rafka.client.dead_letters.letters import DeadLetter, LetterContent, record_
 from rafka.client.dead_letters.progress import PendingBatch, ProgressWriter, RedriveProgress, read_progress
 from rafka.client.dead_letters.reader import read_letters, visit_letters
 from rafka.client.dead_letters.sources import SourceRecords, redrive_refusal
+from rafka.client.dead_letters.targets import RedriveTargets
+from rafka.client.dead_letters.trimming import trim_queue
 from rafka.client.errors import MAYBE_WRITTEN, BrokerError, ClientError, NotAuthorized
 from rafka.client.network.topology import Topology
 from rafka.client.offsets import TopicPartition
@@ -78,28 +81,34 @@ class Redrive:
         self._queue = queue
         self._codecs = codecs
         self._sources = SourceRecords(self._topology, codecs)
+        self._targets = RedriveTargets(codecs)
         self._writer: ProgressWriter | None = None
         self._must_load = True
         """Whether the stored progress may differ from `_progress`: at first, and after an error."""
         self._now_ms = 0
         self._logs: dict[TopicPartition, range] = {}
         self._progress: dict[TopicPartition, RedriveProgress] = {}
+        self._visited_ends: dict[TopicPartition, int] = {}
+        """In each partition, the offset up to which this redrive has tried the letters."""
+        self._repeats: set[LetterId] = set()
+        """The skipped letters that need not wait, because another letter stands for their record."""
         self._redriven: dict[Hashable, float] = {}
         """For each record that was redriven, the timestamp of its letter; infinity if this redrive has sent it."""
 
     def send_next(self, topology: Topology, ends: Mapping[int, int], now_ms: int) -> Steps[bool]:
         """Redrive some of the letters before each partition's offset in `ends`. Return False if none was left."""
         yield from self._begin_step(topology, now_ms)
-        letters: list[DeadLetter] = []
         for partition, log in self._logs.items():
+            start = max(log.start, self._visited_ends.get(partition, 0))
             end = min(ends.get(partition.partition, 0), log.stop)
-            offsets = self._progress[partition].rest(range(log.start, end))
-            letters, position = yield from read_letters(self._topology, partition, offsets, self._codecs)
-            if letters:
-                yield from self._send_first(letters, position)
-                break
+            for span in self._progress[partition].spans(range(start, end)):
+                letters, position = yield from read_letters(self._topology, partition, span, self._codecs)
+                if letters:
+                    yield from self._send_first(letters, range(start, position))
+                    self._must_load = False
+                    return True
         self._must_load = False
-        return bool(letters)
+        return False
 
     def send_one(self, topology: Topology, letter: DeadLetter, now_ms: int, *, again: bool) -> Steps[None]:
         """Redrive one letter. With `again`, send its record even if a redrive has dealt with it before."""
@@ -114,18 +123,18 @@ class Redrive:
             return
         progress = self._progress.setdefault(partition, RedriveProgress())
         if progress.has_passed(letter.offset) and not again:
-            self.skipped.setdefault(letter.id, "was redriven or skipped before")
+            self.skipped.setdefault(letter.id, "was redriven or dismissed before")
             return
         if progress.room <= 0:
-            self.unrecorded = f"{len(progress.singles):,} letters of this partition were redriven singly"
-        self._progress[partition] = progress.moved(self._logs[partition].start)
-        restored = yield from self._restore(letter)
+            self.unrecorded = "too many letters of this partition were skipped, or redriven singly"
+        self._progress[partition] = progress.passing(range(self._logs[partition].start))
+        restored = yield from self._restore(letter, self._targets)
         if restored is None:
             return
         if again or not (yield from self._skip_if_repeat(letter)):
             yield from self._send([restored])
         else:
-            yield from self._store(partition, self._progress[partition].moved(singles=[letter.offset]))
+            yield from self._store(partition, self._progress[partition].passing_each([letter.offset]))
 
     def dismiss(self, topology: Topology, ranges: Mapping[TopicPartition, range], now_ms: int) -> Steps[None]:
         """Pass letters without sending their records. A range is one letter, or begins at the first waiting one."""
@@ -133,27 +142,30 @@ class Redrive:
         for partition, offsets in ranges.items():
             if not offsets or partition not in self._logs:
                 continue
-            progress = self._progress[partition].moved(self._logs[partition].start)
-            if offsets.start <= progress.position or len(offsets) > 1:
-                progress = progress.moved(min(offsets.stop, self._logs[partition].stop))
+            log = self._logs[partition]
+            progress = self._progress[partition].passing(range(log.start))
+            if len(offsets) > 1 or offsets.start == progress.first_waiting():
+                progress = progress.passing(range(min(offsets.stop, log.stop)))
             elif progress.room > 0:
-                progress = progress.moved(singles=offsets)
+                progress = progress.passing_each(offsets)
             else:
                 raise ClientError(
-                    f"{len(progress.singles):,} letters of {partition} were redriven or dismissed singly, and no more "
+                    f"too many letters of {partition} were skipped, or redriven or dismissed singly, and no more "
                     "can be noted: deal with the oldest letter first, or with all"
                 )
-            position = progress.position
-            while position in progress.singles:
-                position += 1
-            yield from self._store(partition, progress.moved(position))
+            yield from self._store(partition, progress.passing(range(progress.first_waiting())))
         self._must_load = False
 
     def finish(self) -> Steps[None]:
-        """Leave the queue's group, so that an administrator can reset or delete the group at once."""
-        if self._writer is not None:
-            with suppress(ClientError):
-                yield from self._writer.leave()
+        """Delete the old letters that no longer wait, and leave the queue's group, so that it can be reset at once."""
+        if self._writer is None:
+            return
+        if not self.unrecorded:
+            starts = {partition: progress.first_waiting() for partition, progress in self._progress.items()}
+            with suppress(ClientError):  # the user may lack Delete, and the letters only take up space
+                yield from trim_queue(self._topology, self._queue, starts, self._codecs, self._now_ms)
+        with suppress(ClientError):
+            yield from self._writer.leave()
 
     # ---- resuming ------------------------------------------------------------------------------------
 
@@ -162,6 +174,7 @@ class Redrive:
         self._topology = topology
         self._now_ms = now_ms
         self._sources = SourceRecords(self._topology, self._codecs)
+        self._targets.begin_step()
         must_load = self._must_load
         self._must_load = True
         self._logs = yield from offset_ranges(self._topology, self._queue)
@@ -182,19 +195,21 @@ class Redrive:
         offsets = range(max(pending.offsets[0], self._logs[partition].start), pending.offsets[-1] + 1)
         yield from visit_letters(self._topology, partition, offsets, self._codecs, letters.append)
         batch = []
+        targets = RedriveTargets(self._codecs, pending.producer_id)
         for letter in letters:
             if letter.offset not in pending.offsets:
                 continue
             if self._now_ms - pending.started_ms > RESUMABLE_MS:
                 self.skipped[letter.id] = (
-                    "may have been sent by a redrive that was interrupted too long ago to tell"
+                    "may have been sent by a redrive that was interrupted too long ago to tell: "
+                    "dismiss it if its record is in the topic, since the next redrive will send it"
                 )
-            elif restored := (yield from self._restore(letter)):
+            elif restored := (yield from self._restore(letter, targets)):
                 batch.append(restored)
         if batch:
             yield from self._complete(batch, pending, is_first_attempt=False)
         else:
-            yield from self._store(partition, self._progress[partition].moved(singles=pending.offsets))
+            yield from self._store(partition, self._progress[partition]._replace(pending=None))
 
     def _recall_redriven(self, partition: TopicPartition) -> Steps[None]:
         """Read the recently passed letters into `_redriven`, so that further letters of their records are skipped."""
@@ -216,36 +231,61 @@ class Redrive:
 
     # ---- choosing the records ------------------------------------------------------------------------
 
-    def _send_first(self, letters: Sequence[DeadLetter], end: int) -> Steps[None]:
-        """Redrive as many of a partition's next letters as fit into one step. `end` is the offset after the last."""
+    def _send_first(self, letters: Sequence[DeadLetter], offsets: range) -> Steps[None]:
+        """Redrive as many of a partition's next letters as fit into one step. No other letter waits in `offsets`."""
         partition = letters[0].queue
-        progress = self._progress[partition] = self._progress[partition].moved(letters[0].offset)
+        progress = self._progress[partition].passing(range(self._logs[partition].start))
+        if progress.room <= 0 and progress.skipped:
+            raise ClientError(
+                f"too many letters of {partition} were skipped to note more: read them with `rafka dead-letters show`, "
+                f"run `rafka dead-letters dismiss {self._queue} --skipped`, and repeat the redrive"
+            )
+        if letters[0].offset > progress.position:  # this keeps the distances in the metadata short
+            progress = progress.passing(range(progress.position, letters[0].offset))
+        self._progress[partition] = progress
         count_max = max(progress.room, 1)
         chosen: dict[Hashable, _Restored] = {}
         size_bytes = 0
         for count, letter in enumerate(letters):
             if count == count_max or size_bytes >= STEP_BYTES:
-                end = letter.offset
+                letters, offsets = letters[:count], range(offsets.start, letter.offset)
                 break
-            if progress.has_passed(letter.offset) or not (restored := (yield from self._restore(letter))):
+            if progress.has_passed(letter.offset):
+                continue
+            if not (restored := (yield from self._restore(letter, self._targets))):
                 continue
             identity = _record_identity(letter)
             if identity in chosen:
                 self.skipped[letter.id] = "stands for the same record as an earlier letter"
+                self._repeats.add(letter.id)
             elif not (yield from self._skip_if_repeat(letter)):
                 chosen[identity] = restored
                 size_bytes += record_bytes(restored.record)
         for batch in grouped((restored.target, restored) for restored in chosen.values()).values():
             yield from self._send(batch)
-        yield from self._store(partition, self._progress[partition].moved(end))
+        progress = self._progress[partition]
+        # A skipped letter's span reaches to the next letter, so that spans merge across transaction markers.
+        stops = [*(letter.offset for letter in letters[1:]), offsets.stop]
+        skipped = [
+            range(letter.offset, stop)
+            for letter, stop in zip(letters, stops, strict=True)
+            if not progress.has_passed(letter.offset) and letter.id not in self._repeats
+        ]
+        yield from self._store(partition, progress.passing(offsets, skipped))
+        self._visited_ends[partition] = offsets.stop
 
-    def _restore(self, letter: DeadLetter) -> Steps[_Restored | None]:
+    def _restore(self, letter: DeadLetter, targets: RedriveTargets) -> Steps[_Restored | None]:
         """Return a letter with its record, or else note why the letter is skipped."""
+        if letter.id in self.skipped:
+            return None
         record = redrive_refusal(letter) or (yield from self._sources.failed_record(letter))
         if isinstance(record, str):
             self.skipped[letter.id] = record
             return None
         assert letter.origin is not None
+        if reason := (yield from targets.refusal(self._topology, letter.origin, record.key)):
+            self.skipped[letter.id] = reason
+            return None
         return _Restored(letter, record, letter.origin.topic_partition)
 
     def _skip_if_repeat(self, letter: DeadLetter) -> Steps[bool]:
@@ -255,13 +295,13 @@ class Redrive:
         if earlier_ms is None:
             return False
         # If the record is newer than the other letter, the topic was created again and that letter meant another
-        # record. The timestamp of an intermediate result is an event time, which proves nothing.
-        if letter.content is not LetterContent.INTERMEDIATE:
-            with suppress(NotAuthorized):
-                original = yield from self._sources.record_at(letter.origin)
-                if original is not None and (original.timestamp or 0) > earlier_ms:
-                    return False
+        # record.
+        with suppress(NotAuthorized):
+            original = yield from self._sources.record_at(letter.origin)
+            if original is not None and (original.timestamp or 0) > earlier_ms:
+                return False
         self.skipped[letter.id] = "stands for the same record as a letter that was redriven"
+        self._repeats.add(letter.id)
         return True
 
     # ---- sending -------------------------------------------------------------------------------------
@@ -297,7 +337,8 @@ class Redrive:
         for index, (letter, _, _) in enumerate(batch):
             self.sent[letter.id] = None if base_offset is None else base_offset + index
             self._redriven[_record_identity(letter)] = inf
-        yield from self._store(partition, self._progress[partition].moved(singles=pending.offsets))
+        sent_offsets = [restored.letter.offset for restored in batch]
+        yield from self._store(partition, self._progress[partition].passing_each(sent_offsets))
 
     def _append(self, batch: Sequence[_Restored], producer_id: int) -> Steps[int | None]:
         """Send a producer's only batch. Return its offset, or None for a repeat whose offset is unknown."""
@@ -324,7 +365,7 @@ class Redrive:
 def _record_identity(letter: DeadLetter) -> Hashable:
     """Return a key that the letters of one record share.
 
-    A record has several letters if several of its results fail, or if its program repeats a letter after a crash.
+    A record has several letters if several groups give it up, or if its program repeats a letter after a crash.
     """
     assert letter.origin is not None
     # An application that writes its own letters may put different parts of one record into them.

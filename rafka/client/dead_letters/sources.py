@@ -31,6 +31,11 @@ def redrive_refusal(letter: DeadLetter) -> str | None:
             "is from a view, which would fail on the record again, and count it twice once corrected: "
             "use CREATE OR REPLACE to read the topic anew"
         )
+    if letter.content is LetterContent.INTERMEDIATE:
+        return (
+            "is from a later step of a topology, so the steps that have succeeded would count or write its record "
+            "twice: if they are safe to repeat, produce the record yourself"
+        )
     return NO_ORIGIN if letter.origin is None else None
 
 

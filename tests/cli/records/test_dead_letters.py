@@ -5,9 +5,9 @@ import json
 import pytest
 
 from rafka import testing
-from rafka.client import Admin
+from rafka.client import Admin, ClientError
 from rafka.client.reports.lineage.record import APPLICATION, ProgramRecord, register_program
-from tests.cli.command import CommandLine
+from tests.cli.command import CommandLine, in_process
 from tests.client.interfaces import QUICK_GROUPS
 from tests.web.console.support import reject_all
 
@@ -36,13 +36,38 @@ def test_the_letters_of_a_share_group_are_listed_shown_and_sent_once(node, cli):
     assert "again: group audit, share group payments." in cli(redrive, 1).stdout
     assert cli.json(f"{redrive} --dry-run")["letters"] == {"orders": 3}
     assert cli.json(f"{redrive} --yes --letter 0:1")["sent"] == 1
-    assert "redriven or skipped before" in cli(f"{redrive} --yes --letter 0:1", 3).stdout
+    assert "redriven or dismissed before" in cli(f"{redrive} --yes --letter 0:1", 3).stdout
     assert [cli.json(f"{redrive} --yes")["sent"] for _ in range(2)] == [2, 0]
     cli(f"{redrive} --yes --letter 0:2 --again")
     assert [value for _, value in node.records("orders")[3:]] == [b"b", b"\xff", b"c", b"c"]
     assert cli("dead-letters show dlq.orders").stdout == ""
     assert cli("dead-letters show dlq.orders --all").stdout.count("orders-0 at offset") == 3
-    cli("group delete rafka-redrive.dlq.orders")
+    for command in ("delete", "delete-offsets --topic dlq.orders"):
+        assert "would be sent again" in cli(f"group {command} rafka-redrive.dlq.orders", 1).stderr
+    with Admin(node.bootstrap) as admin, pytest.raises(ClientError, match="would be sent again"):
+        admin.delete_group("rafka-redrive.dlq.orders")
+    assert cli.json(f"{redrive} --yes")["sent"] == 0
+    cli("group reset-offsets rafka-redrive.dlq.orders --topic dlq.orders --to-earliest --execute")
+    assert cli.json(f"{redrive} --yes")["sent"] == 3
+
+
+def test_a_redrive_does_not_write_to_the_topic_of_a_view_or_an_application(node, cli):
+    node.produce("sales", '{"amount": 1}')
+    query = "CREATE MATERIALIZED VIEW total AS SELECT sum(amount) AS amount FROM sales"
+    in_process("sql", query, "-b", node.bootstrap)
+    record = ProgramRecord(kind=APPLICATION, state="running", inputs=("sales",), outputs=("orders",))
+    with Admin(node.bootstrap) as admin:
+        admin.perform(lambda cluster: register_program(cluster.topology, "billing", record), "registering")
+    for topic in ("total", "orders"):
+        origin = {"topic": topic, "partition": "0", "offset": "0"}
+        node.produce(
+            "sink.dlq", "old", key="k", headers={f"__connect.errors.{k}": v for k, v in origin.items()}
+        )
+    said = cli("dead-letters redrive sink.dlq --yes", 3).stdout
+    assert "0:0 came from total, which belongs to view total" in said
+    assert "0:1 came from orders, which belongs to application billing" in said
+    assert (len(node.records("total")), len(node.records("orders"))) == (0, 3)
+    assert cli.rows("dead-letters list")[1][:2] == ["sink.dlq", "2"]
 
 
 def test_every_kind_of_letter_gives_the_same_facts(node, cli):

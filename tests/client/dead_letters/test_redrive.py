@@ -1,13 +1,16 @@
 """A redrive sends each record once, wherever it is interrupted. The readers here also see uncommitted records."""
 
 import os
+import random
 import re
 import time
+from contextlib import suppress
 from itertools import count
 
 import pytest
 
 from rafka.client import Admin, ClientError, Producer, Unanswered
+from rafka.client.dead_letters import progress as progress_module
 from rafka.client.dead_letters.letters import SHARE_PREFIX
 from rafka.client.dead_letters.progress import PendingBatch, RedriveProgress
 from rafka.client.dead_letters.queues import describe_queues
@@ -15,6 +18,8 @@ from rafka.client.dead_letters.redrive import RESUMABLE_MS, Redrive
 from rafka.core.api.offset_commit_request import OffsetCommitRequest
 from rafka.core.api.produce_request import ProduceRequest
 from rafka.net.compression import Compression
+from tests.cli.command import CommandLine
+from tests.client.interfaces import until
 
 CODECS = Compression()
 WRITES = (ProduceRequest, OffsetCommitRequest)
@@ -27,10 +32,10 @@ class Shop:
         self.live, self.admin, self.topic, self.queue = live, admin, topic, f"dlq.{topic}"
         live.create_topic(self.queue, 1)
 
-    def fail(self, *values, partitions=2, letters=1):
+    def fail(self, *values, partitions=2, letters=1, key=None):
         with Producer(self.live.bootstrap, linger_ms=0) as producer:
             for index, value in enumerate(values):
-                sent = producer.send(self.topic, value, partition=index % partitions)
+                sent = producer.send(self.topic, value, key=key, partition=index % partitions)
                 facts = {"topic": self.topic, "partition": sent.partition, "offset": sent.offset}
                 for _ in range(letters):
                     producer.enqueue(
@@ -44,6 +49,10 @@ class Shop:
         ):
             pass
         return job
+
+    def waiting(self):
+        queues = self.admin.perform(lambda cluster: describe_queues(cluster.topology, CODECS), "test")
+        return [(queue.waiting, queue.is_exact) for queue in queues if queue.topic == self.queue]
 
     def values(self):
         return sorted(value for _, value in self.live.records(self.topic))
@@ -123,7 +132,7 @@ def test_a_batch_whose_producer_may_have_expired_is_skipped(shop):
     with pytest.raises(ClientError, match="killed"):
         shop.redrive(after(0, kill), age_ms=RESUMABLE_MS + 1000)
     assert "too long ago" in shop.redrive().skipped[0, 0]
-    assert shop.values() == [b"a"]
+    assert (shop.values(), shop.waiting()) == ([b"a"], [(1, True)])
 
 
 def test_a_refused_record_does_not_hold_up_the_others(shop):
@@ -131,6 +140,48 @@ def test_a_refused_record_does_not_hold_up_the_others(shop):
     shop.admin.alter_configs(shop.topic, {"max.message.bytes": "1000"})
     job = shop.redrive()
     assert (job.sent, list(job.skipped)) == ({(0, 0): 3, (0, 2): 4}, [(0, 1)])
+    assert shop.waiting() == [(1, True)]
+    shop.admin.alter_configs(shop.topic, {"max.message.bytes": "10000"})
+    assert (shop.redrive().sent, shop.waiting()) == ({(0, 1): 5}, [(0, True)])
+
+
+def test_a_redrive_undoes_no_later_change_in_a_compacted_topic(shop):
+    shop.admin.alter_configs(shop.topic, {"cleanup.policy": "compact"})
+    for key in ("changed", "deleted", "changing", "same"):
+        shop.fail("old", key=key)
+    with Producer(shop.live.bootstrap, transactional_id=shop.topic) as producer:
+        with producer.transaction():
+            producer.send(shop.topic, "new", key="changed", partition=0)
+            producer.send(shop.topic, None, key="deleted", partition=0)
+        with producer.transaction():
+            producer.send(shop.topic, "new", key="changing", partition=0)
+            job = shop.redrive()
+    assert (list(job.sent), shop.waiting()) == ([(0, 3)], [(3, True)])
+    newest = {b"changed": b"new", b"deleted": None, b"changing": b"new", b"same": b"old"}
+    until(lambda: dict(shop.live.records(shop.topic)) == newest)
+
+
+def test_a_resumed_batch_is_no_later_change_of_its_own_keys(shop):
+    shop.admin.alter_configs(shop.topic, {"cleanup.policy": "compact"})
+    shop.fail("a", key="k")
+    with pytest.raises(ClientError, match="killed"):
+        shop.redrive(after(0, kill, ProduceRequest))
+    assert (shop.redrive().skipped, shop.waiting(), shop.values()) == ({}, [(0, True)], [b"a", b"a"])
+
+
+def test_more_skipped_letters_than_can_be_noted_stop_the_redrive_until_they_are_dismissed(shop, monkeypatch):
+    monkeypatch.setattr(progress_module, "METADATA_CHARS_MAX", 160)
+    values = [b"%d" % number for number in range(60)]
+    shop.fail(*values)
+    shop.admin.delete_records({(shop.topic, 0): -1})
+    with pytest.raises(ClientError, match="--skipped"):
+        shop.redrive()
+    assert shop.waiting() == [(60 - (len(shop.values()) - 30), True)]
+    for _ in range(3):
+        CommandLine(shop.live.bootstrap)(f"dead-letters dismiss {shop.queue} --skipped --yes")
+        with suppress(ClientError):
+            shop.redrive()
+    assert shop.values() == sorted(values[1::2] * 2)
 
 
 def test_a_new_topic_of_the_same_name_has_other_records_at_the_same_offsets(shop):
@@ -171,22 +222,40 @@ def test_a_letter_without_a_copy_does_not_stand_for_a_later_record_at_its_positi
     headers[f"{SHARE_PREFIX}offset"] = "1"
     with Producer(shop.live.bootstrap) as producer:
         producer.send(shop.queue, None, headers=headers, timestamp=int(time.time() - 7200) * 1000)
-    assert shop.redrive().sent == {(0, 1): 2}
+    assert shop.redrive().sent[0, 1] == 3
 
 
 def test_many_letters_take_several_steps(shop):
-    def waiting():
-        queues = shop.admin.perform(lambda cluster: describe_queues(cluster.topology, CODECS), "test")
-        return [(queue.waiting, queue.is_exact) for queue in queues if queue.topic == shop.queue]
-
     values = [b"%d" % number for number in range(250)]
     shop.fail(*values, letters=3)
-    assert waiting() == [(750, True)]
+    assert shop.waiting() == [(750, True)]
     shop.redrive()
-    assert (shop.values(), waiting()) == (sorted(values * 2), [(0, True)])
+    assert (shop.values(), shop.waiting()) == (sorted(values * 2), [(0, True)])
+
+
+@pytest.mark.parametrize("seed", range(20))
+def test_the_stored_progress_agrees_with_a_set_of_waiting_offsets(seed):
+    chance, progress, waiting = random.Random(seed), RedriveProgress(), set(range(60))
+    for _ in range(30):
+        if chance.random() < 0.5:
+            offsets = chance.sample(range(60), 2)
+            progress = progress.passing_each(offsets)
+            waiting -= set(offsets)
+        else:
+            start = chance.randint(0, progress.position)
+            visited = range(start, min(start + chance.randint(0, 20), 60))
+            skipped = [offset for offset in visited if offset in waiting and chance.random() < 0.6]
+            progress = progress.passing(visited, [range(offset, offset + 1) for offset in skipped])
+            waiting -= set(visited) - set(skipped)
+        progress = RedriveProgress.parse(progress.position, progress.metadata)
+        assert {offset for offset in range(60) if not progress.has_passed(offset)} == waiting
+        assert progress.waiting(range(7, 60)) == len(waiting - set(range(7)))
+        assert progress.first_waiting() == min(waiting, default=60)
 
 
 def test_an_older_console_does_not_take_a_pending_batch_for_redriven_letters():
-    progress = RedriveProgress(10, frozenset([12]), PendingBatch(1 << 62, 1_800_000_000_000, (3, 11, 15)))
+    progress = RedriveProgress(
+        10, frozenset([12]), PendingBatch(1 << 62, 1_800_000_000_000, (3, 11, 15)), (range(2, 5),)
+    )
     assert RedriveProgress.parse(10, progress.metadata) == progress
     assert re.findall("[0-9]{1,18}", progress.metadata) == ["2"]

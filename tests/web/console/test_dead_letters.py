@@ -24,12 +24,10 @@ def redrive_all(console, queue):
 @pytest.mark.parametrize(
     ("key", "value", "facts"),
     [
-        ("other", "2000", {"step": "charge"}),
-        ("other", "2000", {"exception": "DroppedRecord"}),
         ("k", None, {}),
         ("k", "2", {"prefix": CONNECT, "truncated.from": 2_000_000}),
     ],
-    ids=["intermediate", "dropped", "large", "truncated"],
+    ids=["large", "truncated"],
 )
 def test_a_letter_that_is_no_copy_is_redriven_from_its_source_or_skipped(
     broker, console, topic, key, value, facts
@@ -46,10 +44,7 @@ def test_a_letter_that_is_no_copy_is_redriven_from_its_source_or_skipped(
     assert stored == [(b"key", b"20", (("h", b"1"),))] * 2
 
 
-@pytest.mark.parametrize("begins_singly", [False, True])
-def test_a_record_with_several_letters_after_a_repartition_is_sent_once(
-    broker, console, topic, begins_singly
-):
+def test_a_record_that_failed_after_a_repartition_is_not_counted_again(broker, console, topic):
     queue = f"{topic}.dlq"
     items = streams.stream(topic, dead_letters=queue, catch=ZeroDivisionError).flat_map(lambda bill: bill)
     totals = items.key_by(str).aggregate(0, lambda total, item: item / total, name="totals")
@@ -58,12 +53,12 @@ def test_a_record_with_several_letters_after_a_repartition_is_sent_once(
     broker.produce(topic, "[1, 2, 3]", partition=0)
     for letter in driver.records(queue, "bytes"):
         broker.produce(queue, letter.value, headers=dict(letter.headers), partition=0)
-    if begins_singly:
-        console.go(f"/topics/{queue}/0/1").press("Redrive").press("Redrive letter")
-    question = console.go(f"/dead-letters/{queue}").press("Redrive all")
-    assert "all steps run again" in question.text
-    assert "Skipped 2." in question.press("Redrive all").text
-    assert [value for _, value in broker.records(topic)] == [b"[1, 2, 3]"] * 2
+    outcome = redrive_all(console, queue)
+    assert "Skipped 3. The letter at offset 0 is from a later step" in outcome
+    assert "3 waiting" in outcome
+    assert [value for _, value in broker.records(topic)] == [b"[1, 2, 3]"]
+    deletion = console.go("/group", id=f"rafka-redrive.{queue}").press("Delete group")
+    assert "would be sent again" in deletion.text
 
 
 def test_only_committed_letters_are_counted_and_redriven(broker, console, topic):

@@ -43,7 +43,7 @@ REASONS_MAX = 5
 """The number of different reasons for skipped letters that the notice of a redrive gives."""
 SCRIPT_MS = 120_000
 """The time for a plan or for one step of a redrive, which may read thousands of letters."""
-DISMISSAL = "A dismissed letter stays in the queue, but no longer waits, and “Redrive all” leaves it out."
+DISMISSAL = "A dismissed letter no longer waits, and “Redrive all” leaves it out. It may be deleted if over a week old."
 NO_COPY = RecordContent("no copy", "", None)
 """Shown in place of a value if a letter has no copy of its record, and the original cannot be read."""
 
@@ -156,7 +156,7 @@ async def redrive_one(page: PageRequest) -> Response:
     if not page.is_confirmed:
         plan = await page.admin.perform(plan_one, letter.queue, letter.offset, CODECS)
         effects = [
-            f"This appends the failed record to {target}. The letter stays in the queue.",
+            f"This appends the failed record to {target}.",
             *plan.effects(),
         ]
         if (await _visible_progress(page, [letter.queue]))[letter.queue].has_passed(letter.offset):
@@ -191,7 +191,6 @@ async def redrive_all(page: PageRequest) -> Response:
     plan = await _run(page, lambda: plan_all(page.admin.topology, topic, CODECS, LETTERS_MAX))
     effects = [
         f"This appends the failed records of {counted(plan.targets.total(), 'letter')} to their topics.",
-        "The letters stay in the queue.",
         *plan.effects(),
     ]
     if plan.is_partial:

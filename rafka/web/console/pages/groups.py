@@ -15,6 +15,7 @@ from starlette.responses import Response
 
 from rafka.client.admin import GROUP
 from rafka.client.dead_letters.letters import QUEUE_SETTING
+from rafka.client.dead_letters.progress import check_deletable
 from rafka.client.errors import ClientError, NotAuthorized, check
 from rafka.client.group.requests import find_coordinator
 from rafka.client.network.topology import Topology
@@ -227,6 +228,7 @@ async def reset(page: PageRequest) -> Response:
 async def delete(page: PageRequest) -> Response:
     """Delete a group."""
     name = page.text("id")
+    await page.admin.perform(lambda _: check_deletable(name))
     lag = await _inactive(page)
     if page.is_confirmed:
         await page.admin.delete_group(name)

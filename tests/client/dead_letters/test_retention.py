@@ -1,0 +1,77 @@
+"""The topics that Rafka creates for dead letters and jobs keep their records until somebody has dealt with them."""
+
+import time
+
+import pytest
+
+from rafka import testing
+from rafka.client import Admin, Producer, Worker
+from rafka.client.dead_letters.topics import ensure_lasting_topic
+from tests.cli.command import CommandLine
+from tests.client.interfaces import QUICK_GROUPS, until
+
+DAY_MS = 86_400_000
+
+
+@pytest.fixture
+def node():
+    with testing.broker(settings=QUICK_GROUPS) as broker:
+        yield broker
+
+
+def retention_ms(node, topic):
+    with Admin(node.bootstrap) as admin:
+        return admin.describe_configs(topic)["retention.ms"].value
+
+
+def create_as_rafka(node, topic):
+    with Admin(node.bootstrap) as admin:
+        admin.perform(lambda cluster: ensure_lasting_topic(cluster.topology, topic, ["orders"]), "creating")
+
+
+def test_jobs_and_letters_outlast_the_default_retention(node):
+    with Worker(
+        node.bootstrap, "emails", group_id="mailers", handler=lambda job: int(job.value), reject_on=ValueError
+    ):
+        node.produce("emails", "no number")
+        node.wait_for_jobs("mailers", "emails")
+    node.produce("emails", "1")
+    node.produce("ordinary", "a")
+    node.advance(days=8)
+    until(lambda: node.advance(minutes=10) or not node.records("ordinary"))
+    assert [len(node.records(topic)) for topic in ("emails", "dlq.mailers", "dlq.mailers.tracebacks")] == [
+        2,
+        1,
+        1,
+    ]
+
+
+def test_a_topic_policy_decides_over_the_retention():
+    with testing.broker(settings={"topic.ceilings": f"retention.ms:{DAY_MS}"}) as node:
+        create_as_rafka(node, "dlq.orders")
+        assert retention_ms(node, "dlq.orders") == str(DAY_MS)
+
+
+@pytest.mark.parametrize("creator", ["rafka", "user"])
+def test_only_old_letters_that_no_longer_wait_are_deleted_and_only_from_rafkas_topics(node, creator):
+    def remaining():
+        return b"".join(value for _, value in node.records("dlq.orders"))
+
+    node.create_topic("orders", 1)
+    if creator == "rafka":
+        create_as_rafka(node, "dlq.orders")
+    else:
+        node.create_topic("dlq.orders", 1, retention_ms=-1)
+    now_ms = int(time.time() * 1000)
+    with Producer(node.bootstrap) as producer:
+        for offset, (value, topic, days) in enumerate(
+            [("a", "orders", 9), ("b", "gone", 9), ("c", "orders", 9), ("d", "orders", 1)]
+        ):
+            origin = {"topic": topic, "partition": "0", "offset": str(offset)}
+            headers = {f"__connect.errors.{name}": text for name, text in origin.items()}
+            producer.send("dlq.orders", value, headers=headers, timestamp=now_ms - days * DAY_MS)
+    cli = CommandLine(node.bootstrap)
+    cli("dead-letters redrive dlq.orders --yes", 3)
+    assert remaining() == (b"bcd" if creator == "rafka" else b"abcd")
+    cli("dead-letters dismiss dlq.orders --skipped --yes")
+    assert remaining() == (b"d" if creator == "rafka" else b"abcd")
