@@ -21,9 +21,11 @@ class TimeFailed(ProcessingFailed):
 
 
 class DroppedRecord(Exception):
-    """Pass this in `catch=` to get dead letters for records that are dropped as late, or for lack of a key or
-    value.
-    """
+    """The error that a dead letter names if a step has dropped the record as late, or for lack of a key."""
+
+
+class FutureTime(Exception):
+    """A record's event time is so far ahead of the clock that it would make the records after it late."""
 
 
 class ResultRefused(Exception):

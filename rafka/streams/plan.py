@@ -17,6 +17,16 @@ REPARTITION_CONFIGS = {
     "message.timestamp.type": "CreateTime",
 }
 """Repartition topics have no retention by age, since event times may be old. The reader deletes what it commits."""
+DEAD_LETTER_CONFIGS = {"retention.ms": "-1"}
+
+
+@attrs.frozen
+class SinkCreation:
+    """How the application creates a topic that it writes, if the topic does not exist."""
+
+    configs: Mapping[str, str] = attrs.field(hash=False)
+    origins: tuple[str, ...]
+    """The source topics whose data it gets, and whose encryption and masks it inherits."""
 
 
 @attrs.frozen
@@ -87,6 +97,12 @@ class SubtopologyPlan:
     """The topic of each operation that reads or writes one."""
     dead_letters: Mapping[str, Intake] = attrs.field(factory=dict, eq=False, repr=False)
     """Says where failed records go, for each input topic and each source topic further upstream."""
+    dropped_topic: str | None = None
+    """Takes the dropped records of sources without a dead-letter topic. None if there can be no such records."""
+    timed_sources: tuple[str, ...] = ()
+    """The source topics whose event times close windows or fire timers, here or in a later subtopology."""
+    sink_creations: Mapping[str, SinkCreation] = attrs.field(factory=dict, eq=False, repr=False)
+    """The sink topics for which the broker's default settings would lose data."""
     order: TaskOrder = attrs.field(factory=TaskOrder, repr=False)
 
     @property
@@ -98,9 +114,14 @@ class SubtopologyPlan:
         }
 
     @property
+    def dead_letter_topics(self) -> set[str]:
+        topics = [self.dropped_topic, *(intake.dead_letters for intake in self.dead_letters.values())]
+        return set(filter(None, topics))
+
+    @property
     def result_topics(self) -> set[str]:
         """The sink topics without those for dead letters."""
-        return set(self.sink_topics).difference(intake.dead_letters for intake in self.dead_letters.values())
+        return set(self.sink_topics) - self.dead_letter_topics
 
     @property
     def input_topics(self) -> tuple[str, ...]:

@@ -37,7 +37,7 @@ from rafka.streams.errors import (
 )
 from rafka.streams.guard import RefusedRow, RenewableOperator, TaskGuard
 from rafka.streams.operators.batch_limit import BatchLimit
-from rafka.streams.operators.dead_letters import StreamOrigin, advice, letter, readable, split_origin
+from rafka.streams.operators.dead_letters import StreamOrigin, advice, letter, post, readable, split_origin
 from rafka.streams.operators.keyed.checks import PlacementCheck
 from rafka.streams.operators.keyed.global_tables import copies_of
 from rafka.streams.operators.operation import (
@@ -53,7 +53,7 @@ from rafka.streams.operators.operation import (
 )
 from rafka.streams.operators.routing.forks import detached, fan_out
 from rafka.streams.operators.state import CachedStore
-from rafka.streams.operators.topics import TopicReader
+from rafka.streams.operators.topics import TimeLimit, TopicReader
 from rafka.streams.plan import SubtopologyPlan
 from rafka.streams.stores import ByteStore
 from rafka.streams.timing.clock import Watermark
@@ -68,7 +68,8 @@ class StreamTask:
     """The operators of one subtopology, connected to each other and to the stores of one partition.
 
     `stores` has the restored stores by name. `partitions` has the number of partitions of each sink and repartition
-    topic that the task writes.
+    topic that the task writes. With `wall_ms`, a record whose time is far ahead of that clock becomes a dead letter
+    before it can close any window. Only this decision is not deterministic.
 
     To commit, call `flush` and then `take_output`, and put the output, the stores' changes and the input offsets
     into one transaction. After an abort or an error, drop the task and make a new one on the committed stores.
@@ -80,15 +81,18 @@ class StreamTask:
         partition: int,
         stores: Mapping[str, ByteStore],
         partitions: Mapping[str, int],
+        wall_ms: Callable[[], int] | None = None,
     ) -> None:
         self._plan = plan
+        self._time_limits = {
+            topic: TimeLimit(wall_ms if topic in plan.timed_sources else None) for topic in plan.input_topics
+        }
         self._unguarded_stores = stores
         self._context = TaskContext(partition, partitions, marked=plan.order.writes)
         self._clocks = TaskClocks(plan, self._context)
         self._origin: StreamOrigin | None = None
         """The source record from which the current work descends, if any."""
-        if any(issubclass(DroppedRecord, intake.catch) for intake in plan.dead_letters.values()):
-            self._context.on_drop = self._post_dropped
+        self._context.on_drop = self._post_dropped
         self._context.global_copies = {topic: copies_of(topic, stores) for topic in plan.global_tables}
         has_event_time_step = any(operation.timing == "timed" for operation in plan.operations)
         writes_watermarks = bool(plan.order.writes)
@@ -155,8 +159,8 @@ class StreamTask:
                     ports[outlet.operation][outlet.port].insert(0, (receive, may_change_record))
         for operation in plan.operations:
             if operation.intake and (topic := plan.topics[operation]) in inputs:
-                reader = self._readers.setdefault(topic, TopicReader(self._context, topic))
-                reader.add(operation.intake, fan_out(ports[operation][""]))
+                reader = TopicReader(self._context, topic, self._time_limits[topic], plan.dropped_topic)
+                self._readers.setdefault(topic, reader).add(operation.intake, fan_out(ports[operation][""]))
         if times:
             self._move_time(TimeResumed(times))
 
@@ -358,14 +362,18 @@ class StreamTask:
 
     def _post_dropped(self, reason: str, key: Any, value: Any, time: int) -> None:
         """Write the dead letter of a record that a step has left out, as that step saw it."""
+        context = self._context
+        plan = self._plan
         origin = self._origin
-        sources = self._plan.dead_letters
-        candidates = [sources.get(origin.topic)] if origin else sources.values()
-        for source in filter(None, candidates):
-            if self._guard and source.dead_letters and issubclass(DroppedRecord, source.catch):
-                row = *readable(key, value), self._context.headers, time
-                self._guard.post(source.dead_letters, letter(row, origin, DroppedRecord.__name__, reason))
-                return
+        if origin is None and context.row and not context.is_set_off and context.topic in plan.source_topics:
+            origin = StreamOrigin(context.topic, context.partition, context.row[4])
+        source = plan.dead_letters.get(origin.topic) if origin else None
+        topic = (source and source.dead_letters) or plan.dropped_topic or min(plan.dead_letter_topics)
+        row = letter((*readable(key, value), context.headers, time), origin, DroppedRecord.__name__, reason)
+        if self._guard:
+            self._guard.post(topic, row)
+        else:
+            post(context, topic, row)
 
     def take_calls(self) -> list[PendingCall]:
         """Return the new calls of async functions. For a new task, these are the pending calls in its stores."""
@@ -517,5 +525,5 @@ class StreamTask:
 
     @property
     def dropped(self) -> Counter[str]:
-        """The records left out since the task was made, by reason: "late", "null", "unreadable" or "failed"."""
+        """The records left out since the task was made, by reason: "late", "null", "unreadable" and so on."""
         return self._context.dropped

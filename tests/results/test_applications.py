@@ -36,7 +36,7 @@ OTHER = table("orders").to("elsewhere")
 WINDOWS = (
     stream("orders")
     .key_by(lambda order: order["who"])
-    .window(tumbling(timedelta(days=9999)))
+    .window(tumbling(timedelta(days=9999), grace="0s"))
     .count()
     .to("totals")
 )

@@ -5,7 +5,9 @@ from rafka.streams import stream, table, topology, tumbling
 words = (
     stream("words").flat_map(lambda line: line["text"].split()).key_by(lambda word: word).count().to("out")
 )
-windows = stream("readings").window(tumbling("1m")).sum(lambda reading: reading["value"]).to("out")
+windows = (
+    stream("readings").window(tumbling("1m", grace="0s")).sum(lambda reading: reading["value"]).to("out")
+)
 keys = topology(stream("keys").count(name="seen"))
 
 filter_and_map = (

@@ -11,8 +11,15 @@ from typing import TypeVar
 
 from rafka.streams.dsl.flow import checked_name
 from rafka.streams.errors import TopologyError
-from rafka.streams.operators.operation import Intake, Operation
-from rafka.streams.plan import RepartitionPlan, StorePlan, SubtopologyPlan, TopologyPlan
+from rafka.streams.operators.operation import BATCH, Intake, Operation
+from rafka.streams.plan import (
+    DEAD_LETTER_CONFIGS,
+    RepartitionPlan,
+    SinkCreation,
+    StorePlan,
+    SubtopologyPlan,
+    TopologyPlan,
+)
 from rafka.streams.timing.order import with_order
 
 H = TypeVar("H", bound=Hashable)
@@ -87,6 +94,26 @@ def _works_by_key(operation: Operation) -> bool:
     return bool(operation.store) or operation.kind == "join"
 
 
+def _may_drop(operation: Operation) -> bool:
+    """Return whether an operation leaves out records that are late, or that lack a key or a value."""
+    takes_all = operation.kind in (BATCH, "process", "map_async")
+    return not takes_all and (_works_by_key(operation) or operation.looks_into is not None)
+
+
+def _time_sources(operation: Operation) -> set[Operation]:
+    """Return the sources whose event times reach an operation. A table that is only looked up passes on none."""
+    if not operation.inputs:
+        return {operation}
+    is_lookup = operation.kind == "join" and operation.timing is None
+    outlets = operation.inputs[:1] if is_lookup else operation.inputs
+    return {source for outlet in outlets for source in _time_sources(outlet.operation)}
+
+
+def _lacks_dead_letters(operation: Operation) -> bool:
+    """Return whether a source upstream of an operation has no dead-letter topic."""
+    return any(step.topic and step.intake and not step.intake.dead_letters for step in _in_order([operation]))
+
+
 def _follows(operation: Operation, *kinds: str) -> bool:
     """Return whether this operation or one upstream of it has one of these kinds."""
     return any(step.kind in kinds for step in _in_order([operation]))
@@ -133,6 +160,12 @@ class _Compiler:
             for operation in self._order
             if operation.is_repartition
         }
+        self._timed_sources = {
+            source
+            for operation in self._order
+            if operation.timing == "timed" and operation.kind not in (BATCH, "map_async")
+            for source in _time_sources(operation)
+        }
 
     def _internal_topic(self, operation: Operation, suffix: str) -> str:
         return checked_name(
@@ -170,6 +203,16 @@ class _Compiler:
         for reader in readers:
             if reader.intake and reader.intake.dead_letters:
                 dead_letter_topics.add(reader.intake.dead_letters)
+        timed_sources = [reader for reader in readers if reader in self._timed_sources]
+        dropped_topic = None
+        if any(map(_lacks_dead_letters, [*timed_sources, *filter(_may_drop, members)])):
+            dropped_topic = checked_name(f"{self._application}-dropped", "The name of a dead-letter topic")
+            dead_letter_topics.add(dropped_topic)
+        # Other subtopologies may write the same topics.
+        all_sources = tuple(
+            sorted({source for end in self._order if not end.inputs for source in _sources(end)})
+        )
+        creations = dict.fromkeys(sorted(dead_letter_topics), SinkCreation(DEAD_LETTER_CONFIGS, all_sources))
         source_topics = {topics[reader] for reader in readers if reader.topic}
         table_topics = {topics[reader] for reader in readers if reader.kind == "table"}
         sink_topics = {topics[writer] for writer in writers if writer.topic}
@@ -190,6 +233,9 @@ class _Compiler:
             operations={operation: self._names[operation] for operation in members},
             topics={operation: topics[operation] for operation in members if operation in topics},
             dead_letters=failures,
+            dropped_topic=dropped_topic,
+            timed_sources=tuple(sorted({topics[reader] for reader in timed_sources})),
+            sink_creations=creations,
         )
 
     def _dead_letters(self, readers: Iterable[Operation]) -> dict[str, Intake]:

@@ -50,7 +50,7 @@ def stream(
 
     `dead_letters` is the topic for records that cannot be read, or whose results the broker refuses. Without it,
     such a record stops the application. `catch` names the exceptions of the user's functions for which a record
-    goes there too.
+    goes there too. It also takes the records that a step drops, which otherwise go to `APPLICATION-dropped`.
     """
     return Stream(read("stream", topic, key, value, time, dead_letters, catch))
 

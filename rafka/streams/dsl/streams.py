@@ -259,9 +259,7 @@ class Stream(Aggregations[V, "Table[K, Any]"], Generic[K, V]):
     def window(self, windows: Windows) -> "WindowedStream[K, V]":
         given: object = windows
         if not isinstance(given, Windows):
-            raise TopologyError(
-                f'window() takes windows such as tumbling("1m") or session("5m"), not {given!r}'
-            )
+            raise TopologyError(f'window() takes windows such as tumbling("1m", grace="10s"), not {given!r}')
         return WindowedStream(partial(aggregated, self.flow, windows))
 
     def join(
@@ -276,7 +274,7 @@ class Stream(Aggregations[V, "Table[K, Any]"], Generic[K, V]):
         name: str | None = None,
     ) -> "Stream[K, R]":
         """Join by key with a table, or with the records of a stream that are `within` a duration or a pair (before,
-        after).
+        after). A join of two streams also needs `grace`, the time for which it waits for out-of-order records.
 
         In a left or outer join, `combine` gets None for the missing side. For a global table, `on` finds the key in
         a value.
@@ -300,7 +298,11 @@ class Stream(Aggregations[V, "Table[K, Any]"], Generic[K, V]):
             raise TopologyError(f"join() takes a stream or a table, not a {type(given).__name__}")
         if within is None:
             raise TopologyError('A join of two streams needs a window, such as within="5m"')
-        return Stream(joins.of_streams(self.flow, given.flow, combine, how, within, grace or "0s", name))
+        if grace is None:
+            raise TopologyError(
+                'A join of two streams must say how long it waits for out-of-order records, such as grace="10s"'
+            )
+        return Stream(joins.of_streams(self.flow, given.flow, combine, how, within, grace, name))
 
     def to_table(self, *, name: str | None = None) -> "Table[K, V]":
         """Return the latest value of each key."""

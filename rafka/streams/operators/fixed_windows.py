@@ -15,7 +15,7 @@ from typing import Any
 
 from rafka.streams.operators.folds import NO_RESULT, Fold, checked
 from rafka.streams.operators.keys import Windowed
-from rafka.streams.operators.operation import Push, Wiring, discard
+from rafka.streams.operators.operation import Push, Wiring
 from rafka.streams.operators.packing import pack_key, unpack_key, unpack_row
 from rafka.streams.operators.routing.forks import detached
 from rafka.streams.operators.state import ROWS, stamp
@@ -57,7 +57,6 @@ def aggregate(windows: Windows, fold: Fold, wiring: Wiring) -> list[Push]:
     put = wiring.store.put
     drop = wiring.context.drop
     update = wiring.outputs.get("")
-    late = wiring.outputs.get("late", discard)
     size = windows.size
     advance = windows.advance
     lifetime = windows.size + windows.grace
@@ -87,8 +86,7 @@ def aggregate(windows: Windows, fold: Fold, wiring: Wiring) -> list[Push]:
             drop("null", key, value, time)
             return
         if time < open_from:
-            drop("late", key, value, time)
-            late(key, value, time)
+            wiring.drop_late(key, value, time)
             return
         packed = pack_key(key)
         # The start of the earliest window that contains the record.

@@ -17,7 +17,7 @@ from typing import Any
 
 from rafka.core.record.reader import Headers
 from rafka.streams.operators.keys import Windowed
-from rafka.streams.operators.operation import Wiring, discard
+from rafka.streams.operators.operation import Wiring
 from rafka.streams.operators.packing import unpack, unpack_key, unpack_row
 from rafka.streams.operators.state import END_OF_TIME, ROWS, CachedStore, entries, stamp
 from rafka.streams.stores import ByteStore
@@ -155,8 +155,7 @@ class WindowRows:
         self._expiry = Agenda(self._store, b"x")
         self._update = wiring.forward
         self._final = wiring.outputs.get("final")
-        self._late = wiring.outputs.get("late", discard)
-        self._drop = wiring.context.drop
+        self.refuse_late = wiring.drop_late
         self._headers = KeptHeaders(wiring)
 
     @staticmethod
@@ -194,10 +193,6 @@ class WindowRows:
     def _note_previous(self, watched: CachedStore, store_key: bytes) -> None:
         data = self._store.get(store_key)
         watched.previous = None if data is None else unpack_row(data)[0]
-
-    def refuse_late(self, key: Any, value: Any, time: int) -> None:
-        self._drop("late", key, value, time)
-        self._late(key, value, time)
 
     def close_before(self, time: int) -> None:
         """Close the windows that end before a time, and delete those that have been kept long enough."""

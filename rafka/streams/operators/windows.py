@@ -102,13 +102,13 @@ def _ends(grace: TimeSpan, keep: TimeSpan) -> tuple[int, int]:
     return span_ms(grace, "grace", 0), span_ms(keep, "keep", 0)
 
 
-def tumbling(size: TimeSpan, *, grace: TimeSpan = "0s", keep: TimeSpan = "0s") -> Windows:
+def tumbling(size: TimeSpan, *, grace: TimeSpan, keep: TimeSpan = "0s") -> Windows:
     """Return windows of one size, back to back since 1970."""
     length = span_ms(size, "The size of a window")
     return Windows("tumbling", length, length, *_ends(grace, keep))
 
 
-def hopping(size: TimeSpan, *, every: TimeSpan, grace: TimeSpan = "0s", keep: TimeSpan = "0s") -> Windows:
+def hopping(size: TimeSpan, *, every: TimeSpan, grace: TimeSpan, keep: TimeSpan = "0s") -> Windows:
     """Return overlapping windows of one size, of which one starts at each multiple of `every`."""
     length, advance = span_ms(size, "The size of a window"), span_ms(every, "every")
     if advance > length:
@@ -123,7 +123,7 @@ def hopping(size: TimeSpan, *, every: TimeSpan, grace: TimeSpan = "0s", keep: Ti
     return Windows("hopping", length, advance, *_ends(grace, keep))
 
 
-def sliding(size: TimeSpan, *, grace: TimeSpan = "0s", keep: TimeSpan = "0s") -> Windows:
+def sliding(size: TimeSpan, *, grace: TimeSpan, keep: TimeSpan = "0s") -> Windows:
     """Return a window for each distinct set of a key's records that are at most `size` apart.
 
     A window includes its end, and becomes final 1 ms later than in Kafka Streams.
@@ -131,7 +131,7 @@ def sliding(size: TimeSpan, *, grace: TimeSpan = "0s", keep: TimeSpan = "0s") ->
     return Windows("sliding", span_ms(size, "The size of a window"), 0, *_ends(grace, keep))
 
 
-def session(gap: TimeSpan, *, grace: TimeSpan = "0s", keep: TimeSpan = "0s") -> Windows:
+def session(gap: TimeSpan, *, grace: TimeSpan, keep: TimeSpan = "0s") -> Windows:
     """Return windows that last while a key's records are at most `gap` apart.
 
     When sessions merge, a null value deletes each old result. Unlike in Kafka Streams, a record inside a session
@@ -140,7 +140,7 @@ def session(gap: TimeSpan, *, grace: TimeSpan = "0s", keep: TimeSpan = "0s") -> 
     return Windows("session", span_ms(gap, "The gap of a session"), 0, *_ends(grace, keep))
 
 
-def daily(zone: str, *, grace: TimeSpan = "0s", keep: TimeSpan = "0s") -> Windows:
+def daily(zone: str, *, grace: TimeSpan, keep: TimeSpan = "0s") -> Windows:
     """Return the days of a time zone such as "Europe/Oslo", from midnight to midnight, however long they are.
 
     This needs the system's time zone database, or the package `tzdata`.

@@ -33,6 +33,7 @@ from rafka.streams.runtime.shared_threads import CAN_SHARE, SharedDriver, Shared
 from rafka.streams.runtime.state_directory import DEFAULT_STATE_DIR, claim_storage
 from rafka.streams.runtime.status import InstanceStatus, status_of
 from rafka.streams.runtime.threads import EngineDriver, EngineTurns
+from rafka.streams.task import StreamTask
 
 LOG: Final = logging.getLogger("rafka.streams")
 REPORT_S: Final = 0.5
@@ -113,8 +114,9 @@ class Application:
             if server is not None:
                 stack.callback(server.close)
             identity = EngineIdentity(instance_id, None if server is None else server.endpoint)
+            new_task = partial(StreamTask, wall_ms=lambda: now().wall)
             engine = StreamsEngine(
-                self._plan, identity, *self._settings, storage, ClientEntropy(), Compression()
+                self._plan, identity, *self._settings, storage, ClientEntropy(), Compression(), new_task
             )
             engine.note = LOG.warning
             engine.check_continuity(self.topic_roles, lambda: now().wall)

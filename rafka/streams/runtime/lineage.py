@@ -23,12 +23,7 @@ def application_record(
     inputs = {
         topic for subtopology in subtopologies for topic in subtopology.source_topics
     } | plan.global_tables.keys()
-    dead_letters = {
-        intake.dead_letters
-        for subtopology in subtopologies
-        for intake in subtopology.dead_letters.values()
-        if intake.dead_letters
-    }
+    dead_letters = {topic for subtopology in subtopologies for topic in subtopology.dead_letter_topics}
     internal = {store.changelog_topic for store in plan.stores.values()}
     internal |= {source.topic for subtopology in subtopologies for source in subtopology.repartition_sources}
     outputs = {topic for subtopology in subtopologies for topic in subtopology.sink_topics} - dead_letters

@@ -104,7 +104,7 @@ def fixed_windows(simulate: Simulate, variant: int) -> Expectation:
     """Sum and count in tumbling and hopping windows."""
     events = stream("events", time=lambda event: event["at"])
     minutes = events.window(tumbling("2s", grace="500ms")).sum(_amount)
-    hops = events.key_by(lambda event: event["owner"]).window(hopping("3s", every="1s")).count()
+    hops = events.key_by(lambda event: event["owner"]).window(hopping("3s", every="1s", grace="0s")).count()
     app = simulate(minutes.suppress().to("closed") + minutes.late().to("late") + hops.to("hops"))
     _send_events(app, "events", _draws(variant), 30)
     return lambda: _as_without_faults(app, "closed")
@@ -248,7 +248,7 @@ def rankings(simulate: Simulate, variant: int) -> Expectation:
     spread = windowed.max(_amount).join(windowed.min(_amount), operator.sub).filter(bool)
     ranked = windowed.mean(_amount).map_with_key(lambda window, mean: [mean, window.key]).group_by(len).top(2)
     runs = events.window(counted(3)).distinct(_amount)
-    days = events.window(daily("Asia/Tokyo")).count()
+    days = events.window(daily("Asia/Tokyo", grace="0s")).count()
     app = simulate(spread.to("spread") + ranked.suppress().to("ranked") + runs.to("runs") + days.to("days"))
     _send_events(app, "events", _draws(variant), 30)
     return lambda: (

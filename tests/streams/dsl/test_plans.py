@@ -33,7 +33,7 @@ async def later(value):
 
 def totals(size="1m", name=None):
     orders = stream("orders", dead_letters="dead").key_by(str).join(table("users"), pair)
-    return orders.window(tumbling(size)).count(name=name).suppress().to("totals")
+    return orders.window(tumbling(size, grace="0s")).count(name=name).suppress().to("totals")
 
 
 MISTAKES = {
@@ -42,15 +42,16 @@ MISTAKES = {
     "is not async": lambda: stream("a").filter(later),
     "The name of a topic is 'a b'": lambda: stream("a b"),
     "'yaml' is not a format": lambda: stream("a", "yaml"),
-    "give a duration with its unit": lambda: tumbling(60),
-    "is '1 month': give a duration": lambda: tumbling("1 month"),
-    "from 1 ms": lambda: session("0s"),
-    "would leave gaps": lambda: hopping("1m", every="2m"),
-    "more than 10,000 windows": lambda: hopping("1d", every="1s"),
-    'such as tumbling("1m")': lambda: stream("a").window("1m"),
-    "give aggregate() merge=": lambda: stream("a").window(session("1m")).aggregate(0, pair),
+    "give a duration with its unit": lambda: tumbling(60, grace="0s"),
+    "is '1 month': give a duration": lambda: tumbling("1 month", grace="0s"),
+    "from 1 ms": lambda: session("0s", grace="0s"),
+    "would leave gaps": lambda: hopping("1m", every="2m", grace="0s"),
+    "more than 10,000 windows": lambda: hopping("1d", every="1s", grace="0s"),
+    'such as tumbling("1m", grace="10s")': lambda: stream("a").window("1m"),
+    "give aggregate() merge=": lambda: stream("a").window(session("1m", grace="0s")).aggregate(0, pair),
     'such as within="5m"': lambda: stream("a").join(stream("b"), pair),
-    "leave out within=": lambda: stream("a").join(table("b"), pair, within="1s"),
+    'such as grace="10s"': lambda: stream("a").join(stream("b"), pair, within="1s"),
+    "leave out within=": lambda: stream("a").join(table("b"), pair, within="1s", grace="0s"),
     "cannot be 'outer'": lambda: stream("a").join(table("b"), pair, how="outer"),
     "A table joins a table": lambda: table("a").join(stream("b"), pair),
     "text on one side and int64 on the other": lambda: stream("a").join(table("b", key="int64"), pair),
@@ -59,7 +60,7 @@ MISTAKES = {
     "would never end": lambda: stream("a").map(str).to("a"),
     "its own dead letters": lambda: stream("a", dead_letters="a").to("b"),
     'use "stream" or "wall"': lambda: every("1s", print, clock="system"),
-    "takes one or more": lambda: topology(stream("a").window(tumbling("1s"))),
+    "takes one or more": lambda: topology(stream("a").window(tumbling("1s", grace="0s"))),
     "numbers of partitions differ": lambda: TestDriver(
         table("a").join(table("b"), pair).to("c"), partitions={"a": 2}
     ),
@@ -117,7 +118,7 @@ def fates(old, new):
 
 
 def test_steps_without_state_and_a_longer_grace_keep_every_store():
-    old = stream("a").window(tumbling("1m")).count().to("b")
+    old = stream("a").window(tumbling("1m", grace="0s")).count().to("b")
     new = stream("a").filter(bool).window(tumbling("60s", grace="5s")).count().to_stream().map(str).to("b")
     assert old.plan("app").description() == new.plan("app").description()
     assert fates(old, new)["a-count"].fate == "kept"

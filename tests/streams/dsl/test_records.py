@@ -55,7 +55,9 @@ def test_a_branch_never_sees_what_another_has_changed(order):
     assert [driver.read(one)[0][1]["card"]["number"] for one in ("public", "archive")] == ["***", "1234"]
 
 
-@pytest.mark.parametrize("windows", [hopping("3s", every="1s"), sliding("3s")], ids=str)
+@pytest.mark.parametrize(
+    "windows", [hopping("3s", every="1s", grace="0s"), sliding("3s", grace="0s")], ids=str
+)
 def test_each_window_gets_a_value_of_its_own(windows):
     driver = TestDriver(
         stream("in").window(windows).aggregate(0, lambda total, one: total + one.pop()).to("out")

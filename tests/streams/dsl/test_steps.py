@@ -37,7 +37,7 @@ def test_words_are_counted_in_the_partitions_that_java_would_choose():
 
 def test_records_of_a_class_keep_their_type_and_event_time_across_a_repartition():
     orders = stream("orders", Order, time=lambda order: order.at).key_by(lambda order: order.customer)
-    largest = orders.window(tumbling("1m")).reduce(lambda a, b: a if a.amount > b.amount else b)
+    largest = orders.window(tumbling("1m", grace="0s")).reduce(lambda a, b: a if a.amount > b.amount else b)
     driver = TestDriver(
         largest.suppress().map_with_key(lambda w, o: [w.key, o.amount]).to("out"), partitions=3
     )
@@ -159,7 +159,7 @@ def test_an_unreadable_record_is_set_aside_or_stops_the_application(key, value, 
     [
         (lambda s: s.map(lambda value: value["missing"]), "KeyError: 'missing'"),
         (lambda s: s.aggregate(list, list.append), "returned None"),
-        (lambda s: s.window(tumbling("1s")).aggregate(list, list.append), "returned None"),
+        (lambda s: s.window(tumbling("1s", grace="0s")).aggregate(list, list.append), "returned None"),
         (lambda s: s.process(lambda key, value, _: ("ab", value)), "must yield pairs"),
         (lambda s: s.map_items(lambda *_: "ab"), "needs a pair"),
         (lambda s: s.map(lambda _: object()), "unsupported"),
@@ -173,7 +173,7 @@ def test_a_failing_function_stops_the_application_and_is_no_dead_letter(step, me
 
 @pytest.mark.parametrize("wrap", [WindowedTable, lambda flow: WindowedTable(flow=flow)])
 def test_a_windowed_table_can_be_made_from_the_flow_of_another(wrap):
-    counts = wrap(stream("in").window(tumbling("1m")).count().flow)
+    counts = wrap(stream("in").window(tumbling("1m", grace="0s")).count().flow)
     driver = TestDriver(counts.to("updates") + counts.suppress().to("finals") + counts.late().to("late"))
     for second in (1, 2, 61, 3):
         driver.send("in", second, key="a", time=second * 1000)

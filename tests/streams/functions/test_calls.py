@@ -128,7 +128,9 @@ def test_a_record_that_fails_elsewhere_is_not_called_for_and_a_result_that_fails
 def test_time_does_not_pass_a_pending_record(seed, is_rekeyed):
     results = stream("in").map_async(double)
     results = results.key_by(lambda number: str(number // 2 % 10)) if is_rekeyed else results
-    with TestDriver(results.window(tumbling("20ms")).count().suppress().to("out"), seed=seed) as driver:
+    with TestDriver(
+        results.window(tumbling("20ms", grace="0s")).count().suppress().to("out"), seed=seed
+    ) as driver:
         for number in range(100):
             driver.send("in", number, key=str(number % 10), time=number)
         driver.advance_wall_clock("10s")

@@ -39,10 +39,12 @@ STATEFUL = {
     "table": lambda events: events.to_table(),
     "processor": lambda events: events.process(remember),
     "tumbling": lambda events: events.window(tumbling("10ms", grace="20ms")).count(),
-    "hopping": lambda events: events.window(hopping("10ms", every="3ms")).count(),
+    "hopping": lambda events: events.window(hopping("10ms", every="3ms", grace="0s")).count(),
     "sliding": lambda events: events.window(sliding("10ms", grace="3ms")).count(),
     "session": lambda events: events.window(session("4ms", grace="3ms")).count(),
-    "join": lambda events: events.join(events.map(dict), lambda *both: both, how="outer", within="5ms"),
+    "join": lambda events: events.join(
+        events.map(dict), lambda *both: both, how="outer", within="5ms", grace="0s"
+    ),
     "repartition": lambda events: events.key_by(lambda one: str(one["n"] % 3)).count(),
 }
 
@@ -152,7 +154,10 @@ def test_catch_needs_a_topic_and_classes_of_exceptions():
 @pytest.mark.parametrize("has_state_below", [False, True])
 def test_a_closed_window_on_which_a_step_fails_is_set_aside_alone_and_blames_no_record(has_state_below):
     closed = (
-        stream("in", dead_letters="dead", catch=ZeroDivisionError).window(tumbling("1s")).sum().suppress()
+        stream("in", dead_letters="dead", catch=ZeroDivisionError)
+        .window(tumbling("1s", grace="0s"))
+        .sum()
+        .suppress()
     )
     shares = closed.map(lambda total: 6 // total)
     both = shares.to("out")
@@ -256,7 +261,10 @@ def test_windows_that_close_together_are_each_tried_once_however_many_fail():
         return 1 / total
 
     closed = (
-        stream("in", dead_letters="dead", catch=ZeroDivisionError).window(tumbling("1s")).sum().suppress()
+        stream("in", dead_letters="dead", catch=ZeroDivisionError)
+        .window(tumbling("1s", grace="0s"))
+        .sum()
+        .suppress()
     )
     driver = TestDriver(closed.map_async(unchanged).to("all") + closed.map(inverse).to("out"))
     for number in range(200):
@@ -268,7 +276,9 @@ def test_windows_that_close_together_are_each_tried_once_however_many_fail():
 
 def test_a_closed_window_below_key_by_is_set_aside_too():
     events = stream("in", dead_letters="dead", catch=ZeroDivisionError).key_by(str)
-    driver = TestDriver(events.window(tumbling("1s")).sum().suppress().map(lambda n: 6 // n).to("out"))
+    driver = TestDriver(
+        events.window(tumbling("1s", grace="0s")).sum().suppress().map(lambda n: 6 // n).to("out")
+    )
     for amount, time in [(0, 0), (2, 1), (1, 1000)]:
         driver.send("in", amount, time=time)
     assert [[value for _, value in driver.read(topic)] for topic in ("out", "dead")] == [[3], [0]]

@@ -72,7 +72,9 @@ def test_keys_of_several_types_are_fine_while_they_agree():
     assert counted({"b": 1, "a": 2}, key="json") == [(b'{"b":1,"a":2}', 1)]
 
 
-@pytest.mark.parametrize("meet", [lambda a, b: a.join(b, max, within="1s"), lambda a, b: a.merge(b).count()])
+@pytest.mark.parametrize(
+    "meet", [lambda a, b: a.join(b, max, within="1s", grace="0s"), lambda a, b: a.merge(b).count()]
+)
 def test_keys_from_two_tasks_are_refused_where_they_meet(meet):
     driver = TestDriver(meet(stream("a").key_by(int), stream("b").key_by(str)).to("out"), partitions=2)
     driver.send("a", 1)
@@ -162,7 +164,7 @@ def test_a_key_of_a_subclass_joins_the_equal_plain_key(kind, key_format, keys, p
     rows, orders = stream("rows", key=key_format), stream("in").key_by(keys.__getitem__)
     joined = {
         "table": orders.join(rows.to_table(), max),
-        "stream": orders.join(rows, max, within="1s"),
+        "stream": orders.join(rows, max, within="1s", grace="0s"),
         "foreign key": table("in").join(rows.to_table(), max, on=keys.__getitem__),
     }[kind]
     driver = TestDriver(joined.to("out"), partitions=3)
@@ -266,11 +268,11 @@ def both(results):
 
 STATEFUL = {
     "table": source().sum().to("out"),
-    "hopping": both(source().window(hopping("20ms", every="10ms")).sum()),
-    "session": both(source().window(session("9ms", keep="20ms")).sum()),
-    "sliding": both(source().window(sliding("20ms")).sum()),
+    "hopping": both(source().window(hopping("20ms", every="10ms", grace="0s")).sum()),
+    "session": both(source().window(session("9ms", keep="20ms", grace="0s")).sum()),
+    "sliding": both(source().window(sliding("20ms", grace="0s")).sum()),
     "join": source()
-    .join(source().filter(lambda n: n % 7 == 0), lambda *two: two, how="outer", within="9ms")
+    .join(source().filter(lambda n: n % 7 == 0), lambda *two: two, how="outer", within="9ms", grace="0s")
     .to("out"),
 }
 

@@ -39,11 +39,13 @@ def windowed(windows):
 
 BOUNDED = {
     "tumbling": windowed(tumbling("10ms", grace="3ms", keep="20ms")),
-    "hopping": windowed(hopping("10ms", every="3ms")),
+    "hopping": windowed(hopping("10ms", every="3ms", grace="0s")),
     "sliding": windowed(sliding("10ms", grace="3ms", keep="5ms")),
     "session": windowed(session("4ms", grace="3ms", keep="5ms")),
     "join": stream("in")
-    .join(stream("in").filter(lambda v: v["n"] % 2), lambda *both: both, how="outer", within="5ms")
+    .join(
+        stream("in").filter(lambda v: v["n"] % 2), lambda *both: both, how="outer", within="5ms", grace="0s"
+    )
     .to("out"),
 }
 TOPOLOGIES = BOUNDED | {

@@ -53,7 +53,7 @@ def test_a_day_lasts_from_local_midnight_to_local_midnight(zone, start, hours):
 
 
 def test_the_last_day_of_a_quiet_input_closes():
-    driver = TestDriver(stream("in").window(daily("Asia/Tokyo")).count().suppress().to("out"))
+    driver = TestDriver(stream("in").window(daily("Asia/Tokyo", grace="0s")).count().suppress().to("out"))
     driver.send("in", 1, key="a", time=0)
     driver.advance_wall_clock("16h")
     assert results(driver) == [("a", 0, 15 * HOUR, 1)]
@@ -69,7 +69,7 @@ def test_each_run_of_a_keys_records_is_a_window():
     assert results(driver, "high") == [("a", 0, 2, 3), ("a", 0, 2, None), ("a", 2, 4, 3)]
 
 
-@pytest.mark.parametrize("windows", [tumbling("1s"), session("1s")], ids=str)
+@pytest.mark.parametrize("windows", [tumbling("1s", grace="0s"), session("1s", grace="0s")], ids=str)
 def test_a_filter_deletes_only_what_it_has_written(windows):
     pairs = stream("in").window(windows).count().map(lambda n: 10 * n).filter(lambda n: n == 20)
     driver = TestDriver(pairs.to("out") + pairs.suppress().to("final"))
@@ -95,7 +95,9 @@ def sent(driver, topics, size, advance):
 
 
 @pytest.mark.parametrize("partitions", [1, 3])
-@pytest.mark.parametrize("windows", [tumbling("1s", grace="300ms"), hopping("3s", every="1s")], ids=str)
+@pytest.mark.parametrize(
+    "windows", [tumbling("1s", grace="300ms"), hopping("3s", every="1s", grace="0s")], ids=str
+)
 def test_the_top_of_each_window_is_that_of_all_partitions(windows, partitions):
     rows = stream("in").window(windows).count().map_with_key(lambda window, n: [n, window.key])
     top = rows.group_by(lambda row: None if row[1] == "b" else "all").top(2)
@@ -112,7 +114,9 @@ def test_the_top_of_each_window_is_that_of_all_partitions(windows, partitions):
 
 @pytest.mark.parametrize("how", ["inner", "left", "outer"])
 def test_results_are_joined_by_key_and_window(how):
-    views, clicks = (stream(topic).window(tumbling("1s")).count() for topic in ("views", "clicks"))
+    views, clicks = (
+        stream(topic).window(tumbling("1s", grace="0s")).count() for topic in ("views", "clicks")
+    )
     driver = TestDriver(views.join(clicks, lambda *both: both, how=how).to("out"), partitions=2)
     counts = sent(driver, ["views", "clicks"], 1000, 1000)
     left, right = counts["views"], counts["clicks"]
@@ -126,7 +130,12 @@ def test_results_are_joined_by_key_and_window(how):
 
 @pytest.mark.parametrize("kind", [table, global_table])
 def test_results_are_joined_with_a_table_by_their_inner_key(kind):
-    over = stream("in").window(tumbling("1s")).sum().join(kind("limits"), lambda total, limit: total - limit)
+    over = (
+        stream("in")
+        .window(tumbling("1s", grace="0s"))
+        .sum()
+        .join(kind("limits"), lambda total, limit: total - limit)
+    )
     driver = TestDriver(over.to("out") + over.filter(lambda n: n > 0).suppress().to("final"), partitions=2)
     driver.send("limits", 5, key="a")
     for key, time in (("a", 0), ("b", 0), ("a", 1), ("a", 1000)):
@@ -138,14 +147,18 @@ def test_results_are_joined_with_a_table_by_their_inner_key(kind):
 @pytest.mark.parametrize(
     ("mistake", "message"),
     [
-        (lambda _: daily("Mars/Olympus"), "no time zone"),
+        (lambda _: daily("Mars/Olympus", grace="0s"), "no time zone"),
         (lambda _: counted("3"), "whole number"),
-        (lambda s: s.window(session("1s")).count().group_by(str), "each key has its own"),
+        (lambda s: s.window(session("1s", grace="0s")).count().group_by(str), "each key has its own"),
         (
-            lambda s: s.window(tumbling("1s")).count().join(s.window(tumbling("2s")).count(), max),
+            lambda s: (
+                s.window(tumbling("1s", grace="0s"))
+                .count()
+                .join(s.window(tumbling("2s", grace="0s")).count(), max)
+            ),
             "must be the same",
         ),
-        (lambda s: s.window(tumbling("1s")).count().join(s, max), "not a Stream"),
+        (lambda s: s.window(tumbling("1s", grace="0s")).count().join(s, max), "not a Stream"),
     ],
 )
 def test_a_mistake_is_refused_on_its_line(mistake, message):

@@ -102,7 +102,7 @@ def test_session_windows(records, gap, grace):
 
 
 def test_the_sliding_windows_of_four_records():
-    final, _ = run(sliding("10ms"), [("a", time, False) for time in (10, 14, 17, 22)])
+    final, _ = run(sliding("10ms", grace="0s"), [("a", time, False) for time in (10, 14, 17, 22)])
     counts = sorted((start, len(seen)) for (_, start, _), seen in final.items())
     assert counts == [(0, 1), (4, 2), (7, 3), (11, 2), (12, 3), (15, 2), (18, 1)]
 
@@ -110,7 +110,7 @@ def test_the_sliding_windows_of_four_records():
 @pytest.mark.parametrize("kind", [tumbling, sliding, session])
 def test_closed_windows_are_kept_for_queries_as_long_as_asked(kind):
     driver = TestDriver(
-        stream("in").window(kind("10ms", keep="100ms")).count(name="n").to("out"), partitions=3
+        stream("in").window(kind("10ms", grace="0s", keep="100ms")).count(name="n").to("out"), partitions=3
     )
     for time in (20, 60, 100):
         driver.send("in", 1, key="a", time=time)

@@ -3,13 +3,14 @@
 import json
 import logging
 import shutil
+import time
 from urllib.parse import quote
 
 import attrs
 import pytest
 
 import rafka.testing
-from rafka.client import BrokerError, Consumer
+from rafka.client import BrokerError, Consumer, Producer
 from rafka.client.offsets import EARLIEST, TopicPartition
 from rafka.core.errors import ConfigError, RafkaError
 from rafka.core.metadata.image import BROKER
@@ -49,6 +50,23 @@ def test_a_restart_goes_on_from_the_disk_or_else_from_the_changelog(site, keeps_
     assert sorted(site.output()) == [(key, count) for key in KEYS for count in (1, 2)]
 
 
+@pytest.mark.parametrize("has_time_field", [False, True])
+def test_a_time_far_ahead_is_kept_as_a_dead_letter_and_makes_no_record_late(site, admin, has_time_field):
+    admin.alter_configs(site.source, {"message.timestamp.after.max.ms": str(10**13)})
+    events = stream(site.source, time=(lambda at: at) if has_time_field else None)
+    counts = events.window(tumbling("1m", grace="0s")).count().map_with_key(lambda _, count: count)
+    now = int(time.time()) * 1000
+    tomorrow, yesterday = now + 86_400_000, now - 86_400_000
+    with Producer(site.broker.bootstrap) as producer:
+        for at in (now, tomorrow, now, yesterday):
+            producer.send(site.source, str(at), key="ann", timestamp=None if has_time_field else at)
+    site.count(what=counts.to(site.sink))
+    assert [count for _, count in site.output()] == [1, 2]
+    dropped = f"{site.name}-dropped"
+    assert [int(value) for _, value in site.broker.records(dropped)] == [tomorrow, yesterday]
+    assert admin.describe_configs(dropped)["retention.ms"].value == "-1"
+
+
 def test_a_changelog_of_many_turns_is_restored_in_several_writes(site, monkeypatch):
     spreading = topology(
         site.events.process(
@@ -67,7 +85,7 @@ def test_a_changelog_of_many_turns_is_restored_in_several_writes(site, monkeypat
 
 def test_either_instance_answers_for_every_key_and_a_standby_takes_over(site, admin):
     totals = site.events.aggregate(Total(0), lambda total, one: Total(total.amount + one), name="totals")
-    both = topology(totals, site.events.window(tumbling("1m", keep="1h")).count(name="minutes"))
+    both = topology(totals, site.events.window(tumbling("1m", keep="1h", grace="0s")).count(name="minutes"))
     for time in (0, 1, 60_000):
         site.send(*KEYS, value="5", timestamp=time)
     with site.app(both, http=0) as first:

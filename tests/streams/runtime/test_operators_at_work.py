@@ -75,7 +75,7 @@ def test_timers_and_regrouped_windows_run_on_a_backlog(site):
         yield key, "rang"
 
     timers = site.events.process(lambda _key, _value, context: context.set_timer("1s"), on_timer=ring)
-    top = site.events.window(tumbling("1s")).count().group_by(lambda _: "top").top(2).suppress()
+    top = site.events.window(tumbling("1s", grace="0s")).count().group_by(lambda _: "top").top(2).suppress()
     site.broker.create_topic(site.sink, 1, retention_ms=-1)
     site.send(*"aaabbcdefg", timestamp=1000)
     with site.app(

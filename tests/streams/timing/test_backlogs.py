@@ -25,7 +25,7 @@ def site(broker, tmp_path):
 
 
 def minutes(site):
-    return site.events.key_by(lambda _: "all").window(tumbling("1m")).count()
+    return site.events.key_by(lambda _: "all").window(tumbling("1m", grace="0s")).count()
 
 
 def counts(site):

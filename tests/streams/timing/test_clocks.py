@@ -41,13 +41,13 @@ def test_only_steps_that_need_an_order_wait_or_have_watermarks():
     moved = stream("in").key_by(str)
     assert orders(moved.count().to("out")) == [(0, 0), (0, 0)]
     assert orders(table("a").join(table("b"), pair, on=str, name="both").to("out")) == [(0, 0), (0, 0)]
-    assert orders(stream("in").window(tumbling("1m")).count().to("out")) == [(0, 0)]
-    assert orders(moved.window(tumbling("1m")).count().to("out")) == [(1, 1), (1, 0)]
+    assert orders(stream("in").window(tumbling("1m", grace="0s")).count().to("out")) == [(0, 0)]
+    assert orders(moved.window(tumbling("1m", grace="0s")).count().to("out")) == [(1, 1), (1, 0)]
     assert orders(stream("in").join(table("rows"), pair).to("out")) == [(2, 0)]
 
 
 def test_a_window_closes_when_the_time_moves_in_another_partition():
-    final = stream("in").key_by(lambda value: value).window(tumbling("1s")).count().suppress()
+    final = stream("in").key_by(lambda value: value).window(tumbling("1s", grace="0s")).count().suppress()
     driver = TestDriver(final.map_items(lambda window, count: (window.key, count)).to("out"), partitions=4)
     for key in "abcdefgh":
         driver.send("in", key, time=0)
@@ -57,9 +57,9 @@ def test_a_window_closes_when_the_time_moves_in_another_partition():
 
 @pytest.mark.parametrize("partitions", [1, 3])
 def test_results_that_a_window_has_held_are_not_late_in_the_next(partitions):
-    visits = stream("in").window(session("10s")).count().suppress()
-    hops = stream("in").window(tumbling("1m")).count().suppress()
-    seconds = visits.merge(hops).key_by(lambda _: "all").window(tumbling("1s")).sum().suppress()
+    visits = stream("in").window(session("10s", grace="0s")).count().suppress()
+    hops = stream("in").window(tumbling("1m", grace="0s")).count().suppress()
+    seconds = visits.merge(hops).key_by(lambda _: "all").window(tumbling("1s", grace="0s")).sum().suppress()
     times = [(key, 7000 * at) for at, key in enumerate("abcabdaaefcb")]
     driver = sent(seconds.to("out"), *times, partitions=partitions)
     for _ in range(2):
@@ -67,7 +67,9 @@ def test_results_that_a_window_has_held_are_not_late_in_the_next(partitions):
     assert (sum(count for _, count in driver.read("out")), driver.dropped) == (2 * len(times), {})
 
 
-@pytest.mark.parametrize("windows", [tumbling("1m", grace="10s"), session("1m"), sliding("1m")])
+@pytest.mark.parametrize(
+    "windows", [tumbling("1m", grace="10s"), session("1m", grace="0s"), sliding("1m", grace="0s")]
+)
 def test_the_windows_of_a_quiet_input_close_and_then_the_time_stops(windows):
     driver = sent(stream("in").window(windows).count().suppress().to("out"), ("a", 1000), quiet="5m")
     driver.advance_wall_clock("5m")
@@ -83,7 +85,9 @@ def test_the_windows_of_a_quiet_input_close_and_then_the_time_stops(windows):
 @pytest.mark.parametrize("interruption", ["restart", "failure"])
 def test_a_quiet_input_stays_quiet_when_its_task_is_made_anew(interruption):
     events = stream("in", dead_letters="dead", catch=ZeroDivisionError).map(lambda number: 1 / number)
-    driver = sent(events.window(tumbling("1d")).count().suppress().to("out"), ("a", 0), quiet="1h")
+    driver = sent(
+        events.window(tumbling("1d", grace="0s")).count().suppress().to("out"), ("a", 0), quiet="1h"
+    )
     for _ in range(4):
         driver.advance_wall_clock("6h")
         driver.restart() if interruption == "restart" else driver.send("in", 0, key="a")
@@ -93,7 +97,7 @@ def test_a_quiet_input_stays_quiet_when_its_task_is_made_anew(interruption):
 
 
 def test_a_record_ends_the_quiet_and_zero_never_begins_it():
-    final = stream("in").window(tumbling("1m")).count().suppress().to("out")
+    final = stream("in").window(tumbling("1m", grace="0s")).count().suppress().to("out")
     driver, patient = sent(final, ("a", 0)), sent(final, ("a", 0), quiet="0s")
     for _ in range(5):
         driver.advance_wall_clock("50s")
@@ -121,10 +125,10 @@ def test_the_timestamp_of_a_deletion_is_no_event_time():
 @pytest.mark.parametrize(
     "topology",
     [
-        stream("in").window(tumbling("1s")).count().suppress().to("out"),
-        stream("in").window(session("1s")).count().suppress().to("out"),
-        stream("in").window(sliding("1s")).count().suppress().to("out"),
-        stream("in").join(stream("other"), pair, how="left", within="1s").to("out"),
+        stream("in").window(tumbling("1s", grace="0s")).count().suppress().to("out"),
+        stream("in").window(session("1s", grace="0s")).count().suppress().to("out"),
+        stream("in").window(sliding("1s", grace="0s")).count().suppress().to("out"),
+        stream("in").join(stream("other"), pair, how="left", within="1s", grace="0s").to("out"),
     ],
 )
 def test_a_result_that_time_sets_off_has_the_headers_of_its_own_record(topology):
@@ -147,14 +151,14 @@ def test_the_result_of_a_punctuation_has_no_headers():
 
 
 def test_the_record_that_closes_a_window_keeps_its_own_headers():
-    counts = stream("in").window(tumbling("1s")).count()
+    counts = stream("in").window(tumbling("1s", grace="0s")).count()
     driver = sent(counts.suppress().to("final") + counts.to("out"), ("ann", 0), ("bob", 5000))
     assert [one.headers for one in driver.records("out")] == [(("of", b"ann"),), (("of", b"bob"),)]
 
 
 @pytest.mark.parametrize(("at", "warnings"), [(1798300000.5, 1), (1798300000, 1), (1798300000000, 0), (5, 0)])
 def test_seconds_as_event_time_are_pointed_out_once(at, warnings, caplog):
-    driver = TestDriver(stream("in", time=lambda at: at).window(tumbling("1m")).count().to("out"))
+    driver = TestDriver(stream("in", time=lambda at: at).window(tumbling("1m", grace="0s")).count().to("out"))
     with caplog.at_level(logging.WARNING):
         for _ in range(3):
             driver.send("in", at, key="a")
@@ -162,15 +166,35 @@ def test_seconds_as_event_time_are_pointed_out_once(at, warnings, caplog):
 
 
 @pytest.mark.parametrize("catch", [DroppedRecord, ()])
-def test_dropped_records_are_dead_letters_that_name_their_source_if_it_asks(catch):
+def test_dropped_records_are_dead_letters_that_name_their_source(catch):
     events = stream("in", dead_letters="dead", catch=catch).key_by(lambda one: one["who"])
-    driver = TestDriver(events.window(tumbling("1s")).count().to("out"))
+    driver = TestDriver(events.window(tumbling("1s", grace="0s")).count().to("out"))
     for who, time in (("ann", 5000), ("bob", 0), (None, 5000)):
         driver.send("in", {"who": who}, time=time)
     names = [f"__streams.errors.{name}" for name in ("message", "topic", "offset")]
     letters = [(one.value, *map(dict(one.headers).get, names)) for one in driver.records("dead")]
     expected = [({"who": "bob"}, b"late", b"in", b"1"), ({"who": None}, b"null", b"in", b"2")]
-    assert (letters, driver.dropped) == (expected if catch else [], {"late": 1, "null": 1})
+    assert (letters, driver.dropped) == (expected, {"late": 1, "null": 1})
+
+
+@pytest.mark.parametrize("window", [tumbling, session, sliding])
+def test_a_time_window_has_no_default_grace(window):
+    with pytest.raises(TypeError, match="grace"):
+        window("1s")
+
+
+@pytest.mark.parametrize("window", [tumbling, session, sliding])
+@pytest.mark.parametrize("is_rekeyed", [False, True])
+@pytest.mark.parametrize("reads_late", [False, True])
+def test_each_dropped_record_is_in_exactly_one_topic(window, is_rekeyed, reads_late):
+    events = stream("in").key_by(lambda one: one["who"]) if is_rekeyed else stream("in")
+    counts = events.window(window("1s", grace="0s")).count()
+    driver = TestDriver(counts.to("out") + counts.late().to("late") if reads_late else counts.to("out"))
+    for who, time in (("ann", 5000), ("bob", 0), (None, 5000)):
+        driver.send("in", {"who": who}, key=who, time=time)
+    late, keyless = ("bob", {"who": "bob"}), (None, {"who": None})
+    assert driver.read("test-dropped") == ([keyless] if reads_late else [late, keyless])
+    assert not reads_late or driver.read("late") == [late]
 
 
 def test_the_log_of_drops_has_every_record_in_few_lines():

@@ -15,7 +15,7 @@ from rafka.streams.timing.clock import StepClock
 from rafka.streams.timing.clocks import TimeReached
 from tests.streams.timing.schedules import ListLogs, check_schedule
 
-COUNTS = stream("in").key_by(lambda _: "all").window(tumbling("1s")).count().to("out")
+COUNTS = stream("in").key_by(lambda _: "all").window(tumbling("1s", grace="0s")).count().to("out")
 SEEDS = ScheduleSearch(lambda simulate: generated(simulate, simulate.seed)() or pytest.fail("not compared"))
 
 
@@ -125,8 +125,8 @@ def test_a_task_that_is_far_ahead_waits_until_the_slowest_follows():
 
 
 def test_a_task_is_idle_however_late_its_news_comes_but_not_without_any():
-    counts = stream("in").key_by(lambda _: "first").window(tumbling("1s")).count().to_stream()
-    topology = counts.key_by(lambda _: "all").window(tumbling("1s")).count().to("out")
+    counts = stream("in").key_by(lambda _: "first").window(tumbling("1s", grace="0s")).count().to_stream()
+    topology = counts.key_by(lambda _: "all").window(tumbling("1s", grace="0s")).count().to("out")
     cluster = ListLogs(topology, 2, ahead_records=1, fetch_wait_ms=50)
     write(cluster, 0, [5] * 20)
     above = [worker for worker in cluster.workers if "in" in worker.part.input_topics]
@@ -157,7 +157,7 @@ def test_a_partition_that_was_idle_is_not_overtaken_while_its_task_is_away():
 
 
 def test_the_time_before_a_burst_is_not_counted_as_silence_after_its_first_record():
-    final_counts = stream("in").window(tumbling("1s")).count().suppress().to("out")
+    final_counts = stream("in").window(tumbling("1s", grace="0s")).count().suppress().to("out")
     cluster = ListLogs(final_counts, 1, quiet_ms=500)
     cluster.run(500)
     cluster.workers[0].asleep = 60  # the task learns of these three seconds together with the first record

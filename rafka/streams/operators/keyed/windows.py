@@ -11,7 +11,7 @@ from typing import Any
 from rafka.streams.operators.fixed_windows import OPEN_FROM, close_between
 from rafka.streams.operators.folds import Fold, checked
 from rafka.streams.operators.keys import Windowed
-from rafka.streams.operators.operation import Push, Wiring, discard
+from rafka.streams.operators.operation import Push, Wiring
 from rafka.streams.operators.packing import pack_key
 from rafka.streams.operators.routing.forks import detached
 from rafka.streams.operators.state import stamp
@@ -41,8 +41,7 @@ def _folding(windows: Windows, fold: Fold, wiring: Wiring) -> Callable[[Any, int
 
     def add(key: Any, start: int, value: Any, time: int) -> None:
         if start < open_from:
-            wiring.context.drop("late", key, value, time)
-            wiring.outputs.get("late", discard)(key, value, time)
+            wiring.drop_late(key, value, time)
             return
         end = windows.end_of(start)
         row_key = stamp(start) + stamp(end) + pack_key(key)

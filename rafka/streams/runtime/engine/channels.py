@@ -22,12 +22,11 @@ from typing import Final, NamedTuple
 import attrs
 
 from rafka.core.record.reader import RecordRow
+from rafka.streams.operators.topics import AHEAD_MS
 from rafka.streams.runtime.engine.feeds import NEVER, OFFSET, TIME, Arrival, PartitionFeed
 from rafka.streams.timing.clock import NO_TIME
 from rafka.streams.timing.marks import MARK, TAG_BYTES, TAGS, ProgressMark, mark_in
 
-AHEAD_MS: Final = 3_600_000
-"""An event time this far beyond both the wall clock and the previous record is taken for a mistake when merging."""
 UNTAGGED: Final = -1
 """Stands in for the upstream task of source records, and of records that were repartitioned without watermarks."""
 _PULLED: Final = 4096

@@ -12,8 +12,9 @@ from rafka.streams.operators.operation import DropReport
 INTERVAL_MS: Final = 10_000
 _REASONS: Final = {
     "late": "their windows had closed; a longer grace= would take them",
-    "null": "the step needs a key and a value",
+    "null": "the step needs a key and a value; those with a value are dead letters",
     "unreadable": "they are dead letters",
+    "future": "they are dead letters",
     "keyless": "a row of a global table needs a key in the table's format",
     "unmatchable": "an enum's member does not join with its string; use its .value in the step that sets the key",
     "failed": "they are dead letters",

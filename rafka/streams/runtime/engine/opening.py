@@ -27,11 +27,12 @@ from rafka.client.positions import (
     histories_in,
     look_up_resumptions,
 )
+from rafka.client.protections import create_derived_topic
 from rafka.client.script import Steps, call
 from rafka.core.api.metadata_response import MetadataResponse
 from rafka.core.errors import ErrorCode
 from rafka.core.types import Uuid
-from rafka.streams.plan import SubtopologyPlan
+from rafka.streams.plan import SinkCreation, SubtopologyPlan
 from rafka.streams.runtime.engine.offsets import StampedOffset, brief_id, committed_offsets
 from rafka.streams.runtime.engine.storage import ChangelogCheckpoint
 
@@ -82,7 +83,8 @@ def look_up_task(
 ) -> Steps[TaskOpening]:
     """Look up a task's offsets and partitions, without retrying. Raises ClientError.
 
-    Missing sink topics are created if the broker creates topics on demand.
+    The plan's `sink_creations` are created if they are missing. Other sinks are left to the broker, which may create
+    topics on demand.
     """
     cluster = group.cluster
     changelogs = [TopicPartition(store.changelog_topic, partition) for store in plan.stores]
@@ -91,6 +93,8 @@ def look_up_task(
         names += [*plan.input_topics, *plan.repartition_sinks]
     histories = yield from _learn(cluster, names, may_create=False)
     sinks = plan.sink_topics if is_active else ()
+    if is_active and plan.sink_creations:
+        yield from _create_missing(plan.sink_creations)
     sink_histories = yield from _learn(cluster, sinks, may_create=True)
     cluster.track([*names, *sinks])
     # An answer from a broker that lags may remove a topic again at any `yield`, so all are read here at once.
@@ -141,6 +145,19 @@ def look_up_task(
         copies,
         tuple(sink_histories.values()),
     )
+
+
+def _create_missing(creations: Mapping[str, SinkCreation]) -> Steps[None]:
+    """Create the topics that do not exist. The others need no permission to create them."""
+    answer = yield from call(metadata_request(list(creations)), MetadataResponse)
+    for topic in answer.topics:
+        if topic.name and topic.error_code == ErrorCode.UNKNOWN_TOPIC_OR_PARTITION:
+            creation = creations[topic.name]
+            try:
+                yield from create_derived_topic(topic.name, creation.origins, -1, creation.configs)
+            except BrokerError as error:
+                if error.code != ErrorCode.TOPIC_ALREADY_EXISTS:  # another task was faster
+                    raise
 
 
 def look_up_topics(
