@@ -17,16 +17,6 @@ REPARTITION_CONFIGS = {
     "message.timestamp.type": "CreateTime",
 }
 """Repartition topics have no retention by age, since event times may be old. The reader deletes what it commits."""
-DEAD_LETTER_CONFIGS = {"retention.ms": "-1"}
-
-
-@attrs.frozen
-class SinkCreation:
-    """How the application creates a topic that it writes, if the topic does not exist."""
-
-    configs: Mapping[str, str] = attrs.field(hash=False)
-    origins: tuple[str, ...]
-    """The source topics whose data it gets, and whose encryption and masks it inherits."""
 
 
 @attrs.frozen
@@ -101,8 +91,8 @@ class SubtopologyPlan:
     """Takes the dropped records of sources without a dead-letter topic. None if there can be no such records."""
     timed_sources: tuple[str, ...] = ()
     """The source topics whose event times close windows or fire timers, here or in a later subtopology."""
-    sink_creations: Mapping[str, SinkCreation] = attrs.field(factory=dict, eq=False, repr=False)
-    """The sink topics for which the broker's default settings would lose data."""
+    origins: tuple[str, ...] = ()
+    """All source topics of the topology. A sink that it creates inherits their encryption and masks."""
     order: TaskOrder = attrs.field(factory=TaskOrder, repr=False)
 
     @property

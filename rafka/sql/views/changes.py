@@ -11,6 +11,7 @@ from math import inf
 import attrs
 
 from rafka.client.catalogs import STATE_TOPICS
+from rafka.client.dead_letters.topics import ensure_lasting_topic
 from rafka.client.errors import BrokerError, NotAuthorized, NotThere
 from rafka.client.offsets import LATEST
 from rafka.client.positions import look_up_histories
@@ -75,7 +76,7 @@ def create_query(catalog: ViewCatalog, view: ViewDefinition, *, is_compacted: bo
     if view.is_view and not is_new and view.name not in leftovers:
         catalog.write(*finished)
         raise name_is_taken
-    catalog.ensure_topic(view.failed_topic, 1, {}, view.source_topics)
+    catalog.session.perform(ensure_lasting_topic, view.failed_topic, view.source_topics)
     catalog.write(CatalogRecord.of(catalog.as_stored(view)), *finished)
     # Only now is it certain whether the new topics have inherited their sources' key.
     return list(dict.fromkeys([*warnings, *_encryption_warnings(catalog, view)]))

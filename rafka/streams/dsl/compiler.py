@@ -13,9 +13,7 @@ from rafka.streams.dsl.flow import checked_name
 from rafka.streams.errors import TopologyError
 from rafka.streams.operators.operation import BATCH, Intake, Operation
 from rafka.streams.plan import (
-    DEAD_LETTER_CONFIGS,
     RepartitionPlan,
-    SinkCreation,
     StorePlan,
     SubtopologyPlan,
     TopologyPlan,
@@ -208,11 +206,6 @@ class _Compiler:
         if any(map(_lacks_dead_letters, [*timed_sources, *filter(_may_drop, members)])):
             dropped_topic = checked_name(f"{self._application}-dropped", "The name of a dead-letter topic")
             dead_letter_topics.add(dropped_topic)
-        # Other subtopologies may write the same topics.
-        all_sources = tuple(
-            sorted({source for end in self._order if not end.inputs for source in _sources(end)})
-        )
-        creations = dict.fromkeys(sorted(dead_letter_topics), SinkCreation(DEAD_LETTER_CONFIGS, all_sources))
         source_topics = {topics[reader] for reader in readers if reader.topic}
         table_topics = {topics[reader] for reader in readers if reader.kind == "table"}
         sink_topics = {topics[writer] for writer in writers if writer.topic}
@@ -235,7 +228,7 @@ class _Compiler:
             dead_letters=failures,
             dropped_topic=dropped_topic,
             timed_sources=tuple(sorted({topics[reader] for reader in timed_sources})),
-            sink_creations=creations,
+            origins=tuple(sorted({step.topic for step in self._order if step.intake and step.topic})),
         )
 
     def _dead_letters(self, readers: Iterable[Operation]) -> dict[str, Intake]:

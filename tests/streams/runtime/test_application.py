@@ -3,7 +3,7 @@
 import json
 import logging
 import shutil
-import time
+from time import time_ns
 from urllib.parse import quote
 
 import attrs
@@ -55,7 +55,7 @@ def test_a_time_far_ahead_is_kept_as_a_dead_letter_and_makes_no_record_late(site
     admin.alter_configs(site.source, {"message.timestamp.after.max.ms": str(10**13)})
     events = stream(site.source, time=(lambda at: at) if has_time_field else None)
     counts = events.window(tumbling("1m", grace="0s")).count().map_with_key(lambda _, count: count)
-    now = int(time.time()) * 1000
+    now = time_ns() // 1_000_000
     tomorrow, yesterday = now + 86_400_000, now - 86_400_000
     with Producer(site.broker.bootstrap) as producer:
         for at in (now, tomorrow, now, yesterday):

@@ -13,6 +13,7 @@ and a "resumption" says whether a stored position is still in the log, or lies b
 from collections.abc import Iterable, Mapping
 from typing import NamedTuple, TypeAlias
 
+from rafka.client.dead_letters.topics import ensure_lasting_topic
 from rafka.client.errors import BrokerError, check
 from rafka.client.group.coordinator import CoordinatorClient
 from rafka.client.network.network_client import NetworkClient
@@ -27,12 +28,11 @@ from rafka.client.positions import (
     histories_in,
     look_up_resumptions,
 )
-from rafka.client.protections import create_derived_topic
 from rafka.client.script import Steps, call
 from rafka.core.api.metadata_response import MetadataResponse
 from rafka.core.errors import ErrorCode
 from rafka.core.types import Uuid
-from rafka.streams.plan import SinkCreation, SubtopologyPlan
+from rafka.streams.plan import SubtopologyPlan
 from rafka.streams.runtime.engine.offsets import StampedOffset, brief_id, committed_offsets
 from rafka.streams.runtime.engine.storage import ChangelogCheckpoint
 
@@ -83,8 +83,7 @@ def look_up_task(
 ) -> Steps[TaskOpening]:
     """Look up a task's offsets and partitions, without retrying. Raises ClientError.
 
-    The plan's `sink_creations` are created if they are missing. Other sinks are left to the broker, which may create
-    topics on demand.
+    It creates missing dead-letter topics. Other sinks are left to the broker, which may create topics on demand.
     """
     cluster = group.cluster
     changelogs = [TopicPartition(store.changelog_topic, partition) for store in plan.stores]
@@ -93,8 +92,8 @@ def look_up_task(
         names += [*plan.input_topics, *plan.repartition_sinks]
     histories = yield from _learn(cluster, names, may_create=False)
     sinks = plan.sink_topics if is_active else ()
-    if is_active and plan.sink_creations:
-        yield from _create_missing(plan.sink_creations)
+    for name in sorted(plan.dead_letter_topics) if is_active else ():
+        yield from ensure_lasting_topic(cluster.topology, name, plan.origins)
     sink_histories = yield from _learn(cluster, sinks, may_create=True)
     cluster.track([*names, *sinks])
     # An answer from a broker that lags may remove a topic again at any `yield`, so all are read here at once.
@@ -145,19 +144,6 @@ def look_up_task(
         copies,
         tuple(sink_histories.values()),
     )
-
-
-def _create_missing(creations: Mapping[str, SinkCreation]) -> Steps[None]:
-    """Create the topics that do not exist. The others need no permission to create them."""
-    answer = yield from call(metadata_request(list(creations)), MetadataResponse)
-    for topic in answer.topics:
-        if topic.name and topic.error_code == ErrorCode.UNKNOWN_TOPIC_OR_PARTITION:
-            creation = creations[topic.name]
-            try:
-                yield from create_derived_topic(topic.name, creation.origins, -1, creation.configs)
-            except BrokerError as error:
-                if error.code != ErrorCode.TOPIC_ALREADY_EXISTS:  # another task was faster
-                    raise
 
 
 def look_up_topics(
