@@ -6,6 +6,7 @@ topic, so it belongs to two subtopologies: as itself to the writer's, and by its
 `operation.topic` is set only for the user's topics, and `looks_into` is the global table that an operation joins.
 """
 
+from collections import defaultdict
 from collections.abc import Hashable, Iterable, Sequence
 from typing import TypeVar
 
@@ -266,6 +267,43 @@ class _Compiler:
             operation.store.merge,
             operation.store.finish,
         )
+
+
+def check_store_names(plan: TopologyPlan) -> None:
+    """Refuse unnamed steps that would take over each other's state if they were reordered.
+
+    Their default names differ only in a number. Stores of different meanings are safe, as a start checks the meaning.
+    """
+    meanings = {name: store.meaning for name, store in plan.stores.items()}
+    names = {step: name for part in plan.subtopologies for step, name in part.operations.items()}
+    alike: dict[tuple[str, str], list[Operation]] = defaultdict(list)
+    for step, name in names.items():
+        source = step.inputs[0].operation if step.inputs else None
+        is_copy_of_topic = source is not None and source.kind == "table" and not source.inputs
+        if step.store and not step.name and not (step.kind == "table" and is_copy_of_topic):
+            alike[_sources(step)[0], meanings[name]].append(step)
+    ambiguous = [step for steps in alike.values() if len(steps) > 1 for step in steps]
+    if not ambiguous:
+        return
+    writers = [step for step in names if step.kind == "to"]
+    lines = []
+    for step in ambiguous:
+        outputs = sorted({str(writer.topic) for writer in writers if step in _in_order([writer])})
+        place = f" before to({', '.join(map(repr, outputs))})" if outputs else ""
+        lines.append(f"{_naming(step, names[step])}{place}")
+    raise TopologyError(
+        "Unnamed steps of one kind would get each other's state if they were reordered. Name them. If the application"
+        " has run before, these names keep its state, in the order of the steps:\n  " + "\n  ".join(lines)
+    )
+
+
+def _naming(step: Operation, name: str) -> str:
+    """Return the call that gives a step the name which it has by default."""
+    if step.kind in ("subscribe", "answer"):
+        return f"join(on=…): any name=, after which {name} must be rebuilt with `rafka streams reset`,"
+    if step.kind == "table":
+        return f'to_table(name="{name}"), or .stored("{name}") on a table that is joined,'
+    return f'{step.kind}(…, name="{name}")'
 
 
 def compile_plan(ends: Iterable[Operation], application: str) -> TopologyPlan:

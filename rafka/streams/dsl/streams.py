@@ -383,11 +383,14 @@ class Table(Generic[K, V]):
         return Table(moved.flow.materialized(name), is_stored=True)
 
     def group_by(
-        self, group_of: Callable[[V], K2], *, key: SerdeChoice | None = None
+        self, group_of: Callable[[V], K2], *, key: SerdeChoice | None = None, name: str | None = None
     ) -> "GroupedTable[K2, V]":
-        """Group the rows for an aggregation. A row whose group is None is in none."""
+        """Group the rows for an aggregation. A row whose group is None is in none.
+
+        `name` is that of the store with each row's last value. By default it follows from the aggregation's name.
+        """
         checked_function(group_of, "group_by", "value")
-        return GroupedTable(self.flow, group_of, None if key is None else chosen_serde(key))
+        return GroupedTable(self.flow, group_of, None if key is None else chosen_serde(key), name)
 
     def join(
         self,
@@ -448,12 +451,17 @@ class GroupedTable(Aggregations[V, Table[K, Any]], Generic[K, V]):
     flow: Flow
     group_of: Callable[[V], K]
     key: Serde[Any] | None
+    rows_name: str | None = None
     _subtracts = True
 
     def _fold(self, fold: Fold, name: str | None) -> Table[K, Any]:
         regroup = partial(folds.regroup, self.group_of)
         pairs = self.flow.stateful(
-            "group_by", regroup, layout="private", name=name and f"{name}-rows", timing="any"
+            "group_by",
+            regroup,
+            layout="private",
+            name=self.rows_name or (name and f"{name}-rows"),
+            timing="any",
         )
         moved = pairs.with_new_keys(self.key).repartitioned(fold.name, name)
         build = partial(folds.aggregate_groups, fold)

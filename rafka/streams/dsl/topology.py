@@ -6,7 +6,7 @@ import attrs
 
 from rafka.formats.migrations import refuse_compatibility_variable
 from rafka.streams.calls.resources import StreamResource
-from rafka.streams.dsl.compiler import compile_plan
+from rafka.streams.dsl.compiler import check_store_names, compile_plan
 from rafka.streams.errors import TopologyError
 from rafka.streams.operators.operation import Operation
 from rafka.streams.plan import TopologyPlan
@@ -34,7 +34,9 @@ class StreamTopology:
     resources: tuple[StreamResource[Any], ...] = ()
 
     def __attrs_post_init__(self) -> None:
-        self.plan("app")  # a mistake is raised on the line that makes it
+        # A mistake is raised on the line that makes it. Only the default names depend on the whole topology.
+        refuse_compatibility_variable()
+        compile_plan(self.ends, "app")
 
     def __add__(self, other: "StreamTopology") -> "StreamTopology":
         given: object = other
@@ -56,5 +58,6 @@ class StreamTopology:
 
     def plan(self, application: str) -> TopologyPlan:
         """Return the subtopologies, topics and stores, with the internal topics named for an application."""
-        refuse_compatibility_variable()
-        return compile_plan(self.ends, application)
+        plan = compile_plan(self.ends, application)
+        check_store_names(plan)
+        return plan

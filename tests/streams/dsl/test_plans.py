@@ -20,6 +20,7 @@ from rafka.streams import (
 )
 from rafka.streams.changes import compare
 from rafka.streams.drawing import as_mermaid, as_text
+from rafka.streams.dsl.compiler import compile_plan
 from rafka.streams.query import keys_spelled
 
 
@@ -149,3 +150,23 @@ def test_a_key_in_a_url_may_stand_for_several():
 def test_the_packages_import_nothing_until_they_are_used():
     code = "import sys, rafka.streams, rafka.serdes; assert not {'msgspec', 'msgpack', 'fastavro'} & set(sys.modules)"
     subprocess.run([sys.executable, "-c", code], check=True)
+
+
+def test_unnamed_steps_of_one_kind_are_refused_with_the_names_that_keep_their_state():
+    def totals(first=(None, None), second=(None, None)):
+        orders = table("orders")
+        by_shop = orders.group_by(lambda order: order["shop"], name=first[0]).count(name=first[1])
+        by_city = orders.group_by(lambda order: order["city"], name=second[0]).count(name=second[1])
+        return by_shop.to("shops") + by_city.to("cities")
+
+    with pytest.raises(TopologyError) as refusal:
+        totals().plan("app")
+    assert str(refusal.value).splitlines()[1:] == [
+        """  group_by(…, name="orders-group_by") before to('shops')""",
+        """  group_by(…, name="orders-group_by-2") before to('cities')""",
+        """  count(…, name="orders-count") before to('shops')""",
+        """  count(…, name="orders-count-2") before to('cities')""",
+    ]
+    named = totals(("orders-group_by", "orders-count"), ("orders-group_by-2", "orders-count-2"))
+    # The same stores and internal topics as before the steps had names.
+    assert named.plan("app").description() == compile_plan(totals().ends, "app").description()

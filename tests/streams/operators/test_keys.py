@@ -249,13 +249,11 @@ def test_other_bytes_for_the_same_key_are_noticed():
         driver.send("rows", 1, key=spaced)
 
 
-def test_a_store_of_misplaced_keys_works_and_warns_once():
+def test_misplaced_keys_stop_a_store_that_queries_would_miss_them_in():
     (part,) = stream("in").count(name="seen").to("out").plan("app").subtopologies
-    task, warnings = StreamTask(part, 0, {"seen": MemoryStore()}, {"in": 4, "out": 1}), []
-    task.warn = warnings.append
-    task.process("in", [(user.encode(), b"1", (), 0, at) for at, user in enumerate(USERS)])
-    assert len(task.take_output()["out", 0]) == len(USERS)
-    assert ["queries of seen by key will miss rows" in text for text in warnings] == [True]
+    task = StreamTask(part, 0, {"seen": MemoryStore()}, {"in": 4, "out": 1})
+    with pytest.raises(ProcessingFailed, match=r"queries of seen by key would miss it\. Call \.repartition"):
+        task.process("in", [(user.encode(), b"1", (), 0, at) for at, user in enumerate(USERS)])
 
 
 def source():

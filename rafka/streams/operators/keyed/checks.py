@@ -142,9 +142,8 @@ def _readers_above(operation: Operation) -> list[Operation]:
 class PlacementCheck:
     """Samples the keys of the source topics that a task assumes to be partitioned by key.
 
-    A store works with any partitioner, and so does a join of topics that share one. Only queries by key miss then,
-    which is worth a warning. But it is an error if the records must meet those of a topic that is partitioned
-    differently.
+    It is an error if a misplaced key is in a store whose queries by key would miss it, or if the records must meet
+    those of a topic that is partitioned differently.
     """
 
     def __init__(
@@ -203,11 +202,11 @@ class PlacementCheck:
         if topic in self._sources or topic in self._field_orders:
             chosen = self._samplers[topic].sample(rows)
             if chosen and topic in self._sources:
-                self._check_partitions(topic, chosen, warn)
+                self._check_partitions(topic, chosen)
             if topic in self._field_orders:
                 self._field_orders.check(topic, chosen, warn)
 
-    def _check_partitions(self, topic: str, rows: Sequence[RecordRow], warn: Callable[[str], None]) -> None:
+    def _check_partitions(self, topic: str, rows: Sequence[RecordRow]) -> None:
         source = self._sources[topic]
         for raw_key, _, headers, _, offset in rows:
             if source.complaint or raw_key is None:
@@ -216,16 +215,19 @@ class PlacementCheck:
             if placing is None:
                 continue
             source.complaint = self._complaint(source, topic, raw_key, placing, offset)
-            if source.complaint and source.store:
-                warn(
-                    f"{source.complaint}: queries of {source.store} by key will miss rows without .repartition()"
-                )
         for sampled in self._sources.values():
-            if sampled.complaint and (peer := next(filter(self._is_placed, sorted(sampled.peers)), None)):
-                raise ProcessingFailed(
-                    f"{sampled.complaint}, so it would miss the records of {peer}. Call .repartition() on its "
-                    "stream or table, or write it as Java's producer does (for librdkafka: partitioner=murmur2_random)"
-                )
+            if not sampled.complaint:
+                continue
+            if peer := next(filter(self._is_placed, sorted(sampled.peers)), None):
+                harm = f"it would miss the records of {peer}"
+            elif sampled.store:
+                harm = f"queries of {sampled.store} by key would miss it"
+            else:
+                continue
+            raise ProcessingFailed(
+                f"{sampled.complaint}, so {harm}. Call .repartition() on its stream or table, or write it as Java's "
+                "producer does (for librdkafka: partitioner=murmur2_random)"
+            )
 
     def _complaint(self, source: _Source, topic: str, raw_key: bytes, placing: bytes, offset: int) -> str:
         """Return a message if a key is not in the partition where the topology would put it, and otherwise ""."""
