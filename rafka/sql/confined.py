@@ -4,6 +4,7 @@ The query comes from someone who must not get at the console's machine. The proc
 login of the cluster, and asks the console for records and schemas. DuckDB can open only the query's own spool files,
 loads no extension, and cannot be reconfigured. The console sends pickles, but reads only JSON lines:
 
+    {"policies": [TOPIC, …]}   is answered with the cleanup policies of these topics
     {"read": TOPIC}            is answered with a partition and its next records, or None at the topic's end
     {"schema": [ID, SUBJECT]}  is answered with a SchemaSource, or None
     {"result": …}, {"error": …}  end the exchange
@@ -33,7 +34,7 @@ from rafka.sql.equivalents import advice_for
 from rafka.sql.records import SchemaReaders
 from rafka.sql.results import QueryResult
 from rafka.sql.session import SqlSession, TableChoices
-from rafka.sql.statement import LATEST, MACROS, SqlStatement, nodes_of
+from rafka.sql.statement import MACROS, SqlStatement, nodes_of, topic_in
 
 if TYPE_CHECKING:
     from rafka.serdes.lookup import SchemaLookup
@@ -95,9 +96,7 @@ def _check_tables(statement: SqlStatement, topics: Collection[str]) -> None:
             if function.lower() not in TABLE_FUNCTIONS:
                 raise RafkaError(f"{function}() is not available: this page reads only topics")
     for path in statement.tables:
-        name = ".".join(path)
-        if latest := LATEST.fullmatch(name):
-            name = latest[1]
+        name = topic_in(".".join(path))
         if name.lower() not in map(str.lower, topics):
             similar = get_close_matches(name, topics)
             hint = f": did you mean {' or '.join(similar)}?" if similar else ", or you may not see it"
@@ -109,7 +108,7 @@ def _has_enough_rows(session: SqlSession, rows_max: int) -> bool:
     if session.has_reached_limit():
         return True
     with suppress(RafkaError, duckdb.Error):  # later records may bring a field, or its type
-        return session.statement.is_filter and session.result().count() > rows_max
+        return session.is_filter and session.result().count() > rows_max
     return False
 
 
@@ -158,16 +157,14 @@ def _run(orders: Mapping[str, Any]) -> dict[str, object]:
     lookup = cast("SchemaLookup", SimpleNamespace(source=_schema_source))
     choices = TableChoices(SchemaReaders(lookup) if orders["has_registry"] else None)
     session.choose_topics(orders["topics"], choices, orders["queries"])
+    _send({"policies": list(session.spools)})
+    session.take_cleanup_policies(_receive())
     with session.advising_casts():
         _fill(session, orders["rows_max"])
+        session.check_rows()
         answer = _shown(session.result(), orders["rows_max"])
     answer["records"] = sum(spool.rows for spool in session.spools.values())
-    warnings = []
-    for topic, spool in session.spools.items():
-        warnings += [f"{topic} has {problem}" for _, problem in spool.warnings()]
-        if spool.keyless and f"latest({topic.lower()})" in session.tables:
-            warnings.append(f"{topic} has records without a key, which latest() leaves out")
-    return answer | {"warnings": warnings}
+    return answer | {"warnings": [warning for _, warning in session.warnings()]}
 
 
 def main() -> None:

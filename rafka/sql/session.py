@@ -9,8 +9,9 @@ Decimals, dates and times are strings in JSON. A record's "table header" can dec
 A continuous query does not run here, but it gets its column types here when it is created. The spools then see only
 a sample, and `sources` and `source_schemas` return what was inferred from it.
 
-A query can read a topic as two tables: `orders` has a row for each record, and `latest(orders)` has each key's last
-record. LATEST matches the name of the second kind.
+A query can read a topic as two tables: `changes(orders)` has a row for each record, and `latest(orders)` has each key's
+last record, its "current row". The plain name of a compacted topic means the second, and that of another topic the
+first. A continuous query reads a plain name as all records, unless it is that of a view.
 """
 
 import os
@@ -25,7 +26,6 @@ from typing import Any
 import attrs
 import duckdb
 
-from rafka.client.dead_letters.letters import VIEW_SUFFIX
 from rafka.client.views import SourceSchemas, ViewDefinition, ViewSource, only_views
 from rafka.core.errors import RafkaError
 from rafka.formats.shown_text import printable_lines
@@ -35,7 +35,7 @@ from rafka.sql.equivalents import advice_for
 from rafka.sql.records import SchemaReaders
 from rafka.sql.results import QueryResult
 from rafka.sql.spool import SpoolFormat, TopicSpool
-from rafka.sql.statement import LATEST, MACROS, SqlStatement
+from rafka.sql.statement import CHANGES, LATEST, MACROS, SqlStatement, topic_in
 from rafka.sql.typed_columns import cast_advice, try_literal_casts
 
 THREAD_BYTES = 250_000_000
@@ -80,14 +80,14 @@ class TableChoices:
 
 def _topic_of(path: tuple[str, ...], topics: Collection[str]) -> str | None:
     """Return the topic that a table's name means; None for a file."""
-    name = ".".join(path)
-    name = latest[1] if (latest := LATEST.fullmatch(name)) else name
+    table = ".".join(path)
+    name = topic_in(table)
     matches = [name] if name in topics else [topic for topic in topics if topic.lower() == name.lower()]
     if len(matches) == 1 and len(path) > 1:
         raise RafkaError(f'write the topic in double quotes: "{matches[0]}"')
     if len(matches) == 1:
         return matches[0]
-    if latest or "." not in name or not glob(name):  # noqa: PTH207 – the pattern may be absolute
+    if name != table or "." not in name or not glob(name):  # noqa: PTH207 – the pattern may be absolute
         suggestions = matches or get_close_matches(name, topics)
         hint = (
             f"did you mean {' or '.join(suggestions)}?"
@@ -111,6 +111,8 @@ class SqlSession:
         """The spool of each topic."""
         self.tables: dict[str, str] = {}
         """The topic behind each table of the query, by the table's name in lower case."""
+        self._is_compacted: dict[str, bool | None] = {}
+        """Whether a topic's plain name means its current rows. None if the cluster does not say."""
 
     def choose_topics(
         self, topics: Collection[str], choices: TableChoices, queries: Mapping[str, ViewDefinition]
@@ -128,7 +130,7 @@ class SqlSession:
         used = dict.fromkeys(self.tables.values())
         if unused := sorted(choices.keys.keys() - {"", *used}):
             raise RafkaError(f"--key-format names {unused[0]}, which is no topic of the query")
-        read_whole = {topic for table, topic in self.tables.items() if not LATEST.fullmatch(table)}
+        self._is_compacted = {topic: topic in views for topic in used}
         uses = ColumnUses(self.statement.root)
         for topic in used:
             types = views[topic].columns if topic in views else choices.types_in(topic, used)
@@ -136,9 +138,6 @@ class SqlSession:
                 {name: self._database.sqltype(kind) for name, kind in types.items()},
                 "text" if topic in views else choices.keys.get(topic) or choices.keys.get("", "text"),
                 is_view=topic in views,
-                # A view that the user may not see is read as a plain topic, with a row for each change. The spool
-                # warns of that, unless the topic belongs to a known query or is read only through `latest`.
-                may_be_hidden_view=topic in read_whole and topic.removesuffix(VIEW_SUFFIX) not in queries,
                 # Traits say how the source database compares a column, as an enum or with a collation.
                 traits=views[topic].details.traits if topic in views else None,
                 uses=uses,
@@ -146,6 +145,54 @@ class SqlSession:
             file = self._directory / f"{len(self.spools)}.jsonl"
             schemas = choices.schemas and choices.schemas.of_topic(topic)
             self.spools[topic] = TopicSpool(file, self.statement.columns, schemas, form)
+
+    def take_cleanup_policies(self, policies: Mapping[str, str]) -> None:
+        """Let the names of compacted topics mean their current rows. A topic is missing if its policy is hidden."""
+        for topic, is_view in self._is_compacted.items():
+            if not is_view:
+                self._is_compacted[topic] = "compact" in policies[topic] if topic in policies else None
+
+    def _has_current_rows(self, table: str) -> bool:
+        if CHANGES.fullmatch(table):
+            return False
+        return bool(LATEST.fullmatch(table) or self._is_compacted[self.tables[table]])
+
+    def check_rows(self) -> None:
+        """Raise RafkaError if the records in the spools do not say what the rows of a table are."""
+        for table, topic in self.tables.items():
+            spool = self.spools[topic]
+            all_records = f"changes({quoted(topic)})"
+            if self._has_current_rows(table) and (split := spool.split_key(self._database)):
+                key, first, last = split
+                raise RafkaError(
+                    f"{topic} has the key {key!r:.100} in the partitions {first} and {last}, as after partitions"
+                    f" were added, so its current row is unknown: rebuild the topic, or query {all_records}"
+                )
+            is_unknown = table == topic_in(table) and self._is_compacted[topic] is None
+            # A compacted topic takes no records without a key.
+            if is_unknown and not spool.keyless and spool.has_outdated_records(self._database):
+                raise RafkaError(
+                    f"you lack DescribeConfigs on {topic}, so it is unknown whether it is compacted: query"
+                    f" latest({quoted(topic)}) for the last record of each key, or {all_records} for all records"
+                )
+
+    def warnings(self) -> Iterator[tuple[str, str]]:
+        """Yield warnings about data that the tables do not show faithfully, each after a name that identifies it."""
+        keyed = {topic for table, topic in self.tables.items() if self._has_current_rows(table)}
+        for topic, spool in self.spools.items():
+            for about, problem in spool.warnings():
+                yield f"{about} {topic}", f"{topic} has {problem}"
+            if spool.keyless and topic in keyed:
+                yield f"keyless {topic}", f"{topic} has records without a key, which latest() leaves out"
+
+    @property
+    def is_filter(self) -> bool:
+        """Whether further records can only add rows to the result."""
+        may_have_current_rows = any(
+            self._is_compacted[topic] is not False and not CHANGES.fullmatch(table)
+            for table, topic in self.tables.items()
+        )
+        return self.statement.is_filter and not may_have_current_rows
 
     def sources(self) -> dict[str, ViewSource]:
         """Return each table with the types that it has now, for a continuous query.
@@ -229,7 +276,7 @@ class SqlSession:
     def _bound(self, *, as_text: bool, has_untyped_nulls: bool) -> duckdb.DuckDBPyRelation:
         """Define each table as a view of its spool, and bind the query to those views. Raises UnknownField."""
         for table, topic in self.tables.items():
-            is_latest = bool(LATEST.fullmatch(table))
+            is_latest = self._has_current_rows(table)
             select = self.spools[topic].select(
                 has_untyped_nulls=has_untyped_nulls, is_latest=is_latest, as_text=as_text
             )
@@ -243,7 +290,7 @@ class SqlSession:
 
     def has_reached_limit(self) -> bool:
         """Return whether more records could not add a row to the result."""
-        if self.statement.limit is None or not self.statement.is_filter:
+        if self.statement.limit is None or not self.is_filter:
             return False
         try:
             return self.result().count() == self.statement.limit

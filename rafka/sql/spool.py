@@ -20,8 +20,9 @@ from pathlib import Path
 from typing import Any
 
 import attrs
+from duckdb import DuckDBPyConnection
 
-from rafka.client.views import LINEAGE_HEADER, SourceSchemas, ViewSource
+from rafka.client.views import SourceSchemas, ViewSource
 from rafka.core.record.reader import Headers, RecordRow
 from rafka.formats.column_traits import TableTraits, Trait
 from rafka.formats.datatypes import DataType
@@ -48,15 +49,15 @@ from rafka.sql.records import (
 
 _LINE = (
     "{p: 'INTEGER', o: 'BIGINT', t: 'BIGINT', k: 'VARCHAR', h: 'MAP(VARCHAR, VARCHAR)', v: 'VARCHAR', f: 'JSON', "
-    "d: 'JSON'}"
+    "d: 'JSON', e: 'JSON'}"
 )
 """The fields of a line in the file.
 
-They are the partition, offset, time, key, headers, the value as text, the value's fields, and the fields whose
-types were declared.
+They are the partition, offset, time, key, headers, the value as text, the value's fields, the fields whose
+types were declared, and an error for each of those that its type cannot hold.
 """
 _USUAL_LINE = object_type("potkhfd", omit_defaults=True)
-"""A struct with one field for each letter. It lacks v, since `_usual_lines` takes only values that are objects."""
+"""A struct with one field for each letter. It lacks v and e, since `_usual_lines` takes only objects that fit."""
 _OWN_COLUMNS = {
     "_partition": "line.p",
     "_offset": "line.o",
@@ -77,17 +78,13 @@ _LATEST_TIME = 253_402_300_799_999
 """The end of the year 9999 in ms. A later timestamp becomes NULL."""
 _LINE_BYTES_LEAST = 1 << 20
 _STRING_KINDS = ("decimal", "date", "time", "timestamp")
+_MISFIT_ADVICE = "Choose a type that holds all its values with --column, if need be VARCHAR"
 _LOSSES = {
     "value": " with a schema id and no columns: give --registry, with the registry that has the schema",
     "object": " that cannot be read as JSON, and so without columns: see _value",
     "key": " that the format of keys cannot read, and so NULL",
-    "field": " that the declared type cannot hold, and so NULL",
 }
 """The end of the warning for each kind of data that could not be read. It follows a count, such as "3 values"."""
-_HIDDEN_VIEW = (
-    "the results of a continuous query whose definition you cannot see, so each change of a row counts as a row:"
-    ' for the current rows, read latest("TOPIC")'
-)
 
 
 @attrs.frozen
@@ -100,8 +97,6 @@ class SpoolFormat:
     """The format of the keys."""
     is_view: bool = False
     """Whether the topic is a view. Then `types` are all of its columns, and each key's last record is a row."""
-    may_be_hidden_view: bool = False
-    """Whether each record becomes a row, and the user has found no continuous query that writes the topic."""
     traits: TableTraits | None = None
     """Those of a view. Other topics have theirs in their records."""
     uses: ColumnUses | None = None
@@ -141,8 +136,10 @@ class TopicSpool:
         """
         self.keyless = 0
         """The number of records without a key, among those that were read or sampled."""
-        self._has_rows_of_view = False
-        """Whether `_look_for_view` has found that a continuous query writes the topic."""
+        self._partitions: set[int] = set()
+        """The partitions that rows were read from."""
+        self._misfit_fields: set[str] = set()
+        """The declared fields of which a record had a value that the type cannot hold."""
         self._longest = _LINE_BYTES_LEAST
         """The size of the longest line, from which DuckDB's limit for one JSON object is set."""
         self._losses: Counter[str] = Counter()
@@ -161,17 +158,11 @@ class TopicSpool:
 
     def learn(self, rows: Sequence[RecordRow]) -> None:
         """Infer columns from records without adding them as rows. Raises RegistryUnavailable."""
-        self._look_for_view(rows)
         losses = self._losses.copy()
         for row in rows:
             self._learn_key(row, self._line(0, row).get("f"))
         # These records are not rows, so only their schemas that could not be read still count as losses.
         self._losses = losses | Counter(value=self._losses["value"])
-
-    def _look_for_view(self, rows: Sequence[RecordRow]) -> None:
-        """Look at a few records for the header that a continuous query gives each of its rows."""
-        if self._form.may_be_hidden_view and any(LINEAGE_HEADER in dict(row[2]) for row in rows[:10]):
-            self._has_rows_of_view = True
 
     def _learn_key(self, row: RecordRow, fields: dict[str, Any] | None) -> None:
         """Note whether a record's key is an object that repeats some fields of its value, as in a captured table."""
@@ -230,7 +221,7 @@ class TopicSpool:
 
     def add(self, partition: int, rows: Sequence[RecordRow]) -> None:
         """Append records. Raises RegistryUnavailable."""
-        self._look_for_view(rows)
+        self._partitions.add(partition)
         lines = in_halves(
             partial(self._usual_lines, partition), lambda row: encode(self._line(partition, row)), rows
         )
@@ -334,7 +325,7 @@ class TopicSpool:
                 if declared.kind in _STRING_KINDS and (name in strings or value.get(name) is None)
             )
         if self._carriers:
-            line["d"] = self._carried(value if has_schema else read_json(data, is_exact=True))
+            self._carry(line, value if has_schema else read_json(data, is_exact=True))
             fields = {name: field for name, field in fields.items() if name not in self._carriers}
         self._shape.add(fields)
 
@@ -351,15 +342,17 @@ class TopicSpool:
             self._declared.add(schema)
             self._shape.declare(schema.type)
 
-    def _carried(self, value: dict[str, Any]) -> dict[str, Any]:
-        """Return the declared fields as text that DuckDB casts exactly. A field that does not fit is left out."""
-        carried = {}
+    def _carry(self, line: dict[str, Any], value: dict[str, Any]) -> None:
+        """Add the declared fields to a line, as text that DuckDB casts exactly."""
+        carried = line["d"] = {}
         for name, carry in self._carriers.items():
             try:
                 carried[name] = None if value.get(name) is None else carry(value[name])
-            except ValueError:
-                self._losses["field"] += 1
-        return carried
+            except ValueError as error:
+                self._misfit_fields.add(name)
+                line.setdefault("e", {})[name] = (
+                    f"{name} at offset {line['o']} of partition {line['p']}: {error}. {_MISFIT_ADVICE}"
+                )
 
     def warnings(self) -> Iterator[tuple[str, str]]:
         """Yield warnings about data that the table does not show faithfully.
@@ -368,18 +361,11 @@ class TopicSpool:
         """
         for noun, count in (+self._losses).items():
             yield noun, counted(count, noun) + _LOSSES[noun]
-        if self._has_rows_of_view:
-            yield "view", _HIDDEN_VIEW
         if self._shape.has_more_fields:
             yield "fields", f"fields that only _value shows; {FIELDS_MAX} get columns"
         for name, shape in self._shape.fields.items():
             if shape.is_mixed and name.lower() in self._mentioned:
                 yield f"mixed {name}", f"values of unlike types in {name}, which is {shape.sql()}"
-            if shape.has_misfits:
-                yield (
-                    f"misfit {name}",
-                    f"values in {name} that are no {shape.sql()}: they are cast, or else NULL",
-                )
 
     def _built_in_names(self) -> list[str]:
         """Return the names of the built-in columns that the table shows, such as `_offset`."""
@@ -440,27 +426,49 @@ class TopicSpool:
 
         A field that has only ever been null is VARCHAR, or an untyped NULL with `has_untyped_nulls`. With
         `is_latest`, the table has only the last record of each key. With `as_text`, the `typed_strings` are
-        VARCHAR.
+        VARCHAR. A value that does not fit its column's type fails the query, but only if the query uses it.
         """
         built_in = _OWN_COLUMNS | {"_key": f"CAST(line.k AS {KEY_TYPES[self._form.key]})"}
         columns = {name: built_in[name] for name in self._built_in_names()}
         for name, field in self._fields().items():
             if field in self._form.types:
                 columns[name] = uncarried(f"line.d -> {_pointer(field)}", self._form.types[field])
+                if field in self._misfit_fields:
+                    columns[name] = _failing(f"line.e ->> {_pointer(field)}", columns[name])
             elif as_text and field in self._typed_strings:
-                columns[name] = _extraction(_pointer(field), "VARCHAR", is_lenient=False)
+                columns[name] = _extraction(_pointer(field), "VARCHAR")
             else:
                 kind = self._shape.fields[field].sql(_NULL if has_untyped_nulls else "VARCHAR")
-                columns[name] = _extraction(
-                    _pointer(field), kind, is_lenient=self._shape.fields[field].has_misfits
-                )
+                columns[name] = _extraction(_pointer(field), kind)
+                if self._shape.fields[field].has_misfits:
+                    error = (
+                        f"{field} was taken for {kind}, but now has a value of another type. {_MISFIT_ADVICE}"
+                    )
+                    columns[name] = _failing(f"if(line.f IS NOT NULL, {literal(error)}, NULL)", columns[name])
         for name, conversion in () if as_text else self._conversions().items():
             columns[name] = CONVERSIONS[conversion].template.format(columns[name])
+        select_list = ", ".join(f"{source} AS {quoted(name)}" for name, source in columns.items())
+        return f"SELECT {select_list} {self._from_lines(is_latest=is_latest)}"
+
+    def _from_lines(self, *, is_latest: bool) -> str:
         return (
-            f"SELECT {', '.join(f'{source} AS {quoted(name)}' for name, source in columns.items())} "
             f"FROM read_json({literal(str(self._path))}, format = 'newline_delimited', columns = {_LINE}, "
             f"maximum_object_size = {2 * self._longest}, hive_partitioning = false) AS line"
-        ) + (_LAST_OF_KEY if is_latest or self._form.is_view else "")
+        ) + (_LAST_OF_KEY if is_latest else "")
+
+    def split_key(self, database: DuckDBPyConnection) -> tuple[str, int, int] | None:
+        """Return a key that has a current row in several partitions, and two of those."""
+        if len(self._partitions) < 2:
+            return None
+        return database.execute(
+            f"SELECT k, min(p), max(p) FROM (SELECT line.k, line.p {self._from_lines(is_latest=True)})"
+            " GROUP BY k HAVING count(*) > 1 ORDER BY k LIMIT 1"
+        ).fetchone()
+
+    def has_outdated_records(self, database: DuckDBPyConnection) -> bool:
+        """Return whether any record is not the current row of its key."""
+        query = f"SELECT count(*) FROM (SELECT 1 {self._from_lines(is_latest=True)})"
+        return database.execute(query).fetchone() != (self.rows,)
 
 
 def _is_open_decimal(declared: DataType) -> bool:
@@ -472,8 +480,13 @@ def _pointer(field: str) -> str:
     return literal("/" + field.replace("~", "~0").replace("/", "~1"))
 
 
-def _extraction(pointer: str, kind: str, *, is_lenient: bool) -> str:
-    """Return the SQL that reads a field from a line as the type `kind`. With `is_lenient`, a misfit becomes NULL."""
+def _failing(error: str, value: str) -> str:
+    """Return the SQL that raises the text `error` unless that is NULL, and otherwise gives `value`."""
+    return f"CASE WHEN ({error}) IS NOT NULL THEN error({error}) ELSE {value} END"
+
+
+def _extraction(pointer: str, kind: str) -> str:
+    """Return the SQL that reads a field from a line as the type `kind`."""
     if kind == _NULL:
         return "NULL"
     if kind == "JSON":
@@ -482,5 +495,4 @@ def _extraction(pointer: str, kind: str, *, is_lenient: bool) -> str:
         # DuckDB's JSON reader does not resolve the escapes of a BLOB, so such fields are read as text, then cast.
         as_read = _BLOB.sub(lambda match: match[1] or "VARCHAR", kind)
         return f"CAST(json_transform(line.f -> {pointer}, {literal(encode(as_read).decode())}) AS {kind})"
-    cast = "TRY_CAST" if is_lenient else "CAST"
-    return f"{cast}(line.f ->> {pointer} AS {kind})"
+    return f"CAST(line.f ->> {pointer} AS {kind})"

@@ -15,6 +15,8 @@ from rafka.sql.exact import EXACT_MACROS, expand_exact_call, expand_interval_sum
 _HYPHENATED = re.compile(r"\b(?:from|join)\s+([\w.]+-[\w.-]+)", re.IGNORECASE)
 LATEST = re.compile(r"latest\((.+)\)")
 """Matches the table name that replaces a call `latest(topic)` in the syntax tree."""
+CHANGES = re.compile(r"changes\((.+)\)")
+"""The same for `changes(topic)`."""
 WATERMARK = "watermark"
 MACROS = f"CREATE MACRO {WATERMARK}(event_time) AS 'infinity'::TIMESTAMP; {EXACT_MACROS}"
 """What each database needs to run Rafka's own functions. Once all records have been read, every window is complete."""
@@ -47,16 +49,25 @@ def query_text(database: duckdb.DuckDBPyConnection, node: dict[str, Any]) -> str
     return str(database.execute("SELECT json_deserialize_sql(?)", [tree]).fetchall()[0][0])
 
 
-def _name_latest(call: dict[str, Any]) -> None:
-    """Replace a call of `latest` in the syntax tree with a table named `latest(topic)`."""
+def topic_in(table: str) -> str:
+    """Return the name of a table without any `latest()` or `changes()` around it."""
+    call = LATEST.fullmatch(table) or CHANGES.fullmatch(table)
+    return call[1] if call else table
+
+
+def _name_topic_call(call: dict[str, Any]) -> None:
+    """Replace a call of `latest` or `changes` in the syntax tree with a table of a name such as `latest(topic)`."""
+    function = call["function"]["function_name"].lower()
     match call["function"]["arguments"]:
         case [{"expression": {"column_names": [topic]} | {"literal": {"text": topic}}}]:
-            table = table_node(f"latest({topic})", call["alias"] or topic)
+            table = table_node(f"{function}({topic})", call["alias"] or topic)
             kept = {name: call[name] for name in ("sample", "column_name_alias")}
             call.clear()
             call.update(table | kept)
         case _:
-            raise RafkaError('latest() takes one topic, as in latest(users) or latest("users-eu")')
+            raise RafkaError(
+                f'{function}() takes one topic, as in {function}(users) or {function}("users-eu")'
+            )
 
 
 def _without_end(text: str) -> str:
@@ -85,17 +96,19 @@ class SqlStatement:
         self.text = _without_end(text)
         self.root = tree["statements"][0]["node"]
         calls = [node for node in nodes_of(self.root) if node.get("type") == "TABLE_FUNCTION"]
-        latest_calls = [
-            node for node in calls if node["function"].get("function_name", "").lower() == "latest"
+        topic_calls = [
+            node
+            for node in calls
+            if node["function"].get("function_name", "").lower() in ("latest", "changes")
         ]
-        for call in latest_calls:
-            _name_latest(call)
+        for call in topic_calls:
+            _name_topic_call(call)
         exact_calls = list(filter(is_exact_call, nodes_of(self.root)))
         self._name_items(exact_calls)
         for call in reversed(exact_calls):
             expand_exact_call(call, self._parse_expression)
         if (
-            latest_calls or exact_calls or not self.text
+            topic_calls or exact_calls or not self.text
         ):  # the tree has changed, so the text is made from it again
             self.text = query_text(database, self.root)
         self._nodes = list(nodes_of(self.root))

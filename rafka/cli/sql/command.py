@@ -121,7 +121,8 @@ def sql(
     """Run a QUERY in DuckDB's SQL, whose tables are topics; - reads it from standard input.
 
     A table has the fields of the values, and _partition, _offset, _time, _key, _headers and _value. Only committed
-    records are read. latest(TOPIC) is the table of each key's last record.
+    records are read. latest(TOPIC) is the table of each key's last record, and changes(TOPIC) that of all records.
+    The name of a compacted topic means latest(TOPIC), except with --follow and in a continuous query.
 
     Continuous queries are made by CREATE MATERIALIZED VIEW name AS SELECT … and INSERT INTO topic SELECT …, listed by
     SHOW VIEWS, and ended by DROP VIEW name and DROP INSERT INTO topic. CREATE OR REPLACE MATERIALIZED VIEW changes a

@@ -8,13 +8,14 @@ A "place" is a pair of a topic and a partition index. A spool's `fix_types` keep
 so far, so that later results have the same types.
 """
 
-from collections.abc import Sequence
+from collections.abc import Mapping, Sequence
 from typing import NamedTuple
 
 import click
 
 from rafka.cli.network.offsets import PartitionKey
 from rafka.cli.network.pool import ConnectionPool
+from rafka.cli.network.scripts import perform
 from rafka.cli.records.bounds import Start, StopCondition, offsets_at
 from rafka.cli.records.consumer import NO_END, ConsoleConsumer
 from rafka.cli.records.session import PollLoop
@@ -22,7 +23,12 @@ from rafka.cli.records.subscription import Subscription
 from rafka.cli.sql.output import ResultPrinter
 from rafka.cli.terminal.progress import ProgressLine
 from rafka.client.batches.reader import ConsumerBatch
-from rafka.client.offsets import EARLIEST, LATEST, READ_COMMITTED, Position
+from rafka.client.batches.unstable import UnstableReader
+from rafka.client.cleanup_policies import cleanup_policies
+from rafka.client.offsets import EARLIEST, LATEST, READ_COMMITTED, Position, TopicPartition
+from rafka.client.reports import records
+from rafka.core.record.reader import RecordRow
+from rafka.net.compression import Compression
 from rafka.sql.session import SqlSession, UnknownField
 
 SAMPLE_OFFSETS = 20
@@ -67,8 +73,10 @@ class SpoolFiller:
         self._warned: set[str] = set()
 
     def _take(self, batch: ConsumerBatch) -> None:
-        rows = batch.rows()
-        topic, partition = batch.place
+        self._add(batch.place, batch.rows())
+
+    def _add(self, place: PartitionKey, rows: list[RecordRow]) -> None:
+        topic, partition = place
         since, until = self._bounds.since, self._bounds.until
         # Each record's timestamp, row[3], is checked, since timestamps need not rise with offsets.
         if since is not None or until is not None:
@@ -122,7 +130,14 @@ class SpoolFiller:
         """Read up to the bounds, or until the query's LIMIT is met."""
         bounds = self._bounds
         spools = self._session.spools
-        ends = offsets_at(self._cluster, self._places, LATEST if bounds.until is None else bounds.until)
+        self._session.take_cleanup_policies(perform(self._cluster, cleanup_policies, list(spools)))
+        stable_ends = offsets_at(self._cluster, self._places, LATEST)
+        partitions = [TopicPartition(*place) for place in self._places]
+        high_watermarks = perform(self._cluster, records.offsets_at, partitions, LATEST)
+        ends = stable_ends
+        if bounds.until is not None:
+            ends_in_time = offsets_at(self._cluster, self._places, bounds.until)
+            ends = {partition: min(end, ends_in_time[partition]) for partition, end in ends.items()}
         if bounds.until_offset is not None:
             ends = {partition: min(end, bounds.until_offset) for partition, end in ends.items()}
         consumer = ConsoleConsumer(self._cluster, self._take, StopCondition(to_end=True), spools)
@@ -136,11 +151,27 @@ class SpoolFiller:
                     if self._session.has_reached_limit():
                         break
                     check_at = 4 * rows
+            else:
+                self._fill_behind_open_transactions(stable_ends, high_watermarks)
+        self._session.check_rows()
         if empty := [topic for topic, spool in spools.items() if not spool.rows]:
             self._sample(empty)
         if not bounds.is_whole:
             self._sample_until_bound(FIRST_CHECK_ROWS)
         self._warn_of_values()
+
+    def _fill_behind_open_transactions(
+        self, stable_ends: Mapping[PartitionKey, int], high_watermarks: Mapping[TopicPartition, int]
+    ) -> None:
+        codecs = Compression()
+        for partition, high_watermark in high_watermarks.items():
+            start = max(stable_ends[partition], self._bounds.from_offset or 0)
+            stop = min(high_watermark, self._bounds.until_offset or high_watermark)
+            # The markers that commit the wanted records may lie beyond `stop`.
+            reader = UnstableReader(partition, range(start, high_watermark), codecs)
+            while start < stop and not reader.is_done:
+                for batch in perform(self._cluster, reader.fetch):
+                    self._add(partition, batch.rows(codecs, start, stop))
 
     def follow(self, printer: ResultPrinter) -> None:
         """Answer the query for the records of each poll, until its LIMIT is met."""
@@ -175,13 +206,8 @@ class SpoolFiller:
             spool.fix_types()
 
     def _warn_of_values(self) -> None:
-        for topic, spool in self._session.spools.items():
-            for about, problem in spool.warnings():
-                self._warn(f"{about} {topic}", f"{topic} has {problem}")
-            if spool.keyless and f"latest({topic.lower()})" in self._session.tables:
-                self._warn(
-                    f"keyless {topic}", f"{topic} has records without a key, which latest() leaves out"
-                )
+        for about, warning in self._session.warnings():
+            self._warn(about, warning)
 
     def _warn(self, about: str, text: str) -> None:
         if about not in self._warned:

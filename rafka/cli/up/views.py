@@ -25,7 +25,7 @@ from rafka.client.views import ViewDefinition
 from rafka.core.errors import RafkaError
 from rafka.formats.settings.errors import SettingError
 from rafka.sql.session import THREAD_BYTES, TableChoices, UnknownField, sql_session
-from rafka.sql.statement import LATEST
+from rafka.sql.statement import LATEST, topic_in
 from rafka.sql.views.catalog import ViewCatalog, ViewStatement
 from rafka.sql.views.planner import definition_of
 
@@ -36,7 +36,7 @@ def _sources_by_view(project: ProjectFile) -> dict[str, list[str]]:
     for name, table in project.tables.views.items():
         with project.locating("views", name, "query"), sql_session(table.query, THREAD_BYTES) as session:
             # The table `latest(orders)` reads the topic `orders`.
-            sources[name] = [LATEST.sub(r"\1", ".".join(path)) for path in session.statement.tables]
+            sources[name] = [topic_in(".".join(path)) for path in session.statement.tables]
     try:
         return {name: sources[name] for name in TopologicalSorter(sources).static_order() if name in sources}
     except CycleError as error:

@@ -18,7 +18,9 @@ import attrs
 from starlette.requests import Request
 
 from rafka.client.batches.ranges import AtDeleted, AtOpenTransaction, RangeReader, RecordsLost
-from rafka.client.offsets import EARLIEST, READ_COMMITTED, TopicPartition
+from rafka.client.batches.unstable import UnstableReader
+from rafka.client.cleanup_policies import cleanup_policies
+from rafka.client.offsets import EARLIEST, LATEST, READ_COMMITTED, TopicPartition
 from rafka.client.reports.records import offsets_at
 from rafka.client.reports.views import statuses_in_catalogs
 from rafka.client.views import CatalogContents, only_views, read_catalogs, stable_offsets
@@ -94,6 +96,9 @@ class ConsoleQuery:
         topic = ""
         while True:
             match await self._exchange(child, reply):
+                case {"policies": list(topics)}:
+                    names = [name for name in orders["topics"] if name in topics]
+                    reply = await self._page.admin.perform(cleanup_policies, names)
                 case {"read": str(topic)}:
                     if topic not in self._readers:
                         is_view = topic in only_views(orders["queries"])
@@ -142,20 +147,23 @@ class ConsoleQuery:
         browser = RecordQuery(page)
         metadata = await self._page.topic(topic)
         partitions = [TopicPartition(topic, partition.partition_index) for partition in metadata.partitions]
-        ends = await admin.perform(stable_offsets, partitions)
+        stable_ends = await admin.perform(stable_offsets, partitions)
+        ends = await admin.perform(offsets_at, partitions, LATEST)
         starts = await admin.perform(offsets_at, partitions, EARLIEST if since_ms is None else since_ms)
         for partition in partitions:
             if starts[partition] < 0:  # all records are older
                 continue
-            reader = RangeReader(
+            stable_reader = RangeReader(
                 partition,
-                range(starts[partition], ends[partition]),
+                range(starts[partition], stable_ends[partition]),
                 isolation=READ_COMMITTED,
                 at_open_transaction=AtOpenTransaction.WAIT,
                 at_deleted=AtDeleted.FAIL,
                 fetch_bytes=FETCH_BYTES,
             )
-            while not reader.is_done:
+            unstable = range(max(starts[partition], stable_ends[partition]), ends[partition])
+            unstable_reader = UnstableReader(partition, unstable, CODECS)
+            while not (reader := unstable_reader if stable_reader.is_done else stable_reader).is_done:
                 try:
                     batches = await admin.perform(reader.fetch)
                 except RecordsLost:

@@ -44,6 +44,17 @@ def children(monkeypatch):
     return started
 
 
+def test_a_compacted_topic_has_its_current_rows_even_behind_an_open_transaction(broker, console):
+    broker.create_topic("balances", 1, cleanup_policy="compact")
+    broker.produce("balances", ("ann", '{"n": 1}'))
+    with Producer(broker.bootstrap, transactional_id="open") as producer, producer.transaction():
+        producer.send("balances", '{"n": 4000}', key="cy")
+        producer.flush()
+        broker.produce("balances", ("ann", '{"n": 20}'), ("bob", '{"n": 300}'))
+        query = "SELECT 'sums ' || (SELECT sum(n) FROM balances) || ' and ' || sum(n) AS sums FROM changes(balances)"
+        assert "sums 320 and 321" in run(console, query).text
+
+
 def test_committed_records_are_queried_within_a_period(broker, console, topic):
     def order(amount):
         return json.dumps({"customer": MARKUP, "amount": amount})
