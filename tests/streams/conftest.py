@@ -14,6 +14,12 @@ def broker():
 
 
 @pytest.fixture
+def unnamed_steps(monkeypatch):
+    """Let a topology have several unnamed steps of one kind, for tests of many graphs whose state is never kept."""
+    monkeypatch.setattr("rafka.streams.dsl.topology.check_store_names", lambda _plan: None)
+
+
+@pytest.fixture
 def admin(broker):
     with Admin(broker.bootstrap) as client:
         yield client

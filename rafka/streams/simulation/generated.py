@@ -6,6 +6,7 @@ can follow any other. The event times are milliseconds apart, so that windows cl
 
 from collections.abc import Callable, Iterator
 from functools import reduce
+from itertools import count
 from operator import add
 from random import Random
 from typing import Any, Final, NamedTuple
@@ -75,6 +76,7 @@ class GeneratedCase:
         self._is_sequence = not self._disorder
         """Whether the order of the records at the end of the chain is certain, so that a step may depend on it."""
         self._topics: list[str] = []
+        self._names = (f"step-{number}" for number in count())
         events = self._source()
         ends = []
         aside = Random(f"aside {seed}")  # noqa: S311 – test input
@@ -106,9 +108,9 @@ class GeneratedCase:
         return self._rekeyed(events) if chance.random() < 0.75 else events
 
     def _rekeyed(self, events: _Events) -> _Events:
-        count = self._chance.choice([1, 3, 5])
+        key_count = self._chance.choice([1, 3, 5])
         salt = self._chance.randrange(100)
-        return events.key_by(lambda event: KEYS[_mixed(salt, event["n"])["n"] % count])
+        return events.key_by(lambda event: KEYS[_mixed(salt, event["n"])["n"] % key_count])
 
     def _grace(self) -> str:
         return f"{self._disorder + self._chance.choice([0, 0, 10])}ms"
@@ -127,10 +129,12 @@ class GeneratedCase:
         )
         if self._is_sequence and self._chance.random() < 0.5:
             results = (
-                events.map(_number).window(windows).reduce(lambda first, second: _mixed(first, second)["n"])
+                events.map(_number)
+                .window(windows)
+                .reduce(lambda first, second: _mixed(first, second)["n"], name=next(self._names))
             )
         else:
-            results = events.window(windows).sum(_number)
+            results = events.window(windows).sum(_number, name=next(self._names))
         self._is_sequence = False
         return results.suppress().map_items(lambda window, result: (window.key, _mixed(window.start, result)))
 
@@ -139,7 +143,9 @@ class GeneratedCase:
         how: Any = self._chance.choice(["inner", "left", "outer"])
         within = f"{self._chance.choice([0, 10])}ms", f"{self._chance.choice([5, 15])}ms"
         self._is_sequence = False
-        return events.join(other, _joined, how=how, within=within, grace=self._grace())
+        return events.join(
+            other, _joined, how=how, within=within, grace=self._grace(), name=next(self._names)
+        )
 
     def _join_itself(self, events: _Events) -> _Events:
         """Make a task read what it has written itself."""
@@ -151,17 +157,21 @@ class GeneratedCase:
 
     def _look_up(self, events: _Events) -> _Events:
         is_moved = self._chance.random() < 0.3
-        rows = self._rekeyed(self._source()).to_table() if is_moved else table(self._topic("table"))
+        rows = (
+            self._rekeyed(self._source()).to_table(name=next(self._names))
+            if is_moved
+            else table(self._topic("table"))
+        )
         return events.join(rows, _joined, how="left")
 
     def _process(self, events: _Events) -> _Events:
         punctuations = [every("30ms", _census)] * (self._chance.random() < 0.3)
         self._is_sequence, self.may_move = False, self.may_move and not punctuations
-        return events.process(_chain, *punctuations)
+        return events.process(_chain, *punctuations, name=next(self._names))
 
     def _fold(self, events: _Events) -> _Events:
         combine: Callable[[Any, Any], Any] = _joined
-        return events.reduce(combine).to_stream()
+        return events.reduce(combine, name=next(self._names)).to_stream()
 
     def _aside(self, events: _Events, chance: Random) -> Stream[Any, Any]:
         """Return a side branch at which the chain ends: a ranking, a join of windowed results, count windows or
@@ -171,15 +181,21 @@ class GeneratedCase:
         windowed = events.window(
             chance.choice([tumbling("20ms", grace=grace), hopping("40ms", every="20ms", grace=grace)])
         )
-        means = windowed.mean(_number).map_with_key(lambda window, mean: [mean, window.key])
+        means = windowed.mean(_number, name=next(self._names)).map_with_key(
+            lambda window, mean: [mean, window.key]
+        )
         results: list[Stream[Any, Any]] = [
-            means.group_by(lambda row: KEYS[len(row[1]) % 2]).top(2).suppress(),
-            windowed.max(_number).join(windowed.distinct(_number), lambda *both: both).suppress(),
+            means.group_by(lambda row: KEYS[len(row[1]) % 2]).top(2, name=next(self._names)).suppress(),
+            windowed.max(_number, name=next(self._names))
+            .join(
+                windowed.distinct(_number, name=next(self._names)), lambda *both: both, name=next(self._names)
+            )
+            .suppress(),
         ]
         if self._is_sequence:
-            results.append(events.window(counted(2)).min(_number).suppress())
+            results.append(events.window(counted(2)).min(_number, name=next(self._names)).suppress())
         if self._is_sequence and not self.is_quiet:  # a quiet run does not wait for timers
-            results += [events.process(_remind, on_timer=_recall, ttl="25ms")] * 2
+            results += [events.process(_remind, on_timer=_recall, ttl="25ms", name=next(self._names))] * 2
         return chance.choice(results)
 
     def _records(self) -> Iterator[GeneratedRecord]:

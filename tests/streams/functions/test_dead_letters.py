@@ -37,7 +37,7 @@ def remember(key, value, context):
 STATEFUL = {
     "count": lambda events: events.count(),
     "table": lambda events: events.to_table(),
-    "processor": lambda events: events.process(remember),
+    "processor": lambda events: events.process(remember, name="memory"),
     "tumbling": lambda events: events.window(tumbling("10ms", grace="20ms")).count(),
     "hopping": lambda events: events.window(hopping("10ms", every="3ms", grace="0s")).count(),
     "sliding": lambda events: events.window(sliding("10ms", grace="3ms")).count(),

@@ -149,7 +149,7 @@ def test_a_foreign_key_whose_answers_are_overtaken(changes, how, random):
 def test_the_groups_of_a_table(changes):
     groups = table("left").map_with_key(pair).group_by(lambda row: foreign(row[1]))
     members = groups.aggregate(set, lambda keys, row: keys | {row[0]}, lambda keys, row: keys - {row[0]})
-    both = members.map(sorted).join(groups.count(), pair).filter(operator.itemgetter(1))
+    both = members.map(sorted).join(groups.count(name="sizes"), pair).filter(operator.itemgetter(1))
     for left, _, result in follow(both.to("out") + stream("right").to("other"), changes):
         keys = {
             group: sorted(k for k in left if left[k] == group) for group in left.values() if foreign(group)

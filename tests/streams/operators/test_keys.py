@@ -122,7 +122,8 @@ def test_a_join_refuses_another_order_of_a_keys_fields_only_where_it_would_miss_
 
 
 def test_two_orders_of_fields_are_a_warning_while_the_producers_may_partition_by_something_else(caplog):
-    driver = TestDriver(table("a", key="json").join(table("b", key="json"), max).to("out"), partitions=2)
+    joined = stream("a", key="json").join(stream("b", key="json"), max, within="1s", grace="0s")
+    driver = TestDriver(joined.to("out"), partitions=2)
     driver.send("a", 1, key={"tenant": 1, "id": 7}, partition=0)
     driver.send("b", 2, key={"id": 7, "tenant": 1}, partition=0)
     assert [value for _, value in driver.read("out")] == [2]
@@ -226,8 +227,8 @@ def test_a_table_of_another_partitioner_stops_a_join_until_it_is_repartitioned()
     assert len(driver.read("out")) == len(USERS)
 
 
-def test_two_topics_may_share_another_partitioner_but_not_differ():
-    joined = stream("clicks").join(table("rows"), max).to("out")
+def test_two_streams_may_share_another_partitioner_but_not_differ():
+    joined = stream("clicks").join(stream("rows"), max, within="1s", grace="0s").to("out")
     alike, unlike = TestDriver(joined, partitions=2), TestDriver(joined, partitions=2)
     by_crc(alike, "rows")
     by_crc(alike, "clicks")

@@ -136,11 +136,13 @@ def without_deleted(rows):
 @pytest.mark.parametrize(
     "first_seed", [0, *(pytest.param(seed, marks=pytest.mark.long) for seed in range(GRAPHS, 4000, GRAPHS))]
 )
+@pytest.mark.usefixtures("unnamed_steps")
 def test_each_table_of_a_random_graph_has_the_rows_of_its_definition(first_seed):
     seeds = range(first_seed, first_seed + GRAPHS)
     assert list(filter(None, map(first_difference, seeds))) == []
 
 
+@pytest.mark.usefixtures("unnamed_steps")
 def test_a_row_is_deleted_if_its_table_reaches_a_join_directly_and_through_a_foreign_key():
     orders, shops = table("orders", "text"), table("shops", "text")
     live = orders.filter(lambda state: state != "cancelled").join(

@@ -67,6 +67,7 @@ VIEWS = {
 }
 
 
+@pytest.mark.usefixtures("unnamed_steps")
 @pytest.mark.parametrize("name", VIEWS)
 def test_each_change_gives_the_present_row_and_only_a_written_row_is_deleted(name):
     build, definition = VIEWS[name]

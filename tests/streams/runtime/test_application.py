@@ -415,5 +415,7 @@ def test_a_bound_that_refuses_an_internal_topic_stops_the_application_until_it_i
         admin.alter_configs("", {"topic.floors": None}, kind=BROKER)
     assert "segment.bytes must be at least 104857600 (topic.floors of the cluster)" in told
     assert "create them beforehand" in told
-    site.count("a", what=counting)
+    site.send("a")
+    with site.app(counting):  # the source is committed before the repartition topic is read
+        site.broker.wait_for(site.sink, 1)
     assert site.output() == [("a", 1)]
