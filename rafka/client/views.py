@@ -132,6 +132,8 @@ class SourceSchemas:
     traits: TableTraits | None = None
     guesses: list[list[str]] = attrs.Factory(list)
     """The path of each field that has only been null, and was taken for text. "" stands for a list's elements."""
+    declared: list[str] = attrs.Factory(list)
+    """The fields whose types the user has chosen, which the next version of a view inherits."""
 
 
 @attrs.frozen
@@ -161,7 +163,7 @@ class ViewDetails:
 
     def header(self) -> tuple[str, bytes]:
         fields = attrs.asdict(
-            self, filter=lambda field, value: value or field.name not in ("traits", "guesses")
+            self, filter=lambda field, value: value or field.name not in ("traits", "guesses", "declared")
         )
         del fields["is_stored"]
         return DETAILS_HEADER, json.dumps(fields, default=sorted).encode()

@@ -15,6 +15,7 @@ first. A continuous query reads a plain name as all records, unless it is that o
 """
 
 import os
+import re
 from collections.abc import Collection, Iterator, Mapping
 from contextlib import contextmanager, suppress
 from difflib import get_close_matches
@@ -49,6 +50,8 @@ _UNKNOWN_FIELD = (
 """Parts of DuckDB's error messages for an unknown column or field."""
 _TYPE_ERRORS = (duckdb.BinderException, duckdb.DataError, duckdb.InvalidInputException)
 """DuckDB's errors for a type or a value that a cast or a function cannot take."""
+_GUESSED = re.compile(r"BIGINT|HUGEINT|DOUBLE|VARCHAR|BOOLEAN|JSON|STRUCT|MAP")
+"""Matches the start of the types that a JSON value can suggest."""
 
 
 class UnknownField(RafkaError):
@@ -76,6 +79,27 @@ class TableChoices:
         return {
             name: kind for name, kind in self.columns.items() if not name.startswith(prefixes)
         } | topic_types
+
+    def inheriting(self, view: ViewDefinition, topics: Collection[str]) -> "TableChoices":
+        """Return these choices, completed by those of a view for the `topics` that its new version still reads."""
+        keys = dict(self.keys)
+        columns = dict(self.columns)
+        for table, source in view.sources.items():
+            if source.topic not in topics:
+                continue
+            if "" not in self.keys:
+                keys.setdefault(source.topic, source.key_format)
+            known = view.details.schemas.get(table)
+            chosen = self.types_in(source.topic, topics)
+            for column, field in source.fields.items():
+                kind = source.columns[column]
+                # A definition need not list a declared type that neither a schema nor a value can have given.
+                is_declared = known and (
+                    field in known.declared or not (field in known.fields or _GUESSED.match(kind))
+                )
+                if is_declared and field not in chosen:
+                    columns[f"{source.topic}.{field}"] = kind
+        return TableChoices(self.schemas, keys, columns)
 
 
 def _topic_of(path: tuple[str, ...], topics: Collection[str]) -> str | None:
@@ -113,6 +137,10 @@ class SqlSession:
         """The topic behind each table of the query, by the table's name in lower case."""
         self._is_compacted: dict[str, bool | None] = {}
         """Whether a topic's plain name means its current rows. None if the cluster does not say."""
+
+    def topics_among(self, topics: Collection[str]) -> set[str]:
+        """Return those of the topics that the query reads. Raises RafkaError."""
+        return {topic for path in self.statement.tables if (topic := _topic_of(path, topics))}
 
     def choose_topics(
         self, topics: Collection[str], choices: TableChoices, queries: Mapping[str, ViewDefinition]

@@ -217,7 +217,9 @@ class TopicSpool:
             if field in columns and field not in self._form.types
             for path in shape.guesses()
         ]
-        return SourceSchemas(sorted(fields), fingerprints, key, self._traits(), guesses)
+        return SourceSchemas(
+            sorted(fields), fingerprints, key, self._traits(), guesses, sorted(self._form.types)
+        )
 
     def add(self, partition: int, rows: Sequence[RecordRow]) -> None:
         """Append records. Raises RegistryUnavailable."""
@@ -464,6 +466,11 @@ class TopicSpool:
             f"SELECT k, min(p), max(p) FROM (SELECT line.k, line.p {self._from_lines(is_latest=True)})"
             " GROUP BY k HAVING count(*) > 1 ORDER BY k LIMIT 1"
         ).fetchone()
+
+    @property
+    def has_unread_schemas(self) -> bool:
+        """Whether a value had a schema id, but no schema to read it with."""
+        return bool(self._losses["value"])
 
     def has_outdated_records(self, database: DuckDBPyConnection) -> bool:
         """Return whether any record is not the current row of its key."""

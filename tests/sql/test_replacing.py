@@ -328,3 +328,35 @@ def test_a_view_is_replaced_while_records_arrive_and_the_runner_serves_metrics(b
         # The new version processes all records again, and both versions compete with the writer for the CPU.
         until(lambda: write(5) and is_settled(catalog), "the view has switched", patience_s=120)
         until(lambda: has_rows(10, 3), "the view has exactly the new rows")
+
+
+def test_a_new_version_that_would_forget_deleted_records_needs_consent():
+    totals = "MATERIALIZED VIEW totals AS SELECT who, sum(amount) AS total{} FROM orders GROUP BY who"
+    with rafka.testing.broker() as broker, Admin(broker.bootstrap) as admin:
+        order(broker, 3)
+        sql(broker, "CREATE " + totals.format(""))
+        admin.delete_records({TopicPartition("orders", 0): 1})
+        replacement = "CREATE OR REPLACE " + totals.format(", count(*) AS n")
+        assert "--allow-loss" in sql(broker, replacement, code=1)
+        assert not ViewCatalog(admin, broker.bootstrap).contents().replacements
+        assert sql(broker, replacement, "--allow-loss") == [["totals"]]
+
+
+def test_a_new_version_inherits_the_options_that_are_not_given():
+    statement = (
+        "CREATE OR REPLACE MATERIALIZED VIEW totals AS SELECT who, sum(amount) AS {} FROM orders GROUP BY who"
+    )
+
+    def replaced(name, *options):
+        sql(broker, statement.format(name), *options)
+        source = (
+            ViewCatalog(admin, broker.bootstrap).contents().replacements["totals"].version.sources["orders"]
+        )
+        return source.columns["amount"], source.columns["who"], source.key_format, source.keep_ms
+
+    with rafka.testing.broker() as broker, Admin(broker.bootstrap) as admin:
+        order(broker, 3)
+        types = "--column", "amount=DECIMAL(9,2)", "--column", "who=JSON"
+        sql(broker, statement.format("a"), *types, "--key-format", "bytes", "--keep", "1h")
+        assert replaced("b") == ("DECIMAL(9,2)", "JSON", "bytes", 3_600_000)
+        assert replaced("c", "--column", "amount=DOUBLE", "--keep", "1s") == ("DOUBLE", "JSON", "bytes", 1000)

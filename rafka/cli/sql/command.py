@@ -102,6 +102,11 @@ def read_memory(_ctx: click.Context, _param: click.Parameter, text: str) -> int:
     help="For a new continuous query: records leave its tables at this age, which limits the size of its state.",
 )
 @click.option(
+    "--allow-loss",
+    is_flag=True,
+    help="Replace a view even if its sources no longer have all records.",
+)
+@click.option(
     "--run", is_flag=True, help="After any QUERY, keep all continuous queries running until Ctrl-C."
 )
 @click.option(
@@ -159,10 +164,19 @@ def sql(
         with exit_on_sigterm():
             statement = views.view_statement(text)
             if not (statement and statement.query):
-                refuse_idle(ctx, ("keep",), "CREATE MATERIALIZED VIEW or INSERT INTO")
+                refuse_idle(ctx, ("keep", "allow_loss"), "CREATE MATERIALIZED VIEW or INSERT INTO")
             if statement:
                 refuse_idle(ctx, (*ReadingBounds._fields, "follow", "output", "as_text"), "a SELECT")
-                views.execute(statement, bootstrap, choices, form, options["keep"], will_run=options["run"])
+                views.execute(
+                    statement,
+                    bootstrap,
+                    choices,
+                    form,
+                    options["keep"],
+                    will_run=options["run"],
+                    inherits=True,
+                    allows_loss=options["allow_loss"],
+                )
             elif query is not None:
                 _run(text, bootstrap, bounds, choices, memory, form, output, follow)
         if options["run"]:

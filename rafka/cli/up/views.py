@@ -121,7 +121,7 @@ def _apply_view(
             warn(
                 project.place("views", name),
                 f"the view {name} is left as it is, because a new version would not count the records that"
-                f" {incomplete[0]} has deleted; CREATE OR REPLACE in `rafka sql` changes it",
+                f" {incomplete[0]} has deleted; CREATE OR REPLACE in `rafka sql --allow-loss` changes it",
             )
             return None
     uncreated_views = project.tables.views.keys() - contents.definitions.keys()

@@ -82,7 +82,9 @@ def create_query(catalog: ViewCatalog, view: ViewDefinition, *, is_compacted: bo
     return list(dict.fromkeys([*warnings, *_encryption_warnings(catalog, view)]))
 
 
-def replace_view(catalog: ViewCatalog, contents: CatalogContents, version: ViewDefinition) -> list[str]:
+def replace_view(
+    catalog: ViewCatalog, contents: CatalogContents, version: ViewDefinition, *, allows_loss: bool = False
+) -> list[str]:
     """Store a new version of a view, if the queries that read the view can follow it. Return warnings."""
     from rafka.sql.views.evolution import check_readers, has_same_keys, with_stable_keys
 
@@ -95,10 +97,12 @@ def replace_view(catalog: ViewCatalog, contents: CatalogContents, version: ViewD
     version = with_stable_keys(current, version)
     check_readers(catalog, contents, version)
     warnings = _tolerated_warnings(catalog, version)
-    warnings += [
-        f"{topic} may have lost old records, which the new version of {version.name} will not count"
-        for topic in catalog.incomplete_sources(version)
-    ]
+    incomplete = [topic for topic in catalog.incomplete_sources(version) if topic in current.source_topics]
+    if incomplete and not allows_loss:
+        raise RafkaError(
+            f"{incomplete[0]} may have lost records that {version.name} has counted, and the new version would not"
+            " count them. Nothing was changed: to replace the view all the same, add --allow-loss"
+        )
     lost_columns = [name for name in current.columns if name not in version.columns]
     changes_keys = not has_same_keys(current, version)
     if lost_columns or changes_keys:
