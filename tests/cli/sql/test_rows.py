@@ -24,7 +24,7 @@ def cells(cli, query, *options):
 def refusal(cli, query, *options):
     result = run(cli, query, *options)
     assert (result.exit_code, result.stdout) == (1, ""), result.output
-    return result.stderr
+    return json.loads(result.stderr.splitlines()[-1])["error"]
 
 
 def write(cli, topic, value):
