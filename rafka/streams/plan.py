@@ -91,6 +91,8 @@ class SubtopologyPlan:
     """Takes the dropped records of sources without a dead-letter topic. None if there can be no such records."""
     timed_sources: tuple[str, ...] = ()
     """The source topics whose event times close windows or fire timers, here or in a later subtopology."""
+    table_sinks: tuple[str, ...] = ()
+    """The sink topics to which the topology writes only the changes of tables."""
     origins: tuple[str, ...] = ()
     """All source topics of the topology. A sink that it creates inherits their encryption and masks."""
     order: TaskOrder = attrs.field(factory=TaskOrder, repr=False)

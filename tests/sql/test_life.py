@@ -262,13 +262,12 @@ def test_the_target_of_an_insert_keeps_its_results_and_doubtful_queries_get_warn
             broker, "INSERT INTO people PRIMARY KEY (who) SELECT who, amount FROM orders"
         )
         assert admin.describe_configs("people")["cleanup.policy"].value == "compact"
-        assert "set its cleanup.policy to compact" in warnings_of(
-            broker,
-            "INSERT INTO counts SELECT who, count(*) FROM short GROUP BY who",
-            "--column",
-            "who=VARCHAR",
-        )
-        assert admin.describe_configs("counts")["cleanup.policy"].value == "delete"
+        counting = "INSERT INTO {} SELECT who, count(*) FROM orders GROUP BY who"
+        assert "warning" not in warnings_of(broker, counting.format("counts"))
+        assert admin.describe_configs("counts")["cleanup.policy"].value == "compact"
+        admin.create_topic("expiring")
+        assert "cleanup.policy=compact" in sql(broker, counting.format("expiring"), code=1)
+        assert sql(broker, counting.format("expiring"), "--allow-loss") == [["expiring"]]
         assert 'read latest("people")' in warnings_of(
             broker, "CREATE MATERIALIZED VIEW v AS SELECT count(*) FROM people"
         )

@@ -104,7 +104,7 @@ def read_memory(_ctx: click.Context, _param: click.Parameter, text: str) -> int:
 @click.option(
     "--allow-loss",
     is_flag=True,
-    help="Replace a view even if its sources no longer have all records.",
+    help="Replace a view whose sources no longer have all records, or INSERT changing rows into a topic that expires.",
 )
 @click.option(
     "--run", is_flag=True, help="After any QUERY, keep all continuous queries running until Ctrl-C."

@@ -35,11 +35,13 @@ from rafka.operations.strictness import tolerated
 from rafka.sql.views.catalog import COMPACTED, LOOK_S, STOP_S, CatalogRecord, ViewCatalog
 
 
-def create_query(catalog: ViewCatalog, view: ViewDefinition, *, is_compacted: bool = False) -> list[str]:
+def create_query(
+    catalog: ViewCatalog, view: ViewDefinition, *, is_compacted: bool = False, allows_loss: bool = False
+) -> list[str]:
     """Create a query's topics, store its definition, and return warnings.
 
-    Of two views with one name, the first to create the topic wins. `is_compacted` applies to the new topic of an
-    INSERT.
+    Of two views with one name, the first to create the topic wins. The new topic of an INSERT is compacted if its
+    rows can change, or with `is_compacted`.
     """
     if STATE_TOPICS.fullmatch(view.name):
         raise RafkaError(f"{view.name} holds Rafka's own state: name another topic")
@@ -58,8 +60,18 @@ def create_query(catalog: ViewCatalog, view: ViewDefinition, *, is_compacted: bo
     name_is_taken = RafkaError(f"there is a topic {view.name} already: a view needs a name of its own")
     if view.is_view and view.name in existing.difference(leftovers):
         raise name_is_taken
-    # Without a declared key, the readers of an INSERT's topic may rely on every change, and others may write to it.
-    settings = COMPACTED if view.is_view or is_compacted else _retention_of_sources(catalog, view)
+    is_table = view.is_view or is_compacted or view.details.can_retract
+    if (
+        is_table
+        and view.name in existing
+        and not allows_loss
+        and catalog.retention_ms(view.name) not in (None, inf)
+    ):
+        raise RafkaError(
+            f"{view.name} deletes old records, and so would lose the rows that stop changing: run `rafka topic alter"
+            f" {view.name} --config cleanup.policy=compact`, or add --allow-loss"
+        )
+    settings = COMPACTED if is_table else _retention_of_sources(catalog, view)
     catalog.session.perform(need_topic_permissions, [catalog.topic], AclOperation.WRITE)
     catalog.session.perform(
         need_topic_permissions, [*view.source_topics, *([view.name] if view.is_view else [])]

@@ -210,6 +210,7 @@ class _Compiler:
         source_topics = {topics[reader] for reader in readers if reader.topic}
         table_topics = {topics[reader] for reader in readers if reader.kind == "table"}
         sink_topics = {topics[writer] for writer in writers if writer.topic}
+        stream_sinks = {step.topic for step in self._order if step.kind == "to" and not step.writes_table}
         groups = _components(self._inputs(operation) for operation in members if _works_by_key(operation))
         return SubtopologyPlan(
             id=name,
@@ -229,6 +230,7 @@ class _Compiler:
             dead_letters=failures,
             dropped_topic=dropped_topic,
             timed_sources=tuple(sorted({topics[reader] for reader in timed_sources})),
+            table_sinks=tuple(sorted(sink_topics - stream_sinks - dead_letter_topics)),
             origins=tuple(sorted({step.topic for step in self._order if step.intake and step.topic})),
         )
 

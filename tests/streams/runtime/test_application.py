@@ -67,6 +67,13 @@ def test_a_time_far_ahead_is_kept_as_a_dead_letter_and_makes_no_record_late(site
     assert admin.describe_configs(dropped)["retention.ms"].value == "-1"
 
 
+def test_the_topic_of_a_table_is_created_compacted_and_that_of_a_stream_is_not(site, admin):
+    copy = f"{site.name}.copy"
+    site.count("a", what=site.counting + site.events.to(copy))
+    policies = [admin.describe_configs(topic)["cleanup.policy"].value for topic in (site.sink, copy)]
+    assert policies == ["compact", "delete"]
+
+
 def test_a_changelog_of_many_turns_is_restored_in_several_writes(site, monkeypatch):
     spreading = topology(
         site.events.process(

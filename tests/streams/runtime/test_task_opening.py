@@ -26,7 +26,12 @@ def metadata_of(name):
 def test_an_input_that_is_denied_while_the_sinks_are_looked_up_is_a_retriable_error():
     cluster = SimpleNamespace(topology=Topology(), track=lambda names: None)
     plan = SimpleNamespace(
-        stores=[], input_topics=["in"], repartition_sinks=[], sink_topics=["out"], dead_letter_topics=[]
+        stores=[],
+        input_topics=["in"],
+        repartition_sinks=[],
+        sink_topics=["out"],
+        dead_letter_topics=[],
+        table_sinks=[],
     )
     script = look_up_task(SimpleNamespace(cluster=cluster), plan, 0, {}, is_active=True)
     next(script)

@@ -11,7 +11,7 @@ and a "resumption" says whether a stored position is still in the log, or lies b
 """
 
 from collections.abc import Iterable, Mapping
-from typing import NamedTuple, TypeAlias
+from typing import Final, NamedTuple, TypeAlias
 
 from rafka.client.dead_letters.topics import ensure_lasting_topic
 from rafka.client.errors import BrokerError, check
@@ -35,6 +35,8 @@ from rafka.core.types import Uuid
 from rafka.streams.plan import SubtopologyPlan
 from rafka.streams.runtime.engine.offsets import StampedOffset, brief_id, committed_offsets
 from rafka.streams.runtime.engine.storage import ChangelogCheckpoint
+
+_BROKER_DEFAULT: Final = -1
 
 Checkpoints: TypeAlias = Mapping[TopicPartition, ChangelogCheckpoint]
 
@@ -83,7 +85,7 @@ def look_up_task(
 ) -> Steps[TaskOpening]:
     """Look up a task's offsets and partitions, without retrying. Raises ClientError.
 
-    It creates missing dead-letter topics. Other sinks are left to the broker, which may create topics on demand.
+    It creates the missing topics of dead letters and tables. Other sinks are left to the broker, which may create topics on demand.
     """
     cluster = group.cluster
     changelogs = [TopicPartition(store.changelog_topic, partition) for store in plan.stores]
@@ -92,8 +94,8 @@ def look_up_task(
         names += [*plan.input_topics, *plan.repartition_sinks]
     histories = yield from _learn(cluster, names, may_create=False)
     sinks = plan.sink_topics if is_active else ()
-    for name in sorted(plan.dead_letter_topics) if is_active else ():
-        yield from ensure_lasting_topic(cluster.topology, name, plan.origins)
+    if is_active:
+        yield from _create_sinks(cluster, plan)
     sink_histories = yield from _learn(cluster, sinks, may_create=True)
     cluster.track([*names, *sinks])
     # An answer from a broker that lags may remove a topic again at any `yield`, so all are read here at once.
@@ -144,6 +146,15 @@ def look_up_task(
         copies,
         tuple(sink_histories.values()),
     )
+
+
+def _create_sinks(cluster: NetworkClient, plan: SubtopologyPlan) -> Steps[None]:
+    """Create the missing sinks whose records a broker's default retention must not delete."""
+    for name in sorted(plan.dead_letter_topics):
+        yield from ensure_lasting_topic(cluster.topology, name, plan.origins)
+    for name in plan.table_sinks:
+        compacted = {"cleanup.policy": "compact"}
+        yield from ensure_lasting_topic(cluster.topology, name, plan.origins, _BROKER_DEFAULT, compacted)
 
 
 def look_up_topics(
