@@ -17,6 +17,7 @@ from rafka.cli.timestamps import read_duration, read_moment
 from rafka.cli.web.options import registry_login, with_registry
 from rafka.core.errors import RafkaError
 from rafka.formats.encoding import EncodingError
+from rafka.formats.suffixes import format_by_suffix
 from rafka.formats.units import without_unit
 from rafka.serdes.errors import RegistryUnavailable
 
@@ -33,7 +34,7 @@ EXAMPLES = (
     "rafka sql 'CREATE MATERIALIZED VIEW totals AS SELECT customer, sum(amount) FROM orders GROUP BY ALL'",
     "rafka sql --run",
 )
-SUFFIXES = {".csv": "csv", ".json": "json", ".jsonl": "json", ".ndjson": "json", ".parquet": "parquet"}
+FORMS = ("table", "json", "csv", "parquet")
 MEMORY_LEAST = 250_000_000
 
 
@@ -63,10 +64,15 @@ def read_memory(_ctx: click.Context, _param: click.Parameter, text: str) -> int:
     "-f",
     "--format",
     "form",
-    type=click.Choice(["table", "json", "csv", "parquet"], case_sensitive=False),
+    type=click.Choice(FORMS, case_sensitive=False),
     help="The output format. The default follows from the suffix of --output, or is a table.",
 )
 @click.option("-o", "--output", type=click.Path(dir_okay=False, path_type=Path), help="Write this file.")
+@click.option(
+    "--escape-formulas/--no-escape-formulas",
+    default=True,
+    help="In CSV, put ' before a text that a spreadsheet would run as a formula.  [default: escape]",
+)
 @click.option(
     "--memory",
     default="1GB",
@@ -146,6 +152,10 @@ def sql(
     if options["run"]:
         refuse_idle(ctx, ("as_text",), "a SELECT")
     form = _chosen_format(options["form"], options["as_json"], output)
+    if form != "csv":
+        refuse_idle(ctx, ("escape_formulas",), "CSV")
+    elif not options["escape_formulas"]:
+        form = "unescaped-csv"
     try:
         from rafka.cli.sql import views
         from rafka.cli.sql.reading import ReadingBounds
@@ -197,7 +207,14 @@ def _text_of(query: str) -> str:
 def _chosen_format(form: str | None, as_json: bool, output: Path | None) -> str:
     if as_json and form not in (None, "json"):
         raise click.UsageError(f"--json and --format {form} cannot be used together")
-    form = "json" if as_json else form or (output and SUFFIXES.get(output.suffix.lower())) or "table"
+    promised = format_by_suffix(output.name) if output else None
+    form = "json" if as_json else form or promised or "table"
+    if form not in FORMS:
+        raise click.BadParameter(
+            f"{form} cannot be written: name a .csv, .jsonl, .parquet or .txt file", param_hint="--output"
+        )
+    if promised not in (None, form):
+        raise click.BadParameter(f"its suffix means {promised}, not {form}: change it", param_hint="--output")
     if form == "parquet" and output is None:
         raise click.UsageError("Parquet is written to a file: give --output FILE")
     if output is not None and not output.parent.is_dir():

@@ -148,6 +148,19 @@ def test_csv_holds_no_formula_and_keeps_numbers(sql):
     assert sql("SELECT who FROM orders LIMIT 0", "-f", "csv").stdout_bytes == b'"who"\r\n'
 
 
+def test_csv_keeps_ordinary_text_and_on_request_formulas(sql):
+    query = "SELECT '+47 22 55 01 00' a, '@ada' b, '-' c, '=1' d"
+    assert sql(query, "-f", "csv").stdout.splitlines()[1] == '"+47 22 55 01 00","@ada","-","\'=1"'
+    assert sql(query, "-f", "csv", "--no-escape-formulas").stdout.splitlines()[1].endswith(',"=1"')
+
+
+@pytest.mark.parametrize("arguments", ["a.xlsx", "a.csv.gz", "a.tsv", "a.parquet -f csv", "a.csv --json"])
+def test_no_file_gets_another_format_than_its_suffix_says(sql, tmp_path, arguments):
+    name, *options = arguments.split()
+    sql("SELECT 1", "-o", tmp_path / name, *options, code=2)
+    assert not (tmp_path / name).exists()
+
+
 def test_json_is_valid_and_exact(sql):
     assert sql("SELECT 'nan'::DOUBLE a, 12345678901234567890.12 a, 1e30 b, '' c", "--json").stdout == (
         '{"a":null,"a_":12345678901234567890.12,"b":1e+30,"c":""}\n'
