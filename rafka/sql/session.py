@@ -194,7 +194,8 @@ class SqlSession:
                 key, first, last = split
                 raise RafkaError(
                     f"{topic} has the key {key!r:.100} in the partitions {first} and {last}, as after partitions"
-                    f" were added, so its current row is unknown: rebuild the topic, or query {all_records}"
+                    f" were added, so its current row is unknown: rebuild the program that writes it, or query"
+                    f" {all_records}"
                 )
             is_unknown = table == topic_in(table) and self._is_compacted[topic] is None
             # A compacted topic takes no records without a key.

@@ -68,8 +68,8 @@ def create_query(
         and catalog.retention_ms(view.name) not in (None, inf)
     ):
         raise RafkaError(
-            f"{view.name} deletes old records, and so would lose the rows that stop changing: run `rafka topic alter"
-            f" {view.name} --config cleanup.policy=compact`, or add --allow-loss"
+            f"{view.name} deletes old records, and so would lose the rows that stop changing: run `rafka topic config"
+            f" {view.name} --set cleanup.policy=compact`, or add --allow-loss"
         )
     settings = COMPACTED if is_table else _retention_of_sources(catalog, view)
     catalog.session.perform(need_topic_permissions, [catalog.topic], AclOperation.WRITE)

@@ -85,7 +85,8 @@ def look_up_task(
 ) -> Steps[TaskOpening]:
     """Look up a task's offsets and partitions, without retrying. Raises ClientError.
 
-    It creates the missing topics of dead letters and tables. Other sinks are left to the broker, which may create topics on demand.
+    It creates the missing topics of dead letters and tables. Other sinks are left to the broker, which may
+    create topics on demand.
     """
     cluster = group.cluster
     changelogs = [TopicPartition(store.changelog_topic, partition) for store in plan.stores]
