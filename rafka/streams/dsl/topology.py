@@ -35,7 +35,6 @@ class StreamTopology:
 
     def __attrs_post_init__(self) -> None:
         # A mistake is raised on the line that makes it. Only the default names depend on the whole topology.
-        refuse_compatibility_variable()
         compile_plan(self.ends, "app")
 
     def __add__(self, other: "StreamTopology") -> "StreamTopology":
@@ -58,6 +57,7 @@ class StreamTopology:
 
     def plan(self, application: str) -> TopologyPlan:
         """Return the subtopologies, topics and stores, with the internal topics named for an application."""
+        refuse_compatibility_variable()
         plan = compile_plan(self.ends, application)
         check_store_names(plan)
         return plan
