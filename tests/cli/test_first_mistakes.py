@@ -26,16 +26,18 @@ def test_a_partition_count_without_its_option(cli):
     assert "--partitions" in cli("topic create counted 3").stderr
 
 
-def test_a_dead_letter_topic_that_the_broker_would_not_use(cli):
-    def warning(queue):
-        return cli(f"group config workers --set errors.deadletterqueue.topic.name={queue}").stderr
-
-    assert "does not begin with 'dlq.'" in warning("orders.dlq")
-    assert "does not exist" in warning("dlq.orders")
-    cli("topic create dlq.orders")
-    assert "lacks errors.deadletterqueue.group.enable=true" in warning("dlq.orders")
-    cli("topic config dlq.orders --set errors.deadletterqueue.group.enable=true")
-    assert warning("dlq.orders") == ""
+def test_a_dead_letter_topic_is_prepared_or_refused(cli):
+    choose = "group config workers --set errors.deadletterqueue.topic.name="
+    assert "must begin with 'dlq.'" in cli(f"{choose}orders.dlq", 1).stderr
+    assert "orders.dlq" not in cli("group config workers").stdout
+    cli("topic create dlq.existing")
+    for queue, retention in (("dlq.missing", "-1"), ("dlq.existing", "604800000")):
+        cli(choose + queue)
+        settings = {entry["name"]: entry["value"] for entry in cli.json(f"topic config {queue}")["settings"]}
+        assert (settings["errors.deadletterqueue.group.enable"], settings["retention.ms"]) == (
+            "true",
+            retention,
+        )
 
 
 @pytest.mark.parametrize("line", ["b\u00a0= 1", "b =\u00a01", "b = 1\u00a0"])

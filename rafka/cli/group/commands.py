@@ -149,13 +149,13 @@ def describe(*, names: tuple[str, ...], everyone: bool, bootstrap: str, as_json:
                 click.echo()
             show_group(name, report, as_json=as_json)
             if report.group.type == SHARE:
-                _warn_of_dropped_letters(cluster, name)
+                _warn_of_held_letters(cluster, name)
             is_first = False
     if missing and names:
         raise RafkaError(f"there is no group {', '.join(missing)}: see `rafka group list`")
 
 
-def _warn_of_dropped_letters(cluster: ConnectionPool, name: str) -> None:
+def _warn_of_held_letters(cluster: ConnectionPool, name: str) -> None:
     from rafka.client.dead_letters.share_groups import drop_warnings, share_queues
 
     with suppress(RafkaError):

@@ -139,5 +139,5 @@ def _queue_problems(wanted: WantedContents, admin: Admin) -> Iterator[ContentsPr
     causes = admin.perform(lambda cluster: queue_problems(cluster.topology, topics), "the dead-letter topics")
     for name, queue in queues.items():
         if queue in causes:
-            reason = f"{QUEUE_SETTING}: the dead letters would be dropped, because {causes[queue]}"
+            reason = f"{QUEUE_SETTING}: the dead letters cannot be written, because {causes[queue]}"
             yield ContentsProblem("group", name, reason)

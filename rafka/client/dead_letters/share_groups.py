@@ -1,4 +1,4 @@
-"""Finds the dead-letter topics of share groups, and the mistakes for which brokers drop a group's letters.
+"""Finds the dead-letter topics of share groups, and the mistakes for which brokers cannot write a group's letters.
 
 The brokers' side of these rules is in `core/node/share/dead_letters.py`.
 """
@@ -39,10 +39,10 @@ def share_queues(groups: Collection[str]) -> Steps[dict[str, str]]:
 def drop_warnings(
     topology: Topology, queues: Mapping[str, str], silent: Collection[int] = ()
 ) -> Steps[list[str]]:
-    """Return a sentence for each group in `queues` whose letters the brokers drop."""
+    """Return a sentence for each group in `queues` whose letters the brokers hold back."""
     problems = yield from queue_problems(topology, sorted(set(queues.values()) - {""}), silent)
     return [
-        f"the dead letters of share group {group} are dropped, because {problems[queue]}"
+        f"the dead letters of share group {group} cannot be written, because {problems[queue]}"
         for group, queue in sorted(queues.items())
         if queue in problems
     ]

@@ -9,16 +9,17 @@ from rafka.client.dead_letters.letters import (
 )
 from rafka.client.dead_letters.share_groups import setting_of
 from rafka.client.errors import check
-from rafka.client.network.discovery import fetch_metadata
-from rafka.client.network.topology import Topology
+from rafka.client.network.topology import Topology, metadata_request
 from rafka.client.offsets import TopicPartition
 from rafka.client.reports.records import fetch_batches
-from rafka.client.script import Steps
+from rafka.client.script import Steps, call
+from rafka.core.api.metadata_response import MetadataResponse, MetadataResponseTopic
 from rafka.core.errors import ErrorCode
 from rafka.core.metadata.image import TOPIC
 from rafka.core.record.builder import Record
 from rafka.core.record.compression import Codecs
 from rafka.core.record.reader import RecordRow
+from rafka.core.types import Uuid, uuid_text
 
 NO_ORIGIN = "has no headers that name its origin"
 FUTURE_TIMESTAMP_LIMIT = "message.timestamp.after.max.ms"
@@ -45,7 +46,7 @@ class SourceRecords:
     def __init__(self, topology: Topology, codecs: Codecs) -> None:
         self._topology = topology
         self._codecs = codecs
-        self._partition_counts: dict[str, int] = {}
+        self._topics: dict[str, MetadataResponseTopic] = {}
         self._batch: dict[tuple[TopicPartition, int], RecordRow] = {}
 
     def failed_record(self, letter: DeadLetter) -> Steps[Record | str]:
@@ -53,8 +54,12 @@ class SourceRecords:
         origin = letter.origin
         if origin is None:
             return NO_ORIGIN
-        if origin.partition >= (yield from self._partition_count(origin.topic)):
+        topic = yield from self._topic(origin.topic)
+        if origin.partition >= len(topic.partitions):
             return f"came from {origin.topic_partition}, which no longer exists"
+        known_ids = [uuid_text(Uuid(topic_id)).encode() for topic_id in (topic.topic_id, *topic.earlier_ids)]
+        if dict(letter.headers).get(f"{origin.prefix}topic.id") not in (None, *known_ids):
+            return f"came from an earlier topic with the name {origin.topic}"
         is_copy = letter.content is LetterContent.COPY
         # A share group's copy lacks the record's headers.
         if not is_copy or letter.convention == SHARE_PREFIX:
@@ -80,19 +85,25 @@ class SourceRecords:
         row = self._batch.get((partition, origin.offset))
         return None if row is None else Record(*row)
 
-    def _partition_count(self, topic: str) -> Steps[int]:
-        if topic not in self._partition_counts:
-            (metadata,) = (yield from fetch_metadata([topic], self._topology)).topics
-            if metadata.error_code != ErrorCode.UNKNOWN_TOPIC_OR_PARTITION:
-                check(metadata.error_code, topic)
-            self._partition_counts[topic] = len(metadata.partitions)
-        return self._partition_counts[topic]
+    def _topic(self, name: str) -> Steps[MetadataResponseTopic]:
+        if name not in self._topics:
+            request = metadata_request([name])
+            request.with_history = True  # a mirrored or undeleted topic has had other ids
+            response = yield from call(request, MetadataResponse)
+            check(response.error_code, "the metadata")
+            self._topology.learn(response)
+            (topic,) = response.topics
+            if topic.error_code != ErrorCode.UNKNOWN_TOPIC_OR_PARTITION:
+                check(topic.error_code, name)
+            self._topics[name] = topic
+        return self._topics[name]
 
 
 def _is_newer_than_letter(record: Record, letter: DeadLetter) -> Steps[bool]:
     """Whether a record was certainly appended after a share group's letter, and so belongs to a recreated topic.
 
-    Such a letter has the broker's time. A record's timestamp can be ahead of that time as far as its topic allows.
+    Kafka's letters name no topic id, but have the broker's time. A record's timestamp can be ahead of that time as
+    far as its topic allows.
     """
     lead_ms = (record.timestamp or 0) - letter.timestamp
     if letter.convention != SHARE_PREFIX or letter.content is LetterContent.COPY or lead_ms <= 0:

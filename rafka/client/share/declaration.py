@@ -8,7 +8,7 @@ from collections.abc import Iterable, Iterator, Mapping, Sequence
 from contextlib import contextmanager, suppress
 from typing import Final, NamedTuple
 
-from rafka.client.configs import alter_configs, check_as, config_values, setting_steps, skip_refused
+from rafka.client.configs import alter_configs, check_as, config_values, setting_steps
 from rafka.client.dead_letters.letters import QUEUE_ENABLED, QUEUE_SETTING, TRACEBACKS_SUFFIX
 from rafka.client.dead_letters.share_groups import QUEUE_PREFIX, drop_warnings, setting_of
 from rafka.client.dead_letters.topics import ensure_lasting_topic
@@ -23,6 +23,7 @@ from rafka.core.config.group import OFFSET_RESET, RETRY_BACKOFF
 from rafka.core.errors import ErrorCode
 from rafka.core.metadata.features import SHARE_FEATURE, versions_request
 from rafka.core.metadata.image import BROKER, GROUP, TOPIC
+from rafka.core.tenant.names import visible_name
 
 ISOLATION_LEVEL: Final = "share.isolation.level"
 READER_SETTINGS: Final = {OFFSET_RESET: "earliest", ISOLATION_LEVEL: "read_committed"}
@@ -45,15 +46,10 @@ def declare_queue(topology: Topology, group: str, topics: Sequence[str]) -> Step
 
     Raises NotAuthorized, which names the missing permission, or ClientError if the cluster has no dead letters.
     """
-    if not (yield from has_dead_letters()):
-        raise ClientError(
-            f"a queue needs dead letters, and so the feature level {SHARE_FEATURE}={_DEAD_LETTERS_LEVEL}: run "
-            "`rafka feature upgrade`, or let the group discard failed jobs with Worker(declare=False)"
-        )
     result = DeclaredQueue([], [])
     own = yield from own_settings(group)
     for topic in topics:
-        yield from _create_if_missing(topology, topic, (), -1, {}, result)
+        result.changes.extend((yield from _create_if_missing(topology, topic, (), -1, {})))
     dead_letters = own.get(QUEUE_SETTING)
     if dead_letters is None:
         dead_letters = yield from dead_letter_topic(topology, group)
@@ -95,51 +91,66 @@ def add_group_settings(
 
 def dead_letter_topic(topology: Topology, group: str) -> Steps[str]:
     """Return the name for a group's dead letters, which begins with the prefix that the brokers require."""
+    return ((yield from _required_prefix(topology)) or "dlq.") + re.sub(r"[^A-Za-z0-9._-]", "_", group)
+
+
+def prepare_dead_letters(topology: Topology, name: str, origins: Sequence[str]) -> Steps[list[str]]:
+    """Make a topic ready for the dead letters of share groups, and return the changes. Raises ClientError."""
+    if not (yield from has_dead_letters()):
+        raise ClientError(
+            f"dead letters need the feature level {SHARE_FEATURE}={_DEAD_LETTERS_LEVEL}: run `rafka feature upgrade`, "
+            "or do without them, as Worker(declare=False) can"
+        )
+    yield from fetch_metadata([], topology)
+    prefix = yield from _required_prefix(topology)
+    if not visible_name(name).startswith(prefix):
+        raise ClientError(
+            f"the dead-letter topic {name} must begin with {prefix!r}, the brokers' {QUEUE_PREFIX}"
+        )
+    enabled = {QUEUE_ENABLED: "true"}
+    if changes := (yield from _create_if_missing(topology, name, origins, 1, enabled)):
+        return changes
+    # The administrator who has created the topic may have kept its settings private.
+    if (yield from setting_of(TOPIC, [name], QUEUE_ENABLED)).get(name, "true") == "true":
+        return []
+    return (yield from _set(TOPIC, name, enabled))
+
+
+def _required_prefix(topology: Topology) -> Steps[str]:
+    """Return what the names of dead-letter topics must begin with, or "" if the user cannot find out."""
     node = min(topology.addresses)
-    prefixes: Mapping[str, str] = {}
     with suppress(Unanswered):
-        prefixes = yield from setting_of(BROKER, [str(node)], QUEUE_PREFIX, node)
-    return (prefixes.get(str(node)) or "dlq.") + re.sub(r"[^A-Za-z0-9._-]", "_", group)
+        return (yield from setting_of(BROKER, [str(node)], QUEUE_PREFIX, node)).get(str(node), "")
+    return ""
 
 
 def _declare_dead_letters(
     topology: Topology, name: str, origins: Sequence[str], result: DeclaredQueue
 ) -> Steps[None]:
-    enabled = {QUEUE_ENABLED: "true"}
+    result.changes.extend((yield from prepare_dead_letters(topology, name, origins)))
     # Tracebacks are found by the time of their letter, so both need the brokers' clock.
-    traceback_settings = {"message.timestamp.type": "LogAppendTime"}
-    if not (yield from _create_if_missing(topology, name, origins, 1, enabled, result)):
-        # The administrator who has created the topic may have kept its settings private.
-        settings = (yield from config_values(TOPIC, [name], on_refusal=skip_refused)).get(name)
-        if settings is not None:
-            traceback_settings["retention.ms"] = settings["retention.ms"]
-            if settings.get(QUEUE_ENABLED) != "true":
-                result.changes.extend((yield from _set(TOPIC, name, enabled)))
-    yield from _create_if_missing(
-        topology, name + TRACEBACKS_SUFFIX, [*origins, name], 1, traceback_settings, result
+    settings = {"message.timestamp.type": "LogAppendTime"}
+    if retention := (yield from setting_of(TOPIC, [name], "retention.ms")).get(name):
+        settings["retention.ms"] = retention
+    result.changes.extend(
+        (yield from _create_if_missing(topology, name + TRACEBACKS_SUFFIX, [*origins, name], 1, settings))
     )
     # Topics that existed before have not inherited the key of an origin that the queue has gained since.
     result.warnings.extend((yield from lost_encryption(topology, origins, [name, name + TRACEBACKS_SUFFIX])))
 
 
 def _create_if_missing(
-    topology: Topology,
-    name: str,
-    origins: Sequence[str],
-    partitions: int,
-    settings: Mapping[str, str],
-    result: DeclaredQueue,
-) -> Steps[bool]:
-    """Return whether the topic was missing."""
+    topology: Topology, name: str, origins: Sequence[str], partitions: int, settings: Mapping[str, str]
+) -> Steps[list[str]]:
+    """Return the change, if there was one."""
     (metadata,) = (yield from fetch_metadata([name], topology)).topics
     if metadata.error_code != ErrorCode.UNKNOWN_TOPIC_OR_PARTITION:
         with _needing("Describe, and Create if it is missing,", f"topic {name}"):
             check(metadata.error_code, name)
-        return False
+        return []
     with _needing("Create", f"topic {name}"):
-        if (yield from ensure_lasting_topic(topology, name, origins, partitions, settings)):
-            result.changes.append(f"create topic {name}")
-    return True
+        is_new = yield from ensure_lasting_topic(topology, name, origins, partitions, settings)
+    return [f"create topic {name}"] if is_new else []
 
 
 def own_settings(group: str, node: int | None = None) -> Steps[dict[str, str]]:

@@ -15,7 +15,7 @@ from functools import partial
 from shlex import quote
 from typing import NamedTuple
 
-from rafka.client.dead_letters.letters import QUEUE_ENABLED, QUEUE_SETTING
+from rafka.client.dead_letters.letters import QUEUE_SETTING
 from rafka.client.errors import BrokerError, ClientError, NotAuthorized, is_retriable
 from rafka.client.group.requests import find_coordinator
 from rafka.client.network.discovery import fetch_metadata
@@ -82,7 +82,7 @@ def prepare_worker(
         raise _refused(group, harm, missing, refusal, is_visible=own is not None)
     if own is not None and missing.keys() & {QUEUE_SETTING, ISOLATION_LEVEL}:
         harm = "discards failed jobs" if QUEUE_SETTING in missing else "gets the jobs of aborted transactions"
-        warnings.append(f"share group {group} {harm}: run {_commands(group, missing)}")
+        warnings.append(f"share group {group} {harm}: run {_command(group, missing)}")
 
     known_topics: dict[Uuid, list[int]] = {topology.topic_id(topic): [] for topic in use.started + use.unread}
     for topic in use.unread if own and own.get(OFFSET_RESET) == "latest" else ():
@@ -109,7 +109,7 @@ def prepare_reader(topology: Topology, group: str, topics: Sequence[str]) -> Ste
 def _refused(
     group: str, harm: str, missing: Mapping[str, str], cause: ClientError | None, *, is_visible: bool
 ) -> ClientError:
-    text = f"share group {group} {'would' if is_visible else 'might'} {harm}. Run {_commands(group, missing)}"
+    text = f"share group {group} {'would' if is_visible else 'might'} {harm}. Run {_command(group, missing)}"
     if not is_visible:
         text += ", and give this user DescribeConfigs on the group"
     if isinstance(cause, NotAuthorized):
@@ -118,12 +118,9 @@ def _refused(
     return ClientError(text if cause is None else f"{cause}. As it is, {text}")
 
 
-def _commands(group: str, settings: Mapping[str, str]) -> str:
+def _command(group: str, settings: Mapping[str, str]) -> str:
     options = " ".join(f"--set {name}={text}" for name, text in settings.items())
-    command = f"`rafka group config {quote(group)} {options}`"
-    if queue := settings.get(QUEUE_SETTING):
-        return f"`rafka topic create {queue} --config {QUEUE_ENABLED}=true` and {command}"
-    return command
+    return f"`rafka group config {quote(group)} {options}`"
 
 
 def _topic_use(topology: Topology, group: str, topics: Sequence[str]) -> Steps[_TopicUse]:

@@ -26,9 +26,8 @@ from rafka.core.types import Now
 class TopicWriter:
     """Writes one batch at a time to a topic.
 
-    A subclass begins an attempt with `find_topic` and then `produce`. If the batch is committed or refused for
-    good, `_written` is called. Otherwise `_resume` is called after a backoff, and the subclass begins another
-    attempt.
+    A subclass begins an attempt with `find_topic` and then `produce`. If the batch is committed, `_written` is
+    called. Otherwise `_resume` is called after a backoff, and the subclass begins another attempt.
     """
 
     WARNING: ClassVar[str]
@@ -36,8 +35,6 @@ class TopicWriter:
     ACKS: ClassVar[int] = -1
     TIMEOUT_MS: ClassVar[int] = 5_000
     CHANNEL: ClassVar[channels.Channel] = channels.DEAD_LETTERS
-    PERMANENT: ClassVar[tuple[ErrorCode, ...]] = ()
-    """The refusals that end a write. All others are retried without limit."""
 
     brokers: BrokerClient
     _request: RetriedRequest = field(init=False)
@@ -80,17 +77,17 @@ class TopicWriter:
 
     def _appended(self, code: ErrorCode, now: Now) -> None:
         """Handle the result of an append. A subclass that appends to a local log itself also calls this."""
-        if code and code not in self.PERMANENT:
+        if code:
             self._request.retry(f"the topic's leader answers {code.name}", now)
         elif not self._request.is_stopped:
             self._request.succeeded()
-            self._written(code, now)
+            self._written(now)
 
     def _warn_of_failures(self, reason: str) -> None:
         self.brokers.out.note("warning", self.WARNING, **self._details(), reason=reason)
 
-    def _written(self, code: ErrorCode, now: Now, /) -> None:
-        """Go on after a batch is committed, or is refused with one of PERMANENT."""
+    def _written(self, now: Now, /) -> None:
+        """Go on after a batch is committed."""
         raise NotImplementedError
 
     def _resume(self, now: Now, /) -> None:

@@ -1,11 +1,11 @@
-"""`rafka dead-letters`, and the warnings about letters that are dropped."""
+"""`rafka dead-letters`, and the warnings about letters that cannot be written."""
 
 import json
 
 import pytest
 
 from rafka import testing
-from rafka.client import Admin, ClientError
+from rafka.client import GROUP, Admin, ClientError
 from rafka.client.reports.lineage.record import APPLICATION, ProgramRecord, register_program
 from tests.cli.command import CommandLine, in_process
 from tests.client.interfaces import QUICK_GROUPS
@@ -92,16 +92,27 @@ def test_every_kind_of_letter_gives_the_same_facts(node, cli):
     assert len(node.records("orders")) == 3
 
 
+def test_a_letter_does_not_stand_for_a_record_of_a_later_topic_with_the_same_name(node, cli):
+    reject_all(node, "orders", "payments", copies=False)
+    with Admin(node.bootstrap) as admin:
+        admin.delete_topic("orders")
+    node.create_topic("orders", 1)
+    node.produce("orders", "another order")
+    assert "0:0 came from an earlier topic" in cli("dead-letters redrive dlq.orders --yes", 3).stdout
+    assert len(node.records("orders")) == 1
+
+
 def test_mistakes(cli):
     assert "no such topic" in cli("dead-letters show missing", 1).stderr
     assert "no committed letter" in cli("dead-letters redrive orders --letter 7:0", 1).stderr
     assert "PARTITION:OFFSET" in cli("dead-letters redrive orders --letter 7", 2).stderr
 
 
-def test_a_group_whose_letters_are_dropped_is_named(node, cli):
+def test_a_group_whose_letters_cannot_be_written_is_named(node, cli):
     reject_all(node, "orders", "payments", copies=False)
     commands = "group describe payments", "health", "health --json", "dead-letters list"
-    assert not any("dropped" in cli(command).output for command in commands)
-    cli("group config payments --set errors.deadletterqueue.topic.name=orders.dlq")
+    assert not any("cannot be written" in cli(command).output for command in commands)
+    with Admin(node.bootstrap) as admin:
+        admin.alter_configs("payments", {"errors.deadletterqueue.topic.name": "orders.dlq"}, GROUP)
     for command in commands:
-        assert "payments are dropped, because orders.dlq does not begin" in cli(command).output
+        assert "payments cannot be written, because orders.dlq does not begin" in cli(command).output

@@ -155,7 +155,7 @@ def test_the_cluster_validates_everything_before_the_first_change(rafka_broker):
     output = applied(rafka_broker, '[topics.t]\n[groups.g.settings]\nerrors.deadletterqueue.topic.name = "t"')
     assert "create topic t" in output
     assert (
-        "rafka.toml:3: group g: errors.deadletterqueue.topic.name: the dead letters would be dropped"
+        "rafka.toml:3: group g: errors.deadletterqueue.topic.name: the dead letters cannot be written"
         in output
     )
     assert "rafka.toml:3: views.v.query: there is no topic gone" in applied(

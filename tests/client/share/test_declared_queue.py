@@ -84,7 +84,7 @@ def test_a_new_group_of_the_command_reads_the_committed_records_from_before_its_
     )
 
 
-def test_the_commands_in_a_refusal_make_a_group_that_loses_no_job(live, own):
+def test_the_command_in_a_refusal_makes_a_group_that_loses_no_job(live, own):
     send_with_an_aborted_job(live, own)
     options = {"group_id": own, "declare": False, "handler": lambda _: 1 / 0}
     with pytest.raises(ClientError, match="would skip earlier jobs") as refusal:
@@ -94,6 +94,19 @@ def test_the_commands_in_a_refusal_make_a_group_that_loses_no_job(live, own):
     with worker_of(live, own, **options):
         live.wait_for_jobs(own, own, skip_pauses=True)
     assert sorted(value for _, value in live.records(f"dlq.{own}")) == [b"first", b"last"]
+
+
+def test_a_cluster_without_dead_letters_refuses_a_new_worker_that_expects_them():
+    with testing.broker(settings=QUICK_GROUPS) as broker:
+        cli = CommandLine(broker.bootstrap)
+        cli("feature downgrade share.version=1")
+        with pytest.raises(ClientError, match=r"share\.version=2"):
+            worker_of(broker).run()
+        cli("group config billing --set share.auto.offset.reset=earliest")
+        broker.produce("orders", "1")
+        done = []
+        with worker_of(broker, declare=False, handler=done.append):
+            until(lambda: done)
 
 
 def test_the_brokers_clock_ends_a_pause(live, live_admin, own):

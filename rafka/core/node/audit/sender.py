@@ -9,7 +9,6 @@ from itertools import islice
 from typing import Final
 
 from rafka.core.api.create_topics_request import CreatableTopic, CreateTopicsRequest
-from rafka.core.errors import ErrorCode
 from rafka.core.metadata.topics.names import AUDIT_TOPIC
 from rafka.core.node import channels
 from rafka.core.node.audit.appender import AuditAppender
@@ -126,7 +125,7 @@ class AuditSender(TopicWriter):
                 break
         return entries
 
-    def _written(self, _code: ErrorCode, now: Now, /) -> None:
+    def _written(self, now: Now, /) -> None:
         """Remove the entries of a committed batch from the queue, and report the events that were dropped."""
         for _ in range(self._in_flight):
             self._queue_bytes -= len(self.queue.popleft())

@@ -1,20 +1,23 @@
 """Writes a record to the group's dead-letter topic for each offset that was rejected or ran out of deliveries.
 
 The offsets stay in the state ARCHIVING until their records are committed, so the next leader repeats an interrupted
-write. An unavailable topic is retried without limit. If the settings rule the topic out, the offsets are archived with
-a warning. Keys and values of an encrypted topic are copied only to an encrypted one.
+write. A topic that is unavailable, missing, ruled out by the settings or refuses the letters is retried without limit.
+Only when the group names no topic any more are the offsets archived without letters.
+Keys and values of an encrypted topic are copied only to an encrypted one.
 
 Source: KIP-1191; Kafka's `ShareGroupDLQStateManager`.
 """
 
 from collections.abc import Iterator, Mapping
-from typing import ClassVar, Final
+from typing import Final
 
 from rafka.core.api.create_topics_request import CreatableTopic, CreatableTopicConfig
 from rafka.core.config.security.encryption import ENCRYPTION_KEY
+from rafka.core.config.security.topic_bounds import broken_bound
 from rafka.core.errors import CorruptRecord, ErrorCode
 from rafka.core.machine import Alarm, bind
 from rafka.core.metadata.configs.group_configs import group_config
+from rafka.core.metadata.configs.topic_bounds import topic_bounds
 from rafka.core.metadata.image import Image
 from rafka.core.metadata.topics.names import wrong_with
 from rafka.core.node.share.context import ShareContext
@@ -28,7 +31,7 @@ from rafka.core.shape import field, mutable
 from rafka.core.share.in_flight import ENDLESS
 from rafka.core.share.partition import SharePartition
 from rafka.core.tenant.names import prefix_of, visible_name
-from rafka.core.types import Now
+from rafka.core.types import Now, uuid_text
 
 TOPIC_ENABLED: Final = "errors.deadletterqueue.group.enable"
 SOURCE_BYTES_MAX: Final = 16 << 20
@@ -48,18 +51,10 @@ class DeadLetterWriter(TopicWriter):
     """Writes the dead letters of one share partition, one batch at a time.
 
     A dead letter is the record in the dead-letter topic that stands for one offset of the source partition.
-    The base class produces a batch. It then calls `_written` with success or with an error of PERMANENT, or else
-    `_resume` after a backoff.
+    The base class produces a batch. It then calls `_written` after a success, or else `_resume` after a backoff.
     """
 
     WARNING = "dead letters not written"
-    PERMANENT: ClassVar[tuple[ErrorCode, ...]] = (
-        ErrorCode.MESSAGE_TOO_LARGE,
-        ErrorCode.RECORD_LIST_TOO_LARGE,
-        ErrorCode.INVALID_RECORD,
-        ErrorCode.INVALID_TIMESTAMP,
-        ErrorCode.TOPIC_AUTHORIZATION_FAILED,
-    )
 
     context: ShareContext
     group_id: str
@@ -77,23 +72,23 @@ class DeadLetterWriter(TopicWriter):
         if self.is_busy or not (ranges := self.share.dead_letters()):
             return
         image = self.context.image
-        if (reason := _misconfiguration(image, self.group_id)) is not None:
-            self._dropped(sum(offset_range.size for offset_range in ranges), reason)
+        if not group_config(image, self.group_id).errors_deadletterqueue_topic_name:
             for offset_range in ranges:
+                self.context.counters.dropped_dead_letters += offset_range.size
                 self.share.archive(offset_range.first_offset, offset_range.last_offset)
             return
         self.is_busy = True
+        if reason := _misconfiguration(image, self.group_id):
+            self._request.retry(reason, now)
+            return
         first = ranges[0].first_offset
         if group_config(image, self.group_id).errors_deadletterqueue_copy_record_enable:
             run(self.source.log.read_batch_at(first), self.context.out, bind(self._copy, first))
         else:
             self._produce(range(first, ENDLESS), {}, now)
 
-    def _written(self, code: ErrorCode, now: Now, /) -> None:
-        if code:
-            self._dropped(len(self._offsets), f"the topic refuses the records with {code.name}")
-        else:
-            self.context.counters.dead_letters += len(self._offsets)
+    def _written(self, now: Now, /) -> None:
+        self.context.counters.dead_letters += len(self._offsets)
         for offset in self._offsets:
             self.share.archive(offset, offset)
         self._resume(now)
@@ -121,9 +116,7 @@ class DeadLetterWriter(TopicWriter):
     def _produce(self, offsets: range, originals: _Originals, now: Now) -> None:
         image = self.context.image
         name = prefix_of(self.group_id) + group_config(image, self.group_id).errors_deadletterqueue_topic_name
-        topic = self.find_topic(
-            _topic_to_create(name, self.source.topic, image.own_config(self.source.topic).get(ENCRYPTION_KEY))
-        )
+        topic = self.find_topic(_topic_to_create(name, self.source.topic, image))
         if topic is None:
             return
         config = image.log_config(name)
@@ -157,11 +150,11 @@ class DeadLetterWriter(TopicWriter):
                 headers = tuple((f"__dlq.errors.{name}", str(text).encode()) for name, text in fields.items())
                 key, value = originals.get(offset, (None, None))
                 letter = Record(key, value, headers, offset=offset)
-                yield letter if _size_of(letter) <= bytes_max else Record(None, None, headers, offset=offset)
-
-    def _dropped(self, count: int, reason: str) -> None:
-        self.context.counters.dropped_dead_letters += count
-        self._warn("dead letters dropped", reason)
+                if (key is None and value is None) or _size_of(letter) > bytes_max:
+                    # A redrive must read the record from the source topic, which may have been created again by then.
+                    topic_id = "__dlq.errors.topic.id", uuid_text(self.source.topic_id).encode()
+                    letter = Record(None, None, (*headers, topic_id), offset=offset)
+                yield letter
 
     def _warn(self, message: str, reason: str) -> None:
         if reason != self._warned_of:
@@ -195,11 +188,17 @@ def _misconfiguration(image: Image, group_id: str) -> str | None:
     )
 
 
-def _topic_to_create(name: str, origin: str, encryption_key: str | None) -> CreatableTopic:
+def _topic_to_create(name: str, origin: str, image: Image) -> CreatableTopic:
     configs = [
         CreatableTopicConfig(name=TOPIC_ENABLED, value="true"),
         CreatableTopicConfig(name="message.timestamp.type", value="CreateTime"),
     ]
+    configs += [
+        CreatableTopicConfig(name=setting, value="-1")
+        for setting in ("retention.ms", "retention.bytes")
+        if broken_bound(topic_bounds(name, image), setting, "-1") is None
+    ]
+    encryption_key = image.own_config(origin).get(ENCRYPTION_KEY)
     if encryption_key and not prefix_of(name):  # a tenant's topics inherit theirs
         configs.append(CreatableTopicConfig(name=ENCRYPTION_KEY, value=encryption_key))
     return CreatableTopic(

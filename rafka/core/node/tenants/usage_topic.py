@@ -11,7 +11,6 @@ from itertools import islice
 from typing import Final
 
 from rafka.core.api.create_topics_request import CreatableTopic, CreatableTopicConfig
-from rafka.core.errors import ErrorCode
 from rafka.core.metadata.image import NO_LEADER
 from rafka.core.metadata.topics.names import USAGE_RETENTION_MS, USAGE_TOPIC
 from rafka.core.node.tenants.meter import TenantAccount, UsageMeter
@@ -170,7 +169,7 @@ class UsageWriter(TopicWriter):
             records = [Record(tenant_name(key).encode(), payload) for key, payload in self._in_flight.items()]
             self.produce(topic, 0, records, now)
 
-    def _written(self, _code: ErrorCode, _now: Now, /) -> None:
+    def _written(self, _now: Now, /) -> None:
         """Forget the records of a committed batch, except those that have been replaced meanwhile."""
         sent, self._in_flight = self._in_flight or {}, None
         self._unsent = {key: payload for key, payload in self._unsent.items() if sent.get(key) != payload}

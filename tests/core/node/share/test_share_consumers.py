@@ -174,15 +174,27 @@ def test_a_dead_letter_too_large_for_its_topic_keeps_its_headers():
     assert [one.value for one in queue.dead_letters()] == [b"job"] * 9 + [None]
 
 
-def test_a_topic_that_has_not_opted_in_gets_no_dead_letters():
+@pytest.mark.parametrize(
+    "settings",
+    [None, {}, {"errors_deadletterqueue_group_enable": "true", "cleanup_policy": "compact"}],
+    ids=["missing", "not opted in", "refuses letters without keys"],
+)
+@pytest.mark.parametrize(("next_topic", "letters"), [("dlq.jobs", 1), ("", 0)])
+def test_letters_are_held_until_the_group_has_a_usable_topic_or_none(settings, next_topic, letters):
     queue = Queue(1)
     a = queue.join()
-    a.configure(errors_deadletterqueue_topic_name="dlq.jobs")
-    queue.create("dlq.jobs")
+    a.configure(errors_deadletterqueue_topic_name="dlq.unusable")
+    queue.create("dlq.jobs", errors_deadletterqueue_group_enable="true")
+    if settings is not None:
+        queue.create("dlq.unusable", **settings)
     a.fetch()
     a.acknowledge((0, 0, REJECT))
-    assert (queue.dead_letters(), a.offsets()) == ([], [(1, 0)])
-    assert ("warning", "dead letters dropped") in queue.notes
+    queue.wait(40_000)
+    assert a.offsets() == [(0, 1)]
+    assert ("warning", "dead letters not written") in queue.notes
+    a.configure(errors_deadletterqueue_topic_name=next_topic)
+    queue.wait(5000)
+    assert (len(queue.dead_letters()), a.offsets()) == (letters, [(1, 0)])
 
 
 def test_a_reset_takes_effect_although_an_expired_member_keeps_its_session():
