@@ -92,6 +92,8 @@ def health(
     coverage_warnings = _coverage_warnings(graph) if checks_coverage else []
     # These count as problems only because of --programs or --strict.
     opt_in_troubles = _program_troubles(graph) if counts_programs else []
+    if chosen_strictness is not False:
+        opt_in_troubles += map(printable, graph.expiring_tables)
     if report.has_wrong_backup_store and (is_strict or counts_programs):
         opt_in_troubles.append("a broker has the wrong store for the backup")
     if is_strict:

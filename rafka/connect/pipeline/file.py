@@ -26,9 +26,9 @@ from rafka.connect.pipeline.topics import (
     TopicSinkSettings,
     TopicSourceSettings,
 )
-from rafka.connect.pipeline.transforms import TRANSFORMS, read_transform
+from rafka.connect.pipeline.transforms import TRANSFORMS, may_merge_keys, may_merge_topics, read_transform
 from rafka.connect.settings import UNKNOWN, ByteSize, SettingsReader
-from rafka.connect.worker.task import ConnectTask, RecordTransform
+from rafka.connect.worker.task import ConnectTask, RecordTransform, captured_operations
 from rafka.core.errors import RafkaError
 from rafka.formats.encoding import EncodingError, decode
 from rafka.formats.settings.errors import TOO_DEEP, MalformedFile
@@ -184,6 +184,25 @@ def _definition(top: _TopLevel, reader: SettingsReader) -> str:
     return sha256(reader.scrub(text).encode()).hexdigest()[:8]
 
 
+def _captures_rows(source: Mapping[str, Any], top: _TopLevel) -> bool:
+    """Whether a source gives the rows of tables. An outbox and Debezium's envelopes are events."""
+    settings = source.get("settings")
+    if not captured_operations(source.get("type_name", TOPIC), settings):
+        return False
+    form = getattr(settings, "format", "rows")
+    return form == "rows" or any(table["type"] == "unwrap" for table in top.transform)
+
+
+def _is_compactable(source: Mapping[str, Any], transforms: list[RecordTransform], topic: str) -> bool:
+    """Whether every record is a whole row, with a key of its own in its topic. `topic` is the sink's setting."""
+    if getattr(source.get("settings"), "toast", "read") != "read":
+        return False
+    names = source["reads"].topic if "reads" in source else getattr(source["settings"], "tables", ())
+    has_several_tables = len(names) > 1 or any(set(name) & set("*?[") for name in names)
+    shares_topics = PLACEHOLDER not in topic or any(map(may_merge_topics, transforms))
+    return not (has_several_tables and shares_topics) and not any(map(may_merge_keys, transforms))
+
+
 def _tasks(top: _TopLevel, name: str, reader: SettingsReader) -> tuple[ConnectTask, ...]:
     source = _end("source", top.source, reader)
     transforms: list[RecordTransform] = []
@@ -207,6 +226,9 @@ def _tasks(top: _TopLevel, name: str, reader: SettingsReader) -> tuple[ConnectTa
     if "reads" in source and top.dead_letters in source["reads"].topic:
         raise SettingError("dead_letters", "the pipeline would read its own dead letters: name another topic")
     shared: dict[str, Any] = {"pipeline": name, "dead_letters": top.dead_letters, "scrub": reader.scrub}
+    shared["has_rows"] = _captures_rows(source, top)
+    if "writes" in sink and ("reads" in source or shared["has_rows"]):
+        shared["is_compactable"] = _is_compactable(source, transforms, sink["writes"].topic)
     definition = _definition(top, reader)
     if "reads" in source or "writes" in sink:
         if top.max_record is not None:

@@ -92,8 +92,8 @@ class TopicSinkSettings:
     """The schema registry: `url`, and optionally `ca`, and `user` and `password` or `token`."""
     partitions: int | None = None
     """The partitions of a topic that has to be created; by default the broker's num.partitions."""
-    compact: bool = False
-    """Whether a topic that has to be created keeps only the last record of each key."""
+    compact: bool | None = None
+    """Whether a new topic is compacted, as by default a table's is. With false, a table's rows may expire."""
     max_record: ByteSize = RECORD_BYTES
     """The largest record, up to 64 MiB. A database source can need nine times a row's size in memory."""
 

@@ -38,7 +38,7 @@ from rafka.connect.records import UPDATE_HEADER, ConnectRecord, fields_of, from_
 from rafka.connect.settings import SettingsReader, suggestion
 from rafka.connect.typed.embedded import has_schema, payload_of
 from rafka.connect.typed.logical import is_placeholder
-from rafka.connect.wasm.step import WasmStepSettings
+from rafka.connect.wasm.step import WasmStep, WasmStepSettings
 from rafka.connect.worker.task import (
     KeepingTransform,
     LimitedTransform,
@@ -517,6 +517,20 @@ def is_undecided_route(transform: RecordTransform, topic: str) -> bool:
     if not (isinstance(transform, _Route) and undecided_fields(transform)):
         return False
     return fnmatchcase(topic, PLACE.sub("*", transform.topic))
+
+
+def may_merge_keys(transform: RecordTransform) -> bool:
+    """Whether a transform may give two rows of a table the same key."""
+    if isinstance(transform, LimitedTransform):
+        return may_merge_keys(transform.transform)
+    return isinstance(transform, _Key | KeepingTransform | WasmStep)
+
+
+def may_merge_topics(transform: RecordTransform) -> bool:
+    """Whether a transform may send the rows of two tables to the same topic."""
+    if isinstance(transform, LimitedTransform):
+        return may_merge_topics(transform.transform)
+    return isinstance(transform, _Route) and "topic" not in PLACE.findall(transform.topic)
 
 
 def is_reshaping(transform: RecordTransform) -> bool:

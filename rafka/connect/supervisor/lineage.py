@@ -54,6 +54,9 @@ def pipeline_record(connectors: Sequence[ConnectorProcess]) -> ProgramRecord:
         error=worst.status.error,
         lag=first.status.lag.get("records", -1) if reads is None else -1,
         has_open_outputs=has_open_outputs,
+        keeps_rows=first.task.keeps_rows
+        if reads is None
+        else writes is not None and writes.compact is not False,
         applies_tombstones=reads is not None and _applies_tombstones(last.task),
     )
 

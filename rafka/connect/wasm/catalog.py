@@ -116,7 +116,8 @@ class TransformDefinition:
         if registry.url and REGISTRY_INTERFACE.encode() in module.read_bytes():
             transform["registry"] = registry.table()
         top = {"name": self.pipeline, "dead_letters": self.dead_letters, "memory": WORKER_BYTES + self.memory}
-        ends = {"source": {"type": "topic", "topic": self.input}, "sink": {"type": "topic"}}
+        sink = {"type": "topic", "compact": False}  # the deployment has created the outputs
+        ends = {"source": {"type": "topic", "topic": self.input}, "sink": sink}
         return tomli_w.dumps({**top, **ends, "transform": [transform]})
 
 

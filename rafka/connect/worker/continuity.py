@@ -72,6 +72,10 @@ class TaskContinuity:
         _, copies = self.perform(lambda topology: fetch_copies(topology, record_group(f"connect-{pipeline}")))
         return newest_record(copies)
 
+    def has_group_offsets(self) -> bool:
+        _, offsets = self.perform(lambda topology: fetch_copies(topology, f"connect-{self._task.pipeline}"))
+        return bool(offsets.topics)
+
     def is_in_use(self, pipeline: str) -> bool:
         """Whether another pipeline runs or has finished its last run. Also true if the lineage hides it."""
         try:

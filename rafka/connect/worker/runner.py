@@ -5,6 +5,9 @@ Each attempt, called a "life", has new clients and a new instance of the connect
 
 from contextlib import closing
 
+import attrs
+
+from rafka.client.continuity.compaction import look_up_cleanup
 from rafka.client.errors import (
     AuthenticationFailed,
     BrokerError,
@@ -15,12 +18,14 @@ from rafka.client.errors import (
     Unsupported,
     is_retriable,
 )
+from rafka.connect.cluster import ConnectCluster
 from rafka.connect.errors import FatalError, RejectedRecord, RetriableError, UnexplainedError
 from rafka.connect.pipeline.old_rows import filter_warnings
 from rafka.connect.wasm.step import lone_step
 from rafka.connect.worker.kafka.input import KafkaInput
 from rafka.connect.worker.kafka.output import KafkaOutput
 from rafka.connect.worker.loops import TaskRun, run_copy, run_sink, run_source
+from rafka.connect.worker.task import ConnectTask
 from rafka.core.errors import ErrorCode
 
 TEMPORARY_CODES = (
@@ -58,10 +63,23 @@ def _run_lives(run: TaskRun, instance: str) -> None:
             run.context.stopping.wait(pause_s)
 
 
+def _with_kind_of_input(cluster: ConnectCluster, task: ConnectTask) -> ConnectTask:
+    """Return a task that knows whether its input topics are tables, if that matters to it."""
+    if task.reads is None or not (task.writes or task.transforms):
+        return task
+    topics = task.reads.topic
+    with cluster.admin() as admin:
+        cleanups = admin.perform(lambda _: look_up_cleanup(topics), "describing the topics")
+    tables = {topic for topic, cleanup in cleanups.items() if cleanup.is_table}
+    has_events = bool(tables) and tables != set(topics)
+    return attrs.evolve(task, has_rows=bool(tables), is_compactable=task.is_compactable and not has_events)
+
+
 def _live(run: TaskRun, instance: str) -> None:
-    task, cluster = run.task, run.context.cluster
+    cluster = run.context.cluster
     assert cluster is not None
     try:
+        task = run.task = _with_kind_of_input(cluster, run.task)
         if task.reads is None:
             with closing(KafkaOutput(cluster, task, run.new_context(), run.guard)) as output:
                 run_source(run, output)

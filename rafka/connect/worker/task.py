@@ -107,6 +107,10 @@ class ConnectTask:
     """Whether that topic carries the records' types."""
     links_table: bool = False
     """Whether the connector at the other end of that topic keeps a table."""
+    has_rows: bool = False
+    """Whether its records are the rows of tables, and not events: those of a capture or of a compacted topic."""
+    is_compactable: bool = True
+    """Whether the latest record of each key in an output topic is enough: it is one whole row, and no other's."""
     transforms: Sequence[RecordTransform] = ()
     definition: str = ""
     """A short hash of the settings that decide which rows the pipeline writes, and where. Its first task has it."""
@@ -126,8 +130,36 @@ class ConnectTask:
             return getattr(self.settings, "mode", "") == "upsert"
         if self.is_linked:
             return self.links_table
-        # A database source's `wanted` has the operations that become records.
-        return self.writes.compact or "update" in getattr(self.settings, "wanted", ())
+        return self.compacts or "update" in captured_operations(self.type_name, self.settings)
+
+    @property
+    def keeps_rows(self) -> bool:
+        """Whether the topics that the task writes, or else its link topic, must not let records expire."""
+        if self.is_linked:
+            return self.has_rows and (self.links_table or self.keeps_table)
+        if self.writes is None:
+            return False
+        return self.has_rows if self.writes.compact is None else self.writes.compact
+
+    @property
+    def compacts(self) -> bool:
+        """Whether a new output topic for records with keys is compacted."""
+        if self.writes is None or self.is_linked:
+            return False
+        if self.writes.compact is not None:
+            return self.writes.compact
+        has_updates = self.reads is not None or "update" in captured_operations(self.type_name, self.settings)
+        return self.has_rows and has_updates and self.is_compactable
+
+    def topic_configs(self, *, has_keys: bool) -> dict[str, str]:
+        """Return the settings by which a new output or link topic keeps the rows of tables."""
+        if self.compacts and has_keys:
+            return {"cleanup.policy": "compact"}
+        return (
+            {"cleanup.policy": "delete", "retention.ms": "-1", "retention.bytes": "-1"}
+            if self.keeps_rows
+            else {}
+        )
 
     def __attrs_post_init__(self) -> None:
         refuse_compatibility_variable()
@@ -206,6 +238,13 @@ class ConnectTask:
             notes["truncated.from"] = size
         added = ((ERROR_PREFIX + name, str(note).encode(errors="replace")) for name, note in notes.items())
         return EncodedRecord(self.dead_letters, key, value, (*headers, *added))
+
+
+def captured_operations(type_name: str, settings: Any) -> Sequence[str]:
+    """Return the operations on a table that a source turns into records. Empty if it reads no table."""
+    if type_name == "sqlite" and hasattr(settings, "cursor"):
+        return ("insert", "update") if settings.cursor else ("insert",)
+    return tuple(getattr(settings, "wanted", ()))
 
 
 def _any_bytes(content: object) -> bytes | None:

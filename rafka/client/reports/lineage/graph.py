@@ -131,6 +131,8 @@ class LineageGraph:
         self.protections: dict[str, TopicProtections] = {}
         self.warnings: list[str] = []
         """A sentence for each share group whose dead letters the brokers drop."""
+        self.expiring_tables: list[str] = []
+        """A sentence for each topic in which the rows that a pipeline has written expire."""
         self.unchecked: dict[str, str] = {}
         """Each thing that may be missing from the graph, with the reason."""
         self.failures: dict[str, str] = {}

@@ -79,6 +79,8 @@ class ProgramRecord:
     """Whether the records decide which topics are written. The stored outputs of earlier runs are then kept."""
     applies_tombstones: bool | None = None
     """Whether each tombstone deletes its key's row in the sink, in every run that has reported it. None if none has."""
+    keeps_rows: bool = False
+    """Whether a pipeline's outputs and link topic must not expire. For a copy, only if an input is compacted."""
     omitted: int = 0
     """The number of topics for which the stored record had no room."""
     reported_ms: int = attrs.field(default=0, eq=False)

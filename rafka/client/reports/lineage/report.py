@@ -6,11 +6,13 @@ A program is a pipeline, a transform, a continuous query or a stream application
 
 import re
 from collections.abc import Collection, Iterator, Sequence
+from contextlib import suppress
 from typing import Final
 
 import attrs
 
-from rafka.client.errors import NotAuthorized
+from rafka.client.continuity.compaction import expiry_text, look_up_cleanup
+from rafka.client.errors import ClientError, NotAuthorized
 from rafka.client.group.requests import find_coordinator
 from rafka.client.mirrors.status import MirrorStatus
 from rafka.client.network.topology import Topology
@@ -80,7 +82,33 @@ def describe_lineage(
     prober.silent.update(silent)
     survey = LineageSurvey(prober, codecs)
     yield from impatient(survey.run(detail))
-    return lineage_graph(survey, now_ms)
+    graph = lineage_graph(survey, now_ms)
+    if detail in (LineageDetail.STATES, LineageDetail.VISIBILITY):
+        with suppress(ClientError):  # the brokers' own checks report a cluster that does not answer
+            graph.expiring_tables = yield from impatient(_expiring_tables(survey))
+    return graph
+
+
+def _expiring_tables(survey: LineageSurvey) -> Steps[list[str]]:
+    """Return a sentence for each topic whose retention deletes the rows that a pipeline has written."""
+    pipelines = {group_id: record for group_id, record in _programs(survey) if record.keeps_rows}
+    topics = {topic for record in pipelines.values() for topic in record.topics}
+    cleanups = (yield from look_up_cleanup(sorted(topics))) if topics else {}
+    lines = []
+    for group_id, record in pipelines.items():
+        if record.inputs and not any(
+            cleanups[topic].is_table for topic in record.inputs if topic in cleanups
+        ):
+            continue
+        _, name = _identity(group_id, record.kind)
+        for topic in (*record.outputs, *record.internal):
+            if topic in cleanups and cleanups[topic].limits:
+                restore = (
+                    "" if record.inputs else f", and bring back the deleted ones with `rafka rebuild {name}`"
+                )
+                consent = ". If they may expire, set compact = false in [sink]" * (topic in record.outputs)
+                lines.append(f"pipeline {name}: {expiry_text(topic, cleanups[topic])}{restore}{consent}")
+    return lines
 
 
 def look_up_program(

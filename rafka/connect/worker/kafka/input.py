@@ -78,6 +78,8 @@ class KafkaInput:
         topics = self._identify_topics(context.ledger)
         if self._task.writes:
             self._writer.fence()
+            if self._task.keeps_rows:
+                self._writer.has_positions = self._checks.has_group_offsets()
         self._checks.start()
 
         def mark_gap(cause: str) -> None:
@@ -96,7 +98,7 @@ class KafkaInput:
         admin = self._writer.admin
         for topic in self._topic_names:
             if self._task.is_linked:  # the topic comes from the pipeline's own source, which may start later
-                ensure_topic(admin, topic, 1, {})
+                ensure_topic(admin, topic, 1, self._task.topic_configs(has_keys=False))
             try:
                 admin.describe_topic(topic)  # raises the reason if it may not be described
             except NotThere:
@@ -162,8 +164,8 @@ class KafkaInput:
             consumer.seek(topic_partition, offset, consumer.leader_epoch_before(topic_partition, offset))
         writer.create_topics(letters)
         self._checks.note_dead_letters(letters)
-        samples = [EncodedRecord(run.partition.topic, None, None, timestamp=run.times[0]) for run in runs]
-        self._retention.kept(samples)  # only for its warnings about timestamps that are too old for the topic
+        samples = [EncodedRecord(run.partition.topic, None, None, timestamp=min(run.times)) for run in runs]
+        self._retention.kept(samples)  # only to check that the topics keep such old records
         with writer.producer.transaction(consumer):
             deliveries = [
                 writer.producer.enqueue_batch(topic, tails, partition=partition, timestamps=times)

@@ -53,6 +53,7 @@ class KafkaOutput:
         producer._do(producer.machine.cluster.refresh)  # noqa: SLF001
         self._writer.fence()
         positions, leader_epoch = read_positions(self._cluster, admin, self._context, self._position_records)
+        self._writer.has_positions = bool(positions)
         self._check_earlier_output(positions)
         self._report_failover(positions, leader_epoch)
         return positions

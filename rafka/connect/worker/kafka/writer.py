@@ -3,12 +3,16 @@
 import time
 from collections.abc import Iterator, Sequence
 from contextlib import ExitStack, suppress
+from functools import partial
 from itertools import groupby
 from math import inf
 from operator import attrgetter
 from typing import NamedTuple
 
+from rafka.client.continuity.compaction import expiry_text, look_up_cleanup
+from rafka.client.dead_letters.topics import ensure_lasting_topic
 from rafka.client.errors import ClientError, NotAuthorized
+from rafka.client.offsets import LATEST, TopicPartition
 from rafka.client.producer.batches import BatchDelivery
 from rafka.connect.cluster import ConnectCluster, ensure_topic
 from rafka.connect.errors import FatalError
@@ -61,6 +65,10 @@ class TaskWriter:
         """The `max.message.bytes` that the task's largest record or dead letter needs."""
         self._existing_topics: set[str] = set()
         """The topics that `create_topics` has found or created."""
+        self._compacted_topics: set[str] = set()
+        """Those of them that hold a table, and so refuse a record without a key."""
+        self.has_positions = False
+        """Whether the pipeline has run before. The owner of the writer sets it."""
         self.admin = stack.enter_context(cluster.admin())
         self.producer = cluster.producer(
             transactional_id=transactional_id,
@@ -86,23 +94,68 @@ class TaskWriter:
         if self._task.is_linked and self._task.writes and self._message_bytes > DEFAULT_MESSAGE_BYTES:
             topic = self._task.writes.topic
             configs = {MESSAGE_BYTES: str(self._message_bytes)}
-            ensure_topic(self.admin, topic, 1, configs)
+            ensure_topic(self.admin, topic, 1, configs | self._task.topic_configs(has_keys=False))
             if int(self.admin.describe_configs(topic)[MESSAGE_BYTES].value or 0) < self._message_bytes:
                 self.admin.alter_configs(topic, configs)
 
     def create_topics(self, records: Sequence[EncodedRecord]) -> None:
-        """Create those of the records' topics that are missing."""
+        """Create those of the records' topics that are missing. Raises FatalError if one does not suit its records."""
         new_topics = {record.topic for record in records} - self._existing_topics
         if len(self._existing_topics) + len(new_topics) > TOPICS_MAX:
             raise FatalError(f"the pipeline would write to more than {TOPICS_MAX:,} topics: check its routes")
+        if not (new_topics or self._compacted_topics):
+            return
+        keyless_topics = {record.topic for record in records if record.key is None}
         for topic in sorted(new_topics):
-            settings = None if topic == self._task.dead_letters else self._task.writes
-            configs = {"cleanup.policy": "compact"} if settings and settings.compact else {}
-            if self._message_bytes > DEFAULT_MESSAGE_BYTES:
-                configs[MESSAGE_BYTES] = str(self._message_bytes)
-            partition_count = (settings and settings.partitions) or -1
-            ensure_topic(self.admin, topic, partition_count, configs, self._origins(topic))
-            self._existing_topics.add(topic)
+            self._create_topic(topic, has_keys=topic not in keyless_topics)
+        for topic in sorted(keyless_topics & self._compacted_topics):
+            raise FatalError(
+                f"a record has no key, which the compacted topic {topic} needs: give its table a primary key, or run"
+                f" `rafka topic config {topic} --set cleanup.policy=delete --set retention.ms=-1`"
+            )
+
+    def _create_topic(self, topic: str, *, has_keys: bool) -> None:
+        task = self._task
+        configs = {}
+        if self._message_bytes > DEFAULT_MESSAGE_BYTES:
+            configs[MESSAGE_BYTES] = str(self._message_bytes)
+        origins = self._origins(topic)
+        if task.writes is None or self._is_for_rejected(topic):
+            create = partial(
+                ensure_lasting_topic, name=topic, origins=origins, partitions=-1, settings=configs
+            )
+            self.admin.perform(lambda cluster: create(cluster.topology), f"creating topic {topic}")
+        else:
+            configs |= task.topic_configs(has_keys=has_keys or bool(task.writes.compact))
+            ensure_topic(self.admin, topic, task.writes.partitions or -1, configs, origins)
+            if task.keeps_rows and not task.is_linked:
+                self._check_cleanup(topic)
+        self._existing_topics.add(topic)
+
+    def _check_cleanup(self, topic: str) -> None:
+        """Refuse a topic in which the rows of a table would expire.
+
+        A pipeline that is already writing goes on, since a stopped capture would fill its database's disk.
+        `rafka health` then fails.
+        """
+        cleanup = self.admin.perform(lambda _: look_up_cleanup([topic]), f"describing {topic}").get(topic)
+        if cleanup is None:
+            return
+        if cleanup.limits and not (self.has_positions and self._has_had_records(topic)):
+            raise FatalError(
+                f"{expiry_text(topic, cleanup)}, or let them expire with compact = false in [sink]"
+            )
+        if cleanup.is_compacted and self._task.writes and not self._task.writes.compact:
+            self._compacted_topics.add(topic)  # with the setting, the encoder rejects such a record
+
+    def _has_had_records(self, topic: str) -> bool:
+        count = len(self.admin.describe_topic(topic).partitions)
+        ends = self.admin.list_offsets({TopicPartition(topic, index): LATEST for index in range(count)})
+        return any(end.offset for end in ends.values())
+
+    def _is_for_rejected(self, topic: str) -> bool:
+        # Without a dead-letter topic, a source saves a rejected message in `-rejected` if its server would drop it.
+        return topic in (self._task.dead_letters, f"connect-{self._task.pipeline}-rejected")
 
     def _origins(self, topic: str) -> Sequence[str]:
         """Return the topics whose data a new topic will hold, and whose protections, such as encryption, it needs.
@@ -112,17 +165,18 @@ class TaskWriter:
         task = self._task
         if task.reads:
             return task.reads.topic
-        # Without a dead-letter topic, a source saves a rejected message in `-rejected` if its server would drop it.
-        is_for_rejected = topic in (task.dead_letters, f"connect-{task.pipeline}-rejected")
-        return [task.writes.topic, *sorted(self._existing_topics)] if task.writes and is_for_rejected else ()
+        if task.writes and self._is_for_rejected(topic):
+            return [task.writes.topic, *sorted(self._existing_topics)]
+        return ()
 
     def limits(self, topic: str) -> TopicLimits:
         """Return the limits of an output topic, after creating it if it is missing."""
         settings = self._task.writes
         assert settings is not None
-        self.create_topics([EncodedRecord(topic, None, None)])
+        if topic not in self._existing_topics:
+            self._create_topic(topic, has_keys=False)
         record_bytes = int(settings.max_record)
-        needs_keys = settings.compact
+        needs_keys = bool(settings.compact)
         past_ms = future_ms = inf
         with suppress(NotAuthorized):
             configs = self.admin.describe_configs(topic)
