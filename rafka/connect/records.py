@@ -14,6 +14,7 @@ from rafka.client.offsets import TopicPartition
 from rafka.connect.errors import RejectedRecord
 from rafka.formats.datatypes import DataType, exact_number, plain_json
 from rafka.formats.strict_json import JsonText, json_line, json_reader
+from rafka.formats.table_header import TABLE_HEADER
 
 SourcePositions: TypeAlias = Mapping[str, Any]
 """How far a source has read: for each of its streams, by a name of its choice, any value that JSON can hold."""
@@ -50,6 +51,15 @@ class ConnectRecord:
     key_schema: DataType | None = attrs.field(default=None, eq=False, repr=False, kw_only=True)
     is_new: bool = attrs.field(default=False, eq=False, repr=False, kw_only=True)
     """Whether its source knows that it replaces no row, because it is from an insert or a snapshot."""
+    dropped_row: dict[str, Any] | None = attrs.field(default=None, eq=False, repr=False, kw_only=True)
+    """In a tombstone that a filter has made for a SQL sink: the fields of the record that did not match."""
+
+
+def is_row_of_table(record: ConnectRecord) -> bool:
+    """Whether a record comes from a table or a view. Events are often given other keys and routes on purpose."""
+    if record.origin is None:
+        return isinstance(record.key, dict)
+    return any(name in (GENERATION_HEADER, TABLE_HEADER) for name, _ in record.origin.headers)
 
 
 _UNFROZEN = {name: getattr(object, name) for name in ("__init__", "__setattr__", "__delattr__")}
@@ -66,7 +76,7 @@ def untyped_records(
         record = _UnfrozenRecord()
         record.value, record.key, record.origin = value, key, origin
         record.topic, record.headers, record.timestamp = origin.topic, origin.headers, origin.timestamp
-        record.partition = record.value_schema = record.key_schema = None
+        record.partition = record.value_schema = record.key_schema = record.dropped_row = None
         record.is_new = False
         record.__class__ = ConnectRecord
         records.append(record)
@@ -116,8 +126,6 @@ class SinkBatch:
 
     It returns once the dead letter is stored. In a pipeline without dead letters it raises FatalError.
     """
-    dropped: Sequence[ConnectRecord] = attrs.field(default=(), kw_only=True)
-    """What filters without the setting `old_rows` have dropped. A sink with tables reports the rows that it keeps."""
 
 
 class EncodedRecord(NamedTuple):

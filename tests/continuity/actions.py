@@ -106,7 +106,7 @@ class Operator:
         count = len(json.loads(self.shop.rafka("topic", "describe", topic, "--json"))["partitions"])
         self.may_have_lost |= topic != "payments"
         with self._programs_stopped():  # running clients would take minutes to notice
-            self.shop.rafka("topic", "alter", topic, "--partitions", count + 1)
+            self.shop.rafka("topic", "alter", topic, "--partitions", count + 1, "--force")
         self.trade()
 
     def trim(self):

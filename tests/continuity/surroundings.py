@@ -1,5 +1,7 @@
 """What happens around Rafka: to a sink's database, to the source's database, and to a pipeline's file."""
 
+from attrs import evolve
+
 from tests.continuity.actions import Operator
 from tests.continuity.databases import LARGE_TOTAL
 from tests.continuity.shop import RECORD_BYTES_MAX
@@ -17,7 +19,8 @@ TRANSFORMS = {
 
 
 def only_small(record):
-    return record if record.value is None or record.value["total"] < LARGE_TOTAL else None
+    is_small = record.value is None or record.value["total"] < LARGE_TOTAL
+    return record if is_small else evolve(record, value=None)
 
 
 class Administrator(Operator):
@@ -120,7 +123,6 @@ class Administrator(Operator):
         with self.shop.editing("replica") as file:
             file["transform"] = TRANSFORMS[transforms]
             self._rebuild_replica_if(is_rebuilt)
-        self.may_have_lost |= transforms in ("filter", "function")
         self.trade()
 
     def filter_capture(self, transforms):

@@ -39,7 +39,7 @@ def test_every_action_is_drawn():
 
 @pytest.mark.parametrize("fault", FAULTS)
 def test_a_fault_is_found_without_the_marks(template, monkeypatch, fault):
-    monkeypatch.setattr("rafka.client.continuity.guard.is_usable", lambda *_: False)
+    monkeypatch.setattr("rafka.client.continuity.guard.ContinuityGuard.add", lambda *_: False)
     monkeypatch.setattr("tests.continuity.verdict.PATIENCE_S", 12)
     if fault == "restored-destination":  # a sink repairs this one instead of storing a mark
         monkeypatch.setattr("rafka.connect.positions.OffsetLedger._check_kept", lambda *_: None)

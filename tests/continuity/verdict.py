@@ -12,7 +12,6 @@ from threading import Timer
 
 from tests.continuity.programs import PROGRAMS, STREAM_OPTIONS
 from tests.continuity.shop import NEEDS, PATIENCE_S
-from tests.continuity.surroundings import TRANSFORMS
 
 REMEDIES_MAX = 12
 APPENDED = {"till", "takings", "archive"}
@@ -91,9 +90,6 @@ def _apply_remedy(operator, name, line):
         return
     if name in COMPARABLE:
         _check_comparison(shop, name)
-    if "old_rows" in line:
-        with shop.editing(name) as file:
-            file["transform"] = TRANSFORMS["deleting filter"]
     commands = [
         command.split() for command in re.findall(r"`rafka ((?:rebuild|lineage --accept) [^`]+)`", line)
     ]

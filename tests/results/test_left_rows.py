@@ -1,4 +1,4 @@
-"""Rows that a sink leaves behind mark it, and keep `compare` and `rebuild` from reporting success."""
+"""A pipeline that keeps a table leaves no old row behind: it deletes the row, or stops before it writes."""
 
 import json
 import shutil
@@ -7,8 +7,8 @@ import pytest
 
 from rafka.client import Producer
 from rafka.client.reports.lineage.divergence import read_divergences
-from tests.connect.services import wait_until
-from tests.connect.support import committed, drain
+from rafka.connect import FatalError
+from tests.connect.support import committed, drain, latest
 
 FUNCTIONS = """
 from attrs import evolve
@@ -19,6 +19,8 @@ def shifted(record): return open_only(evolve(record, key={"id": record.key["id"]
 def without_id(record): return {"status": record.value["status"]}
 """
 OPEN, PAID, SENT = ({"status": status} for status in ("open", "paid", "sent"))
+OPEN_ONLY = 'type = "filter", field = "status", equals = "open"'
+COMPACTED = {"type": "topic", "topic": "copy"}
 BY_STATUS = 'type = "route", topic = "{status}"'
 
 
@@ -48,80 +50,86 @@ def run(shop, transform="", sink=None, **settings):
     return " ".join(mark.cause for mark in shop.catalog.session.perform(read_divergences, "connect-copy"))
 
 
+@pytest.mark.parametrize("after", ["", 'type = "rename", fields = { id = "n" }', function("deleting")])
+def test_a_filter_deletes_the_row_that_stops_matching(shop, after):
+    write(shop, (1, OPEN), (2, PAID), (3, OPEN), (1, PAID), (2, OPEN), (3, None))
+    transforms = f"{OPEN_ONLY} }}, {{ {after}" if after else OPEN_ONLY
+    (shop.folder / "functions.py").write_text("def deleting(record): return record", "utf-8")
+    assert not run(shop, transforms)
+    assert shop.report.rows("orders") == [(2, "open")]
+    assert shop.differences("copy") == []
+
+
+def test_a_filter_deletes_the_row_from_a_copy_of_a_compacted_topic(shop):
+    write(shop, (1, OPEN), (2, OPEN), (1, PAID), is_captured=False)
+    run(shop, OPEN_ONLY, COMPACTED)
+    assert latest(committed(shop.broker, "copy")) == [{"id": 2, "status": "open"}]
+
+
+@pytest.mark.parametrize("key", [None, "2"], ids=["no key", "the key of a customer"])
 @pytest.mark.parametrize(
-    ("transform", "settings", "rows", "left"),
-    [
-        (function("open_only"), {}, [(1, OPEN), (2, PAID), (3, OPEN), (1, PAID)], 1),
-        (function("no_tombstones"), {}, [(1, OPEN), (2, OPEN), (1, None), (3, None)], 1),
-        (function("shifted"), {}, [(1, OPEN), (2, PAID), (3, OPEN), (3, PAID)], 4),
-        (BY_STATUS, {}, [(1, OPEN), (2, OPEN), (2, PAID), (2, OPEN)], 2),
-        ("", {"key": "status"}, [(1, OPEN), (2, PAID), (1, SENT)], "open"),
-    ],
-    ids=["dropped", "undeleted", "rekeyed", "routed", "keyed"],
+    ("table", "settings", "ids"),
+    [("", {"key": "id"}, [2]), ("id INT PRIMARY KEY, status TEXT", {}, [2]), ("", {}, [1, 2])],
+    ids=["setting", "primary key", "events"],
 )
-def test_a_row_that_is_left_behind_is_named_until_that_is_intended(shop, transform, settings, rows, left):
-    write(shop, *rows)
-    assert "old_rows" in run(shop, transform, **settings)
-    assert shop.differences("copy") == [("extra", left)]
-    assert "left behind" in shop.rebuild("copy", code=3).stdout
-    if transform:
-        run(shop, f'{transform}, old_rows = "keep"')
-    else:
-        run(shop, **settings, old_rows="keep")
-    shop.rebuild("copy")
-    assert not shop.diverged()
+def test_a_filter_deletes_by_the_key_of_the_table(shop, key, table, settings, ids):
+    if table:
+        shop.report.run(f"CREATE TABLE events ({table})")
+    with Producer(shop.broker.bootstrap) as producer:
+        for row_id, fields in ((1, OPEN), (2, OPEN), (1, PAID), ([4], PAID), (None, PAID)):
+            producer.send("events", json.dumps({"id": row_id, **fields}), key=key)
+    sink = shop.report.access | settings
+    drain(shop.broker, *shop.pipeline("copy", "events", sink, f"transform = [{{ {OPEN_ONLY} }}]"))
+    assert [row[0] for row in shop.report.rows("events")] == ids
+
+
+def test_a_filter_deletes_a_row_between_two_connectors(shop):
+    lines = [json.dumps({"id": row_id, **fields}) for row_id, fields in ((1, OPEN), (2, OPEN), (1, PAID))]
+    (shop.folder / "in.jsonl").write_text("\n".join(lines) + "\n", "utf-8")
+    source = {"type": "file", "path": "in.jsonl", "follow": False}
+    sink = shop.report.access | {"table": "orders", "key": "id"}
+    for task in shop.pipeline("copy", source, sink, f"transform = [{{ {OPEN_ONLY} }}]"):
+        drain(shop.broker, task)
+    assert shop.report.rows("orders") == [(2, "open")]
+
+
+@pytest.mark.parametrize("sink", [None, COMPACTED], ids=["table", "topic"])
+@pytest.mark.parametrize(
+    "transform",
+    [*map(function, ("open_only", "no_tombstones", "shifted")), BY_STATUS, 'type = "key", field = "status"'],
+)
+def test_a_transform_that_would_leave_a_row_stops_until_that_is_intended(shop, transform, sink):
+    write(shop, (1, OPEN), (1, PAID))
+    if "no_tombstones" in transform:
+        write(shop, (1, None))
+    with pytest.raises(FatalError, match='old_rows = "keep"'):
+        run(shop, transform, sink)
+    assert not run(shop, f'{transform}, old_rows = "keep"', sink)
+
+
+def test_a_sink_refuses_a_key_that_can_change_before_it_creates_its_table(shop):
+    write(shop, (1, OPEN), (1, SENT))
+    with pytest.raises(FatalError, match=r"the key of its source \(id\)"):
+        run(shop, key="status")
+    assert not shop.report.run("SELECT 1 FROM sqlite_schema WHERE name = 'orders'")
+    run(shop, key="status", old_rows="keep")
+    assert len(shop.report.rows("orders")) == 2
 
 
 def test_the_advice_to_return_tombstones_leads_to_an_equal_table(shop):
     write(shop, (1, OPEN), (2, OPEN), (1, PAID), is_captured=False)
-    assert "return tombstones" in run(shop, function("open_only"))
-    assert shop.differences("copy") == [("extra", 1)]
-    run(shop, function("deleting"))
-    shop.rebuild("copy")
-    assert (shop.report.rows("orders"), shop.diverged()) == ([(2, "open")], [])
+    with pytest.raises(FatalError, match="return a tombstone"):
+        run(shop, function("open_only"))
+    assert not run(shop, function("deleting"))
+    assert (shop.report.rows("orders"), shop.differences("copy")) == ([(2, "open")], [])
 
 
-@pytest.mark.parametrize(
-    ("transform", "settings", "is_captured", "rows"),
-    [
-        (function("open_only"), {}, True, [(1, PAID), (1, OPEN), (2, OPEN), (2, None), (2, PAID)]),
-        (function("deleting"), {}, True, [(1, OPEN), (2, OPEN), (1, PAID), (1, SENT)]),
-        (function("shifted"), {}, False, [(1, OPEN), (2, PAID), (1, PAID)]),
-        (BY_STATUS, {}, False, [(1, OPEN), (1, PAID)]),
-        ("", {"key": "status"}, False, [(1, OPEN), (1, PAID)]),
-        ("", {"key": "status"}, True, [(1, OPEN), (2, PAID), (1, OPEN)]),
-    ],
-)
-def test_events_and_rows_that_stay_in_place_raise_no_alarm(shop, transform, settings, is_captured, rows):
-    write(shop, *rows, is_captured=is_captured)
+@pytest.mark.parametrize(("transform", "settings"), [(BY_STATUS, {}), ("", {"key": "status"})])
+def test_events_get_other_keys_and_routes(shop, transform, settings):
+    shop.admin.alter_configs("orders", {"cleanup.policy": "delete"})
+    write(shop, (1, OPEN), (1, PAID), is_captured=False)
     assert not run(shop, transform, **settings)
     assert shop.differences("copy") == []
-
-
-def test_a_key_that_another_row_has_taken_over_is_no_difference(shop):
-    write(shop, (1, OPEN), (2, OPEN), (1, PAID))
-    run(shop, key="status")
-    assert shop.differences("copy") == []
-
-
-@pytest.mark.parametrize(("name", "is_marked"), [("open_only", True), ("deleting", False)])
-def test_a_function_marks_a_copy_that_keeps_a_dropped_row(shop, name, is_marked):
-    write(shop, (1, OPEN), (1, PAID), (1, SENT))
-    assert bool(run(shop, function(name), {"type": "topic", "topic": "copy", "compact": True})) == is_marked
-
-
-def test_a_routed_table_is_compared_after_its_records_are_gone(shop):
-    write(shop, (1, OPEN), (1, PAID))
-    run(shop, BY_STATUS)
-    shop.broker.advance(days=8)
-    write(shop, (1, PAID))
-    shop.broker.advance(minutes=1)
-    wait_until(lambda: all(b"open" not in record.value for record in committed(shop.broker, "orders")))
-    run(shop, BY_STATUS)
-    assert shop.differences("copy") == [("extra", 1)]
-    shop.rebuild("copy", code=3)
-    shop.report.run("DELETE FROM open")
-    shop.rebuild("copy")
 
 
 def test_the_table_of_an_earlier_route_is_named_and_left_alone(shop):

@@ -91,19 +91,6 @@ def set_state(shop, pipeline, state):
 
 
 @pytest.mark.usefixtures("orders")
-def test_a_filter_marks_a_sink_only_once_a_row_is_outdated(shop, caplog):
-    task = task_of(shop, "open", "orders", shop.report.access, OPEN_ONLY)
-    shop.write("orders", {2: {"status": "open"}, 3: {"status": "paid"}})
-    shop.broker.produce("orders", (json.dumps({"id": [4]}), "{}"))
-    with caplog.at_level("INFO"):
-        assert not drain(shop.broker, task).is_diverged
-    assert 'set old_rows = "delete"' in caplog.text
-    shop.write("orders", {1: {"status": "paid"}})
-    assert drain(shop.broker, task).is_diverged
-    assert "the table orders keeps rows that no longer match" in causes(shop, "open")
-
-
-@pytest.mark.usefixtures("orders")
 def test_saying_that_old_rows_are_kept_changes_nothing(shop):
     drain(shop.broker, task_of(shop, "open", "orders", shop.report.access, OPEN_ONLY))
     shop.write("orders", {1: {"status": "paid"}})
@@ -112,41 +99,20 @@ def test_saying_that_old_rows_are_kept_changes_nothing(shop):
     assert shop.report.rows("orders") == [(1, "open")]
 
 
-@pytest.mark.parametrize(
-    ("transform", "cause"),
-    [
-        ('type = "filter", field = "status", equals = "open"', "no longer match the filter on status"),
-        ('type = "filter", field = "id", equals = 7', ""),
-        ('type = "route", topic = "{status}"', "whose field status changes"),
-        ('type = "route", topic = "{status}", old_rows = "keep"', ""),
-        ('type = "key", field = "status"', "whose field status changes"),
-        ('type = "key", field = "id"', ""),
-    ],
-)
-def test_a_copy_is_marked_if_a_changeable_field_places_its_rows(shop, transform, cause):
-    shop.topic("orders")
-    task = task_of(shop, "copy", "orders", COMPACTED, f"transform = [{{ {transform} }}]")
-    write_captured(shop, "capture", (1, "open"), (2, "paid"), (1, "open"), (2, "paid"))
-    assert not drain(shop.broker, task).is_diverged
-    write_captured(shop, "capture", (3, "open"), (3, "paid"))
-    assert drain(shop.broker, task).is_diverged == bool(cause)
-    assert cause in causes(shop, "copy")
-
-
-def test_a_filter_marks_a_source_only_once_its_topic_has_an_outdated_row(shop):
+def test_a_filter_deletes_a_row_from_a_sources_topic(shop):
     shop.topic("orders")
     shop.source.run("CREATE TABLE orders (id INT PRIMARY KEY, n INT, status TEXT)")
     source = shop.source.access | {"table": "orders", "cursor": "n", "every": "50ms"}
     task = task_of(shop, "open", source, COMPACTED | {"topic": "orders"}, OPEN_ONLY)
-    for statement, is_marked in (
-        ("INSERT INTO orders VALUES (1, 1, 'open'), (2, 2, 'paid')", False),
-        ("UPDATE orders SET n = 3, status = 'sent' WHERE id = 2", False),
-        ("UPDATE orders SET n = 4, status = 'paid' WHERE id = 1", True),
+    for statement, expected in (
+        ("INSERT INTO orders VALUES (1, 1, 'open'), (2, 2, 'paid')", [1]),
+        ("UPDATE orders SET n = 3, status = 'sent' WHERE id = 2", [1]),
+        ("UPDATE orders SET n = 4, status = 'paid' WHERE id = 1", []),
     ):
         shop.source.run(statement)
         with running(shop.broker, task) as run:
             wait_until(lambda: run.progress.read)
-        assert bool(causes(shop, "open")) == is_marked
+        assert (ids(shop, "orders"), causes(shop, "open")) == (expected, "")
 
 
 @pytest.mark.usefixtures("orders")
@@ -526,7 +492,7 @@ def test_a_rebuild_keeps_a_row_that_has_become_too_large(shop, server):
 
 @on_servers
 @pytest.mark.usefixtures("orders")
-def test_a_server_finds_outdated_rows_and_emptied_tables(shop, server):
+def test_a_server_deletes_filtered_rows_and_finds_emptied_tables(shop, server):
     table = unique()
     name = unique()
     task = task_of(shop, name, "orders", server.access | {"table": table}, OPEN_ONLY)
@@ -535,7 +501,9 @@ def test_a_server_finds_outdated_rows_and_emptied_tables(shop, server):
     shop.write("orders", {1: {"status": "paid"}})
     shop.broker.produce("orders", (json.dumps({"id": "no number"}), "{}"))
     drain(shop.broker, task)
-    assert "no longer match" in causes(shop, name)
+    assert not server.run(f"SELECT * FROM {table}")
+    shop.write("orders", {4: {"status": "open"}})
+    assert not drain(shop.broker, task).is_diverged
     server.run(f"TRUNCATE {table}")
     shop.write("orders", {3: {"status": "open"}})
     drain(shop.broker, task)

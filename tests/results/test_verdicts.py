@@ -27,17 +27,15 @@ def comparison_times(shop):
     return {entry["program"]: entry["passed_ms"] for entry in report["comparisons"]}
 
 
-@pytest.mark.parametrize(("option", "ids"), [(', old_rows = "delete"', [2]), (', old_rows = "keep"', [1, 2])])
-def test_a_row_that_has_left_a_filter_is_named_until_the_file_says_what_becomes_of_it(shop, option, ids):
+@pytest.mark.parametrize(("option", "ids"), [("", [2]), (', old_rows = "keep"', [1, 2])])
+def test_a_rebuild_deletes_the_rows_that_have_left_a_filter_unless_they_are_kept(shop, option, ids):
     shop.topic("orders")
     shop.write("orders", {1: {"status": "open"}, 2: {"status": "paid"}, 3: {"status": "paid"}})
     shop.write("orders", {1: {"status": "paid"}, 2: {"status": "open"}})
-    drain(shop.broker, *shop.pipeline("report", "orders", shop.report.access, OPEN_ONLY % ""))
-    assert shop.differences("report") == [("extra", 1)]
-    assert "no longer matches a filter" in shop.reasons[0]
-    assert "no longer matches a filter" in shop.rebuild("report", code=3).stdout
-    assert (len(shop.report.rows("orders")), shop.diverged()) == (2, ["report"])
+    keeping = OPEN_ONLY % ', old_rows = "keep"'
+    drain(shop.broker, *shop.pipeline("report", "orders", shop.report.access, keeping))
     shop.pipeline("report", "orders", shop.report.access, OPEN_ONLY % option)
+    assert shop.differences("report") == ([] if option else [("extra", 1)])
     shop.rebuild("report")
     assert ([row[0] for row in shop.report.rows("orders")], shop.diverged()) == (ids, [])
 

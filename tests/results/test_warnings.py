@@ -4,15 +4,10 @@ import pytest
 
 import rafka.testing
 from rafka.cli.backup.choice import stored_choice
-from rafka.client.reports.lineage.record import APPLICATION, ProgramRecord, register_program
 from rafka.core.backup.choice import backup_filter
-from rafka.web.clients import ClusterAccess
-from rafka.web.rest.app import rest_app
 from tests.connect.services import wait_until
 from tests.connect.support import committed
 from tests.results.shop import Shop
-from tests.web.console.support import console_of
-from tests.web.support import served
 
 TOTALS = "MATERIALIZED VIEW totals AS SELECT who, sum(amount) AS total FROM latest(orders) GROUP BY who"
 
@@ -36,7 +31,6 @@ def test_changes_name_the_programs_before_they_harm_them(chain, monkeypatch, swi
             chain.command("broker", "config", "--set", f"strict.mode.enable={value}")
 
     changes = {
-        ("topic", "alter", "orders", "-p", 4): "orders is read by view totals",
         (
             "sql",
             "CREATE OR REPLACE " + TOTALS.replace("AS total", "AS paid"),
@@ -48,32 +42,11 @@ def test_changes_name_the_programs_before_they_harm_them(chain, monkeypatch, swi
     refuse_unsafe("true")
     for words, harm in changes.items():
         assert harm in chain.command(*words, code=1).stderr
-    with served(rest_app(ClusterAccess(chain.broker.bootstrap))) as http:
-        (cluster,) = http.get("/v3/clusters").json()["data"]
-        refusal = http.patch(
-            f"/v3/clusters/{cluster['cluster_id']}/topics/orders", json={"partitions_count": 4}
-        )
-        assert (refusal.status_code, "orders is read by view totals" in refusal.text) == (403, True)
-    with console_of(chain.broker) as console:
-        page = console.go("/topics/orders/partitions").press("Continue", count="4", confirmed="1")
-        assert "refused because" in page.text
-    assert (chain.catalog.contents(), len(chain.catalog.partitions(["orders"]))) == (before, 1)
+    assert chain.catalog.contents() == before
     refuse_unsafe("false")
     for words, harm in changes.items():
         # This broker has no store for a backup.
         assert harm in chain.command(*words, code=None if "backup" in words else 0).stderr
-
-
-def test_more_partitions_name_the_writer_of_a_topic_without_readers(shop):
-    shop.topic("counts")
-    session = shop.catalog.session
-    record = ProgramRecord(
-        kind=APPLICATION, state="running", outputs=("counts",), reported_ms=session.wall_ms()
-    )
-    session.perform(register_program, "words", record)
-    warning = shop.command("topic", "alter", "counts", "-p", 2).stderr
-    assert "counts is written by application words" in warning
-    assert "`rafka rebuild words --application FILE`" in warning
 
 
 def test_pruning_names_the_programs_and_deletes_their_undeclared_topics(chain, monkeypatch):

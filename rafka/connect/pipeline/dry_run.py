@@ -89,7 +89,7 @@ class WatchedTransform:
     """Wraps a transform, and detects field names in its settings that no record has, since they may be misspelt."""
 
     def __init__(self, transform: RecordTransform) -> None:
-        self._transform = transform
+        self.transform = transform
         self._unseen = list(sought_fields(transform))
         self._others: dict[str, None] = {}
 
@@ -99,7 +99,7 @@ class WatchedTransform:
                 fields = fields_of(record)
                 self._unseen = [name for name in self._unseen if field_at(fields, name) is ABSENT]
                 self._others |= dict.fromkeys(islice(fields, max(0, NAMES_MAX - len(self._others))))
-        return self._transform(record)
+        return self.transform(record)
 
     def doubts(self) -> list[str]:
         """Return a warning for each field that the transform names and that no record has had so far."""

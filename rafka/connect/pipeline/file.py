@@ -17,6 +17,7 @@ import attrs
 
 from rafka.connect.catalogue import TOPIC, ConnectorRole, find_connector, settings_class
 from rafka.connect.connectors.debezium.settings import DebeziumSettings
+from rafka.connect.connectors.sql.database import UpsertSettings
 from rafka.connect.errors import SettingError
 from rafka.connect.pipeline.topics import (
     NAME_RULE,
@@ -226,6 +227,8 @@ def _tasks(top: _TopLevel, name: str, reader: SettingsReader) -> tuple[ConnectTa
     if "reads" in source and top.dead_letters in source["reads"].topic:
         raise SettingError("dead_letters", "the pipeline would read its own dead letters: name another topic")
     shared: dict[str, Any] = {"pipeline": name, "dead_letters": top.dead_letters, "scrub": reader.scrub}
+    if isinstance(sink.get("settings"), UpsertSettings):
+        shared["sink_key"] = sink["settings"].key
     shared["has_rows"] = _captures_rows(source, top)
     if "writes" in sink and ("reads" in source or shared["has_rows"]):
         shared["is_compactable"] = _is_compactable(source, transforms, sink["writes"].topic)

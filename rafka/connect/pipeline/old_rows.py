@@ -1,49 +1,53 @@
-"""Notices the transforms that can leave an old row in a destination that keeps a table.
+"""Applies the transforms of a pipeline that keeps a table, so that they leave no old row in the destination.
 
-A filter drops the update by which a row stops matching. A route or a new key sends that update elsewhere, and the
-user's code can do either. The setting `old_rows` says what the user wants then, and a transform without it is
-*undecided*. A row's *place* is its topic or table, together with its key there.
+A filter drops the update by which a row stops matching, so it deletes the row instead, as WHERE would. A route or a new
+key would send an update elsewhere, and the user's code can do either. They stop the pipeline before it writes such a
+record. A transform with the setting `old_rows` does neither, and one without it is *undecided*.
 """
 
-from collections.abc import Callable, Iterable, Mapping, Sequence
+from collections.abc import Iterable, Sequence
 from contextlib import suppress
+from fnmatch import fnmatchcase
 from typing import Final
 
-import attrs
 from attrs import evolve
 
 from rafka.connect.errors import FatalError, RejectedRecord
 from rafka.connect.pipeline.fields import ABSENT, field_at
+from rafka.connect.pipeline.topics import likeliest
 from rafka.connect.pipeline.transforms import (
     ENVELOPE_PART,
     FilterTransform,
+    is_code,
     is_reshaping,
-    is_undecided_code,
+    keyed_by,
     undecided_fields,
 )
-from rafka.connect.records import GENERATION_HEADER, ConnectRecord
-from rafka.connect.worker.task import ConnectTask, LimitedTransform, RecordTransform
-from rafka.formats.table_header import TABLE_HEADER
-
-WATCHED_KEYS_MAX: Final = 100_000
-CODE_CAUSE: Final = (
-    "its output keeps rows that a transform's code no longer gives:"
-    " let the code return tombstones for them, or set its old_rows to keep"
+from rafka.connect.records import ConnectRecord, fields_of, is_row_of_table, to_bytes
+from rafka.connect.worker.task import (
+    ConnectTask,
+    KeepingTransform,
+    LimitedTransform,
+    PluginTransform,
+    RecordTransform,
 )
 
-
-def _unlimited(transform: RecordTransform) -> RecordTransform:
-    return transform.transform if isinstance(transform, LimitedTransform) else transform
+KEEP: Final = 'old_rows = "keep"'
 
 
-def filter_warnings(task: ConnectTask) -> list[str]:
-    """Return a warning for each undecided filter of a task whose destination keeps a table."""
-    return [
-        f"warning: a row keeps its old values if its field {transform.field} stops matching the filter:"
-        ' set old_rows = "delete" on the filter, or "keep" if that is intended'
-        for transform in map(_unlimited, task.transforms)
-        if task.keeps_table and isinstance(transform, FilterTransform) and transform.old_rows is None
-    ]
+def _bare(transform: RecordTransform) -> RecordTransform:
+    """Return a transform without the wrappers of the setting `only` and of a dry run."""
+    while not isinstance(transform, KeepingTransform | PluginTransform) and hasattr(transform, "transform"):
+        transform = transform.transform
+    return transform
+
+
+def _applies(transform: RecordTransform, record: ConnectRecord) -> bool:
+    while not isinstance(transform, LimitedTransform):
+        if not hasattr(transform, "transform"):
+            return True
+        transform = transform.transform
+    return any(fnmatchcase(record.topic, pattern) for pattern in transform.patterns)
 
 
 def reshaped(transforms: Iterable[RecordTransform], record: ConnectRecord) -> list[ConnectRecord]:
@@ -54,165 +58,116 @@ def reshaped(transforms: Iterable[RecordTransform], record: ConnectRecord) -> li
     records = [record]
     with suppress(RejectedRecord, FatalError):
         for transform in transforms:
-            if is_reshaping(_unlimited(transform)):
+            if is_reshaping(_bare(transform)):
                 records = [result for current in records for result in transform(current)]
         return records
     return []
 
 
-class RecentPlaces:
-    """Where the latest record of each key has put its rows, for up to WATCHED_KEYS_MAX keys.
-
-    Keys and places are hashes of whatever identifies them.
-    """
-
-    def __init__(self) -> None:
-        self._latest: dict[int, tuple[tuple[int, ...], int]] = {}
-        """The places of each key, and the offset of its record."""
-        self.has_forgotten = False
-
-    def vacated(
-        self, key: int, record: ConnectRecord, results: Mapping[int, ConnectRecord]
-    ) -> set[int] | None:
-        """Note what a record has become, by place, and return the other places in which its key has a row.
-
-        Return None if the key is unknown.
-        """
-        offset = record.origin.offset if record.origin else -1
-        earlier = self._latest.get(key)
-        if earlier and 0 <= offset <= earlier[1]:  # the record is read again, as after a rebalance
-            return set()
-        if len(self._latest) >= WATCHED_KEYS_MAX:
-            self._latest.clear()
-            self.has_forgotten = True
-        self._latest[key] = tuple(place for place in results if results[place].value is not None), offset
-        if record.is_new:
-            return set()
-        return set(earlier[0]).difference(results) if earlier else None
+def _is_in_key(record: ConnectRecord, name: str) -> bool:
+    """Whether a field is a part of a record's key, so that no update can change it."""
+    return field_at(record.key, ENVELOPE_PART.sub("", name)) is not ABSENT
 
 
-def _place(record: ConnectRecord) -> int:
-    return hash((record.topic, repr(record.key)))
+def _has_same_place(record: ConnectRecord, result: ConnectRecord) -> bool:
+    if result.topic != record.topic:
+        return False
+    if result.key == record.key:
+        return True
+    # A WebAssembly module returns a key as bytes.
+    return bool(likeliest(to_bytes(result.key) or b"") == likeliest(to_bytes(record.key) or b""))
 
 
-def _by_place(records: Iterable[ConnectRecord]) -> dict[int, ConnectRecord]:
-    return {_place(record): record for record in records}
+class TableTransforms:
+    """The transforms of a task that keeps a table."""
 
+    def __init__(self, task: ConnectTask) -> None:
+        self._task = task
+        self._transforms = task.transforms
+        self._bare = list(map(_bare, task.transforms))
+        self._placing_fields = list(map(undecided_fields, self._bare))
+        self._is_code = list(map(is_code, self._bare))
+        self._feeds_sql_sink = task.writes is None or task.is_linked
 
-@attrs.define
-class _WatchedTransform:
-    """An undecided filter, route or key that calls `mark` when it gives a row another place than before, or none.
+    def __call__(self, record: ConnectRecord, first: int = 0) -> list[ConnectRecord]:
+        """Apply the transforms from the index `first` on. Raises RejectedRecord and FatalError."""
+        for index in range(first, len(self._transforms)):
+            transform = self._transforms[index]
+            bare = self._bare[index]
+            results = list(transform(record))
+            if isinstance(bare, FilterTransform):
+                if not results and bare.old_rows is None:
+                    return self._deletions(record, index, bare.field)
+            elif self._is_code[index] and not isinstance(bare, KeepingTransform):
+                self._check_code(record, results)
+            elif self._placing_fields[index] and _applies(transform, record):
+                self._check_fields(record, self._placing_fields[index])
+            if len(results) != 1:
+                return [final for result in results for final in self(result, index + 1)]
+            (record,) = results
+        return [record]
 
-    `with_watched_transforms` explains the fields. `later` are the transforms that follow.
-    """
+    def _is_row(self, record: ConnectRecord) -> bool:
+        return record.key is not None and (self._task.has_rows or is_row_of_table(record))
 
-    transform: RecordTransform
-    later: Sequence[RecordTransform]
-    mark: Callable[[str], object]
-    dropped: list[ConnectRecord] | None
-    has_row: Callable[[ConnectRecord], bool] | None
-    _places: RecentPlaces = attrs.field(init=False, factory=RecentPlaces)
+    def _check_fields(self, record: ConnectRecord, names: Sequence[str]) -> None:
+        """Refuse a route or a key by a field that can change. Events get other keys and routes on purpose."""
+        changeable = [name for name in names if not _is_in_key(record, name)]
+        if changeable and record.value is not None and self._is_row(record):
+            raise FatalError(
+                f"a row whose field {changeable[0]} changes would stay under its old key or route too: use a view"
+                f" instead of that transform, or give it {KEEP} if the field never changes or that is intended"
+            )
 
-    def __call__(self, record: ConnectRecord) -> list[ConnectRecord]:
-        results = list(self.transform(record))
-        is_filter = isinstance(self.transform, FilterTransform)
-        if is_filter and self.dropped is not None:
-            if not (results or record.is_new):
-                self.dropped.extend(reshaped(self.later, record))
-        elif name := _changeable_field(self.transform, record):
-            vacated = self._places.vacated(_place(record), record, _by_place(results))
-            if is_filter and (vacated or (vacated is None and not results and self._had_row(record))):
-                self.mark(
-                    f"its output keeps rows that no longer match the filter on {name}:"
-                    " set old_rows on the filter to delete or keep"
-                )
-            elif vacated and record.value is not None and is_row_of_table(record):
-                self.mark(
-                    f"a row whose field {name} changes stays under its old key or route too:"
-                    " use a view instead of that transform, or set its old_rows to keep"
-                )
-        return results
+    def _check_code(self, record: ConnectRecord, results: Sequence[ConnectRecord]) -> None:
+        if self._is_row(record) and not all(_has_same_place(record, result) for result in results):
+            raise FatalError(
+                "a transform's code has given a row another key or topic, so an update could leave the old row behind:"
+                f" use a view instead, or give the transform {KEEP} if that cannot happen or is intended"
+            )
+        if not results and self._names_row(record):
+            raise FatalError(
+                "a transform's code has dropped a record, whose row would keep its old values: let the code return"
+                f" a tombstone, or give the transform {KEEP} if the records are events or that is intended"
+            )
 
-    def _had_row(self, record: ConnectRecord) -> bool:
-        # The answers of `has_row` are only right for keys that have not been written since the start.
-        if self.has_row is None or self._places.has_forgotten:
-            return False
-        return any(map(self.has_row, reshaped(self.later, record)))
+    def _names_row(self, record: ConnectRecord) -> bool:
+        """Whether the destination may have a row with a record's key."""
+        if not self._feeds_sql_sink:
+            return record.key is not None
+        return isinstance(record.key, dict) or bool(self._task.sink_key) or self._is_row(record)
 
+    def _deletions(self, record: ConnectRecord, index: int, field: str) -> list[ConnectRecord]:
+        """Return the tombstones for the row of a record that the filter at `index` has dropped."""
+        if record.is_new or _is_in_key(record, field):
+            return []  # no earlier record of this row can have matched
+        later = range(index + 1, len(self._transforms))
+        code_index = next(
+            (at for at in later if self._is_code[at] and _applies(self._transforms[at], record)), None
+        )
+        dropped = reshaped(self._transforms[index + 1 : code_index], record)
+        if code_index is None:
+            return [tombstone for row in dropped if (tombstone := self._tombstone(row))]
+        if not any(map(self._names_row, dropped)):
+            return []
+        if not self._is_row(record):
+            raise FatalError(
+                f"the filter on {field} cannot tell which row to delete, since the code after it may choose the key:"
+                f" put the filter last, or give it {KEEP} if the records are events"
+            )
+        # The code gets the same tombstone as for a row that its source has deleted.
+        tombstones = (evolve(row, value=None, value_schema=None) for row in dropped)
+        return [result for tombstone in tombstones for result in self(tombstone, code_index)]
 
-@attrs.define
-class _WatchedCode(_WatchedTransform):
-    """The same for the user's code, which may also drop a tombstone, or make several rows of a record."""
-
-    _keeps_keys: bool | None = attrs.field(init=False, default=None)
-    """Whether all results have had their record's key and topic. Only then does a dropped record name its row."""
-
-    def __call__(self, record: ConnectRecord) -> list[ConnectRecord]:
-        results = list(self.transform(record))
-        if record.key is None:
-            return results
-        own_place = _place(record)
-        places = {
-            own_place if (result.key, result.topic) == (record.key, record.topic) else _place(result): result
-            for result in results
-        }
-        if places and self._keeps_keys is not False:
-            self._keeps_keys = places.keys() == {own_place}
-        if self._keeps_keys is False and not is_row_of_table(record):
-            return results
-        vacated = self._places.vacated(own_place, record, places)
-        if self._keeps_keys and not (results or record.is_new):
-            if self.dropped is not None:
-                self.dropped.extend(reshaped(self.later, record))
-            elif vacated or (vacated is None and self._had_row(record)):
-                self.mark(CODE_CAUSE)
-        elif vacated:
-            self.mark(CODE_CAUSE)
-        return results
-
-
-def with_watched_transforms(
-    task: ConnectTask,
-    mark: Callable[[str], object],
-    dropped: list[ConnectRecord] | None = None,
-    has_row: Callable[[ConnectRecord], bool] | None = None,
-) -> ConnectTask:
-    """Return a task whose undecided transforms call `mark` with a cause when they have left an old row.
-
-    A sink can look whether such a row exists. It passes the list `dropped`, which gets the dropped records instead.
-    A source passes `has_row`, which says whether an earlier run has written a record's row.
-    """
-
-    def wrapped(transform: RecordTransform, later: Sequence[RecordTransform]) -> RecordTransform:
-        if isinstance(transform, LimitedTransform):
-            return evolve(transform, transform=wrapped(transform.transform, later))
-        if is_undecided_code(transform):
-            return _WatchedCode(transform, later, mark, dropped, has_row)
-        if not undecided_fields(transform):
-            return transform
-        return _WatchedTransform(transform, later, mark, dropped, has_row)
-
-    if not task.keeps_table:
-        return task
-    transforms = task.transforms
-    return evolve(
-        task,
-        transforms=[
-            wrapped(transform, transforms[index + 1 :]) for index, transform in enumerate(transforms)
-        ],
-    )
-
-
-def _changeable_field(transform: RecordTransform, record: ConnectRecord) -> str | None:
-    """Return a field that decides about a keyed record, and that is no part of its key."""
-    if record.key is None:
-        return None
-    names = undecided_fields(transform)
-    return next((name for name in names if field_at(record.key, ENVELOPE_PART.sub("", name)) is ABSENT), None)
-
-
-def is_row_of_table(record: ConnectRecord) -> bool:
-    """Whether a record comes from a table or a view. Events are often given other keys and routes on purpose."""
-    if record.origin is None:
-        return isinstance(record.key, dict)
-    return any(name in (GENERATION_HEADER, TABLE_HEADER) for name, _ in record.origin.headers)
+    def _tombstone(self, record: ConnectRecord) -> ConnectRecord | None:
+        """Return the tombstone of a dropped record that has its final key and topic, or None if it has no row."""
+        task = self._task
+        try:
+            if task.writes is None and record.value is not None:
+                # Only the sink knows its table's key, which may consist of any fields.
+                return evolve(record, value=None, value_schema=None, dropped_row=fields_of(record))
+            if task.is_linked and not all(_is_in_key(record, name) for name in task.sink_key):
+                record = keyed_by(task.sink_key, record)
+        except RejectedRecord:
+            return None
+        return evolve(record, value=None, value_schema=None) if self._names_row(record) else None

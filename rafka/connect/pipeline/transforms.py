@@ -11,7 +11,6 @@ import hmac
 import re
 from collections.abc import Callable, Iterable, Mapping, Sequence
 from contextlib import suppress
-from fnmatch import fnmatchcase
 from functools import cached_property, partial
 from inspect import signature
 from typing import Any, Literal
@@ -48,6 +47,7 @@ from rafka.connect.worker.task import (
 )
 from rafka.core.config.security.secret import Secret
 from rafka.formats.datatypes import DataType
+from rafka.formats.table_header import PARTIAL_HEADER
 from rafka.plugins import plugin_names
 
 PLACE = re.compile(r"\{([^{}]+)\}")
@@ -97,7 +97,7 @@ class FilterTransform:
     drop: bool = False
     """Drops those records instead, and keeps the others."""
     old_rows: Literal["delete", "keep"] | None = None
-    """What becomes of a table's row that stops matching. With delete, a dropped record becomes a tombstone."""
+    """By default a table's row that stops matching is deleted. With delete, any dropped record is a tombstone."""
 
     def __attrs_post_init__(self) -> None:
         if all(getattr(self, name) is None for name in CONDITIONS):
@@ -400,6 +400,8 @@ class _Unwrap:
             return []
         if isinstance(row := envelope.get("after"), dict):
             row = {name: content for name, content in row.items() if not is_placeholder(content)}
+            if len(row) < len(envelope["after"]):
+                record = evolve(record, headers=(*record.headers, PARTIAL_HEADER))
         row_type = declared.by_name.get("after") if declared else None
         if key is None and envelope["op"] == "u":
             record = evolve(record, headers=(*record.headers, UPDATE_HEADER))
@@ -495,10 +497,8 @@ def sought_fields(transform: RecordTransform) -> Iterable[str]:
 
 
 def undecided_fields(transform: RecordTransform) -> Sequence[str]:
-    """Return the fields by which a transform without the setting `old_rows` decides whether or where a row goes."""
+    """Return the fields by which a transform without the setting `old_rows` decides where a row goes."""
     match transform:
-        case FilterTransform(old_rows=None):
-            return [transform.field]
         case _Route(old_rows=None):
             return [name for name in PLACE.findall(transform.topic) if name != "topic"]
         case _Key(old_rows=None):
@@ -507,16 +507,14 @@ def undecided_fields(transform: RecordTransform) -> Sequence[str]:
             return ()
 
 
-def is_undecided_code(transform: RecordTransform) -> bool:
-    """Whether a transform runs the user's code, and lacks the setting `old_rows`."""
-    return not isinstance(transform, (KeepingTransform, *TRANSFORMS.values()))
+def is_code(transform: RecordTransform) -> bool:
+    """Whether a transform runs the user's code."""
+    return not isinstance(transform, tuple(TRANSFORMS.values()))
 
 
-def is_undecided_route(transform: RecordTransform, topic: str) -> bool:
-    """Whether a transform is a route by a field, lacks the setting `old_rows`, and could choose a topic."""
-    if not (isinstance(transform, _Route) and undecided_fields(transform)):
-        return False
-    return fnmatchcase(topic, PLACE.sub("*", transform.topic))
+def keyed_by(names: tuple[str, ...], record: ConnectRecord) -> ConnectRecord:
+    """Return a record whose key is an object of these fields of its value. Raises RejectedRecord."""
+    return _Key(fields=names)(record)[0]
 
 
 def may_merge_keys(transform: RecordTransform) -> bool:
@@ -538,16 +536,6 @@ def is_reshaping(transform: RecordTransform) -> bool:
     return isinstance(transform, _Select | _Rename | _Set | _Mask | _Route | _Key | _Cast | _Unwrap)
 
 
-def deleting_old_rows(transform: RecordTransform) -> RecordTransform:
-    """Return a transform as it is, but a filter without the setting `old_rows` as one that deletes what it can."""
-    if isinstance(transform, LimitedTransform):
-        return evolve(transform, transform=deleting_old_rows(transform.transform))
-    if not isinstance(transform, FilterTransform) or transform.old_rows is not None:
-        return transform
-    deleting = evolve(transform, old_rows="delete")
-    return lambda record: transform(record) if record.key is None else deleting(record)
-
-
 def find_transform(name: str) -> type[Any]:
     """Return the class of a type: one of Rafka's own, or a plug-in. Raises SettingError."""
     if name in TRANSFORMS:
@@ -566,8 +554,8 @@ def read_transform(name: str, table: dict[str, Any], reader: SettingsReader) -> 
     transform_class = find_transform(name)
     only = reader.read(_Scope, {"only": table.pop("only", ())}).only
     old_rows = None
-    is_code = name in ("python", "wasm") or name not in TRANSFORMS
-    if is_code and "old_rows" in table and "old_rows" not in signature(transform_class).parameters:
+    runs_code = name in ("python", "wasm") or name not in TRANSFORMS
+    if runs_code and "old_rows" in table and "old_rows" not in signature(transform_class).parameters:
         old_rows = reader.read(_OldRows, {"old_rows": table.pop("old_rows")}).old_rows
     settings = reader.read(transform_class, table)
     transform: RecordTransform = (

@@ -44,7 +44,6 @@ from rafka.core.security.acl.model import AclOperation
 from rafka.formats.units import counted
 from rafka.operations.progress import OperationProgress, ProgressFactory
 from rafka.operations.results.model import (
-    FILTERED,
     ComparisonOutcome,
     DifferenceKind,
     RowDifference,
@@ -239,13 +238,8 @@ class CaptureResult:
         for table, key in sorted(outcome.rejected_keys):
             outcome.add(RowDifference(DifferenceKind.MISSING, table, key))
         if outcome.counts[DifferenceKind.EXTRA]:
-            # `old_rows` says what becomes of a row that a transform no longer passes. It is None if the user has not
-            # chosen, and a transform without that setting gives "".
-            filters = {getattr(transform, "old_rows", "") for transform in plain_transforms(self.task)}
-            if "keep" in filters:
+            if any(getattr(transform, "old_rows", "") == "keep" for transform in plain_transforms(self.task)):
                 outcome.doubt('with old_rows = "keep", the rows that no longer match a filter stay')
-            if None in filters:
-                outcome.warn(f"an extra row may be one that {FILTERED}")
             for reason in (*self._keeps_gone_rows(), *self._other_writers()):
                 outcome.doubt(reason)
         if outcome.counts[DifferenceKind.CHANGED] and getattr(settings, "toast", "read") != "read":

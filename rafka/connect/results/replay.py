@@ -8,17 +8,14 @@ those steps, and collects the records that were rejected on the way.
 """
 
 from collections.abc import Iterable, Iterator, Mapping
-from itertools import islice
 from typing import Final, NamedTuple
 
 from rafka.client.offsets import TopicPartition
 from rafka.connect.connectors.sql.database import SqlDatabase
-from rafka.connect.connectors.sql.sink import UpsertSink
-from rafka.connect.connectors.sql.staging import KeyMark, StagedTable
+from rafka.connect.connectors.sql.staging import StagedTable
 from rafka.connect.errors import FatalError
 from rafka.connect.pipeline.topics import PLACEHOLDER
-from rafka.connect.records import ConnectRecord, EncodedRecord, RecordOrigin
-from rafka.connect.results.left_rows import LeftRows
+from rafka.connect.records import EncodedRecord, RecordOrigin
 from rafka.connect.results.letters import SinkLetters
 from rafka.connect.results.replay_batch import ReplayBatch, ReplayDecoder, table_name
 from rafka.connect.results.replay_input import ReplayInput
@@ -51,7 +48,7 @@ class SinkReplay:
 
     Each call continues where the last one has stopped reading. `stage` does most of the work while the sink runs on,
     and `stage_in_transaction` adds the rest within the caller's snapshot or lock. A comparison then ends with
-    `mark_pending` and `mark_left_rows`.
+    `mark_pending`.
     """
 
     def __init__(
@@ -63,14 +60,11 @@ class SinkReplay:
         progress: OperationProgress,
         *,
         is_rebuild: bool = False,
-        left_rows: LeftRows | None = None,
     ) -> None:
         self._task = task
         self._database = database
         self._progress = progress
-        self._left_rows = left_rows
-        """In a comparison, finds the rows that remain although a later record of their key has gone to another row."""
-        self._decoder = ReplayDecoder(task, is_rebuild=is_rebuild)
+        self._decoder = ReplayDecoder(task)
         self.writer = ReplayWriter(task, database, is_rebuild=is_rebuild)
         self.input = ReplayInput(session, ranges)
         self._dead_letters = SinkLetters(session, task)
@@ -124,16 +118,6 @@ class SinkReplay:
         for origins in self.input.batches_in_log_order(ends):
             self._stage_batch(origins, is_pending=True)
 
-    def mark_left_rows(self) -> None:
-        """After the last record, mark the rows that later records of their keys have left behind."""
-        rows = self._left_rows.rows() if self._left_rows else iter(())
-        while chunk := list(islice(rows, UpsertSink.batch_records)):
-            batch = ReplayBatch([], set())
-            for table, key in chunk:
-                marked = batch.mark([ConnectRecord(None, key)], KeyMark.LEFT)
-                batch.records_by_table.setdefault(table, []).extend(marked)
-            self.writer.write(batch)
-
     def tables(self, streams: Iterable[str] = ()) -> list[StagedTable]:
         """Return the staged tables, with an empty one for each known table that no record has reached.
 
@@ -170,11 +154,8 @@ class SinkReplay:
         self._note_outcome(batch)
 
     def _note_outcome(self, batch: ReplayBatch) -> None:
-        """After a batch is written, count its records, and note which rows they wrote and which were rejected."""
+        """After a batch is written, count its records, and note which were rejected."""
         self._progress.advance(len(batch.origins))
-        if self._left_rows:
-            accepted = (origin for origin in batch.origins if id(origin) not in batch.rejection_reasons)
-            self._left_rows.note(accepted, batch.changes)
         if (self.rejections or batch.rejection_reasons) and not batch.is_pending:
             self._update_rejections(batch)
 

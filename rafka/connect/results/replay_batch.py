@@ -14,11 +14,9 @@ from contextlib import suppress
 
 import attrs
 
-from rafka.connect.connectors.sql.rows import RowChange
 from rafka.connect.connectors.sql.staging import KeyMark
 from rafka.connect.errors import RejectedRecord
 from rafka.connect.pipeline.topics import PLACEHOLDER, TopicDecoder
-from rafka.connect.pipeline.transforms import deleting_old_rows
 from rafka.connect.records import ConnectRecord, RecordOrigin, fields_of
 from rafka.connect.worker.task import ConnectTask
 from rafka.core.shape import evolve
@@ -47,8 +45,6 @@ class ReplayBatch:
         """By the `id` of an origin."""
         self.unmarked_rows: set[int] = set()
         """The `id` of each rejected origin that would be a row, but has no key that could be marked."""
-        self.changes: list[RowChange] = []
-        """The upserts and deletions that the records have become when they were written."""
 
     def mark(self, records: list[ConnectRecord], mark: KeyMark) -> list[ConnectRecord]:
         """Give records a mark, and return them."""
@@ -70,15 +66,10 @@ class ReplayBatch:
 
 
 class ReplayDecoder:
-    """Decodes and transforms records as the sink does, but keeps the keys of those that are rejected or filtered."""
+    """Decodes and transforms records as the sink does, but keeps the keys of those that are rejected."""
 
-    def __init__(self, task: ConnectTask, *, is_rebuild: bool) -> None:
+    def __init__(self, task: ConnectTask) -> None:
         self._task = task
-        deleting = list(map(deleting_old_rows, task.transforms))
-        # A rebuild writes what the sink writes, and so keeps the older row of a key whose record a filter drops.
-        finds_old_rows = not is_rebuild and deleting != list(task.transforms)
-        self._deleting_task = attrs.evolve(task, transforms=deleting) if finds_old_rows else None
-        """In a comparison, the task with filters that turn dropped records into tombstones. None if not needed."""
         self._decode = task.decoder()
 
     def decode(self, batch: ReplayBatch) -> None:
@@ -105,18 +96,11 @@ class ReplayDecoder:
         for origin in batch.origins:
             try:
                 decoded = decode(origin)
-                records += self._task.transformed(decoded) or self._filtered_keys(batch, decoded)
+                records += self._task.transformed(decoded)
             except RejectedRecord as error:
                 batch.rejection_reasons[id(origin)] = str(error)
                 records += self._rejected_keys(batch, origin)
         return records
-
-    def _filtered_keys(self, batch: ReplayBatch, record: ConnectRecord) -> list[ConnectRecord]:
-        """Return the marked tombstones that a dropped record would become if the filters deleted old rows."""
-        if self._deleting_task:
-            with suppress(RejectedRecord):
-                return batch.mark(self._deleting_task.transformed(record), KeyMark.FILTERED)
-        return []
 
     def _rejected_keys(self, batch: ReplayBatch, origin: RecordOrigin) -> list[ConnectRecord]:
         """Return marked tombstones that name the rows of an origin which could not be decoded or transformed."""

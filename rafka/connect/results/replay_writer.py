@@ -76,7 +76,7 @@ class ReplayWriter:
         return self._is_rebuild and bool(batch.dead_lettered)
 
     def write(self, batch: ReplayBatch) -> None:
-        """Write a batch to the staged tables, and note its changes and its rejected records in it."""
+        """Write a batch to the staged tables, and note its rejected records in it."""
         for name, records in batch.records_by_table.items():
             if self._database.is_table_name(name) and name.casefold() != OFFSETS_TABLE:
                 self._write_table(batch, name, records)
@@ -93,7 +93,6 @@ class ReplayWriter:
             if has_rows and not batch.is_pending and database.describe(name) is None:
                 self.missing_tables.add(name)
             return
-        batch.changes += changes
         first_action, _, _, _ = changes[0]
         staged = self._staged_table(name, first_action)
         sink_batch = SinkBatch(records, {}, batch.reject)

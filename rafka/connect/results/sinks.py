@@ -12,7 +12,7 @@ temporary copies of the tables (`replay.py`). A *doubt* is a reason why a correc
 
 import json
 from collections.abc import Callable, Collection, Iterator, Mapping
-from contextlib import closing, contextmanager, suppress
+from contextlib import contextmanager, suppress
 from itertools import chain
 from typing import NamedTuple
 
@@ -34,11 +34,9 @@ from rafka.connect.connectors.sql.staging import KeyMark, StagedTable
 from rafka.connect.connectors.sql.statements import refusal_text
 from rafka.connect.connectors.sql.table_checks import noted_tables
 from rafka.connect.pipeline.topics import PLACEHOLDER
-from rafka.connect.pipeline.transforms import is_undecided_route
 from rafka.connect.positions import RECREATED_PHRASE, SinkOffset, topic_tag
 from rafka.connect.results.captures import CaptureResult
-from rafka.connect.results.connectors import opened_connector, plain_transforms, runs_user_code
-from rafka.connect.results.left_rows import LeftRows
+from rafka.connect.results.connectors import opened_connector, runs_user_code
 from rafka.connect.results.replay import SinkReplay
 from rafka.connect.worker.kafka.writer import write_dead_letters
 from rafka.connect.worker.task import ConnectTask
@@ -50,7 +48,6 @@ from rafka.operations.erasure.programs import group_of
 from rafka.operations.progress import ProgressFactory
 from rafka.operations.results.inputs import note_inputs, replaced_inputs, unfilled_views
 from rafka.operations.results.model import (
-    LEFT_BEHIND,
     REJECTED,
     ComparisonOutcome,
     DifferenceKind,
@@ -274,8 +271,8 @@ class SinkResult:
             outcome.doubt(loss)
         ranges = stored_ranges(self._session, self._reads.topic)
         with self._connection(is_dry_run=True) as (sink, database):
-            with progress("replayed") as display, closing(LeftRows(self._task)) as left_rows:
-                replay = SinkReplay(self._session, self._task, database, ranges, display, left_rows=left_rows)
+            with progress("replayed") as display:
+                replay = SinkReplay(self._session, self._task, database, ranges, display)
                 self._await_sink(lambda: self._written(sink, database, replay), ranges, outcome, limit)
                 # The second round catches up with the sink, so that the snapshot is short.
                 for _ in range(2):
@@ -284,11 +281,11 @@ class SinkResult:
                 written = self._written(sink, database, replay)
                 replay.stage_in_transaction(written)
                 replay.mark_pending(self._ends())
-                replay.mark_left_rows()
             for reason in self._replay_doubts(replay, written):
                 outcome.doubt(reason)
             self._compare_staged(replay, replay.tables(), outcome)
-            self._compare_unreached(sink, database, replay.tables(), self._task, outcome)
+            for name in _unreached_tables(sink, database, replay.tables()):
+                outcome.warn(_former_table_text(name))
         if outcome.counts[DifferenceKind.EXTRA]:
             for reason in self._other_writers().possible:
                 outcome.doubt(reason)
@@ -311,7 +308,8 @@ class SinkResult:
                 replay.mark_pending(self._ends())
             tables = replay.tables(capture.streams)
             self._compare_staged(replay, tables, outcome)
-            self._compare_unreached(sink, database, tables, capture.task, outcome)
+            for name in _unreached_tables(sink, database, tables):
+                outcome.warn(_former_table_text(name))
         capture.explain_differences(outcome)
         if outcome.differing:
             for reason in chain(*self._other_writers()):
@@ -368,30 +366,6 @@ class SinkResult:
         outcome.runs_user_code |= runs_user_code(self._task)
         if replay.rejections:
             outcome.warnings.append(self._rejection_text(replay))
-
-    def _compare_unreached(
-        self,
-        sink: UpsertSink,
-        database: SqlDatabase,
-        tables: list[StagedTable],
-        transforming: ConnectTask,
-        outcome: ComparisonOutcome,
-    ) -> None:
-        """Name the tables that the sink has filled, and to which no record of its input goes any more."""
-        for name, shape in _unreached_tables(sink, database, tables).items():
-            if outcome.is_conclusive and self._is_routed(name, transforming):
-                for difference in StagedTable(database, name, shape, shape.key).differences():
-                    outcome.add(difference._replace(reason=LEFT_BEHIND))
-            else:
-                outcome.warn(_former_table_text(name))
-
-    def _is_routed(self, table: str, transforming: ConnectTask) -> bool:
-        """Whether a route by a field could choose a table, which may then have only rows that were left behind."""
-        prefix, placeholder, suffix = self._task.settings.table.partition(PLACEHOLDER)
-        if not (placeholder and table.startswith(prefix) and table.endswith(suffix)):
-            return False
-        topic = table.removeprefix(prefix).removesuffix(suffix)
-        return any(is_undecided_route(transform, topic) for transform in plain_transforms(transforming))
 
     def _replay_doubts(self, replay: SinkReplay, written: Mapping[TopicPartition, int]) -> list[str]:
         """Return why the staged tables may be wrong."""
@@ -467,11 +441,7 @@ class SinkResult:
             # 0 if no row was corrected. Otherwise it is later than the last rebuild's, even if the clock is behind.
             rebuilt_ms = max(self._session.wall_ms(), checks.rebuilt_ms() + 1) if any(corrections) else 0
             has_key_by_table = {table.name: bool(table.key) for table in replay.tables()}
-            for name in _unreached_tables(sink, database, replay.tables()):
-                if self._is_routed(name, self._task):
-                    has_key_by_table[name] = True
-                else:
-                    remarks.append(_former_table_text(name))
+            remarks += map(_former_table_text, _unreached_tables(sink, database, replay.tables()))
             checks.after_rebuild(has_key_by_table)
             if rebuilt_ms:
                 checks.note_rebuild(rebuilt_ms)
@@ -519,8 +489,6 @@ def _compare_table(table: StagedTable, outcome: ComparisonOutcome) -> None:
     """Add a table's differences to the outcome. Its rows are counted by layout or `KeyMark`: see `staging.py`."""
     counts = table.row_counts()
     outcome.counts[DifferenceKind.UNSETTLED] += counts.pop(KeyMark.PENDING, 0)
-    counts.pop(KeyMark.FILTERED, 0)
-    counts.pop(KeyMark.LEFT, 0)
     outcome.rows += sum(counts.values())
     outcome.compared_rows = outcome.rows
     # Rejected rows count as compared, but have no columns to check below.

@@ -39,7 +39,7 @@ from rafka.connect.records import (
     SourcePositions,
     to_bytes,
 )
-from rafka.connect.worker.earlier_rows import EarlierRows
+from rafka.connect.worker.earlier_rows import row_writers
 from rafka.connect.worker.ports import SourceOutput
 from rafka.connect.worker.task import ConnectTask
 from rafka.formats.table_header import MOVED_HEADER
@@ -225,7 +225,7 @@ class RowGenerations:
             topics = self._tables[table].topics if table in self._tables else self._default_topics(table)
             for topic in set(topics) - self._own_topics:
                 self._own_topics.add(topic)
-                writers = EarlierRows(self._task, self._output).writers(topic)
+                writers = row_writers(self._output, topic)
                 if self._task.pipeline in writers or not all(
                     map(self._output.is_in_use, sorted(writers - {""}))
                 ):

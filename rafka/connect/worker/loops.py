@@ -5,8 +5,7 @@ a retriable failure, `runner.py` starts another life with a new instance. A "tur
 
 A *gap* is a report that records may be lost or repeated. It usually *marks* the pipeline as diverged, which says that
 its result may no longer equal its input. The run's `guard` stores that mark in the cluster. "Marking rows" is
-unrelated: see `generations.py`. A *watched* transform is wrapped so that it reports when it leaves an old row behind in
-a table.
+unrelated: see `generations.py`.
 """
 
 import threading
@@ -23,11 +22,9 @@ from rafka.client.offsets import TopicPartition
 from rafka.client.reports.lineage.divergence import DivergenceKind
 from rafka.connect.connector import ConnectorContext, SinkConnector, SourceConnector
 from rafka.connect.errors import FatalError, RejectedRecord, RetriableError
-from rafka.connect.pipeline.old_rows import with_watched_transforms
 from rafka.connect.pipeline.topics import TopicDecoder
 from rafka.connect.positions import OffsetLedger, SinkOffset
 from rafka.connect.records import ConnectRecord, EncodedRecord, RecordOrigin, SinkBatch, SourceBatch
-from rafka.connect.worker.earlier_rows import EarlierRows
 from rafka.connect.worker.generations import RowGenerations
 from rafka.connect.worker.policy import FailurePolicy, closed_afterwards, connecting
 from rafka.connect.worker.ports import SinkInput, SourceOutput, size_of
@@ -171,9 +168,6 @@ def _run_source_instance(run: TaskRun, output: SourceOutput) -> bool:
     source: SourceConnector = task.instantiate(_source_context(task, context))
     rebuild = SourceRebuild(source, positions)
     generations.is_rebuild = rebuild.is_active
-    # A rebuild deletes the old rows itself, and a link topic does not show which rows the sink has.
-    has_row = None if rebuild.is_active or task.is_linked else EarlierRows(task, output).has_row
-    task = with_watched_transforms(task, run.guard.add_recurring, has_row=has_row)
 
     def dead_letter(record: ConnectRecord, reason: str) -> EncodedRecord:
         if task.dead_letters is None and source.counts_deliveries:
@@ -244,9 +238,7 @@ class _Gathering:
         self._due = 0.0
         """The time at which `_polled` is written even if the batch is not full."""
         self._check_due = time.monotonic() + DESTINATION_EVERY_S
-        self._dropped: list[ConnectRecord] = []
-        """What the transforms have dropped from the batch that is being decoded."""
-        self._task = with_watched_transforms(run.task, run.guard.add_recurring, self._dropped)
+        self._task = run.task
         self.context = attrs.evolve(
             run.new_context(),
             on_wait=self._stay_in_group,
@@ -350,15 +342,12 @@ class _Gathering:
         if letters:
             topics.set_aside(letters)
         offsets = _covered(polled)
-        # A watched transform's mark must be stored before the sink commits past its cause.
-        if task.transforms:
-            topics.store_marks()
-        self.sink.write(SinkBatch(records, offsets, reject, dropped=tuple(self._dropped)))
-        self._dropped.clear()
+        self.sink.write(SinkBatch(records, offsets, reject))
         self.context.ledger.note_write()
         topics.commit({partition: covered.stop for partition, covered in offsets.items()})
         rejected_by_sink = len(letters) - unreadable
-        self._run.count(len(polled), len(records) - rejected_by_sink, len(letters))
+        filtered = sum(record.dropped_row is not None for record in records) if task.transforms else 0
+        self._run.count(len(polled), max(0, len(records) - rejected_by_sink - filtered), len(letters))
 
     @property
     def waiting(self) -> int:
@@ -393,7 +382,7 @@ def run_sink(run: TaskRun, topics: SinkInput) -> None:
 
 def run_copy(run: TaskRun, topics: SinkInput) -> None:
     """Copy from topics to topics, each batch in one transaction with its offsets."""
-    task = with_watched_transforms(run.task, run.guard.add_recurring)
+    task = run.task
     assert task.reads is not None
     decode = task.decoder()
     encode = task.encoder()

@@ -20,7 +20,6 @@ from rafka.client.errors import (
 )
 from rafka.connect.cluster import ConnectCluster
 from rafka.connect.errors import FatalError, RejectedRecord, RetriableError, UnexplainedError
-from rafka.connect.pipeline.old_rows import filter_warnings
 from rafka.connect.wasm.step import lone_step
 from rafka.connect.worker.kafka.input import KafkaInput
 from rafka.connect.worker.kafka.output import KafkaOutput
@@ -45,8 +44,6 @@ TEMPORARY_CODES = (
 def run_task(run: TaskRun, instance: str = "0") -> None:
     """Run a task until it ends or is stopped. Raises FatalError, and whatever a connector raises unexpectedly."""
     assert run.context.cluster is not None
-    for warning in filter_warnings(run.task):
-        run.context.log(warning)
     with run.task.transforms_connected(run.context.cluster):
         _run_lives(run, instance)
 

@@ -3,6 +3,7 @@
 from collections.abc import Callable, Iterable, Iterator, Sequence
 from contextlib import ExitStack, contextmanager
 from fnmatch import fnmatchcase
+from functools import cached_property
 from typing import Any, Protocol, TypeAlias, runtime_checkable
 
 import attrs
@@ -107,6 +108,8 @@ class ConnectTask:
     """Whether that topic carries the records' types."""
     links_table: bool = False
     """Whether the connector at the other end of that topic keeps a table."""
+    sink_key: tuple[str, ...] = ()
+    """The setting `key` of the pipeline's SQL sink."""
     has_rows: bool = False
     """Whether its records are the rows of tables, and not events: those of a capture or of a compacted topic."""
     is_compactable: bool = True
@@ -130,7 +133,9 @@ class ConnectTask:
             return getattr(self.settings, "mode", "") == "upsert"
         if self.is_linked:
             return self.links_table
-        return self.compacts or "update" in captured_operations(self.type_name, self.settings)
+        if self.reads is not None:
+            return self.keeps_rows
+        return bool(self.writes.compact) or "update" in captured_operations(self.type_name, self.settings)
 
     @property
     def keeps_rows(self) -> bool:
@@ -148,8 +153,7 @@ class ConnectTask:
             return False
         if self.writes.compact is not None:
             return self.writes.compact
-        has_updates = self.reads is not None or "update" in captured_operations(self.type_name, self.settings)
-        return self.has_rows and has_updates and self.is_compactable
+        return self.has_rows and self.keeps_table and self.is_compactable
 
     def topic_configs(self, *, has_keys: bool) -> dict[str, str]:
         """Return the settings by which a new output or link topic keeps the rows of tables."""
@@ -201,13 +205,22 @@ class ConnectTask:
                     stack.callback(inner.close)
             yield
 
+    @cached_property
+    def _table_transforms(self) -> Callable[[ConnectRecord], list[ConnectRecord]] | None:
+        from rafka.connect.pipeline.old_rows import TableTransforms  # it imports this module
+
+        return TableTransforms(self) if self.keeps_table else None
+
     def transformed(self, record: ConnectRecord) -> list[ConnectRecord]:
-        """Apply all transforms. Raises RejectedRecord."""
+        """Apply all transforms. Raises RejectedRecord, and FatalError if one would leave an old row in a table."""
         records = [
             attrs.evolve(record, topic=self.pipeline) if self.transforms and not record.topic else record
         ]
-        for transform in self.transforms:
-            records = [result for current in records for result in transform(current)]
+        if self._table_transforms:
+            records = self._table_transforms(records[0])
+        else:
+            for transform in self.transforms:
+                records = [result for current in records for result in transform(current)]
         is_plain = (
             self.connector and issubclass(self.connector, SinkConnector) and not self.connector.takes_types
         )

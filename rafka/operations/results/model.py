@@ -15,11 +15,7 @@ from rafka.operations.progress import OperationProgress, ProgressFactory
 from rafka.operations.session import WaitLimit
 
 REJECTED: Final = "rejected, see its dead letter"
-FILTERED: Final = 'no longer matches a filter, which needs old_rows = "delete" or "keep"'
-LEFT_BEHIND: Final = (
-    'left behind by a route, a key or your own code, which needs a change or old_rows = "keep"'
-)
-"""The explanations of a differing row."""
+"""The explanation of a differing row."""
 
 
 class UnsupportedResult(RafkaError):

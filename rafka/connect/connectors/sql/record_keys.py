@@ -12,7 +12,7 @@ from rafka.connect.connectors.sql.database import (
 from rafka.connect.connectors.sql.target_table import TargetTable
 from rafka.connect.connectors.sql.wide_keys import WideKey, WideKeyCheck
 from rafka.connect.errors import FatalError, RejectedRecord
-from rafka.connect.records import ConnectRecord
+from rafka.connect.records import ConnectRecord, is_row_of_table
 from rafka.connect.settings import suggestion
 from rafka.connect.typed.view_keys import ROW_ID_COLUMN, PrimaryKey, RowId
 from rafka.formats.datatypes import DataType
@@ -32,6 +32,8 @@ class TableKeys:
         """The field names of the keys that are objects, in the order in which they first occur, each with its type."""
         self._keyed_records: list[ConnectRecord] = []
         """The records whose keys are objects."""
+        self._needs_key_check = settings.mode == "upsert" and settings.old_rows is None
+        """Whether `_check_moving_key` has yet to see a row of this batch."""
 
     def with_key(self, record: ConnectRecord, fields: dict[str, Any]) -> dict[str, Any]:
         """Return the fields of a record's value, together with those of its key. Raises RejectedRecord."""
@@ -44,6 +46,8 @@ class TableKeys:
         if isinstance(key, dict):
             self._key_types[tuple(key)] = record.key_schema
             self._keyed_records.append(record)
+            if self._needs_key_check and not is_deletion:
+                self._check_moving_key(record, key, fields)
             return fields if key.keys() <= fields.keys() else key | fields
         # A key that is no object goes into the one key column: that of the setting, or for a tombstone the table's.
         if len(self._settings.key) == 1:
@@ -52,6 +56,17 @@ class TableKeys:
         if is_deletion and len(self._table.primary_key) == 1:
             return {self._table.primary_key[0]: key}
         return fields
+
+    def _check_moving_key(self, record: ConnectRecord, key: dict[str, Any], fields: dict[str, Any]) -> None:
+        """Raise FatalError if a key column is no part of the source's key, so that an update could move the row."""
+        self._needs_key_check = False
+        for column in self._settings.key or self._table.primary_key:
+            if _has_name(fields, column) and not _has_name(map(str, key), column) and is_row_of_table(record):
+                raise FatalError(
+                    f"a row whose {column} changes would stay in the table {self._table.name} under its old key too:"
+                    f" give the table the key of its source ({', '.join(map(str, key))}), or set"
+                    ' old_rows = "keep" in [sink] if the column never changes or that is intended'
+                )
 
     def _key_of_view(self, key: PrimaryKey | RowId, *, is_deletion: bool) -> dict[str, Any] | None:
         """Return the key by which a row of a view is written. Raises RejectedRecord.

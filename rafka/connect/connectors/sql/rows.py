@@ -5,9 +5,12 @@ each layout.
 """
 
 from collections.abc import Callable, Hashable, Sequence
+from contextlib import suppress
 from decimal import Decimal
 from operator import itemgetter
 from typing import Any, NamedTuple, TypeAlias
+
+import attrs
 
 from rafka.connect.connectors.sql.database import (
     RowAction,
@@ -54,20 +57,6 @@ def _identity(content: Any) -> Hashable:
     return Decimal(text) if NUMBER.fullmatch(text) else text
 
 
-def is_keyed_by_value(change: RowChange) -> bool:
-    """Whether a change has a key column that its record's key lacks, so that an update can change it."""
-    action, _, _, record = change
-    if not isinstance(record.key, dict):
-        return False
-    return not {str(name).casefold() for name in record.key}.issuperset(map(str.casefold, action.key))
-
-
-def has_row_key(change: RowChange, key: Any) -> bool:
-    """Whether the key of a change's row consists of the values in a record's key."""
-    cells = key.values() if isinstance(key, dict) else [key]
-    return set(change[1][1:]) <= set(map(_identity, cells))
-
-
 class TableWriter:
     """Plans the changes that one batch makes to one table.
 
@@ -91,7 +80,9 @@ class TableWriter:
         """Return a record's fields with those of its key, and note the new ones. Raises RejectedRecord."""
         value = record.value
         if value is None:
-            return self._keys.with_key(record, {})
+            if record.dropped_row is None:
+                return self._keys.with_key(record, {})
+            return self._keys.with_key(attrs.evolve(record, value=record.dropped_row), record.dropped_row)
         value_fields = value if type(value) is dict else fields_of(record)
         fields = self._keys.with_key(record, value_fields)
         self._evolution.note(record, fields)
@@ -116,6 +107,8 @@ class TableWriter:
     def change(self, record: ConnectRecord, fields: dict[str, Any]) -> RowChange | None:
         """Return a record's change; None if there is nothing to do. Raises RejectedRecord."""
         is_deletion = record.value is None
+        if is_deletion and record.dropped_row is not None:
+            return self._deletion_by_filter(record, fields)
         if is_deletion and (
             self._table.shape is None or self._settings.mode == "insert" or MOVED_HEADER in record.headers
         ):
@@ -146,6 +139,22 @@ class TableWriter:
                 )
             identity.append(cell if type(cell) is int else _identity(cell))
         return action, tuple(identity), cells(fields), record
+
+    def _deletion_by_filter(self, record: ConnectRecord, fields: dict[str, Any]) -> RowChange | None:
+        """Return the deletion of a row that no longer matches a filter. None if the table cannot have such a row."""
+        if self._settings.key or self._table.primary_key:
+            with suppress(RejectedRecord, ValueError, ArithmeticError, RecursionError):
+                if change := self.change(attrs.evolve(record, dropped_row=None), fields):
+                    action, identity, cells, _ = change
+                    for column, convert, cell in zip(action.columns, action.converters, cells, strict=True):
+                        convert(
+                            [cell]
+                        )  # raises if the key does not fit its column, but leaves text to the database
+                        is_numeric = action.shape.columns[column].kind.startswith(("int", "float", "decimal"))
+                        if is_numeric and isinstance(cell, str) and not NUMBER.fullmatch(cell.strip()):
+                            return None
+                    return action, identity, cells, record
+        return None
 
     def _plan(self, layout: tuple[str, ...], is_deletion: bool) -> _RowPlan:
         """Work out how the records with these field names are written. Raises RejectedRecord."""

@@ -132,12 +132,8 @@ class UpsertSink(SinkConnector, ABC):
             changes = plan_changes(
                 database, self.settings, batch, self.context.pipeline, checks.before_creation
             )
-            dropped = checks.dropped_changes(self.settings, batch.dropped)
-            change_by_action = dict(zip(map(itemgetter(0), changes), changes, strict=True))
-            actions = set(change_by_action)
-            checks.learn_privileges(
-                action.table for action in actions.union(map(itemgetter(0), dropped)) if action.key
-            )
+            actions = set(map(itemgetter(0), changes))
+            checks.learn_privileges(action.table for action in actions if action.key)
             database.begin()
             # A rebuild also locks the offsets before the notes. The other order could deadlock with it.
             self._lock_partitions(database, batch.offsets)
@@ -147,10 +143,6 @@ class UpsertSink(SinkConnector, ABC):
             unsettled = checks.before_write(actions, first_topics)
             apply_changes(database, changes, batch)
             checks.after_write(actions, unsettled)
-            if dropped:
-                checks.check_outdated_rows(dropped, changes)
-            if self.settings.old_rows is None:
-                checks.check_moved_rows(changes, change_by_action.values())
             database.execute("COMMIT")
 
     def _lock_partitions(self, database: SqlDatabase, partitions: Iterable[TopicPartition]) -> None:

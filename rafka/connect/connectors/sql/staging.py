@@ -20,8 +20,6 @@ from rafka.connect.connectors.sql.database import LAYOUT_COLUMN, RowAction, SqlD
 from rafka.connect.connectors.sql.rows import RowChange
 from rafka.formats.datatypes import DataType, NativeType
 from rafka.operations.results.model import (
-    FILTERED,
-    LEFT_BEHIND,
     REJECTED,
     DifferenceKind,
     RowDifference,
@@ -39,10 +37,6 @@ class KeyMark(IntEnum):
     """The key has records that the sink has not written yet."""
     REJECTED = -2
     """The sink cannot write the key's last record."""
-    FILTERED = -3
-    """A filter drops the key's last record."""
-    LEFT = -4
-    """A later record of the same source row has gone to another key or table, or the user's code has dropped it."""
 
 
 class StagedTable:
@@ -182,7 +176,7 @@ class StagedTable:
             return
         stream = self._database.stream
         reasons = {number: REJECTED for layout, number in self._layouts.items() if LAYOUT_COLUMN in layout}
-        reasons |= {KeyMark.REJECTED: REJECTED, KeyMark.FILTERED: FILTERED, KeyMark.LEFT: LEFT_BEHIND}
+        reasons |= {KeyMark.REJECTED: REJECTED}
 
         def difference(
             kind: DifferenceKind, row: Sequence[Any], columns: tuple[str, ...] = ()
@@ -192,12 +186,12 @@ class StagedTable:
 
         select = f"SELECT {self._listed([*self.key, LAYOUT_COLUMN], 's.')}"
         layout = f"s.{self._database.quoted(LAYOUT_COLUMN)}"
-        is_expected = f"{layout} NOT IN ({KeyMark.PENDING:d}, {KeyMark.FILTERED:d}, {KeyMark.LEFT:d})"
+        is_expected = f"{layout} <> {KeyMark.PENDING:d}"
         for row in stream(f"{select} FROM {self._staged} AS s WHERE {is_expected} AND {self._is_missing()}"):
             yield difference(DifferenceKind.MISSING, row)
         for row in stream(f"SELECT {self._listed(self.key)} {self._extra_rows()}"):
             yield RowDifference(DifferenceKind.EXTRA, self.name, _key_of(self.key, row))
-        # The marks below PENDING: the table still has a row whose last record was rejected, dropped or sent elsewhere.
+        # The marks below PENDING: the table still has a row whose last record was rejected.
         tables = f"{self._staged} AS s, {self._database.own_rows(self.name)} AS t"
         for row in stream(
             f"{select} FROM {tables} WHERE {layout} < {KeyMark.PENDING:d} AND {self._same_key()}"

@@ -1,4 +1,4 @@
-"""Notices that a SQL sink's table has lost its rows, or keeps rows that it should not have.
+"""Notices that a SQL sink's table has lost its rows.
 
 For each table that a pipeline has written, the offsets table has a *note*: a row with the table's name in the column
 `topic`, and NOTE_PART in `part`. Notes are committed with the rows, so a restore of the database takes both back.
@@ -9,20 +9,12 @@ too, so an earlier one here shows that a restore has undone the corrections.
 from collections.abc import Collection, Hashable, Iterable, Sequence
 from contextlib import suppress
 from enum import IntEnum
-from itertools import groupby
 from typing import Final, NamedTuple
-
-import attrs
 
 from rafka.client.reports.lineage.divergence import LOST_ROWS_PHRASE
 from rafka.connect.connector import ConnectorContext
-from rafka.connect.connectors.sql.database import OFFSETS_TABLE, RowAction, SqlDatabase, UpsertSettings
-from rafka.connect.connectors.sql.rows import RowChange, TableWriter, is_keyed_by_value
-from rafka.connect.connectors.sql.statements import key_condition
-from rafka.connect.connectors.sql.wide_keys import LOOKUP_ROWS
-from rafka.connect.errors import RejectedRecord
-from rafka.connect.pipeline.old_rows import RecentPlaces, is_row_of_table
-from rafka.connect.records import ConnectRecord
+from rafka.connect.connectors.sql.database import OFFSETS_TABLE, RowAction, SqlDatabase
+from rafka.connect.connectors.sql.rows import RowChange
 
 NOTE_PART: Final = -(1 << 31)
 REBUILD_PART: Final = NOTE_PART + 1
@@ -64,7 +56,6 @@ class TableChecks:
         """Whether the sink's user may query each table. Writing does not always need that privilege."""
         self._last_checked = ""
         self._created: set[str] = set()
-        self._places = RecentPlaces()
 
     def learn_privileges(self, names: Iterable[str]) -> None:
         """Call this for the tables of a batch before its transaction, which a refused query would end."""
@@ -238,75 +229,6 @@ class TableChecks:
                         "its database has gone back to before its last rebuild, whose corrections are lost"
                     )
                 self.note_rebuild(rebuilt_ms)
-
-    # ---- the rows that an update leaves behind ----
-
-    def check_moved_rows(self, changes: Sequence[RowChange], samples: Iterable[RowChange]) -> None:
-        """Report a source's row that has got another key in its table. `samples` has one change of each action."""
-        if not any(is_keyed_by_value(change) and is_row_of_table(change[3]) for change in samples):
-            return
-        for origin, run in groupby(changes, lambda change: change[3].origin):
-            own_changes = list(run)
-            action, _, _, record = own_changes[0]
-            results = {hash(identity[1:]): result for _, identity, _, result in own_changes}
-            if origin and self._places.vacated(hash((origin.topic, origin.key)), record, results):
-                self._context.on_divergence(
-                    f"a row whose {', '.join(action.key)} changes stays in the table {action.table} under its old key"
-                    " too: give the table the key of its source, or set old_rows of the sink to keep"
-                )
-
-    def dropped_changes(self, settings: UpsertSettings, records: Iterable[ConnectRecord]) -> list[RowChange]:
-        """Return the changes that records would have made to rows with a key."""
-        settings = attrs.evolve(settings, new_fields="ignore")
-        writers: dict[str, TableWriter | None] = {}
-        changes = []
-        for record in records:
-            name = settings.table.replace("{topic}", record.topic or self._context.pipeline)
-            if name not in writers:
-                shape = self._database.describe(name) if self._database.is_table_name(name) else None
-                has_key = shape is not None and bool(shape.key or settings.key)
-                writers[name] = TableWriter(self._database, settings, name) if has_key else None
-            if writer := writers[name]:
-                with suppress(RejectedRecord):
-                    changes.append(writer.change(record, writer.fields(record)))
-        return [change for change in changes if change and change[0].key]
-
-    def check_outdated_rows(self, dropped: Sequence[RowChange], written: Sequence[RowChange]) -> None:
-        """After a batch's changes, report the tables that have a row whose latest record was dropped."""
-        written_offsets: dict[Hashable, int] = {
-            identity: record.origin.offset for _, identity, _, record in written if record.origin
-        }
-        rows_by_action: dict[RowAction, list[Sequence[object]]] = {}
-        for action, identity, cells, record in dropped:
-            if record.origin and record.origin.offset > written_offsets.get(identity, -1):
-                rows_by_action.setdefault(action, []).append(cells)
-        for action, rows in rows_by_action.items():
-            chunks = (rows[start : start + LOOKUP_ROWS] for start in range(0, len(rows), LOOKUP_ROWS))
-            if self._is_readable[action.table] and any(self._has_any(action, chunk) for chunk in chunks):
-                self._context.on_divergence(
-                    f"the table {action.table} keeps rows that no longer match a filter or a transform's code, which"
-                    " `rafka compare` lists: set old_rows on that transform, or let the code return tombstones"
-                )
-
-    def _has_any(self, action: RowAction, rows: Sequence[Sequence[object]]) -> bool:
-        database = self._database
-        positions = list(map(action.columns.index, action.key))
-        conditions = " OR ".join([f"({key_condition(database, action)})"] * len(rows))
-        query = f"SELECT 1 FROM {database.table(action.table)} WHERE {conditions} LIMIT 1"
-        database.execute("SAVEPOINT rafka")
-        try:
-            columns = [action.converters[index]([row[index] for row in rows]) for index in positions]
-            cells = [cell for key in zip(*columns, strict=True) for cell in key]
-            is_found = bool(database.execute(query, cells).fetchall())
-        except (ValueError, ArithmeticError, RecursionError, self._errors) as error:
-            if isinstance(error, self._errors) and not database.refusal(error):
-                raise
-            # A dropped record may have a key that does not fit the table, and so has no row.
-            database.execute("ROLLBACK TO SAVEPOINT rafka")
-            halves = (rows[: len(rows) // 2], rows[len(rows) // 2 :]) if len(rows) > 1 else ()
-            is_found = any(self._has_any(action, half) for half in halves)
-        database.execute("RELEASE SAVEPOINT rafka")
-        return is_found
 
 
 def _tables_of(actions: Collection[RowAction]) -> dict[str, bool]:
