@@ -31,8 +31,8 @@ def test_a_pattern_follows_new_partitions_and_new_and_deleted_topics(run, topic,
     run("produce", f"{topic}-old", "before the start")
     monkeypatch.setattr(session, "METADATA_AGE_S", 0)
     between_polls(monkeypatch, grow, replace)
-    result = run("consume", f"{topic}*", "-n", 2, "--timeout", 30, *["-g", topic] * in_group)
-    assert result.stdout == "partition\ntopic\n"
+    result = run("consume", f"{topic}*", "-n", 2 + in_group, "--timeout", 30, *["-g", topic] * in_group)
+    assert result.stdout == "before the start\n" * in_group + "partition\ntopic\n"
 
 
 def test_a_rebalance_skips_nothing_in_a_partition_without_a_commit(run, topic, monkeypatch):
