@@ -77,13 +77,16 @@ def test_a_failed_application_is_named_by_health_erase_and_delete_until_it_is_fo
     report = json.loads(cli("health --programs --json", 1).stdout)
     assert (report["healthy"], report["problems"]) == (False, [named])
 
-    report = cli.json("erase visits --key p-17")
+    report = json.loads(cli("erase visits --key p-17 --json", 3).stdout)
     not_done = {row["copy"] for row in report["copies"] if row["state"] == "not done"}
-    assert not_done == {"application rates", "topic daily"}
+    assert not_done == {"application rates"}
     assert [row["copy"] for row in report["possible_copies"]] == ["group audit"]
-    assert cli("erase visits --key p-99").stderr.startswith("no record of visits")
+    assert cli("erase visits --key p-99", 3).stderr.startswith("no record of visits")
     status = cli.json("erase visits --status")
-    assert {row["copy"] for row in status["copies"] if row["state"] == "not checked"} == not_done
+    assert {row["copy"] for row in status["copies"] if row["state"] == "not checked"} == {
+        *not_done,
+        "topic daily",
+    }
     deletion = cli("topic delete daily")
     assert (deletion.stdout, deletion.stderr) == (
         "deleted daily\n",
@@ -113,10 +116,10 @@ def test_an_erasure_says_that_its_list_of_copies_is_incomplete(cli, monkeypatch)
     cli(f"topic create people {' '.join(outputs)}")
     with Admin(cli.bootstrap) as admin:
         register(admin, "spread", inputs=("people",), outputs=outputs)
-    erased = cli("erase people --key p-17")
+    erased = cli("erase people --key p-17", 3)
     assert "unknown topics of application spread" in erased.stderr
     assert "its record has no room" in erased.stdout
-    status = cli.json("erase people --status")
+    status = json.loads(cli("erase people --status --json", 3).stdout)
     assert "unknown topics of application spread" in str(status["copies"])
     cli("lineage --forget spread")
 

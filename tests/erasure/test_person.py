@@ -111,12 +111,12 @@ def test_a_document_is_erased_under_every_schema_version_and_format(erasing):
         "--registry"
         in erasing.remaining("people", "--key", '{"id":"c-17"}', code=3)["keys with a schema in people"]
     )
-    assert erasing.remaining("people", "--key", '{"id":"c-17"}', "--registry", url).keys() == {
+    assert erasing.remaining("people", "--key", '{"id":"c-17"}', "--registry", url, code=3).keys() == {
         "similar keys in people"
     }
     encoded = ("people-2", "--base64", "--key", b64encode(spellings[1]).decode())
-    assert "other schema versions" in erasing.remaining(*encoded)
-    erasing.erase(*encoded, "--registry", url)
+    assert "other schema versions" in erasing.remaining(*encoded, code=3)
+    erasing.erase(*encoded, "--registry", url, "--confirm", "similar keys in people-2")
     assert erasing.values("people") == erasing.values("people-2") == ["other", "similar"]
     assert files_with(erasing.data_dir, b"Xaviere") == []
 
@@ -143,6 +143,27 @@ def test_the_outputs_of_pipelines_are_erased_and_every_other_copy_is_listed(eras
         "sales", "--key", "u7", "--confirm", "other keys in by-town", "--confirm", "sqlite shop.db"
     )
     assert report["done"]
+
+
+def test_an_applications_output_is_erased_and_its_state_must_be_confirmed(erasing):
+    for topic in ("stays", "profiles"):
+        fill(erasing, topic, [(b"u7", b"Ada"), (b"u8", b"Bo")])
+    fill(erasing, "last-changelog", [(b"ru7", b"Ada")])
+    with Admin(erasing.broker.bootstrap) as admin:
+        register(admin, "last", inputs=("stays",), outputs=("profiles",), internal=("last-changelog",))
+    state = {"application last", "topic last-changelog"}
+    assert erasing.remaining("stays", "--key", "u7", code=3).keys() == {*state, "topic profiles"}
+    assert erasing.values("profiles") == ["Ada", "Bo"]
+    assert erasing.remaining("stays", "--key", "u7", "--follow", code=3).keys() == state
+    assert erasing.values("profiles") == ["Bo"]
+    assert erasing.erase("stays", "--key", "u7", *(f"--confirm={copy}" for copy in state))["done"]
+
+
+def test_the_source_of_an_erased_topic_must_be_confirmed(erasing):
+    fill(erasing, "captured", [(b"u7", b"Ada")])
+    register_pipeline(erasing, "capture", source="sqlite crm.db", outputs=("captured",))
+    assert erasing.remaining("captured", "--key", "u7", code=3).keys() == {"sqlite crm.db"}
+    assert erasing.erase("captured", "--key", "u7", "--confirm", "sqlite crm.db")["done"]
 
 
 def test_the_same_key_in_a_topic_that_is_not_named_is_erased_only_on_request(erasing):

@@ -299,8 +299,6 @@ def test_an_erasure_whose_search_fails_is_not_done_and_does_not_call_the_key_abs
         output_of("produce", "people", "--key", '{"id":1}', "Ada", "-b", broker.bootstrap)
         with monkeypatch.context() as patch:
             patch.setattr("rafka.client.reports.topic_scan.RangeReader", fail)
-            assert erase() == (0, False, [None], True)
-            patch.setenv("RAFKA_REFUSE_UNSAFE", "1")
             assert erase() == (3, False, [None], True)
         assert erase() == (0, True, [True], False)
         assert "Ada" not in output_of(

@@ -159,10 +159,10 @@ def erase(  # noqa: PLR0913 – one parameter for each option
 ) -> None:
     """Remove the records with the given keys from each TOPIC, and from the copies made of them. This cannot be undone.
 
-    Views are rebuilt. With --follow, the outputs, dead letters and logs of transforms and pipelines are erased too.
+    Views are rebuilt. With --follow, the outputs, dead letters and logs of programs are erased too.
     Every other copy that the cluster knows of is listed as not done. Offsets do not change, and records that are
-    written later with a key are kept. The exit code is 3 while a copy is certain to remain: run the command again to
-    continue. A dry run without a TOPIC searches all topics.
+    written later with a key are kept. The exit code is 3 until each known copy is done or confirmed: run the command
+    again to continue. A dry run without a TOPIC searches all topics.
     """
     ctx = click.get_current_context()
     has_keys = bool(keys) or key_file is not None
@@ -295,7 +295,7 @@ def _registry(url: str, authority: str | None) -> "KeyRegistry | None":
 
 
 def _show_status(topic: str, count: int, outcome: ErasureOutcome, *, as_json: bool) -> None:
-    """Print the state of each copy of a topic, and exit with PENDING while one is certain to remain."""
+    """Print the state of each copy of a topic, and exit with PENDING while a known one remains."""
     if as_json:
         show_json({"topic": topic, "erasures": count} | copy_fields(outcome))
     elif not outcome.copies:

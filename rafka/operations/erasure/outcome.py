@@ -25,10 +25,9 @@ class CopyOutcome:
     state: str
     why: str = ""
     """What was done, what the copy waits for, or what the user has to do."""
-    is_certain: bool = True
-    """False if the cluster cannot tell whether the copy has the person, or the copy is one that only expires."""
     is_known: bool = True
-    """False if the cluster cannot tell whether the copy exists at all, as for a consumer group's own storage.
+    """False if the cluster cannot tell whether the copy exists at all, as for a consumer group's own storage, or a
+    database in which a sink has deleted the person.
 
     Also false for the backup's objects, because nobody can do anything about them but wait.
     """
@@ -101,5 +100,5 @@ class ErasureOutcome:
 
     @property
     def has_failed(self) -> bool:
-        """Whether a copy remains that is certain to have received the records. This decides the exit code."""
-        return any(copy.is_certain for copy in self.remaining)
+        """Whether a known copy was found to remain. This decides the exit code."""
+        return any(copy.is_known and copy.state != UNCHECKED for copy in self.remaining)

@@ -4,9 +4,8 @@ A rebuilt view is free of every key that was erased before the rebuild, and a fo
 these two can be judged without the keys. Any other copy cannot, and is never reported as done.
 
 A *copy* is anything that may hold the erased records. They are found in the *lineage*, the graph of topics and of
-what reads and writes them. A *fork* is a topic that began with another topic's records. In a reported copy,
-`is_certain` says that it must have received the records, and `is_known` that it counts when the erasure is judged
-done.
+what reads and writes them. A *fork* is a topic that began with another topic's records. A reported copy
+`is_known` if it counts when the erasure is judged done.
 """
 
 from collections.abc import Iterator
@@ -55,7 +54,7 @@ def topic_status(
     # The brokers report on the backup's list of erasures only if the cluster has a backup.
     if BACKUP_LIST in outcome.copies:
         why = "those from before an erasure have the records until they expire"
-        outcome.add(CopyOutcome(BACKUP_OBJECTS, UNCHECKED, why, is_certain=False, is_known=False))
+        outcome.add(CopyOutcome(BACKUP_OBJECTS, UNCHECKED, why, is_known=False))
     return outcome
 
 
@@ -107,7 +106,7 @@ class _DownstreamStatus:
             query = QueryEraser(self._open_catalog, self._graph, node, eraser, WaitLimit(self._cluster, 0))
             copy = _unchecked(node) if query.only_appends else query.status(sources)
         except RafkaError as error:
-            return CopyOutcome(node.title, UNCHECKED, str(error), is_certain=False)
+            return CopyOutcome(node.title, UNCHECKED, str(error))
         return self._once_stored(copy, node.name) if copy.state == DONE else copy
 
     def _is_fork_of_clean_topic(self, node: LineageNode) -> bool:
@@ -135,6 +134,4 @@ class _DownstreamStatus:
 
 def _unchecked(node: LineageNode) -> CopyOutcome:
     why = "only `rafka erase` with the keys reports on this copy"
-    return CopyOutcome(
-        node.title, UNCHECKED, why, is_certain=False, is_known=node.kind not in (GROUP, SHARE_GROUP)
-    )
+    return CopyOutcome(node.title, UNCHECKED, why, is_known=node.kind not in (GROUP, SHARE_GROUP))

@@ -70,7 +70,7 @@ def copies_elsewhere(
             for origin in origins:
                 if origin.id not in visited:
                     advice = f"the records of {topic} come from here: delete the person there too"
-                    yield CopyOutcome(origin.title, NOT_DONE, advice, is_certain=False)
+                    yield CopyOutcome(origin.title, NOT_DONE, advice)
     yield from unknown_copies(graph)
 
 
@@ -78,7 +78,7 @@ def unknown_copies(graph: LineageGraph) -> Iterator[CopyOutcome]:
     """Yield an entry for each reason why the lineage may lack copies."""
     for subject, reason in graph.gaps.items():
         advice = f"they could not be looked up ({reason}): remove the cause, and {AGAIN}"
-        yield CopyOutcome(f"unknown {subject}", NOT_DONE, advice, is_certain=False)
+        yield CopyOutcome(f"unknown {subject}", NOT_DONE, advice)
     if NO_PERMISSION in graph.unchecked.values():
         advice = f"the user may not see all views, programs and topics: have an administrator {AGAIN}"
-        yield CopyOutcome("hidden copies", NOT_DONE, advice, is_certain=False, is_known=False)
+        yield CopyOutcome("hidden copies", NOT_DONE, advice, is_known=False)

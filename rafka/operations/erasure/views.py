@@ -168,7 +168,7 @@ class QueryEraser:
             if any(self._cluster.perform(last_match_ms, topic) > until_ms for topic in sources):
                 return self._outcome(NOT_DONE, why)
             # An erasure of keys that no record had needs no rebuild.
-            return CopyOutcome(self._node.title, UNCHECKED, why, is_certain=False)
+            return CopyOutcome(self._node.title, UNCHECKED, why)
         has_begun_last_step = self._is_rebuilt() and self._has_erased_dummy_key(view)
         rebuild_left_rows = view.erasure and view.erasure.problem
         if not has_begun_last_step or rebuild_left_rows or self._tombstones():

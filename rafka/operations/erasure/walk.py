@@ -12,7 +12,7 @@ Terms:
 - The *spellings* of a key are its byte forms, such as one for each version of its schema.
 - `cleaned_ms` is the time since which a topic has been without the person. Two constants below are special values.
 - To *watch* a topic is to await and report its earlier erasures, without requesting a new one.
-- A reported copy `is_known` if it surely exists, and `is_certain` if it must be taken to have the person.
+- A reported copy `is_known` unless it may not exist at all. A known copy that remains fails the erasure.
 """
 
 from collections.abc import Collection, Iterator
@@ -63,7 +63,6 @@ from rafka.operations.erasure.unread import mark_readers, readers_behind
 from rafka.operations.erasure.unrecorded import find_unrecorded_copies
 from rafka.operations.erasure.views import CatalogOpener
 from rafka.operations.session import ClusterSession, WaitLimit
-from rafka.operations.strictness import is_strict
 
 _NEVER_HAD_PERSON: Final = 0
 """The only `cleaned_ms` that is false in a condition."""
@@ -71,11 +70,6 @@ _NOT_CLEAN_YET: Final = inf
 """The `cleaned_ms` of a topic that may have had the person when this run began."""
 REPEAT_MS: Final = 86_400_000
 """Within this time, a run that finds no new record of its keys continues the earlier erasure of these keys."""
-REKEYED_SHARE: Final = 0.9
-"""A program is taken to change keys if this share of its output has other keys than its input.
-
-A smaller share proves nothing, since the input may have expired, or another producer may write to the output too.
-"""
 
 
 class ErasureChoices(NamedTuple):
@@ -185,6 +179,9 @@ class LineageErasure:
             self._visit_query(node)
         elif node.kind in (PIPELINE, TRANSFORM):
             self._await_program(node)
+        elif node.kind == APPLICATION:
+            self._await_program(node)
+            self._list_as_not_done(node)
         elif node.kind == TOPIC and self._may_erase(node):
             self._erase_topic(node)
         elif node.kind == TOPIC and self._origins_of(node):
@@ -232,7 +229,12 @@ class LineageErasure:
         origins = []
         for edge in self._graph.incoming(node.id) if self._choices.follows else ():
             writer = self._graph.nodes[edge.source]
-            is_copier = writer.kind in (PIPELINE, TRANSFORM, SHARE_GROUP)
+            is_copier = writer.kind in (
+                PIPELINE,
+                TRANSFORM,
+                APPLICATION,
+                SHARE_GROUP,
+            ) and not is_tenants_view(writer)
             is_copiers_output = is_copier and edge.role != INTERNAL
             is_inserts_output = writer.id in self._rebuilds.appending and edge.role == WRITES
             if edge.role in (FORK, COPY):
@@ -250,20 +252,19 @@ class LineageErasure:
     def _list_as_not_done(self, node: LineageNode) -> None:
         advice = advice_for(self._graph, node)
         is_known = node.kind not in (GROUP, SHARE_GROUP)
-        is_certain = node.id in self._certain or is_tenants_view(node)
-        if is_certain and node.kind == SYSTEM and self._seems_clean(node):
+        if node.kind == SYSTEM and node.id in self._certain and self._seems_clean(node):
             advice += ", if it keeps deleted rows or has other sources"
-            is_certain = False
-        self._outcome.add(CopyOutcome(node.title, NOT_DONE, advice, is_certain, is_known))
+            is_known = False
+        self._outcome.add(CopyOutcome(node.title, NOT_DONE, advice, is_known))
 
     def _copies_beside_the_lineage(self, nodes: list[LineageNode]) -> Iterator[CopyOutcome]:
         yield from copies_elsewhere(self._graph, self._topics, {node.id for node in nodes})
         if BACKUP_LIST in self._outcome.copies:
             advice = "they have the records until they expire; a restore applies the erasure"
-            yield CopyOutcome(BACKUP_OBJECTS, NOT_DONE, advice, is_certain=False, is_known=False)
+            yield CopyOutcome(BACKUP_OBJECTS, NOT_DONE, advice, is_known=False)
         if self._matcher.needs_registry:
             advice = "a key begins with a schema id: give --registry to erase it under every schema version"
-            yield CopyOutcome("other schema versions", NOT_DONE, advice, is_certain=False)
+            yield CopyOutcome("other schema versions", NOT_DONE, advice)
 
     # ---- Topics --------------------------------------------------------------------------------------
 
@@ -329,7 +330,7 @@ class LineageErasure:
             advice = (
                 "its files may still have records that consumers no longer get: name it too, or add --follow"
             )
-            self._outcome.add(CopyOutcome(node.title, NOT_DONE, advice, is_certain=False))
+            self._outcome.add(CopyOutcome(node.title, NOT_DONE, advice))
         else:
             self._searches[topic], self._eraser.cleaned_ms[topic] = search, cleaned_ms
             self._checked.add(topic)
@@ -348,7 +349,7 @@ class LineageErasure:
                         f"it seems to be a copy of {topic}, and has {counted(count, 'record')} with the keys: "
                         "name this topic too"
                     )
-                    self._outcome.add(CopyOutcome(title, NOT_DONE, advice, is_certain=False))
+                    self._outcome.add(CopyOutcome(title, NOT_DONE, advice))
 
     def _has_newly_erased_origin(self, node: LineageNode) -> bool:
         return any(self._eraser.cleaned_ms[origin] == _NOT_CLEAN_YET for origin in self._origins_of(node))
@@ -373,7 +374,10 @@ class LineageErasure:
 
     def _search(self, node: LineageNode) -> TopicSearch | None:
         """Read a topic if that is needed. An erasure of exact keys alone needs no Read permission."""
-        has_programs = any(edge.target in self._certain for edge in self._graph.outgoing(node.id))
+        has_programs = any(
+            edge.target in self._certain or self._graph.nodes[edge.target].kind == APPLICATION
+            for edge in self._graph.outgoing(node.id)
+        )
         is_needed = (
             self._choices.is_dry_run or self._matcher.compares_content or node.name not in self._topics
         )
@@ -392,15 +396,7 @@ class LineageErasure:
         if is_needed:
             has_failed = node.name in self._outcome.failed_searches
             advice = f"only the given bytes are erased, because {problem}; remove the cause, and {AGAIN}"
-            self._outcome.add(
-                CopyOutcome(
-                    f"other spellings in {node.name}",
-                    NOT_DONE,
-                    advice,
-                    is_certain=has_failed and self._cluster.perform(is_strict),
-                    is_known=has_failed,
-                )
-            )
+            self._outcome.add(CopyOutcome(f"other spellings in {node.name}", NOT_DONE, advice, has_failed))
         return None
 
     def _note_missed_records(self, node: LineageNode, search: TopicSearch) -> None:
@@ -413,21 +409,18 @@ class LineageErasure:
                 f"{counted(search.similar_count, 'record')} with the same values in a key of other fields:"
                 " if they are the person's, erase that key too"
             )
-            self._outcome.add(CopyOutcome(f"similar keys in {node.name}", NOT_DONE, advice, is_certain=False))
+            self._outcome.add(CopyOutcome(f"similar keys in {node.name}", NOT_DONE, advice))
         origins = self._origins_of(node)
         samples = [seen.sample for origin in origins if (seen := self._searches[origin])]
         is_output = any(edge.role == WRITES for edge in self._graph.incoming(node.id))
         if not (is_output and samples and any(self._eraser.cleaned_ms[origin] for origin in origins)):
             return
-        foreign_share = search.foreign_share(samples)
-        if foreign_share:
+        if search.foreign_share(samples):
             advice = (
                 f"it has records whose keys are not from {', '.join(origins)}:"
                 " if the person's records got another key, erase that key too"
             )
-            self._outcome.add(
-                CopyOutcome(f"other keys in {node.name}", NOT_DONE, advice, foreign_share > REKEYED_SHARE)
-            )
+            self._outcome.add(CopyOutcome(f"other keys in {node.name}", NOT_DONE, advice))
 
     def _await_topic(self, topic: str) -> None:
         accepted = self._eraser.accepted[topic]
@@ -467,7 +460,7 @@ class LineageErasure:
         if not self._choices.erases_outputs:
             if self._may_have_logs(program):
                 advice = "it may quote records: to erase all of it, add --follow"
-                self._outcome.add(CopyOutcome(name, NOT_DONE, advice, is_certain=False))
+                self._outcome.add(CopyOutcome(name, NOT_DONE, advice))
             return
         for topic, keys in log_keys(self._cluster, self._graph, program).items():
             self._eraser.watch(topic)
