@@ -77,11 +77,12 @@ class RedriveProgress(NamedTuple):
         for gap, length in zip(numbers[::2], numbers[1::2], strict=False):
             start -= gap + length
             skipped.append(range(start, start + length))
-        pending = None
         match _numbers_in(batch_text.translate(_SHOW_DIGITS)):
             case [producer_id, started_ms, first, *distances]:
                 offsets = first, *(first + distance for distance in distances)
                 pending = PendingBatch(producer_id, started_ms, offsets)
+            case _:
+                pending = None
         return cls(position, singles, pending, tuple(reversed(skipped)))
 
     @property

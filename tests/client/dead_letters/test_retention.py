@@ -4,10 +4,10 @@ import time
 
 import pytest
 
-from rafka import testing
+from rafka import streams, testing
 from rafka.client import Admin, Producer, Worker
 from rafka.client.dead_letters.topics import ensure_lasting_topic
-from tests.cli.command import CommandLine
+from tests.cli.command import CommandLine, in_process
 from tests.client.interfaces import QUICK_GROUPS, until
 
 DAY_MS = 86_400_000
@@ -75,3 +75,32 @@ def test_only_old_letters_that_no_longer_wait_are_deleted_and_only_from_rafkas_t
     assert remaining() == (b"bcd" if creator == "rafka" else b"abcd")
     cli("dead-letters dismiss dlq.orders --skipped --yes")
     assert remaining() == (b"d" if creator == "rafka" else b"abcd")
+
+
+def test_the_letters_of_a_view_do_not_expire(node):
+    node.produce("orders", '{"amount": 1}')
+    query = "CREATE MATERIALIZED VIEW total AS SELECT sum(amount) AS amount FROM orders"
+    in_process("sql", query, "-b", node.bootstrap)
+    assert retention_ms(node, "total-failed") == "-1"
+
+
+def test_the_letters_of_a_pipeline_do_not_expire(node, tmp_path):
+    node.produce("orders", '{"amount": "none"}')
+    (tmp_path / "copy.toml").write_text(
+        """
+        dead_letters = "orders.dlq"
+        source = { type = "topic", topic = "orders" }
+        transform = [{ type = "cast", fields = { amount = "int" } }]
+        sink = { type = "topic", topic = "clean" }
+        """
+    )
+    CommandLine(node.bootstrap)(f"connect run --once {tmp_path / 'copy.toml'}")
+    assert retention_ms(node, "orders.dlq") == "-1"
+
+
+def test_the_letters_of_an_application_do_not_expire(node, tmp_path):
+    node.produce("orders", "not JSON")
+    topology = streams.stream("orders", dead_letters="orders-dead").to("clean")
+    with streams.Application(topology, node.bootstrap, name="cleaner", state_dir=tmp_path):
+        node.wait_for("orders-dead", 1, timeout_s=60)
+    assert retention_ms(node, "orders-dead") == "-1"
