@@ -27,7 +27,7 @@ from rafka.client.reports.lineage.graph import MIRROR, LineageGraph, LineageNode
 from rafka.client.reports.lineage.survey import LineageDetail
 from rafka.client.reports.lineage.text import divergence_text, trouble_text
 from rafka.client.reports.probes.service import ServiceFaults
-from rafka.client.reports.problems import caveats, notices, problems, summary
+from rafka.client.reports.problems import POSSIBLY_LOST, caveats, losses, notices, problems, summary
 from rafka.client.reports.replication import BELOW_MIN, BELOW_MIN_RACKS, LEADERLESS, UNDER_REPLICATED
 from rafka.formats.timestamps import iso
 
@@ -59,9 +59,9 @@ ANSWER_S = 10.0
     "--strict/--no-strict",
     "chosen_strictness",
     default=None,
-    help="Also fail for an unencrypted copy of an encrypted topic, a wrong backup store,"
-    " or hidden or diverged programs. In strict mode this is the default without --wait,"
-    " but hidden programs only warn.",
+    help="--strict also fails for what is only suspected, for hidden programs, an unencrypted copy of an encrypted"
+    " topic and a wrong backup store. --no-strict judges only the brokers, as --wait does by default: use it for"
+    " a container's check.",
 )
 @with_bootstrap
 @with_json
@@ -78,9 +78,10 @@ def health(
     """Check the controllers, brokers, disks and transactions, and that every partition is replicated and served.
 
     A healthy cluster prints one line and exits with 0. Otherwise each problem is printed with a remedy, and the exit
-    code is 1. Nothing is written. Checks for which the user lacks permissions are listed, and do not count as
-    problems. Pipelines, views, transforms, applications and mirrors that have stopped or are stuck are named, but
-    count only with --programs. Those that may have diverged from their input count only with --strict.
+    code is 1. Lost records, damaged objects, diverged results and tables whose rows expire are problems too. Nothing
+    is written. Checks for which the user lacks permissions are listed, and do not count as problems. Pipelines,
+    views, transforms, applications and mirrors that have stopped or are stuck are named, but count only with
+    --programs.
     --programs also says when each result last passed `rafka compare`.
     """
     if wait_s and chosen_strictness is None:
@@ -90,14 +91,18 @@ def health(
     warnings = list(starmap(unencrypted_text, unencrypted_copies(graph).items()))
     checks_coverage = (counts_programs or is_strict) and not report.unreachable
     coverage_warnings = _coverage_warnings(graph) if checks_coverage else []
-    # These count as problems only because of --programs or --strict.
+    # The brokers serve despite these, so --no-strict does not count them.
     opt_in_troubles = _program_troubles(graph) if counts_programs else []
     if chosen_strictness is not False:
-        opt_in_troubles += map(printable, graph.expiring_tables)
+        opt_in_troubles += [*losses(report), *map(printable, graph.expiring_tables)]
+    is_certain = any(not cause.is_suspected for part in graph.parts() for cause in part.divergences)
+    counts_divergences = is_strict or (is_certain and chosen_strictness is not False)
+    if counts_divergences:
+        opt_in_troubles += map(printable, _divergence_lines(graph))
     if report.has_wrong_backup_store and (is_strict or counts_programs):
         opt_in_troubles.append("a broker has the wrong store for the backup")
     if is_strict:
-        opt_in_troubles += map(printable, _divergence_lines(graph))
+        opt_in_troubles += [phrase for phrase in caveats(report) if phrase == POSSIBLY_LOST]
         opt_in_troubles += warnings
         warnings = []
     # In strict mode, a team's user could otherwise never get a healthy answer.
@@ -116,13 +121,16 @@ def health(
             as_data(report, troubles) | {"healthy": is_healthy} | programs | dropped | warned | compared
         )
     else:
-        lines = [*(troubles or [summary(report)]), *notices(report)]
+        lines = [
+            *(troubles or [summary(report)]),
+            *(line for line in notices(report) if line not in troubles),
+        ]
         if not counts_programs:
             # The notices have already named the mirrors.
             lines += [
                 printable(trouble_text(part)) for part in named if part.is_troubled and part.kind != MIRROR
             ]
-        if not is_strict:
+        if not counts_divergences:
             lines += map(printable, _divergence_lines(graph))
         lines += [printable(_comparison_line(part)) for part in results]
         lines += [printable(f"warning: {warning}") for warning in (*graph.warnings, *warnings)]

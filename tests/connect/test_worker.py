@@ -170,7 +170,10 @@ def test_records_that_are_deleted_ahead_of_a_running_sink_are_reported(broker):
 
     for n in range(8):
         broker.produce(name, json.dumps({"n": n, "large": "x" * 600_000}))
-    assert drain(broker, collecting(name, rows, Slow)).gaps == 1
+    with pytest.raises(FatalError, match="were deleted before they were read"):
+        drain(broker, collecting(name, rows, Slow))
+    assert rows[-1]["n"] < 7
+    assert drain(broker, collecting(name, rows, Slow, skips_gaps=True)).gaps == 1
     assert (rows[0]["n"], rows[-1]["n"]) == (0, 7)
 
 
@@ -350,7 +353,7 @@ def test_a_source_and_a_sink_outlast_a_crash_of_the_broker(tmp_path):
 
 
 @pytest.mark.parametrize("kind", ["sink", "copy"])
-def test_a_run_to_the_end_says_how_many_partitions_it_has_left_to_other_instances(broker, caplog, kind):
+def test_a_run_to_the_end_waits_for_the_partitions_of_a_dead_instance(broker, caplog, kind):
     broker.create_topic(name := unique(), partitions=2)
     task = collecting(name, [])
     if kind == "copy":
@@ -362,5 +365,13 @@ def test_a_run_to_the_end_says_how_many_partitions_it_has_left_to_other_instance
         wait_until(
             lambda: [len(one.partitions) for one in admin.describe_group(f"connect-{name}").members] == [1, 1]
         )
-    drain(broker, task)
-    assert "leaves 1 partition to other instances" in caplog.text
+    for partition in range(2):
+        broker.produce(name, "{}", partition=partition)
+    with running(broker, task) as run:
+        run.draining.set()
+        wait_until(lambda: "waiting for other instances" in caplog.text)
+        with Admin(broker.bootstrap) as admin:
+            assert sum(admin.group_offsets(f"connect-{name}").values()) == 1
+        with running(broker, task, "1") as other:
+            wait_until(lambda: other.progress.read)
+        assert run.progress.read + other.progress.read == 2

@@ -16,7 +16,7 @@ from rafka.client.reports.lineage.divergence import (
     read_divergences,
 )
 from rafka.client.reports.lineage.record import RECORD_CHARS_MAX
-from rafka.connect import ConnectRecord, SourceBatch, SourceConnector
+from rafka.connect import ConnectRecord, FatalError, SourceBatch, SourceConnector
 from rafka.connect.pipeline.file import parse_pipeline
 from rafka.connect.records import GENERATION_HEADER, NEW_COLUMNS_HEADER
 from rafka.sql.views.catalog import ViewCatalog
@@ -80,7 +80,8 @@ def test_a_mark_shows_downstream_until_its_origin_is_accepted(broker, catalog):
     assert warning in command(broker, "sql", "FROM doubled")
     assert warning in command(broker, "sql", "SHOW VIEWS")
     assert b'rafka_view_diverged{view="doubled"} 1' in metrics_text(catalog)
-    assert "view doubled has diverged: its input comes from view counts" in command(broker, "health")
+    assert "view doubled has diverged: its input comes from view counts" in command(broker, "health", code=1)
+    command(broker, "health", "--no-strict")
     assert "accept view counts" in command(broker, "lineage", "--accept", "doubled", code=1)
 
     assert GAP.cause in command(broker, "lineage", "--accept", "counts")
@@ -95,7 +96,11 @@ def test_an_accepted_gap_stays_accepted_but_the_next_one_counts(broker, catalog,
     for number in (10, 11):
         broker.produce("orders", *orders([number]))
         command(broker, "topic", "trim", "orders", "--all")
-        assert drain(broker, sink).is_diverged
+        for _ in range(2):
+            with pytest.raises(
+                FatalError, match=r"deleted before they were read.*`rafka lineage --accept copy`"
+            ):
+                drain(broker, sink)
         perform(clear_divergences, "connect-copy", perform(read_divergences, "connect-copy"))
         assert not drain(broker, sink).is_diverged
 
@@ -106,7 +111,8 @@ def test_retention_is_noticed_in_a_partition_that_was_never_read(broker, catalog
     broker.produce("orders", *orders([10]), partition=1)
     command(broker, "topic", "trim", "orders", "--all")
     broker.advance(minutes=2)  # ends the session, with which the sink would first get its old assignment
-    drain(broker, sink_in(tmp_path))
+    with pytest.raises(FatalError, match="orders-1"):
+        drain(broker, sink_in(tmp_path))
     (divergence,) = catalog.session.perform(read_divergences, "connect-copy")
     assert divergence.cause == "offsets 0 to 0 of orders-1 were deleted before they were read"
 

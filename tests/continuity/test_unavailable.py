@@ -37,7 +37,7 @@ def await_turns(run, count):
 @pytest.mark.usefixtures("source")
 def test_a_mark_fails_health_only_with_strict(shop):
     shop.catalog.session.perform(mark_diverged, "connect-capture", ["orders"], [GAP])
-    assert GAP.cause in shop.command("health", "--programs").stdout
+    assert GAP.cause in shop.command("health", "--programs", code=1).stdout
     assert shop.command("health", "--strict", code=1).stdout.count(GAP.cause) == 1
 
 

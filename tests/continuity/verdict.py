@@ -93,6 +93,7 @@ def _apply_remedy(operator, name, line):
     commands = [
         command.split() for command in re.findall(r"`rafka ((?:rebuild|lineage --accept) [^`]+)`", line)
     ]
+    commands.sort(key=lambda command: command[0] != "rebuild")
     assert commands, f"no remedy: {line}"
     is_rebuilt = commands[0][0] == "rebuild" and _rebuild(shop, name, commands[0])
     if is_rebuilt and name not in APPENDED:

@@ -108,8 +108,6 @@ def test_readers_are_warned_while_a_view_lacks_the_records_that_did_not_fit_a_gu
     assert "it has skipped records" in chain.command("sql", "FROM totals").stderr
     assert sorted(chain.diverged()) == ["report", "totals"]
     assert "(--column) with CREATE OR REPLACE" in chain.command("health", "--strict", code=1).stdout
-    chain.command("health")
-    chain.command("broker", "config", "--set", "strict.mode.enable=true")
     chain.command("health", code=1)
     chain.command("health", "--no-strict")
     chain.command("health", "--wait", "1")

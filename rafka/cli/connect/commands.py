@@ -17,8 +17,10 @@ from rafka.cli.command import CommandGroup
 from rafka.cli.encodings import named_encoding, user_text, with_encoding
 from rafka.cli.options import with_bootstrap, with_json, with_metrics
 from rafka.core.errors import RafkaError
+from rafka.formats.units import counted
 
 if TYPE_CHECKING:
+    from rafka.client.reports.pipelines import ConnectorStatus
     from rafka.connect.cluster import ConnectCluster
     from rafka.connect.pipeline.file import ConnectPipeline
     from rafka.connect.supervisor.supervision import ConnectSupervisor
@@ -31,6 +33,7 @@ LIVE_RECORDS = 10
 """The number of records that `test` takes from a real source by default."""
 IDLE_S = 5.0
 PROBE_S = 3.0
+INCOMPLETE = 3
 
 
 @click.group(
@@ -148,7 +151,7 @@ def supervise(
 @click.option(
     "--once",
     is_flag=True,
-    help="Stop a pipeline that reads topics once it has read all records of this instance's partitions.",
+    help="Stop a pipeline that reads topics once all their records are read.",
 )
 @with_metrics
 @click.option(
@@ -163,7 +166,8 @@ def run(
 ) -> None:
     """Run pipeline files, or all pipeline files in a folder, until they end or Ctrl-C.
 
-    Each connector has a process of its own. The exit code is 1 if one has failed.
+    Each connector has a process of its own. The exit code is 1 if one has failed. With --once, it is 3 if records
+    became dead letters, or if a pipeline is marked as diverged.
     """
     from rafka.connect.supervisor.child import RunSettings
     from rafka.connect.supervisor.supervision import ConnectSupervisor
@@ -181,6 +185,17 @@ def run(
         f"{status.pipeline} {status.role}" for status in supervisor.statuses if status.state == "failed"
     ]:
         raise RafkaError(f"failed: {', '.join(failed)}")
+    if once and (doubts := list(dict.fromkeys(filter(None, map(_doubt, supervisor.statuses))))):
+        for doubt in doubts:
+            log(doubt)
+        click.get_current_context().exit(INCOMPLETE)
+
+
+def _doubt(status: "ConnectorStatus") -> str:
+    """Say why a connector's result is not all that its input had, or return ""."""
+    if status.rejected:
+        return f"{status.pipeline} has rejected {counted(status.rejected, 'record')}: see `rafka dead-letters list`"
+    return f"{status.pipeline} is marked as diverged: see `rafka health`" if status.is_diverged else ""
 
 
 @connect.command(

@@ -1,7 +1,7 @@
 """Collects a running program's findings about its continuity, and stores them as its mark (`lineage/divergence.py`).
 
 The program must let `store` finish before it commits past a finding. Otherwise a crash could leave a wrong result
-with nothing to show it.
+with nothing to show it. After some findings it must not commit at all: see `stop_reason`.
 
 *Continuity* means that the program has missed no input, and that its output still has all it has written. A finding's
 *evidence* is a short hash of its facts, by which the same event is reported only once. The stored record names topics
@@ -25,6 +25,7 @@ from rafka.client.network.topology import Topology
 from rafka.client.offsets import EARLIEST, TopicPartition, ask_leaders
 from rafka.client.positions import TopicAncestry, look_up_histories
 from rafka.client.reports.lineage.divergence import (
+    STOPS_PROGRAM,
     TAGS_MAX,
     ContinuityRecord,
     DivergenceKind,
@@ -32,7 +33,8 @@ from rafka.client.reports.lineage.divergence import (
     change_continuity,
     read_continuity,
 )
-from rafka.client.reports.lineage.record import look_up_tags, topic_tag
+from rafka.client.reports.lineage.record import look_up_tags, named_text, topic_tag
+from rafka.client.reports.lineage.report import program_name
 from rafka.client.reports.records import fetch_batches, offsets_at
 from rafka.client.script import Steps, call
 from rafka.core.api.api_versions_response import ApiVersionsResponse
@@ -49,19 +51,32 @@ FINDINGS_MAX: Final = 50
 class ContinuityGuard:
     """One instance's access to its program's continuity record. The scripts raise ClientError, and can be retried.
 
-    `topics` are the program's, and hold the record.
+    `topics` are the program's, and hold the record. With `skips_gaps`, the user accepts that input is deleted unread.
     """
 
     def __init__(
-        self, group_id: str, topics: Sequence[str], log: Callable[[str], None], wall_ms: Callable[[], int]
+        self,
+        group_id: str,
+        topics: Sequence[str],
+        log: Callable[[str], None],
+        wall_ms: Callable[[], int],
+        *,
+        skips_gaps: bool = False,
     ) -> None:
         self.has_news = False
         """Whether `store` has something to do."""
+        self.may_stop = True
+        """False for a program that goes on despite its mark."""
+        self._is_rebuilding = False
+        """Whether a rebuild waits for the program, and has yet to remove the mark that would stop it."""
+        self._skips_gaps = skips_gaps
         self._group_id = group_id
         self._topics = list(topics)
         self._log = log
         self._wall_ms = wall_ms
         self._record = ContinuityRecord()
+        self._topic_names: dict[str, str] = {}
+        """By tag, for the causes in the record. They are looked up only if one of them stops the program."""
         self._findings: dict[str, ProgramDivergence] = {}
         """By evidence. A finding stays until a later read shows it, since another instance may overwrite the record."""
         self._written: list[str] = []
@@ -90,10 +105,39 @@ class ContinuityGuard:
     def expects_positions(self) -> bool:
         return bool(self._record.written)
 
-    def add(self, kind: DivergenceKind, cause: str, facts: object = None) -> bool:
-        """Note a finding, and return whether it is new. `facts` identify the event across restarts, or are None."""
+    def stop_reason(self) -> str:
+        """Return why the program must stop, with the way on, or "". Ask once `store` has nothing left to do."""
+        may_stop = self.may_stop and not self._is_rebuilding
+        for divergence in (*self._findings.values(), *self._record.divergences) if may_stop else ():
+            is_gap = divergence.kind == DivergenceKind.UNREAD
+            if divergence.kind in STOPS_PROGRAM and not (is_gap and self._skips_gaps):
+                cause = named_text(divergence.cause, self._topic_names)
+                accept = f"`rafka lineage --accept {program_name(self._group_id)}`"
+                if self._is_refused:  # the mark is not stored, so nobody can accept it
+                    return f'{cause}: to go on, set gaps = "skip"'
+                return f"{cause}: repair the result as `rafka health` says, or go on with {accept}"
+        return ""
+
+    def ignore_stop(self) -> None:
+        """Let the program run until its present mark is removed."""
+        self._is_rebuilding = True
+
+    def add_unread(self, cause: str, facts: object = None, *, is_identified: bool = False) -> bool:
+        """Note that input was deleted before it was read. The arguments and the result are those of `add`."""
+        return not self._skips_gaps and self.add(
+            DivergenceKind.UNREAD, cause, facts, is_identified=is_identified
+        )
+
+    def add(
+        self, kind: DivergenceKind, cause: str, facts: object = None, *, is_identified: bool = False
+    ) -> bool:
+        """Note a finding, and return whether it is new.
+
+        `facts` and the cause identify the event across restarts, unless `facts` is None. With `is_identified`, the
+        facts alone do.
+        """
         now_ms = self._wall_ms()
-        evidence = _evidence_of((cause, now_ms if facts is None else facts))
+        evidence = _evidence_of(("" if is_identified else cause, now_ms if facts is None else facts))
         if evidence in self._findings or evidence in self._record.known_evidence:
             return False
         if len(self._findings) >= FINDINGS_MAX:
@@ -138,7 +182,7 @@ class ContinuityGuard:
             self._reports_removals = release_in(versions) is not None
         if self._is_refused:
             return
-        yield from self._take_record(read_continuity(topology, self._group_id))
+        yield from self._take_record(topology, read_continuity(topology, self._group_id))
         for evidence in self._findings.keys() & self._record.known_evidence:
             del self._findings[evidence]
         self.has_news |= bool(self._findings) or not self._record.revision
@@ -150,7 +194,7 @@ class ContinuityGuard:
             if self._findings or not self._is_refused:
                 topics = [*self._topics, *self._written]
                 yield from self._take_record(
-                    change_continuity(topology, self._group_id, topics, self._changed)
+                    topology, change_continuity(topology, self._group_id, topics, self._changed)
                 )
             self.has_news = before != (list(self._findings), self._written)
 
@@ -168,10 +212,15 @@ class ContinuityGuard:
             record = attrs.evolve(record, known_evidence=(*record.known_evidence, *checked))
         return record.with_divergences(self._findings.values(), tags)
 
-    def _take_record(self, script: Steps[ContinuityRecord]) -> Steps[None]:
-        """Run a script that returns the record. A program without the permission goes on, with only its log."""
+    def _take_record(self, topology: Topology, script: Steps[ContinuityRecord]) -> Steps[None]:
+        """Run a script that returns the record. A program without the permission has only its log."""
         try:
-            self._record = yield from script
+            record = yield from script
+            if any(stored.kind in STOPS_PROGRAM for stored in record.divergences):
+                self._topic_names = yield from look_up_tags(topology)
+            else:
+                self._is_rebuilding = False
+            self._record = record
             self._is_refused = False
         except ClientError as error:
             if is_retriable(error):
@@ -207,9 +256,9 @@ class ContinuityGuard:
     def check_unread(self, partition: TopicPartition, history: TopicAncestry, start_offset: int) -> None:
         """Check a partition in which the program has no position, because it was empty or did not exist."""
         if start_offset > 0 and topic_tag(history.history_id) in self._record.whole_inputs:
-            self.report(
-                DivergenceKind.GAP, deletion_message(partition, range(start_offset)), history.history_id
-            )
+            cause = deletion_message(partition, range(start_offset))
+            if self.add_unread(cause, history.history_id) or self._skips_gaps:
+                self._log(cause)
 
     def check_tombstones(
         self, topology: Topology, positions: Mapping[TopicPartition, int], known: Mapping[TopicPartition, int]

@@ -35,6 +35,10 @@ DOWN_REMEDY = (
 records that are gone.
 """
 
+POSSIBLY_LOST = "records may have been lost"
+LOST_OBJECT = ", and the leader has no copy: "
+"""Part of what a broker says about a damaged or missing object whose records are unreadable."""
+
 
 def summary(found: ClusterHealth) -> str:
     """Return the line for a healthy cluster."""
@@ -56,7 +60,7 @@ def caveats(health: ClusterHealth) -> list[str]:
     if _shortened(health, is_final=True) or any(incident.kind == "broken" for incident in health.receipts):
         phrases.append("records were lost")
     elif _damaged(health, CUT_BEHIND_DAMAGE):
-        phrases.append("records may have been lost")
+        phrases.append(POSSIBLY_LOST)
     if health.store:
         phrases.append("the object store has problems")
     if health.has_wrong_backup_store:
@@ -113,13 +117,19 @@ def problems(found: ClusterHealth) -> Iterator[str]:
     yield from _receipt_lines([incident for incident in found.receipts if not incident.is_past])
 
 
-def notices(found: ClusterHealth) -> Iterator[str]:
-    """Yield a line for each past event that leaves the cluster healthy, and for each thing that was not checked."""
+def losses(found: ClusterHealth) -> Iterator[str]:
+    """Yield a line for the records that are known to be lost. The brokers serve nevertheless, and may be restarted."""
+    yield from (line for line in found.store if LOST_OBJECT in line)
     if places := _shortened(found, is_final=True):
         yield (
             f"committed records are lost ({places}), and new ones take their offsets: "
-            "see `log shortened` or `log cut` in the logs, and produce them again"
+            "see `log shortened` or `log cut` in the logs, and produce them again; a restart ends this report"
         )
+
+
+def notices(found: ClusterHealth) -> Iterator[str]:
+    """Yield a line for each past event that leaves the cluster healthy, and for each thing that was not checked."""
+    yield from (line for line in losses(found) if line not in found.store)
     if places := _damaged(found, CUT_BEHIND_DAMAGE):
         yield (
             f"a start has cut off sound records behind a torn or damaged batch ({places}); they may have been "

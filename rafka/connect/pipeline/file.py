@@ -11,7 +11,7 @@ from contextlib import contextmanager
 from difflib import get_close_matches
 from hashlib import sha256
 from pathlib import Path
-from typing import Any
+from typing import Any, Literal
 
 import attrs
 
@@ -56,6 +56,7 @@ class _TopLevel:
     transform: tuple[dict[str, Any], ...] = ()
     name: str | None = None
     dead_letters: str | None = None
+    gaps: Literal["stop", "skip"] = "stop"
     memory: ByteSize = ByteSize(1 << 30)
     max_record: ByteSize | None = None
 
@@ -229,6 +230,7 @@ def _tasks(top: _TopLevel, name: str, reader: SettingsReader) -> tuple[ConnectTa
     shared: dict[str, Any] = {"pipeline": name, "dead_letters": top.dead_letters, "scrub": reader.scrub}
     if isinstance(sink.get("settings"), UpsertSettings):
         shared["sink_key"] = sink["settings"].key
+    shared["skips_gaps"] = top.gaps == "skip"
     shared["has_rows"] = _captures_rows(source, top)
     if "writes" in sink and ("reads" in source or shared["has_rows"]):
         shared["is_compactable"] = _is_compactable(source, transforms, sink["writes"].topic)

@@ -34,6 +34,7 @@ from rafka.client.reports.lineage.record import (
 from rafka.client.reports.pipelines import ENDED, SILENT_MS
 from rafka.client.script import Steps
 from rafka.connect.connector import ConnectorContext
+from rafka.connect.errors import FatalError
 from rafka.connect.positions import topic_tag
 from rafka.connect.records import EncodedRecord
 from rafka.connect.worker.task import ConnectTask
@@ -114,7 +115,10 @@ class TaskContinuity:
             context.report_gap(risk)
 
     def settle(self) -> None:
-        """Check the outputs whose logs have changed, and store the findings. This must precede each commit."""
+        """Check the outputs whose logs have changed, and store the findings. This must precede each commit.
+
+        Raises FatalError if a finding stops the pipeline.
+        """
         task = self._task
         if task.definition and task.keeps_table:
             self.guard.check_definition(
@@ -124,6 +128,8 @@ class TaskContinuity:
             self.perform(lambda topology: self.guard.check_outputs(topology, [self.outputs]))
         if self.guard.has_news:
             self.perform(self.guard.store)
+        if reason := self.guard.stop_reason():
+            raise FatalError(reason)
 
     def check_if_due(self) -> bool:
         """Make the periodic checks if it is time for them, and return whether it was."""

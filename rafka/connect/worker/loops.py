@@ -4,10 +4,12 @@ Each loop runs one "life" of a connector: from `open` until the connector ends, 
 a retriable failure, `runner.py` starts another life with a new instance. A "turn" is one pass through a loop.
 
 A *gap* is a report that records may be lost or repeated. It usually *marks* the pipeline as diverged, which says that
-its result may no longer equal its input. The run's `guard` stores that mark in the cluster. "Marking rows" is
+its result may no longer equal its input. The run's `guard` stores that mark in the cluster, and
+says whether the task must stop. "Marking rows" is
 unrelated: see `generations.py`.
 """
 
+import json
 import threading
 import time
 from collections.abc import Callable, Mapping, Sequence
@@ -24,13 +26,19 @@ from rafka.connect.connector import ConnectorContext, SinkConnector, SourceConne
 from rafka.connect.errors import FatalError, RejectedRecord, RetriableError
 from rafka.connect.pipeline.topics import TopicDecoder
 from rafka.connect.positions import OffsetLedger, SinkOffset
-from rafka.connect.records import ConnectRecord, EncodedRecord, RecordOrigin, SinkBatch, SourceBatch
+from rafka.connect.records import (
+    ConnectRecord,
+    EncodedRecord,
+    RecordOrigin,
+    SinkBatch,
+    SourceBatch,
+    SourcePositions,
+)
 from rafka.connect.worker.generations import RowGenerations
 from rafka.connect.worker.policy import FailurePolicy, closed_afterwards, connecting
 from rafka.connect.worker.ports import SinkInput, SourceOutput, size_of
 from rafka.connect.worker.rebuilds import SourceRebuild
 from rafka.connect.worker.task import ConnectTask, TaskProgress
-from rafka.formats.units import counted
 
 POLL_S = 0.2
 LAG_EVERY_S = 2.0
@@ -59,6 +67,8 @@ class TaskRun:
     turns: int = 0
     """The batches that were committed, and the polls that found nothing."""
     policy: FailurePolicy = attrs.field(factory=FailurePolicy, kw_only=True)
+    awaits_others: bool = attrs.field(default=False, kw_only=True)
+    """Whether the task has said that it waits for other instances before it ends."""
     _lag_due: float = 0.0
     _rejections: int = 0
     """How many records in a row have been rejected, with nothing written in between."""
@@ -68,7 +78,15 @@ class TaskRun:
     def __attrs_post_init__(self) -> None:
         group_id = f"connect-{self.task.pipeline}"
         topics = self.task.reads.topic if self.task.reads else [f"{group_id}-offsets"]
-        self.guard = ContinuityGuard(group_id, topics, self.context.log, lambda: time.time_ns() // 1_000_000)
+        self.guard = ContinuityGuard(
+            group_id,
+            topics,
+            self.context.log,
+            lambda: time.time_ns() // 1_000_000,
+            skips_gaps=self.task.skips_gaps,
+        )
+        # A capture that stops for its sink's gap would fill its database's disk. Its own `gaps` decides for it.
+        self.guard.may_stop = not (self.task.is_linked and hasattr(self.task.settings, "accepted_gaps"))
 
     def attempt(self, life: Callable[[], None]) -> float | None:
         """Run one life. Return the pause before the next, or None if it has ended well. Raises FatalError."""
@@ -140,14 +158,25 @@ class TaskRun:
         return True
 
 
-def _source_context(task: ConnectTask, context: ConnectorContext) -> ConnectorContext:
-    """A database source passes a gap only if a snapshot repairs it or its settings accept it, so it needs no mark.
+def _source_context(run: TaskRun, context: ConnectorContext, positions: SourcePositions) -> ConnectorContext:
+    """Return a context in which a gap stops the source before it commits. `positions` are the committed ones.
 
-    Only those sources have the setting `accepted_gaps`.
+    A database source passes a gap only if a snapshot repairs it or its settings accept it, so it needs no mark. Only
+    those sources have the setting `accepted_gaps`. A mirror and a polled table are only marked: a standby must keep
+    following, and a table has no log whose unread part could be lost.
     """
+    task = run.task
     if hasattr(task.settings, "accepted_gaps"):
         return attrs.evolve(context, on_divergence=lambda _: None)
-    return context
+    if task.has_rows or getattr(task.connector, "writes_topics", False):
+        return context
+
+    def stop(cause: str) -> None:
+        # The next start finds the gap again from the same positions, even if it has grown by then.
+        facts = json.dumps(positions, sort_keys=True, default=str) if positions else None
+        run.guard.add_unread(task.scrub(cause), facts, is_identified=True)
+
+    return attrs.evolve(context, on_divergence=stop)
 
 
 def run_source(run: TaskRun, output: SourceOutput) -> None:
@@ -161,11 +190,12 @@ def _run_source_instance(run: TaskRun, output: SourceOutput) -> bool:
     task = run.task
     encode = task.encoder()
     positions = output.take_over()
+    committed = dict(positions)
     # A source may mark each row with its table's "generation", which changes when it reads the table anew. A "sweep"
     # then writes tombstones for the rows of earlier generations.
     generations = RowGenerations(run.task, run.new_context(), positions, output)
     context = attrs.evolve(run.new_context(), on_first_snapshot=generations.begin_first_snapshot)
-    source: SourceConnector = task.instantiate(_source_context(task, context))
+    source: SourceConnector = task.instantiate(_source_context(run, context, committed))
     rebuild = SourceRebuild(source, positions)
     generations.is_rebuild = rebuild.is_active
 
@@ -196,6 +226,11 @@ def _run_source_instance(run: TaskRun, output: SourceOutput) -> bool:
         moved = {**batch.positions, **generations.changed_positions()}
         if records or dead_letters or moved:
             output.commit(records + dead_letters, moved)
+            for stream, position in moved.items():
+                if position is None:
+                    committed.pop(stream, None)
+                else:
+                    committed[stream] = position
         run.note_outputs({record.topic for record in records} | batch.written_topics)
         read = len(batch.records) + len(batch.rejected) + batch.written
         run.count(read, len(records) + batch.written, len(dead_letters))
@@ -216,6 +251,7 @@ def _run_source_instance(run: TaskRun, output: SourceOutput) -> bool:
                 source.acknowledge(batch)
                 sweep()
                 if batch.is_last:
+                    output.check_written()
                     return False
             if rebuild.needs_new_instance():
                 return True
@@ -422,9 +458,9 @@ def is_drained(run: TaskRun, topics: SinkInput, waiting: int, *, has_read: bool)
     run.progress.lag = {"records": lag + waiting}
     if not may_end or lag:
         return False
-    if unassigned := topics.unassigned_partition_count():
-        run.context.log(
-            f"this run leaves {counted(unassigned, 'partition')} to other instances. If they have stopped, run it"
-            " again: they lose their partitions after 45 s"
-        )
-    return True
+    if not topics.awaits_other_instances():
+        return True
+    if not run.awaits_others:
+        run.awaits_others = True
+        run.context.log("waiting for other instances to read their partitions, or to lose them after 45 s")
+    return False

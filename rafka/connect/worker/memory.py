@@ -121,8 +121,8 @@ class MemoryInput:
     def lag(self) -> int | None:
         return len(self._unread)
 
-    def unassigned_partition_count(self) -> int:
-        return 0
+    def awaits_other_instances(self) -> bool:
+        return False
 
     def close(self) -> None:
         pass

@@ -84,7 +84,7 @@ class SinkInput(Protocol):
     def lag(self) -> int | None:
         """Return the number of offsets that have yet to be polled; None before the first assignment."""
 
-    def unassigned_partition_count(self) -> int:
-        """Return how many of the topics' partitions this instance does not read."""
+    def awaits_other_instances(self) -> bool:
+        """Whether other instances have yet to read the records that their partitions had at the first call."""
 
     def close(self) -> None: ...

@@ -27,6 +27,11 @@ REQUESTED, BEGUN, FINISHED = "rafka.rebuild/requested", "rafka.rebuild/begun", "
 CHECK_EVERY_S: Final = 2.0
 
 
+def is_rebuild_requested(positions: SourcePositions) -> bool:
+    """Whether `rafka rebuild` waits for the source."""
+    return positions.get(REQUESTED) not in (None, positions.get(FINISHED))
+
+
 def without_rebuilds(positions: SourcePositions) -> SourcePositions:
     """Return only the source's own positions."""
     return {
@@ -45,7 +50,7 @@ class SourceRebuild:
         self._tables = source if isinstance(source, TableSource) else None
         self._positions = without_rebuilds(positions)
         self._token = positions.get(REQUESTED)
-        self.is_active = self._rereadable is not None and self._token not in (None, positions.get(FINISHED))
+        self.is_active = self._rereadable is not None and is_rebuild_requested(positions)
         self._has_begun = self._token == positions.get(BEGUN)
         self._has_finished = False
         self._clients = ExitStack()

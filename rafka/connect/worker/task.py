@@ -119,6 +119,8 @@ class ConnectTask:
     """A short hash of the settings that decide which rows the pipeline writes, and where. Its first task has it."""
     dead_letters: str | None = None
     """The dead-letter topic. Without one, a rejected record stops the task."""
+    skips_gaps: bool = False
+    """Whether the task goes on, without a mark, if its input was deleted before it was read."""
     scrub: Callable[[str], str] = str
     """Removes the pipeline's secrets from a text."""
 

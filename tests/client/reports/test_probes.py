@@ -112,9 +112,10 @@ def test_a_refusal_of_appends_counts_on_the_leader(cluster, reason, words):
 def test_lost_records_are_a_problem_until_their_replica_is_in_sync_and_then_a_notice(cluster):
     replica = DescribeLogDirsPartition(partition_index=0, missing_start=4, missing_end=9)
     cluster.directory.topics = [DescribeLogDirsTopic(name="orders", partitions=[replica])]
-    healthy, notice = cluster.ask(code=0).splitlines()
+    healthy, notice = cluster.ask("--no-strict", code=0).splitlines()
+    assert cluster.ask(code=1).splitlines() == [notice]
     assert healthy.startswith("healthy, but records were lost: ")
-    assert json.loads(cluster.ask("--json", code=0))["caveats"] == ["records were lost"]
+    assert json.loads(cluster.ask("--json", code=1))["caveats"] == ["records were lost"]
     assert notice.startswith("committed records are lost (offsets 4 to 8 of orders-0 on broker 1, ")
     cluster.partitions[0] = ("orders", 0, 1, [1, 2])
     cluster.eligible = {("orders", 0): []}

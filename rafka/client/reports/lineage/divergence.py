@@ -45,6 +45,8 @@ class DivergenceKind(StrEnum):
 
     GAP = "gap"
     """The program has missed input records, or has processed records that no longer exist."""
+    UNREAD = "unread"
+    """Input was deleted before the program had read it. The program has stopped in front of the gap."""
     LOST_OUTPUT = "lost output"
     LOST_POSITIONS = "lost positions"
     MOVED_KEYS = "moved keys"
@@ -59,6 +61,8 @@ class DivergenceKind(StrEnum):
 
 NEEDS_NEW_QUERY: Final = (DivergenceKind.SKIPPED, DivergenceKind.GUESSED_TYPE)
 """The kinds that a rebuild does not repair."""
+STOPS_PROGRAM: Final = (DivergenceKind.UNREAD,)
+"""The kinds with which a program does not run until the mark is removed."""
 
 
 @attrs.frozen
@@ -75,6 +79,11 @@ class ProgramDivergence:
 
     A program finds the same gap at each start until it has committed past it. Only the first finding marks it.
     """
+
+    @property
+    def is_suspected(self) -> bool:
+        """Whether the program only cannot rule out a wrong result. Every such cause says what "may" be wrong."""
+        return self.kind not in STOPS_PROGRAM and " may " in self.cause
 
 
 @attrs.frozen

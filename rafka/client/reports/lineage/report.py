@@ -178,6 +178,11 @@ def lineage_graph(survey: LineageSurvey, now_ms: int) -> LineageGraph:
     return graph
 
 
+def program_name(group_id: str) -> str:
+    """Return the name by which commands know the program with this consumer group."""
+    return next((match[1] for *_, form in _GROUP_NAMES if (match := form.fullmatch(group_id))), group_id)
+
+
 def _identity(group_id: str, claimed_kind: str) -> tuple[str, str]:
     """Return a program's kind and name. Both follow from its group, which is what the broker has authorized."""
     for record_kind, kind, form in _GROUP_NAMES:

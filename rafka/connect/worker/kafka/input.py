@@ -133,8 +133,8 @@ class KafkaInput:
     def lag(self) -> int | None:
         return self._member.lag()
 
-    def unassigned_partition_count(self) -> int:
-        return self._member.unassigned_partition_count()
+    def awaits_other_instances(self) -> bool:
+        return self._member.awaits_other_instances()
 
     # ---- writing ---------------------------------------------------------------------------------------
 

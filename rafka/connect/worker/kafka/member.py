@@ -61,13 +61,15 @@ class GroupMember:
         """Counts the rebalance callbacks, so that `poll` can discard records from before a rebalance."""
         self._no_commit_until: dict[TopicPartition, int] = {}
         """Where reading began, or what is committed. `commit_skipped` commits only positions beyond these."""
+        self._awaited_ends: dict[TopicPartition, int] = {}
+        """Where the partitions of other instances ended when this one had first read all of its own."""
         self._mean_record_bytes = ASSUMED_RECORD_BYTES
         """The mean size of the last records, by which `poll` estimates how many more fit into its limit."""
         self.consumer = cluster.consumer(
             *task.reads.topic,
             group_id=f"connect-{task.pipeline}",
             group_instance_id=instance,
-            auto_offset_reset="none",  # after the error, the restarted task reports the gap and skips it
+            auto_offset_reset="none",  # after the error, the restarted task reports the gap
             max_poll_records=1,  # so that only one response is buffered for each partition
             fetch_max_bytes=8 << 20,
             fetch_max_wait_ms=FETCH_WAIT_MS,
@@ -161,8 +163,12 @@ class GroupMember:
             self._input_checks.check_tombstones(positions)
         return sum(max(0, end - positions[partition]) for partition, end in ends.items())
 
-    def unassigned_partition_count(self) -> int:
-        return len(self._existing_partitions(self.consumer).difference(self.consumer.assignment()))
+    def awaits_other_instances(self) -> bool:
+        others = self._existing_partitions(self.consumer).difference(self.consumer.assignment())
+        if new := others - self._awaited_ends.keys():
+            self._awaited_ends |= self._topics.high_watermarks(sorted(new))
+        ends = {partition: self._awaited_ends[partition] for partition in others}
+        return bool(ends) and self._seeker.has_unread(self.consumer, ends)
 
     def close(self) -> None:
         # Close the consumer as if after an error, so that no revoke callback reaches the sink, which is closed.

@@ -16,6 +16,7 @@ from rafka.connect.worker.continuity import TaskContinuity
 from rafka.connect.worker.kafka.positions_topic import POSITIONS_CONFIGS, read_positions
 from rafka.connect.worker.kafka.writer import CHUNK_RECORDS, TaskWriter
 from rafka.connect.worker.position_records import PositionRecords
+from rafka.connect.worker.rebuilds import is_rebuild_requested
 from rafka.connect.worker.retention import RetentionGuard
 from rafka.connect.worker.task import ConnectTask
 
@@ -53,6 +54,8 @@ class KafkaOutput:
         producer._do(producer.machine.cluster.refresh)  # noqa: SLF001
         self._writer.fence()
         positions, leader_epoch = read_positions(self._cluster, admin, self._context, self._position_records)
+        if is_rebuild_requested(positions):
+            self._checks.guard.ignore_stop()  # the rebuild removes the mark once the source has done its part
         self._writer.has_positions = bool(positions)
         self._check_earlier_output(positions)
         self._report_failover(positions, leader_epoch)

@@ -8,7 +8,7 @@ A partition resumes at the first of these that it has:
 4. The log start offset.
 
 A restore, a failover or retention may have changed the log since an offset was stored. The offset is then corrected,
-and `report_gap` tells the user that records may be lost or repeated.
+and `report_gap` tells the user that records may be lost or repeated. If unread records were deleted, the task stops.
 """
 
 from collections.abc import Mapping
@@ -99,6 +99,18 @@ class AssignmentSeeker:
         if sink_offsets is None:
             self._report_failover(consumer, offsets.group)
         return no_commit_until
+
+    def has_unread(self, consumer: Consumer, ends: Mapping[TopicPartition, int]) -> bool:
+        """Whether the group has yet to read some partitions up to these offsets."""
+        partitions = list(ends)
+        first_offsets = consumer.beginning_offsets(partitions)
+        for partition, start in self._latest_starts.items():
+            first_offsets[partition] = max(start.offset, first_offsets.get(partition, 0))
+        committed = consumer.committed(partitions)
+        return any(
+            max(first_offsets[partition], committed.get(partition, 0)) < end
+            for partition, end in ends.items()
+        )
 
     def _look_up_offsets(
         self,
@@ -215,7 +227,10 @@ class AssignmentSeeker:
         if start.offset >= log_start:
             return start
         if read_up_to[partition] < log_start:
-            self._context.report_gap(deletion_message(partition, range(start.offset, log_start)))
+            cause = deletion_message(partition, range(start.offset, log_start))
+            self._context.log(cause)
+            self._context.on_gap()
+            self._checks.guard.add_unread(cause, self._topics.histories[partition.topic].topic_id)
         return Position(log_start, -1)
 
     def _report_failover(

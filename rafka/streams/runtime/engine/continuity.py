@@ -21,6 +21,7 @@ from rafka.client.offsets import LATEST, TopicPartition, ask_leaders
 from rafka.client.outputs import Pending
 from rafka.client.reports.lineage.divergence import DivergenceKind
 from rafka.client.script import Steps
+from rafka.core.errors import RafkaError
 from rafka.core.time_units import MS
 from rafka.core.types import MonoNs, Now
 from rafka.streams.runtime.engine.offsets import committed_offsets
@@ -40,6 +41,8 @@ class TopicRoles(NamedTuple):
     """The topics for failed records. Such a record is missing from the result, and so marks the application."""
     contradicted_guesses: Sequence[str] = ()
     """The running topology appends a sentence when a source's field turns out to have another type than it assumes."""
+    is_staged: bool = False
+    """Whether it is a view's new version. Its mark can be accepted only after the switch, so it runs until then."""
 
 
 class TaskChecks:
@@ -84,8 +87,13 @@ class TaskChecks:
         return self._next_round if self._replicas else None
 
     def tick(self, replicas: Collection[TaskReplica], now: Now) -> None:
-        """Start a round of checks if one is needed. Raises the ClientError that no retry can overcome."""
+        """Start a round of checks if one is needed.
+
+        Raises RafkaError if a finding stops the application, and the ClientError that no retry can overcome.
+        """
         self._replicas = [replica for replica in replicas if replica.inputs]
+        if not self.guard.has_news and (reason := self.guard.stop_reason()):
+            raise RafkaError(reason)
         for replica in self._replicas:
             if replica.unchecked:
                 replica.result_topics.difference_update(self._roles.dead_letters)

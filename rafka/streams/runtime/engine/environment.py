@@ -20,9 +20,14 @@ TaskFactory = Callable[[SubtopologyPlan, int, Mapping[str, ByteStore], Mapping[s
 
 
 class GapReporter(Protocol):
-    """Takes a message about a gap. `facts` identify the event, and a harmless gap leaves the result right."""
+    """Takes a message about a gap. `facts` identify the event, and a harmless gap leaves the result right.
 
-    def __call__(self, text: str, facts: object = (), *, is_harmless: bool = False) -> None: ...
+    `is_unread` says that input was deleted before it was read, which stops the application.
+    """
+
+    def __call__(
+        self, text: str, facts: object = (), *, is_harmless: bool = False, is_unread: bool = False
+    ) -> None: ...
 
 
 @attrs.frozen

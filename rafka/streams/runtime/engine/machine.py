@@ -198,7 +198,14 @@ class StreamsEngine(ClientMachine):
         parts = self.plan.subtopologies
         sources = [topic for part in parts for topic in part.source_topics]
         sinks = [topic for part in parts for topic in part.sink_topics]
-        guard = ContinuityGuard(self.plan.application, [*sources, *sinks], self._note, wall_ms)
+        guard = ContinuityGuard(
+            self.plan.application,
+            [*sources, *sinks],
+            self._note,
+            wall_ms,
+            skips_gaps=self.streaming.gaps == "skip",
+        )
+        guard.may_stop = not roles.is_staged
         self._checks = TaskChecks(guard, self.member.group, self.scripts, sources, roles)
 
     def _wake(self) -> None:
@@ -213,8 +220,12 @@ class StreamsEngine(ClientMachine):
     def _note(self, text: str) -> None:
         self.note(text)
 
-    def _report_gap(self, text: str, facts: object = (), *, is_harmless: bool = False) -> None:
-        if self._checks is not None and not is_harmless:
+    def _report_gap(
+        self, text: str, facts: object = (), *, is_harmless: bool = False, is_unread: bool = False
+    ) -> None:
+        if self._checks is not None and is_unread:
+            self._checks.guard.add_unread(text, facts)
+        elif self._checks is not None and not is_harmless:
             self._checks.guard.add(DivergenceKind.GAP, text, facts)
         if text not in self.last_gaps:  # a task finds the same gap whenever it opens, until it has committed
             self.gaps += 1

@@ -224,7 +224,9 @@ class TaskReplica:
             self._progress[partition] = opening.committed[partition].progress
         if offset < start:
             self._environment.report_gap(
-                f"{partition}: offsets {offset} to {start - 1} were deleted before they were read", topic_id
+                f"{partition}: offsets {offset} to {start - 1} were deleted before they were read",
+                topic_id,
+                is_unread=True,
             )
         feed = PartitionFeed(partition, topic_id, max(offset, start), end, self._environment.codecs)
         self.inputs.append(feed)

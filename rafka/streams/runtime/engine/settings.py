@@ -44,6 +44,8 @@ class StreamsSettings:
     """After an operator has had no record for this long, its event time advances with the clock. 0 for never."""
     ahead_records: int = 50_000
     """How many records a task may repartition ahead of the event time of the slowest task in its subtopology."""
+    gaps: str = "stop"
+    """What happens if input was deleted before it was read: "stop" until the loss is accepted, or "skip"."""
 
     @property
     def beat_ms(self) -> int:
@@ -53,8 +55,12 @@ class StreamsSettings:
     def __attrs_post_init__(self) -> None:
         for name, value in attrs.asdict(self).items():
             minimum = 0 if name in ("replication_factor", "idle_ms", "quiet_ms") else 1
-            if name != "compression_type" and (type(value) is not int or not minimum <= value < 1 << 31):
+            if name not in ("compression_type", "gaps") and (
+                type(value) is not int or not minimum <= value < 1 << 31
+            ):
                 raise ConfigError(name, str(value), "invalid value", f"a whole number, {minimum} or more")
+        if self.gaps not in ("stop", "skip"):
+            raise ConfigError("gaps", str(self.gaps), "invalid value", "stop or skip")
         if self.compression_type not in CODECS:
             raise ConfigError("compression_type", self.compression_type, "no such codec", ", ".join(CODECS))
 
