@@ -123,6 +123,8 @@ class Operator:
             self.shop.rafka("topic", "delete", topic)
         self.shop.start("capture", "till", "archive")
         self.trade()
+        if topic == "connect-till-offsets":
+            return  # the source stops before it writes any position
         try:
             self.shop.broker.wait_for(topic, timeout_s=60)
         except WaitTimeout:

@@ -1,4 +1,4 @@
-"""A program stops in front of input that was deleted unread, until somebody accepts the loss."""
+"""A program stops before it skips deleted input or repeats its output, until somebody accepts that."""
 
 import json
 
@@ -6,7 +6,12 @@ import pytest
 
 import rafka.testing
 from rafka.client import Admin
-from rafka.client.reports.lineage.divergence import DivergenceKind, ProgramDivergence, mark_diverged
+from rafka.client.reports.lineage.divergence import (
+    DivergenceKind,
+    ProgramDivergence,
+    mark_diverged,
+    read_continuity,
+)
 from rafka.connect import ConnectRecord, SourceBatch, SourceConnector
 from rafka.core.errors import RafkaError
 from rafka.sql.views.catalog import ViewCatalog
@@ -147,3 +152,36 @@ def test_a_view_stops_at_a_gap_and_goes_on_when_it_is_accepted(broker, catalog, 
         assert totals()[-1] == 1
         command(broker, "lineage", "--accept", "total")
         wait_until(lambda: totals()[-1] == 4)
+
+
+def test_a_renamed_pipeline_is_refused(broker, tmp_path):
+    run(broker, tmp_path, COPY)
+    assert 'set name = "copy"' in run(broker, tmp_path, COPY, name="renamed", code=1)
+    run(broker, tmp_path, COPY + 'name = "copy"', name="renamed")
+    run(broker, tmp_path, COPY.replace('"copy"', '"elsewhere"'), name="other")
+    assert copied(broker) == [1]
+    run(broker, tmp_path, COPY, "--force", name="renamed")
+    wait_until(lambda: copied(broker) == [1, 1])
+    run(broker, tmp_path, COPY, name="renamed")
+
+
+def test_a_renamed_pipeline_between_two_files_is_refused(broker, tmp_path):
+    (tmp_path / "in.jsonl").write_text('{"n": 1}\n', "utf-8")
+    text = 'source = { type = "file", path = "in.jsonl", follow = false }\nsink = { type = "file", path = "out.jsonl" }'
+    run(broker, tmp_path, text)
+    assert "--force" in run(broker, tmp_path, text, name="renamed", code=1)
+
+
+def test_an_application_that_has_lost_its_offsets_stops_until_that_is_accepted(broker, catalog, tmp_path):
+    broker.create_topic("copy")
+    with application(broker, tmp_path):
+        wait_until(lambda: catalog.session.perform(read_continuity, "copier").written)
+    catalog.admin.delete_group("copier")
+    for _ in range(2):
+        stopping = pytest.raises(RafkaError, match="would write its earlier output to copy again")
+        with stopping, application(broker, tmp_path, gaps="skip") as running:
+            running.wait(60)
+    assert copied(broker) == [1]
+    command(broker, "lineage", "--accept", "copier")
+    with application(broker, tmp_path):
+        wait_until(lambda: copied(broker) == [1, 1])

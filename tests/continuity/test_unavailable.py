@@ -13,6 +13,8 @@ from tests.continuity.programs import STREAM_OPTIONS
 from tests.continuity.shop import BROKER_SETTINGS
 from tests.results.shop import Shop
 
+KEY_OF_PARTITION_0 = "0"
+
 
 @pytest.fixture
 def shop(tmp_path):
@@ -75,5 +77,5 @@ def test_an_unavailable_table_partition_does_not_hold_up_the_other_tasks(shop):
         wait_until(lambda: fault.fired)
         # The first commit of output is followed by a round of checks, for which the second commit waits.
         for count in (1, 2):
-            broker.produce("orders", (str(count), "1"), partition=0)
+            broker.produce("orders", (KEY_OF_PARTITION_0, str(count)), partition=0)
             broker.wait_for("copy", count, timeout_s=30)

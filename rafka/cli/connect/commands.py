@@ -153,6 +153,11 @@ def supervise(
     is_flag=True,
     help="Stop a pipeline that reads topics once all their records are read.",
 )
+@click.option(
+    "--force",
+    is_flag=True,
+    help="Start a new pipeline although another one has written the same source to the same output.",
+)
 @with_metrics
 @click.option(
     "--instance",
@@ -162,14 +167,23 @@ def supervise(
 )
 @with_bootstrap
 def run(
-    files: Sequence[Path], once: bool, metrics_listen: tuple[str, int] | None, instance: int, bootstrap: str
+    *,
+    files: Sequence[Path],
+    once: bool,
+    force: bool,
+    metrics_listen: tuple[str, int] | None,
+    instance: int,
+    bootstrap: str,
 ) -> None:
     """Run pipeline files, or all pipeline files in a folder, until they end or Ctrl-C.
 
     Each connector has a process of its own. The exit code is 1 if one has failed. With --once, it is 3 if records
     became dead letters, or if a pipeline is marked as diverged.
     """
+    from rafka.cli.lineage import known_lineage
+    from rafka.client.reports.lineage.survey import LineageDetail
     from rafka.connect.supervisor.child import RunSettings
+    from rafka.connect.supervisor.predecessors import refuse_renamed
     from rafka.connect.supervisor.supervision import ConnectSupervisor
 
     pipelines, cluster = _pipelines(files), cluster_at(bootstrap)
@@ -178,6 +192,8 @@ def run(
         raise click.UsageError(
             f"--instance goes with pipelines that read topics, and {without_input_topic.name} does not"
         )
+    if not force:
+        refuse_renamed(pipelines, known_lineage(bootstrap, LineageDetail.DIVERGENCES))
     settings = RunSettings(cluster, str(instance), log)
     supervisor = ConnectSupervisor(pipelines, settings, once=once)
     supervise(supervisor, cluster, metrics_listen, ", ".join(pipeline.name for pipeline in pipelines))

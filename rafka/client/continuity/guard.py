@@ -206,6 +206,12 @@ class ContinuityGuard:
             record = attrs.evolve(record, whole_inputs=tags_of(self._whole_inputs))
         if self._definition:
             record = attrs.evolve(record, definition=self._definition)
+        if any(
+            finding.kind == DivergenceKind.WOULD_REPEAT and finding.evidence not in record.known_evidence
+            for finding in self._findings.values()
+        ):
+            # The mark stops the program now. Once it is accepted, the next start must not find the same again.
+            record = attrs.evolve(record, written=())
         if new := [tag for tag in tags_of(self._written) if tag not in record.written]:
             record = attrs.evolve(record, written=(*new, *record.written))
         if checked := [entry for entry in self._failover_evidence if entry not in record.known_evidence]:
@@ -244,14 +250,23 @@ class ContinuityGuard:
             trimmed = {place.topic for place in partitions if place not in starts or starts[place].offset}
             self._whole_inputs = sorted(counts.keys() - trimmed)
 
-    def check_without_positions(self, topology: Topology) -> Steps[None]:
-        """Call this if the program has found no positions after `start`. It must then have no output either."""
+    def check_without_positions(self, topology: Topology, *, replaces_rows: bool = False) -> Steps[None]:
+        """Call this if the program has found no positions after `start`. It must then have no output either.
+
+        With `replaces_rows`, a record that is written again only replaces itself, so the program need not stop.
+        """
         if self.expects_positions:
             names = yield from look_up_tags(topology)
             if outputs := [names[tag] for tag in self._record.written if tag in names]:
-                self.note_written(outputs)
-                cause = f"its positions are gone, so it starts again, although {outputs[0]} has its earlier output"
-                self.report(DivergenceKind.LOST_POSITIONS, cause)
+                self._topics += [topic for topic in outputs if topic not in self._topics]
+                if replaces_rows:
+                    cause = f"its positions are gone, so it starts again, although {outputs[0]} has its earlier output"
+                    self.report(DivergenceKind.LOST_POSITIONS, cause)
+                else:
+                    cause = (
+                        f"its positions are gone, so it would write its earlier output to {outputs[0]} again"
+                    )
+                    self.report(DivergenceKind.WOULD_REPEAT, cause)
 
     def check_unread(self, partition: TopicPartition, history: TopicAncestry, start_offset: int) -> None:
         """Check a partition in which the program has no position, because it was empty or did not exist."""

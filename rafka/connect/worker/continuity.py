@@ -73,6 +73,12 @@ class TaskContinuity:
         _, copies = self.perform(lambda topology: fetch_copies(topology, record_group(f"connect-{pipeline}")))
         return newest_record(copies)
 
+    def check_without_positions(self) -> None:
+        replaces_rows = self._task.keeps_table
+        self.perform(
+            lambda topology: self.guard.check_without_positions(topology, replaces_rows=replaces_rows)
+        )
+
     def has_group_offsets(self) -> bool:
         _, offsets = self.perform(lambda topology: fetch_copies(topology, f"connect-{self._task.pipeline}"))
         return bool(offsets.topics)
@@ -191,7 +197,7 @@ class InputContinuity:
         """Read the notes of newly assigned partitions. `committed` has their offsets in the group."""
         stored = self._checks.perform(self._read_notes)
         if not stored and self._task.writes and self._is_first_assignment:
-            self._checks.perform(self._guard.check_without_positions)
+            self._checks.check_without_positions()
         own = {partition: stored.get(partition) or OffsetNotes() for partition in assigned}
         self._checks.load(own.values(), [notes for notes in stored.values() if notes])
         self._notes |= own

@@ -49,6 +49,9 @@ class DivergenceKind(StrEnum):
     """Input was deleted before the program had read it. The program has stopped in front of the gap."""
     LOST_OUTPUT = "lost output"
     LOST_POSITIONS = "lost positions"
+    """The program has lost its positions, and has started again beside its earlier output."""
+    WOULD_REPEAT = "would repeat"
+    """The program has lost its positions, and has stopped before it writes its output a second time."""
     MOVED_KEYS = "moved keys"
     """A topic that serves as a table has gained partitions, so a key can have a row in two of them."""
     DIFFERENT = "different"
@@ -61,7 +64,7 @@ class DivergenceKind(StrEnum):
 
 NEEDS_NEW_QUERY: Final = (DivergenceKind.SKIPPED, DivergenceKind.GUESSED_TYPE)
 """The kinds that a rebuild does not repair."""
-STOPS_PROGRAM: Final = (DivergenceKind.UNREAD,)
+STOPS_PROGRAM: Final = (DivergenceKind.UNREAD, DivergenceKind.WOULD_REPEAT)
 """The kinds with which a program does not run until the mark is removed."""
 
 

@@ -71,7 +71,7 @@ class KafkaOutput:
         self._earlier_topics = set(checks.outputs.topics)
         if not positions and not self._earlier_topics:
             # This is either the first start, or the positions were lost. The guard reports the latter.
-            checks.perform(checks.guard.check_without_positions)
+            checks.check_without_positions()
         checks.settle()
 
     def _report_failover(self, positions: SourcePositions, leader_epoch: int) -> None:
