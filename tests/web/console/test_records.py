@@ -275,6 +275,8 @@ def test_fields_become_columns_of_the_page_and_of_its_csv(broker, console, topic
     assert page.rows[0][4:] == ["9007199254740993", "-1.10", "007", "=1+1"]
     _, row = csv.reader(console.client.get(page.links["Download CSV"]).text.splitlines())
     assert row[4:] == ["'9007199254740993", "-1.10", "'007", "'=1+1"]
+    _, row = csv.reader(console.client.get(page.links["Download unescaped CSV"]).text.splitlines())
+    assert row[4:] == ["9007199254740993", "-1.10", "007", "=1+1"]
     assert page.click("d").rows[0][4:] == ["9007199254740993", "007", "=1+1"]
     assert "The list of columns needs" in console.go(f"/topics/{topic}", columns="a b").text
 

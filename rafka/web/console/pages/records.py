@@ -68,6 +68,7 @@ async def browse(page: PageRequest) -> Response:
         is_unfinished=bool(result.rest) and not query.errors and len(result.records) < PAGE_RECORDS,
         download=_link(page, "download", **start),
         table=_link(page, "download", **start, csv="on"),
+        plain_table=_link(page, "download", **start, csv="plain"),
         fields=list(dict.fromkeys(path for record in result.records for path in record.fields))[:FIELDS_MAX],
         remarks=query.remarks(),
         decoded=_link(page, "download", **start, decoded="on") if is_encoded else None,
@@ -120,8 +121,9 @@ async def download_value(page: PageRequest) -> Response:
 async def download(page: PageRequest) -> Response:
     """Stream all records of a query, partition by partition, as `rafka consume --json` prints them.
 
-    With `decoded` they are as the pages show them. With `csv` they are a table, of the chosen columns. A table
-    cannot mark the records of open and aborted transactions, so it leaves them out.
+    With `decoded` they are as the pages show them. With `csv` they are a table, of the chosen columns, whose
+    text is escaped for spreadsheets unless `csv` is `plain`. A table cannot mark the records of open and aborted
+    transactions, so it leaves them out.
     """
     query = RecordQuery(page)
     ranges = await query.ranges(await query.logs())
@@ -131,18 +133,21 @@ async def download(page: PageRequest) -> Response:
         await query.fetch(partition, ranges[partition].stop)
 
     if page.text("csv"):
-        return StreamingResponse(_csv_lines(query, ranges), headers=_attachment(f"{query.topic}.csv"))
+        lines = _csv_lines(query, ranges, is_escaped=page.text("csv") != "plain")
+        return StreamingResponse(lines, headers=_attachment(f"{query.topic}.csv"))
     return StreamingResponse(_json_lines(page, query, ranges), headers=_attachment(f"{query.topic}.jsonl"))
 
 
-async def _csv_lines(query: RecordQuery, ranges: Mapping[int, range]) -> AsyncIterator[bytes]:
-    yield csv_head(query.columns.names if query.columns else None)
+async def _csv_lines(
+    query: RecordQuery, ranges: Mapping[int, range], *, is_escaped: bool
+) -> AsyncIterator[bytes]:
+    yield csv_head(query.columns.names if query.columns else None, is_escaped=is_escaped)
     for partition, offsets in ranges.items():
         async for rows, _ in forward(query.fetch, partition, offsets):
             records = [record for _, record in await _selected(query, partition, rows)]
             if any(record.transaction == UNKNOWN for record in records):
                 raise PageError("A transaction's outcome is not known yet. Download the records again later.")
-            yield csv_rows(record for record in records if not record.transaction)
+            yield csv_rows((record for record in records if not record.transaction), is_escaped=is_escaped)
 
 
 async def _json_lines(
