@@ -186,7 +186,7 @@ SUITES = {
         "ci",
         without("slow", *NOT_ORDINARY),
         "--brief",
-        paths="tests/package/test_interpreter.py tests/client/lifetime/test_clauses.py "
+        paths="tests/package/test_interpreter.py tests/client/lifetime/test_progress.py "
         "tests/core tests/net tests/testing " + COMPILED_CLIENT_TESTS,
     ),
     # The release check adds this suite on the newest Python, because the other parts use most of the standard

@@ -282,7 +282,7 @@ def check_consumer(settings: ConsumerSettings) -> None:
         )
     if settings.auto_offset_reset not in (None, *RESETS):
         raise ConfigError(
-            "auto_offset_reset", settings.auto_offset_reset, "no such reset policy", ", ".join(RESETS)
+            "auto_offset_reset", str(settings.auto_offset_reset), "no such reset policy", ", ".join(RESETS)
         )
     if settings.heartbeat_interval_ms >= settings.session_timeout_ms:
         raise ConfigError(

@@ -16,9 +16,9 @@ from typing import Generic, Self, TypeVar
 from rafka.client.asynchronous import CLOSE_S, RECORDS_PER_CHECKPOINT, AsyncDriver
 from rafka.client.drivers.system import seconds_left
 from rafka.client.errors import ClientError, Closed
-from rafka.client.interruption import PollProgress
 from rafka.client.offsets import TopicPartition
 from rafka.client.outputs import Pending, WriteResult
+from rafka.client.poll_progress import HELD_BACK, PollProgress
 from rafka.core.receipts.documents import ProofDocument
 from rafka.native.machine.client import NativeMachine
 from rafka.native.machine.consumer import GroupConsumer
@@ -298,27 +298,28 @@ class Reader(Generic[R]):
         """Return up to `limit` records as soon as there are any; none if the time runs out."""
         if limit < 1:
             raise ValueError(f"limit is {limit}, but must be at least 1")
+        self._progress.begin_poll()
         records = await self._calls.take(
             lambda: self._reader.take(limit), self._reader.inbox.signal, timeout_s
         )
         return self._progress.watch(records)
 
     async def close(self) -> None:
-        """Stop reading. A second call does nothing.
+        """Stop reading, like leaving the `with` block. A second call does nothing.
 
-        The last poll does not count as processed if this is called during an exception or a cancellation, or
-        after a loop over the poll's records has ended early. A member of a group then logs a warning.
+        A partly read poll counts as processed up to the record before the last one taken. While an exception is being
+        handled, none of the last poll counts.
         """
-        holds_back = self._progress.is_interrupted()
-        if holds_back and not self._is_closed and self._reader.would_store_taken:
-            self._calls.driver.log.warning(self._progress.warning("store"))
-        await self._close(is_clean=not holds_back)
+        await self._close(is_clean=True)
 
     async def _close(self, *, is_clean: bool) -> None:
         was_closed, self._is_closed = self._is_closed, True
         if not was_closed:
+            finished = self._progress.finished_part() if is_clean else None
+            if finished is not None and self._reader.hold_back(finished):
+                self._calls.driver.log.warning(HELD_BACK.format("store"))
             with suppress(Closed):
-                ending = self._calls.do(lambda _: self._reader.close(is_clean=is_clean))
+                ending = self._calls.do(lambda _: self._reader.close(is_clean=is_clean and finished is None))
                 await self._calls.driver.wait_shielded(ending, CLOSE_S)  # type: ignore[arg-type]  # the result is unused
                 if ending.is_done:
                     ending.result()

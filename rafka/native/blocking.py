@@ -18,9 +18,9 @@ from typing import Generic, Self, TypeVar, Unpack
 from rafka.client.drivers.lifetime import EXIT_FLUSH_S, ClientRuntime
 from rafka.client.drivers.system import SYSTEM, ClientEnvironment, seconds_left
 from rafka.client.errors import ClientError, Closed
-from rafka.client.interruption import PollProgress
 from rafka.client.offsets import TopicPartition
 from rafka.client.outputs import Pending, WriteResult
+from rafka.client.poll_progress import HELD_BACK, PollProgress
 from rafka.core.receipts.documents import ProofDocument
 from rafka.native.factory import make_native
 from rafka.native.machine.client import NativeMachine
@@ -305,9 +305,12 @@ class Reader(Generic[R]):
             self._close(is_clean=error is None)
 
     def __iter__(self) -> Iterator[Record]:
+        return self._progress.watch_loop(self._records())
+
+    def _records(self) -> Iterator[Record]:
         with suppress(Closed):
             while True:
-                yield from self.poll(limit=1)
+                yield self.poll(limit=1)[0]
 
     @property
     def missed(self) -> int:
@@ -318,23 +321,17 @@ class Reader(Generic[R]):
         """Return up to `limit` records as soon as there are any; none if the time runs out."""
         if limit < 1:
             raise ValueError(f"limit is {limit}, but must be at least 1")
+        self._progress.begin_poll()
         records = self._calls.take(lambda: self._reader.take(limit), self._reader.inbox.signal, timeout_s)
         return self._progress.watch(records)
 
     def close(self) -> None:
-        """Stop reading. A second call does nothing.
+        """Stop reading, like leaving the `with` block. A second call does nothing.
 
-        The last poll does not count as processed if this is called during an exception, in a signal handler, or
-        after a loop over the poll's records has ended early. A member of a group then logs a warning.
+        A partly read poll counts as processed up to the record before the last one taken. While an exception is being
+        handled, none of the last poll counts.
         """
-        holds_back = self._progress.is_interrupted()
-        is_open = not self._is_closed and self._pid == os.getpid()
-        warns = holds_back and is_open and self._reader.would_store_taken
-        try:
-            self._close(is_clean=not holds_back)
-        finally:
-            if warns:
-                self._calls.driver.log.warning(self._progress.warning("store"))
+        self._close(is_clean=True)
 
     def _close(self, *, is_clean: bool) -> None:
         was_closed, self._is_closed = self._is_closed, True
@@ -342,8 +339,11 @@ class Reader(Generic[R]):
             self._calls.driver.when_unlocked(lambda: self._leave(is_clean=is_clean))
 
     def _leave(self, *, is_clean: bool) -> None:
+        finished = self._progress.finished_part() if is_clean else None
+        if finished is not None and self._calls.driver.call(lambda: self._reader.hold_back(finished)):
+            self._calls.driver.log.warning(HELD_BACK.format("store"))
         with suppress(Closed):
-            self._calls.wait(lambda _: self._reader.close(is_clean=is_clean))
+            self._calls.wait(lambda _: self._reader.close(is_clean=is_clean and finished is None))
 
 
 class Subscription(Reader[TopicSubscriber]):

@@ -179,9 +179,17 @@ class ShareConsumerMachine(ClientMachine):
         self._inbox.fail(result, record, kind, NOT_LOCKED)
         return result
 
-    def count_unaccepted(self) -> int:
-        """Return the number of records that implicit mode would accept at the next poll."""
-        return len(self._given) if self._is_implicit and not self.is_closed else 0
+    def hold_back(self, finished: Iterable[ShareRecord]) -> bool:
+        """Let `close` release the last poll's records that are not `finished`, instead of accepting them.
+
+        Returns whether it would have accepted one of them.
+        """
+        if not self._is_implicit:
+            return False
+        unfinished = self._given.keys() - map(record_key, finished)
+        for key in unfinished:
+            del self._given[key]
+        return bool(unfinished)
 
     def _accept_implicitly(self, now: Now) -> None:
         if not self._is_implicit:

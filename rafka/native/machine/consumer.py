@@ -85,9 +85,14 @@ class GroupConsumer:
         task = self._scheduler.start(self._store_now(), self._router.context.settings.operation_timeout_ms)
         return self._enlist(task)
 
-    @property
-    def would_store_taken(self) -> bool:
-        """Whether a clean close would store positions that an unclean one does not."""
+    def hold_back(self, finished: Sequence[Record]) -> bool:
+        """Count only these of the records that were taken last as processed. An unclean `close` must follow.
+
+        Returns whether a clean one would have stored more.
+        """
+        for record in finished:
+            if (partition := TopicPartition(record.topic, record.partition)) in self._taken:
+                self._processed[partition] = record.next
         return self._auto_store and bool(self._taken)
 
     def close(self, *, is_clean: bool) -> Pending[None]:

@@ -73,9 +73,9 @@ class ShareGroupConsumer:
         timeout_ms = self._router.context.settings.operation_timeout_ms
         return self._router.scheduler.start(self._settled(action, commands), timeout_ms).pending
 
-    @property
-    def would_store_taken(self) -> bool:
+    def hold_back(self, finished: Sequence[Record]) -> bool:
         """Always False: only the member of a consumer group stores positions when it closes."""
+        del finished
         return False
 
     def close(self, *, is_clean: bool) -> Pending[None]:

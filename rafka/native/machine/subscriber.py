@@ -1,6 +1,6 @@
 """A reader of one partition or of a whole topic, outside any group."""
 
-from collections.abc import Mapping
+from collections.abc import Mapping, Sequence
 
 from rafka.client.errors import Closed
 from rafka.client.offsets import TopicPartition
@@ -39,9 +39,9 @@ class TopicSubscriber:
         """Return up to `limit` records. Raises the error that has ended the reading."""
         return self.inbox.take(limit, self.positions)
 
-    @property
-    def would_store_taken(self) -> bool:
+    def hold_back(self, finished: Sequence[Record]) -> bool:
         """Always False: only the member of a consumer group stores positions when it closes."""
+        del finished
         return False
 
     def close(self, *, is_clean: bool) -> Pending[None]:

@@ -1,7 +1,6 @@
 """`close()` acknowledges finished work, and never work that was cut short."""
 
 import asyncio
-import pickle
 import re
 import signal
 import sys
@@ -12,7 +11,6 @@ import trio
 
 from rafka import native
 from rafka.client import GROUP, ClientError, Closed, Consumer, Producer, ShareConsumer, TopicPartition
-from rafka.client.interruption import PollProgress
 from rafka.native import aio, on_trio
 from tests.client.interfaces import take, until
 
@@ -33,8 +31,8 @@ def committed(live, name):
 
 
 def held_back(caplog):
-    """Return the number of records and the remedy in each warning of `close()`."""
-    return re.findall(r"close\(\) did not count (\d+) record.* call (\w+)\(\) before close", caplog.text)
+    """Return the remedy in each warning about unfinished records."""
+    return re.findall(r"gets records of the last poll again.* call (\w+)\(\) before closing", caplog.text)
 
 
 def first_poll(consumer):
@@ -63,13 +61,13 @@ def finishes(consumer):
     consumer.close()
 
 
-def finishes_and_exits(consumer):
+def exits(consumer):
     with suppress(SystemExit), closing(consumer):
         process_all(consumer)
         sys.exit(0)
 
 
-def finishes_before_an_unrelated_error(consumer):
+def closes_in_an_except_clause(consumer):
     process_all(consumer)
     try:
         raise KeyError
@@ -77,24 +75,38 @@ def finishes_before_an_unrelated_error(consumer):
         consumer.close()
 
 
-def finishes_and_exits_in_an_except_clause(consumer):
-    with suppress(SystemExit), closing(consumer):
-        try:
-            process_all(consumer)
-            raise KeyError
-        except KeyError:
-            sys.exit(0)
+def catches_an_error_inside_the_block(consumer):
+    with consumer, suppress(ConnectionError):
+        for record in first_poll(consumer):
+            if record.offset == 2:
+                raise ConnectionError
 
 
-def finishes_in_a_generator(consumer):
-    def records():
-        with closing(consumer):
-            while True:
-                yield from consumer.poll(1)
+def breaks_at_the_last_record(consumer):
+    with consumer:
+        for record in first_poll(consumer):
+            if record.offset == 9:
+                break
 
-    for record in records():
-        if record.offset == 9:
-            break
+
+def never_reads_its_poll(consumer):
+    with consumer:
+        first_poll(consumer)
+
+
+def breaks_out_of_the_consumer(consumer):
+    with consumer:
+        for record in consumer:
+            if record.offset == 9:
+                break
+
+
+def gets_a_signal_in_a_loop_over_the_consumer(consumer):
+    with handling(lambda *_: consumer.close()):
+        for record in consumer:
+            if record.offset == 4:
+                signal.raise_signal(signal.SIGUSR2)
+                break
 
 
 def fails_after_collecting(consumer):
@@ -170,10 +182,13 @@ PROGRAMS = pytest.mark.parametrize(
     [
         (finishes, 10),
         (finishes_in_an_except_clause, 10),
-        (finishes_and_exits, 10),
-        (finishes_and_exits_in_an_except_clause, 10),
-        (finishes_before_an_unrelated_error, 10),
-        (finishes_in_a_generator, 10),
+        (breaks_out_of_the_consumer, 10),
+        (breaks_at_the_last_record, 9),
+        (gets_a_signal_in_a_loop_over_the_consumer, 4),
+        (catches_an_error_inside_the_block, 2),
+        (never_reads_its_poll, 0),
+        (exits, 0),
+        (closes_in_an_except_clause, 0),
         (fails_after_collecting, 0),
         (fails_and_closes_after_other_cleanup, 0),
         (fails_in_the_last_record, 0),
@@ -198,7 +213,7 @@ def test_a_consumer_commits_only_finished_work(live, jobs, caplog, program, done
     options = {"auto_offset_reset": "earliest", "enable_auto_commit": is_automatic}
     program(Consumer(live.bootstrap, jobs, group_id=jobs, on_revoke=on_revoke, **options))
     assert (committed(live, jobs), len(revoked)) == (done, 2)
-    assert held_back(caplog) == ([] if done else [("10", "commit")])
+    assert held_back(caplog) == ([] if done == 10 else ["commit"])
 
 
 def test_an_interrupted_consumer_keeps_its_own_commit(live, jobs, caplog):
@@ -206,15 +221,36 @@ def test_an_interrupted_consumer_keeps_its_own_commit(live, jobs, caplog):
     consumer.commit(next(iter(first_poll(consumer))))
     consumer.close()
     consumer.close()
-    assert (committed(live, jobs), held_back(caplog)) == (1, [("9", "commit")])
+    assert (committed(live, jobs), held_back(caplog)) == (1, ["commit"])
 
 
-def test_the_warning_counts_the_records_of_batches(live, jobs, caplog):
-    consumer = Consumer(live.bootstrap, jobs, group_id=jobs, auto_offset_reset="earliest")
-    with suppress(ConnectionError), closing(consumer):
-        until(lambda: consumer.poll_batches(1))
-        raise ConnectionError
-    assert held_back(caplog) == [("10", "commit")]
+def test_batches_count_up_to_the_one_before_the_last_taken(live, jobs):
+    live.produce(jobs, "second batch", partition=0)
+    with Consumer(live.bootstrap, jobs, group_id=jobs) as consumer:
+        for batch in consumer.poll_batches(30):
+            if batch.start == 10:
+                break
+    assert committed(live, jobs) == 10
+
+
+@pytest.mark.parametrize("kind", ["Consumer", "ShareConsumer"])
+def test_every_interface_delivers_the_rest_of_a_partly_read_poll_again(interface, live, jobs, kind):
+    async def offsets_until(last):
+        offsets = []
+        async with getattr(interface, kind)(live.bootstrap, jobs, group_id=jobs) as consumer:
+            while last not in offsets:
+                for record in await consumer.poll(30):
+                    offsets.append(record.offset)
+                    if record.offset == last:
+                        break
+        return offsets
+
+    async def steps():
+        assert await offsets_until(2) == [0, 1, 2]
+        live.produce(jobs, "last", partition=0)
+        assert await offsets_until(10) == list(range(2, 11))
+
+    interface.run(steps)
 
 
 @pytest.mark.parametrize(("case", "done"), [("polled again", 1), ("committed", 1), ("unfinished", 0)])
@@ -233,7 +269,7 @@ def test_the_warning_does_not_count_a_transaction_marker(live, own, caplog, case
         if case == "committed":
             consumer.commit(record)
         raise ConnectionError
-    assert (committed(live, own), held_back(caplog)) == (done, [] if done else [("1", "commit")])
+    assert (committed(live, own), held_back(caplog)) == (done, [] if done else ["commit"])
 
 
 @pytest.mark.parametrize("case", ["committed", "manual", "no group"])
@@ -250,7 +286,7 @@ def test_there_is_no_warning_if_closing_has_nothing_to_commit(live, jobs, caplog
 @PROGRAMS
 def test_a_share_consumer_accepts_only_finished_work(live, jobs, caplog, program, done):
     program(ShareConsumer(live.bootstrap, jobs, group_id=jobs, fetch_max_wait_ms=20))
-    assert held_back(caplog) == ([] if done else [("10", "commit")])
+    assert held_back(caplog) == ([] if done == 10 else ["commit"])
     live.produce(jobs, "last", partition=0)
     with ShareConsumer(live.bootstrap, jobs, group_id=jobs, fetch_max_wait_ms=20) as successor:
         assert sorted(record.offset for record in take(successor, 11 - done)) == list(range(done, 11))
@@ -261,7 +297,7 @@ def test_a_native_member_stores_only_finished_work(live, jobs, caplog, program, 
     with native.Client(live.native) as client:
         program(client.join(jobs, jobs))
     assert committed(live, jobs) == done
-    assert [remedy for _, remedy in held_back(caplog)] == ([] if done else ["store"])
+    assert held_back(caplog) == ([] if done == 10 else ["store"])
 
 
 @pytest.mark.parametrize("module", [aio, on_trio])
@@ -278,6 +314,19 @@ def test_an_asynchronous_native_member_stores_no_failed_work(live, jobs, caplog,
     with pytest.raises(ConnectionError):
         asyncio.run(work()) if module is aio else trio.run(work)
     assert (committed(live, jobs), len(held_back(caplog))) == (0, 1)
+
+
+@pytest.mark.parametrize("module", [aio, on_trio])
+def test_an_asynchronous_native_member_stores_the_finished_part_of_a_poll(live, jobs, module):
+    async def work():
+        async with module.Client(live.native) as client, client.join(jobs, jobs) as member:
+            while True:
+                for record in await member.poll():
+                    if record.offset == 2:
+                        return
+
+    asyncio.run(work()) if module is aio else trio.run(work)
+    assert committed(live, jobs) == 2
 
 
 def test_an_exit_handler_commits_nothing_after_an_uncaught_exception(live, jobs, run_app):
@@ -338,20 +387,12 @@ def test_signals_at_random_moments_lose_no_record_and_never_deadlock(live, own, 
         client.Producer(KAFKA).send_batch(TOPIC, ["x"] * 50_000, partition=0)
         for _ in range(50):
             consumer = client.Consumer(KAFKA, TOPIC, group_id=TOPIC, auto_offset_reset="earliest")
-            until_signal(consumer, lambda: offsets.add(next(consumer).offset))
+            loop = iter(consumer)
+            until_signal(consumer, lambda: offsets.add(next(loop).offset))
         assert offsets == set(range(len(offsets)))
         print(len(offsets))
     """
     assert int(run_app(program).stdout) >= committed(live, own) > 0
-
-
-def test_a_search_after_a_whole_loop_is_no_interruption():
-    progress = PollProgress()
-    records = progress.watch([1, 2, 3])
-    assert any(records)
-    assert progress.is_interrupted()
-    assert (sum(records), any(records), progress.is_interrupted()) == (6, True, False)
-    assert type(pickle.loads(pickle.dumps(records))) is list
 
 
 def test_a_dropped_consumer_leaves_its_group_without_committing_its_last_poll(live, live_admin, jobs):

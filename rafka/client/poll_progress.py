@@ -1,0 +1,131 @@
+"""Tells a closing consumer which records of its last poll the application has finished.
+
+A record is finished once the application has gone on to the next one, or to the end of the poll. In doubt a record is
+not finished: that only causes another delivery, whereas the opposite mistake loses it.
+"""
+
+import sys
+import weakref
+from collections.abc import Iterator
+from itertools import islice, repeat
+from operator import index, length_hint
+from typing import Any, Final, SupportsIndex, TypeVar
+
+T = TypeVar("T")
+L = TypeVar("L", bound=Iterator[Any])
+HELD_BACK: Final = (
+    "the group gets records of the last poll again, because they were not all read, or an exception was being "
+    "handled at the close. If they are finished, call {}() before closing."
+)
+"""The warning for unfinished records. It takes the name of the method that commits."""
+
+
+class PollProgress:
+    """What a consumer knows about the application's work on the last poll."""
+
+    def __init__(self) -> None:
+        self._is_polling = False
+        """Whether a poll has begun and not returned. A signal handler can close the consumer meanwhile."""
+        self._records: list[Any] = []
+        """The records of the last poll. The application gets a copy, which it may change."""
+        self._copy: _PolledRecords[Any] | None = None
+        self._loop: weakref.ref[Any] | None = None
+        """The iterator of the latest loop over the consumer itself. Python frees it when the loop ends."""
+        self._earlier_errors = _current_errors()
+        """The exceptions from before the poll. A consumer may do all its work inside an `except` clause."""
+
+    def begin_poll(self) -> None:
+        """Note the start of a poll, which counts all earlier records as processed."""
+        self._is_polling = True
+        self._earlier_errors = _current_errors()
+        if (previous := self._copy) is not None:
+            # Break the reference cycle with the iterator, so that the records are freed promptly.
+            previous.is_watched, previous.iterator = False, None
+        self._records, self._copy = [], None
+
+    def watch(self, records: list[T]) -> list[T]:
+        """Note the end of a poll, and return its records for the application."""
+        if records:
+            copy = _PolledRecords(records)
+            copy.is_watched = True
+            self._records, self._copy = records, copy
+            records = copy
+        self._is_polling = False
+        return records
+
+    def hand_over(self, record: T) -> T:
+        """Note the end of a poll whose only record the application takes directly, and return the record."""
+        self._is_polling = False
+        return record
+
+    def watch_loop(self, iterator: L) -> L:
+        """Note the iterator of a loop over the consumer, whose current record is unfinished until the loop ends."""
+        self._loop = weakref.ref(iterator)
+        return iterator
+
+    def finished_part(self) -> list[Any] | None:
+        """Return the finished records of the last poll, or None if all are finished."""
+        errors = zip(_current_errors(), self._earlier_errors, strict=True)
+        has_failed = any(error is not None and error is not earlier for error, earlier in errors)
+        is_in_loop = self._loop is not None and self._loop() is not None
+        if has_failed or is_in_loop or self._is_polling:
+            return []
+        copy = self._copy
+        if copy is None or not copy or copy.is_exhausted:
+            return None
+        if copy != self._records:  # its indexes are no longer those of the poll
+            return []
+        if copy.indexed_count == len(copy):
+            return None
+        iterated_count = 0 if copy.iterator is None else len(copy) - length_hint(copy.iterator)
+        taken_count = max(iterated_count, copy.indexed_count)
+        return list(islice(self._records, max(taken_count - 1, 0)))
+
+
+class ConsumerLoop(map):  # type: ignore[type-arg]  # Python 3.11 cannot subscript it
+    """An iterator over a consumer. Unlike a generator it survives an exception, and unlike `map` it can be watched."""
+
+    @classmethod
+    def over(cls, consumer: Iterator[T]) -> Iterator[T]:
+        """Return an iterator that calls the consumer's `__next__`."""
+        return cls(next, repeat(consumer))
+
+
+class _PolledRecords(list[T]):
+    """A list that remembers how far it has been read."""
+
+    is_watched = False
+    iterator: Iterator[T] | None = None
+    """The iterator of the first loop that has reached the end, or else of the latest loop."""
+    indexed_count = 0
+    """The number of records from the start that were taken by index or slice, without a gap."""
+
+    def __iter__(self) -> Iterator[T]:
+        iterator = super().__iter__()
+        if self.is_watched and not self.is_exhausted:
+            self.iterator = iterator
+        return iterator
+
+    def __getitem__(self, key: SupportsIndex | slice) -> Any:
+        item = super().__getitem__(key)
+        if isinstance(key, slice):
+            start, stop, step = key.indices(len(self))
+        else:
+            start = index(key) % len(self)
+            stop, step = start + 1, 1
+        if step == 1 and start <= self.indexed_count < stop:
+            self.indexed_count = stop
+        return item
+
+    def __reduce__(self) -> tuple[Any, ...]:
+        return list, (list(self),)
+
+    @property
+    def is_exhausted(self) -> bool:
+        """Whether a loop has gone past the last record. Such an iterator is pickled without a position."""
+        return self.iterator is not None and not self.iterator.__reduce__()[2:]
+
+
+def _current_errors() -> tuple[BaseException | None, BaseException | None]:
+    """Return the exception that is being handled, and the uncaught one that an exit handler would find."""
+    return sys.exception(), sys.__dict__.get("last_value")

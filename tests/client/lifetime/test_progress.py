@@ -1,0 +1,57 @@
+"""Which records of a poll count as finished. That depends on Python's list iterator, so every Python runs this."""
+
+import copy
+import pickle
+from itertools import islice
+
+import pytest
+
+from rafka.client.poll_progress import ConsumerLoop, PollProgress
+
+ALL = None
+
+
+@pytest.mark.parametrize(
+    ("read", "finished"),
+    [
+        (len, []),
+        (list, ALL),
+        (sorted, ALL),
+        (pickle.dumps, ALL),
+        (any, []),
+        (lambda records: list(islice(records, 3)), [1, 2]),
+        (lambda records: list(islice(records, 4)), [1, 2, 3]),
+        (lambda records: (sum(records), any(records)), ALL),
+        (lambda records: records[-1], []),
+        (lambda records: records[:3], [1, 2]),
+        (lambda records: records[::3], []),
+        (lambda records: (records[:2], records[2:]), ALL),
+        (lambda records: [records[index] for index in range(4)], ALL),
+        (lambda records: [records.pop(0) for _ in range(4)], ALL),
+        (lambda records: (records.reverse(), list(islice(records, 3))), []),
+    ],
+)
+def test_only_what_was_taken_is_finished(read, finished):
+    progress = PollProgress()
+    progress.begin_poll()
+    read(progress.watch([1, 2, 3, 4]))
+    assert progress.finished_part() == finished
+
+
+def test_nothing_is_finished_before_a_poll_has_returned():
+    progress = PollProgress()
+    progress.begin_poll()
+    assert progress.finished_part() == []
+
+
+def test_a_loop_over_the_consumer_holds_its_record_until_it_ends():
+    progress = PollProgress()
+    for _ in progress.watch_loop(ConsumerLoop.over(iter([1, 2]))):
+        assert progress.finished_part() == []
+        break
+    assert progress.finished_part() is ALL
+
+
+def test_a_copy_of_a_poll_is_a_plain_list():
+    records = PollProgress().watch([1, 2])
+    assert type(pickle.loads(pickle.dumps(records))) is type(copy.copy(records)) is list
