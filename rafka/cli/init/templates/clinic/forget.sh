@@ -14,7 +14,10 @@ records() {
 # Warnings are shown only after a failure, because a patient need not be in every topic.
 erase() {
     options=$(for key in $pseudonyms $keys; do echo "--key ${2:-}$key"; done | sort -u)
-    { said=$(rafka erase "$1" $options 2>&1 >&3); } 3>&1 || { echo "$said" >&2; exit 1; }
+    # The exit code 3 also stands for the other topics, the state and the sender, which one erasure does not reach.
+    # So `--status` decides whether the brokers have finished with this topic.
+    said=$(rafka erase "$1" $options 2>&1) || [ $? = 3 ] || { echo "$said" >&2; exit 1; }
+    { said=$(rafka erase "$1" --status 2>&1 >&3); } 3>&1 || { echo "$said" >&2; exit 1; }
 }
 
 tombstones() {
