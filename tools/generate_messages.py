@@ -156,6 +156,7 @@ OURS: dict[str, list[Json]] = {
         {"name": "IsPreserved", "type": "bool", "tag": 10_006, "versions": "10+", "ignorable": True},
         {"name": "PromotionEpoch", "type": "int32", "tag": 10_007, "versions": "10+", "ignorable": True},
         {"name": "FrozenFor", "type": "string", "tag": 10_008, "versions": "10+", "ignorable": True},
+        {"name": "CleanupPolicy", "type": "string", "tag": 10_009, "versions": "10+", "ignorable": True},
     ],
     "IncrementalAlterConfigsRequest.AlterConfigsResource": [
         {"name": "FrozenFor", "type": "string", "tag": 10_000, "versions": "1+", "ignorable": True}

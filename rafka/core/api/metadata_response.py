@@ -92,6 +92,7 @@ class MetadataResponseTopic(Message):
         "is_preserved",
         "promotion_epoch",
         "frozen_for",
+        "cleanup_policy",
     )
     VERSIONS = range(0, 14)
     FLEXIBLE_FROM = 9
@@ -111,6 +112,7 @@ class MetadataResponseTopic(Message):
         ("is_preserved", "bool", None, "10+", "", "10006:10+", False, True),
         ("promotion_epoch", "int32", None, "10+", "", "10007:10+", 0, True),
         ("frozen_for", "string", None, "10+", "", "10008:10+", "", True),
+        ("cleanup_policy", "string", None, "10+", "", "10009:10+", "", True),
     )
 
     def __init__(
@@ -131,6 +133,7 @@ class MetadataResponseTopic(Message):
         is_preserved: bool = False,
         promotion_epoch: int = 0,
         frozen_for: str = "",
+        cleanup_policy: str = "",
     ) -> None:
         self.error_code: int = error_code
         self.name: str | None = name
@@ -147,6 +150,7 @@ class MetadataResponseTopic(Message):
         self.is_preserved: bool = is_preserved
         self.promotion_epoch: int = promotion_epoch
         self.frozen_for: str = frozen_for
+        self.cleanup_policy: str = cleanup_policy
 
 
 class MetadataResponse(Message):

@@ -5,7 +5,7 @@ new topic.
 
 Rafka's own clients can ask for two more things. `with_history` adds the ids that a mirrored topic has had in other
 clusters, and the leader epochs of its failovers. `with_protections` adds a topic's *origins*, the topics that its
-data is derived from, and whether it is encrypted or preserved by a legal hold.
+data is derived from, its cleanup policy, and whether it is encrypted or preserved by a legal hold.
 
 Source: `KafkaApis.handleTopicMetadataRequest` and `KRaftMetadataCache` of Kafka 4.4; KIP-516 (topic ids).
 """
@@ -20,6 +20,7 @@ from rafka.core.api.metadata_response import (
     MetadataResponsePartition,
     MetadataResponseTopic,
 )
+from rafka.core.config.resolve import topic_defaults
 from rafka.core.config.security.encryption import ENCRYPTION_KEY
 from rafka.core.config.topic import MIRROR_STATE, STOPPED, is_preserved
 from rafka.core.errors import ErrorCode
@@ -222,12 +223,15 @@ def offline_replicas(partition: PartitionImage, context: ControllerContext) -> l
 def _add_protections(topics: list[MetadataResponseTopic], image: Image) -> None:
     from rafka.core.metadata.topics.origins import origins_of
 
+    default_policy, _ = topic_defaults(image.layers())["cleanup.policy"]
     for topic in topics:
         if topic.name and topic.error_code == ErrorCode.NONE:
             overrides = image.own_config(topic.name)
             topic.origins = origins_of(image, topic.name)
             topic.is_encrypted = bool(overrides.get(ENCRYPTION_KEY))
             topic.is_preserved = is_preserved(overrides)
+            # An empty policy neither deletes nor compacts, but an empty field would mean that it is not reported.
+            topic.cleanup_policy = overrides.get("cleanup.policy", default_policy) or "none"
 
 
 def _add_mirror_history(topic: MetadataResponseTopic, image: Image) -> None:
