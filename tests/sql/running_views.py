@@ -52,6 +52,13 @@ def warnings_of(broker, query, *options):
     return result.stderr
 
 
+def marked_answer(broker, query):
+    """Return the rows and the warnings of a query whose view may be marked as diverged, as its exit code must say."""
+    result = CliRunner().invoke(command, ["sql", query, "--json", "-b", broker.bootstrap])
+    assert result.exit_code == (3 if "may be wrong" in result.stderr else 0), result.output
+    return [list(json.loads(line).values()) for line in result.stdout.splitlines()], result.stderr
+
+
 def capture(broker, rows, scale=2, total_name="total"):
     """Write rows to the topic `sales` as a database source does with all defaults."""
     key_type = struct_type({"id": DataType("int32")})

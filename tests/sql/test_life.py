@@ -17,7 +17,7 @@ from rafka.web.clients import ClusterAccess
 from rafka.web.registry.app import registry_app
 from rafka.web.rest.app import rest_app
 from tests.cli.process import until
-from tests.sql.running_views import capture, order, running, sql, warnings_of
+from tests.sql.running_views import capture, marked_answer, order, running, sql, warnings_of
 from tests.web.console.support import console_of
 from tests.web.support import served
 
@@ -122,7 +122,8 @@ def test_a_source_gets_more_partitions_and_is_then_replaced(tmp_path):
 
     def agree():
         return all(
-            sql(broker, f'FROM "{name}" ORDER BY ALL') == sql(broker, f"FROM ({query}) ORDER BY ALL")
+            marked_answer(broker, f'FROM "{name}" ORDER BY ALL')[0]
+            == sql(broker, f"FROM ({query}) ORDER BY ALL")
             for name, query in one_time.items()
         )
 
@@ -189,18 +190,26 @@ def test_a_captured_table_keeps_its_key_and_types_until_a_view_cannot_follow(tmp
         assert "large may be out of date, because its state is stopped" in warnings_of(broker, "FROM large")
         capture(broker, [(2, "1.00", b"{}"), (4, "60.00", b'{"x":1.5,"y":[2]}'), (5, "oops", b"{}")])
         with running(broker, tmp_path):
-            until(lambda: sql(broker, "FROM large") == [[4, 60, {"x": 1.5, "y": [2]}]], "the view is filled")
+            until(
+                lambda: marked_answer(broker, "FROM large")[0] == [[4, 60, {"x": 1.5, "y": [2]}]],
+                "the view is filled",
+            )
             until(lambda: "oops" in described()["large"][2], "the dead letter is the last error")
             assert described()["large"][:2] == ("running", ["id"])
-            until(lambda: "has skipped records" in warnings_of(broker, "FROM large"), "a reader is warned")
-            assert "out of date" not in warnings_of(broker, "FROM large")
+            until(
+                lambda: "has skipped records" in marked_answer(broker, "FROM large")[1], "a reader is warned"
+            )
+            assert "out of date" not in marked_answer(broker, "FROM large")[1]
             capture(broker, [(6, "70.0049", b"{}")], scale=4)
             query = "SELECT id, total FROM large ORDER BY id"
-            until(lambda: sql(broker, query) == [[4, 60], [6, 70.0049]], "the view follows the new scale")
+            until(
+                lambda: marked_answer(broker, query)[0] == [[4, 60], [6, 70.0049]],
+                "the view follows the new scale",
+            )
             capture(broker, [(7, "1.00", b"{}")], total_name="price")
             until(lambda: described()["large"][0] == "failed", "the view stops")
             cause = "the column total of sales has been dropped or renamed"
-            assert cause in warnings_of(broker, "FROM large")
+            assert cause in marked_answer(broker, "FROM large")[1]
             health = CliRunner().invoke(command, ["health", "--programs", "-b", broker.bootstrap])
             assert health.exit_code == 1
             assert "view large has failed" in health.stdout
@@ -362,7 +371,10 @@ def test_a_record_without_a_valid_timestamp_counts_as_in_a_one_time_query(tmp_pa
             for name, query in queries.items():
                 expected = sorted(sql(broker, query))
                 until(lambda: sorted(sql(broker, f"FROM {name}")) == expected, name)  # noqa: B023
-            until(lambda: sql(broker, "FROM recent") == [["ann", 3, 3]], "only records with an age count")
+            until(
+                lambda: marked_answer(broker, "FROM recent")[0] == [["ann", 3, 3]],
+                "only records with an age count",
+            )
             until(
                 lambda: len(sql(broker, 'SELECT error FROM "recent-failed"')) == 3, "the others are reported"
             )

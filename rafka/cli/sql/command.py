@@ -36,6 +36,7 @@ EXAMPLES = (
 )
 FORMS = ("table", "json", "csv", "parquet")
 MEMORY_LEAST = 250_000_000
+WRONG_RESULT = 3
 
 
 def read_memory(_ctx: click.Context, _param: click.Parameter, text: str) -> int:
@@ -122,6 +123,13 @@ def read_memory(_ctx: click.Context, _param: click.Parameter, text: str) -> int:
     type=click.Path(file_okay=False, path_type=Path),
     help="With --run, where the local copy of the state is kept.",
 )
+@click.option(
+    "--gaps",
+    type=click.Choice(["stop", "skip"]),
+    default="stop",
+    show_default=True,
+    help="With --run, what a query does if its input was deleted before it was read.",
+)
 @with_encoding("standard input")
 @with_metrics
 @with_registry
@@ -133,7 +141,8 @@ def sql(
 
     A table has the fields of the values, and _partition, _offset, _time, _key, _headers and _value. Only committed
     records are read. latest(TOPIC) is the table of each key's last record, and changes(TOPIC) that of all records.
-    The name of a compacted topic means latest(TOPIC), except with --follow and in a continuous query.
+    The name of a compacted topic means latest(TOPIC), except with --follow and in a continuous query. The exit code
+    is 3 if the query reads a view that has diverged or is broken.
 
     Continuous queries are made by CREATE MATERIALIZED VIEW name AS SELECT … and INSERT INTO topic SELECT …, listed by
     SHOW VIEWS, and ended by DROP VIEW name and DROP INSERT INTO topic. CREATE OR REPLACE MATERIALIZED VIEW changes a
@@ -144,7 +153,7 @@ def sql(
         raise click.UsageError("give a QUERY, or --run")
     # `refuse_idle` refuses the options that were given and would have no effect, and says what they go with.
     if not options["run"]:
-        refuse_idle(ctx, ("state_dir", "metrics_listen"), "--run")
+        refuse_idle(ctx, ("state_dir", "gaps", "metrics_listen"), "--run")
     if query != "-":
         refuse_idle(ctx, ("encoding",), "the QUERY -")
     if not options["registry_url"]:
@@ -190,7 +199,9 @@ def sql(
             elif query is not None:
                 _run(text, bootstrap, bounds, choices, memory, form, output, follow)
         if options["run"]:
-            views.run_all(bootstrap, schemas, options["state_dir"], options["metrics_listen"])
+            views.run_all(
+                bootstrap, schemas, options["state_dir"], options["gaps"], options["metrics_listen"]
+            )
     except RegistryUnavailable as error:
         raise RafkaError(str(error)) from error
 
@@ -284,7 +295,7 @@ def _run(
         with ConnectionPool(bootstrap, None) as cluster:
             queries = queries_in(cluster, bootstrap)
             session.choose_topics(list(cluster.topics), choices, queries)
-            warn_of_stale_views(session.spools, only_views(queries), bootstrap)
+            is_wrong = warn_of_stale_views(session.spools, only_views(queries), bootstrap)
             if follow:
                 if not (session.spools and session.statement.is_filter):
                     raise click.UsageError(
@@ -292,7 +303,9 @@ def _run(
                         "To group, sort or join as records arrive, CREATE MATERIALIZED VIEW or use rafka.streams."
                     )
                 SpoolFiller(cluster, session, bounds).follow(ResultPrinter(form, sys.stdout.buffer))
-                return
-            if session.spools:
+            elif session.spools:
                 SpoolFiller(cluster, session, bounds).fill()
-        write_whole(session.result(), form, output)
+        if not follow:
+            write_whole(session.result(), form, output)
+    if is_wrong:
+        click.get_current_context().exit(WRONG_RESULT)

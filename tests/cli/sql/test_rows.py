@@ -6,8 +6,11 @@ import pytest
 from click.testing import CliRunner
 
 from rafka.cli.main import rafka
+from rafka.cli.network.connection import BrokerConnection
 from rafka.cli.records.session import PollLoop
 from rafka.client import Admin, Producer
+from rafka.client.network.topology import metadata_request
+from rafka.core.api.metadata_response import MetadataResponse
 
 
 def run(cli, query, *options):
@@ -107,3 +110,18 @@ def test_a_followed_query_fails_at_a_value_that_its_column_cannot_hold(cli, monk
     poll = PollLoop.poll
     monkeypatch.setattr(PollLoop, "poll", lambda loop: (write(cli, "sizes", {"n": "x"}), poll(loop))[1])
     assert "n was taken for BIGINT" in refusal(cli, "SELECT n FROM sizes LIMIT 1", "--follow")
+
+
+def test_metadata_tells_only_rafkas_own_clients_the_cleanup_policy(cli):
+    write_accounts(cli, "described", [])
+    with BrokerConnection(cli.bootstrap) as connection:
+        request = metadata_request(["described"])
+        assert connection.call(request, MetadataResponse).topics[0].cleanup_policy == ""
+        request.with_protections = True
+        assert connection.call(request, MetadataResponse).topics[0].cleanup_policy == "compact"
+
+
+def test_the_settings_tell_the_policy_if_the_metadata_does_not(cli, monkeypatch):
+    monkeypatch.setattr("rafka.core.metadata.topics.descriptions._add_protections", lambda *_: None)
+    write_accounts(cli, "elsewhere", [(0, "ann", {"n": 1}), (0, "ann", {"n": 2})])
+    assert cells(cli, "SELECT sum(n) FROM elsewhere") == [2]
