@@ -17,6 +17,7 @@ The facts also have the features that are `withheld` until the upgrade is finali
 import sys
 import time
 from collections.abc import Iterable, Sequence
+from pathlib import Path
 from typing import NoReturn
 
 import click
@@ -26,14 +27,17 @@ from rafka.balance.nodes.upgrade import UpgradeFacts, observe_upgrade
 from rafka.cli.command import CommandGroup
 from rafka.cli.feature import update_levels
 from rafka.cli.network.connection import BrokerConnection
+from rafka.cli.network.pool import ConnectionPool
 from rafka.cli.network.retry import RetryTimer, persist
 from rafka.cli.network.scripts import run
 from rafka.cli.options import Seconds, with_broker
 from rafka.cli.terminal.output import show_json, show_rows
+from rafka.cli.terminal.text import printable
 from rafka.core.errors import RafkaError
 from rafka.core.metadata.features import RELEASE, RELEASE_FEATURE, release_text, too_old_text
 from rafka.core.metadata.update_features import UpgradeType
-from rafka.core.shape import value
+from rafka.core.shape import field, mutable, value
+from rafka.net.compression import Compression
 
 REGISTRATION_S = 2.0
 """A restarted controller follows the quorum a moment before it has registered its version."""
@@ -63,6 +67,15 @@ class _NextStep:
     """Why the node to restart is not in sync. It may have been restarted just now, and not have registered yet."""
 
 
+@mutable
+class _Findings:
+    """What this version treats differently in the user's cluster and files."""
+
+    refusals: list[str] = field(factory=list)
+    """Why files do not load."""
+    repairs: list[str] = field(factory=list)
+
+
 @click.group(
     cls=CommandGroup,
     short_help="Check, finalize or roll back an upgrade.",
@@ -76,19 +89,51 @@ def upgrade() -> None:
 
 
 @upgrade.command(
-    short_help="Show each node's version, and the next step.",
-    examples=["rafka upgrade check", "rafka upgrade check --wait 600"],
+    short_help="Show what to repair, each node's version, and the next step.",
+    examples=["rafka upgrade check pipelines/ shop/rafka.toml", "rafka upgrade check --wait 600"],
 )
+@click.argument("files", nargs=-1, type=click.Path(exists=True, path_type=Path))
 @_wait
 @with_broker
-def check(*, wait_s: float, bootstrap: str, as_json: bool) -> None:
-    """Show each node's version, whether a rollback is possible, and the next step. Nothing is changed.
+def check(files: Sequence[Path], *, wait_s: float, bootstrap: str, as_json: bool) -> None:
+    """Show what to repair, each node's version, whether a rollback is possible, and the next step.
 
-    The exit code is 1 if that step is not safe now. With --json, the field `next` is restart, finalize, none or
-    refused.
+    FILES are pipeline files, project files, or their folders. The repairs are what this version refuses or treats
+    differently in them, and in the cluster's topics, groups and programs. With --wait the cluster is not searched for
+    repairs. Nothing in the cluster is changed.
+
+    The exit code is 1 if a file is refused, or if the next step is not safe now. With --json, the field `next` is
+    restart, finalize, none or refused.
     """
     facts, step = _awaited(bootstrap, wait_s, is_rollback=False)
-    _report(facts, step, as_json=as_json)
+    findings = _findings_in(files, bootstrap) if files else _Findings()
+    if not wait_s and (facts.outdated or facts.previous):
+        findings.repairs += _cluster_repairs(bootstrap)
+    _report(facts, step, findings, as_json=as_json)
+
+
+def _findings_in(paths: Sequence[Path], bootstrap: str) -> _Findings:
+    from rafka.cli.cluster.upgrade_files import file_repairs, files_in
+
+    findings = _Findings()
+    for file in (file for path in paths for file in files_in(path)):
+        try:
+            findings.repairs += file_repairs(file, bootstrap)
+        except RafkaError as error:
+            place, _, problem = str(error).partition(":")
+            findings.refusals.append(f"{file}:{problem}" if place.endswith(file.name) else f"{file}: {error}")
+    return findings
+
+
+def _cluster_repairs(bootstrap: str) -> list[str]:
+    from rafka.operations.upgrade_repairs import cluster_repairs
+
+    now_ms = time.time_ns() // 1_000_000
+    try:
+        with ConnectionPool(bootstrap, None) as cluster:
+            return run(cluster, lambda topology: cluster_repairs(topology, Compression(), now_ms))
+    except RafkaError as error:  # the next step matters most while a node is down
+        return [f"the topics, groups and programs could not be checked: {error}"]
 
 
 @upgrade.command(
@@ -142,7 +187,7 @@ def rollback(*, wait_s: float, bootstrap: str, as_json: bool) -> None:
     if not facts.previous:
         why = "the cluster was finalized, or has never run an older version: only a backup leads back"
         _refuse("rolled back", [why])
-    _report(facts, step, as_json=as_json)
+    _report(facts, step, _Findings(), as_json=as_json)
 
 
 def _awaited(bootstrap: str, wait_s: float, *, is_rollback: bool) -> tuple[UpgradeFacts, _NextStep]:
@@ -210,8 +255,8 @@ def _restart(facts: UpgradeFacts, nodes: Sequence[int], release: int) -> _NextSt
     return _NextStep("refused", f"wait, as {step.reason}", reasons=[step.reason])
 
 
-def _report(facts: UpgradeFacts, step: _NextStep, *, as_json: bool) -> None:
-    """Print the state and the next step; exit with 1 if that is refused."""
+def _report(facts: UpgradeFacts, step: _NextStep, findings: _Findings, *, as_json: bool) -> None:
+    """Print the state and the next step; exit with 1 if that or a file is refused."""
     nodes = [
         {"node": node, "version": release_text(release) if release else None, "release": release or None}
         for node, release in sorted(facts.releases.items())
@@ -232,9 +277,15 @@ def _report(facts: UpgradeFacts, step: _NextStep, *, as_json: bool) -> None:
                 "node": step.node,
                 "reasons": list(step.reasons),
                 "interrupted": scarce,
+                "refused_files": findings.refusals,
+                "repairs": findings.repairs,
             }
         )
     else:
+        lines = [f"refused: {text}" for text in findings.refusals]
+        lines += [f"repair: {text}" for text in findings.repairs]
+        if lines:
+            click.echo("\n".join([*map(printable, lines), ""]))
         show_rows(
             [{"node": node, "version": _version(release)} for node, release in sorted(facts.releases.items())]
         )
@@ -244,7 +295,7 @@ def _report(facts: UpgradeFacts, step: _NextStep, *, as_json: bool) -> None:
         if scarce:
             why = f"{len(scarce)} partition(s) can spare no replica, such as {scarce[0]}"
             click.echo(f"warning: {why}: clients wait while node {step.node} restarts", err=True)
-    if step.reasons:
+    if step.reasons or findings.refusals:
         sys.exit(1)
 
 

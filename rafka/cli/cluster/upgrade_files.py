@@ -1,0 +1,71 @@
+"""Finds what an upgrade would refuse or treat differently in pipelines' and projects' files."""
+
+import os
+from collections.abc import Iterator
+from contextlib import chdir, contextmanager
+from pathlib import Path
+
+from attrs import evolve
+
+from rafka.cli.up.checks import check_project
+from rafka.cli.up.file import ProjectFile
+from rafka.connect.pipeline.file import load_pipeline
+from rafka.connect.pipeline.old_rows import KEEP
+from rafka.connect.pipeline.transforms import FilterTransform, is_code, undecided_fields
+from rafka.connect.results.connectors import plain_transforms
+from rafka.connect.worker.task import KeepingTransform
+from rafka.core.errors import RafkaError
+from rafka.hosting.project_folder import PROJECT_FILE, is_project_file
+
+
+def files_in(path: Path) -> list[Path]:
+    """Return the file itself, a folder's project file, or else the folder's pipeline files."""
+    if not path.is_dir():
+        return [path]
+    if (path / PROJECT_FILE).exists() and is_project_file(path / PROJECT_FILE):
+        return [path / PROJECT_FILE]
+    if files := sorted(path.glob("*.toml")):
+        return files
+    raise RafkaError(f"{path} has no *.toml file")
+
+
+def file_repairs(file: Path, bootstrap: str) -> list[str]:
+    """Return the repairs of a file that this version accepts. Raises RafkaError for the first thing that it refuses."""
+    if not is_project_file(file):
+        return list(_pipeline_repairs(file))
+    with chdir(file.parent), _restored_environment():
+        project = ProjectFile(os.environ)
+        os.environ.update(project.environment, RAFKA_BOOTSTRAP=bootstrap)
+        check_project(project, is_local=False)
+        return [repair for pipeline in project.tables.pipelines for repair in _pipeline_repairs(pipeline)]
+
+
+@contextmanager
+def _restored_environment() -> Iterator[None]:
+    variables = dict(os.environ)
+    try:
+        yield
+    finally:
+        os.environ.clear()
+        os.environ.update(variables)
+
+
+def _pipeline_repairs(file: Path) -> Iterator[str]:
+    """Yield the steps that lack `old_rows`. Only the records show whether they are the rows of a table."""
+    pipeline = load_pipeline(file)
+    title = f"if pipeline {pipeline.name} carries the rows of a table"
+    for task in pipeline.tasks:
+        if not evolve(task, has_rows=True).keeps_table:
+            continue
+        for transform in plain_transforms(task):
+            if isinstance(transform, FilterTransform) and transform.old_rows is None:
+                yield (
+                    f"{title}, its filter on {transform.field} deletes a row that stops matching:"
+                    f' give it old_rows = "delete" to agree, or {KEEP}'
+                )
+            elif is_code(transform) and not isinstance(transform, KeepingTransform):
+                yield f"{title}, it stops when its code drops or moves a row: return a tombstone, or set {KEEP}"
+            elif fields := undecided_fields(transform):
+                yield f"{title}, it stops unless their key has {', '.join(fields)}: give that transform {KEEP}"
+        if task.sink_key and getattr(task.settings, "old_rows", "") is None:
+            yield f"{title}, it stops unless their key has {', '.join(task.sink_key)}: set {KEEP} in [sink]"

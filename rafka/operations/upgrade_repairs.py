@@ -1,0 +1,88 @@
+"""Finds what an upgrade would refuse or treat differently in a cluster, which may still run the previous release.
+
+A *repair* is a sentence that names such a thing, and the command that deals with it.
+"""
+
+import shlex
+from collections.abc import Iterator
+
+from rafka.client.continuity.compaction import TopicCleanup, expiry_text, look_up_cleanup
+from rafka.client.dead_letters.letters import TRACEBACKS_SUFFIX
+from rafka.client.network.topology import Topology
+from rafka.client.offsets import TopicPartition
+from rafka.client.reports.lineage.graph import DEAD_LETTERS, GROUP, SYSTEM, TOPIC, LineageGraph, LineageNode
+from rafka.client.reports.lineage.record import PIPELINE, SQL_CONNECTORS
+from rafka.client.reports.lineage.report import lineage_graph
+from rafka.client.reports.lineage.survey import LineageDetail, LineageSurvey, SurveyedGroup
+from rafka.client.reports.lineage.text import divergence_text
+from rafka.client.reports.probes.prober import BrokerProber, impatient
+from rafka.client.reports.topic_scan import offset_ranges
+from rafka.client.script import Steps
+from rafka.core.record.compression import Codecs
+
+
+def cluster_repairs(topology: Topology, codecs: Codecs, now_ms: int) -> Steps[list[str]]:
+    """Return the repairs, and a sentence for each part of the cluster that the user could not see."""
+    survey = LineageSurvey(BrokerProber(topology), codecs)
+    yield from impatient(survey.run(LineageDetail.EDGES))
+    graph = lineage_graph(survey, now_ms)
+    cleanups = yield from look_up_cleanup(survey.topics)
+    repairs = [divergence_text(part) for part in graph.parts() if part.divergences]
+    repairs += [*graph.warnings, *_expiring_tables(graph, cleanups), *_expiring_letters(graph, cleanups)]
+    ranges: dict[str, dict[TopicPartition, range]] = {}
+    for part in graph.parts():
+        for topic in _neighbors(graph, part, TOPIC) if part.kind == GROUP else ():
+            if topic not in ranges:
+                ranges[topic] = yield from offset_ranges(topology, topic)
+            repairs += _new_starts(part.name, survey.groups[part.name], topic, ranges[topic])
+    if hidden := sorted(survey.topics.keys() - cleanups.keys()):
+        repairs.append(f"{len(hidden)} topic(s), such as {hidden[0]}, need DescribeConfigs to be checked")
+    return [*dict.fromkeys(repairs), *graph.caveats]
+
+
+def _neighbors(graph: LineageGraph, part: LineageNode, kind: str) -> list[str]:
+    """Return the names of the topics or the outside systems that a part reads."""
+    sources = (graph.nodes[edge.source] for edge in graph.incoming(part.id))
+    return [source.name for source in sources if source.kind == kind]
+
+
+def _expiring_tables(graph: LineageGraph, cleanups: dict[str, TopicCleanup]) -> Iterator[str]:
+    """Yield the expiring topics of pipelines that read tables. Their stored records do not say what they write."""
+    for part in graph.parts():
+        reads_table = any(
+            system.partition(" ")[0] in SQL_CONNECTORS for system in _neighbors(graph, part, SYSTEM)
+        ) or any(topic in cleanups and cleanups[topic].is_table for topic in _neighbors(graph, part, TOPIC))
+        if part.kind != PIPELINE or not reads_table:
+            continue
+        for edge in graph.outgoing(part.id):
+            target = graph.nodes[edge.target]
+            cleanup = cleanups.get(target.name) if target.kind == TOPIC else None
+            if edge.role != DEAD_LETTERS and cleanup and cleanup.limits:
+                consent = "If they are events, set compact = false in [sink]"
+                yield f"{part.title}: {expiry_text(target.name, cleanup)}. {consent}"
+
+
+def _expiring_letters(graph: LineageGraph, cleanups: dict[str, TopicCleanup]) -> Iterator[str]:
+    queues = sorted(graph.nodes[edge.target].name for edge in graph.edges if edge.role == DEAD_LETTERS)
+    for topic in (name for queue in queues for name in (queue, queue + TRACEBACKS_SUFFIX)):
+        if topic in cleanups and cleanups[topic].limits:
+            changes = " ".join(f"--set {name}=-1" for name in cleanups[topic].limits)
+            command = f"rafka topic config {topic} {changes}"
+            yield f"retention deletes the dead letters in {topic}: keep them with `{command}`"
+
+
+def _new_starts(
+    name: str, group: SurveyedGroup, topic: str, ranges: dict[TopicPartition, range]
+) -> list[str]:
+    """Return a repair if a group lacks a usable offset in partitions that have records."""
+    indexes = [
+        str(partition.partition)
+        for partition, stored in sorted(ranges.items())
+        if stored and group.offsets.get(partition, -1) < stored.start
+    ]
+    if not indexes:
+        return []
+    partitions = f"{topic}:{','.join(indexes)}"
+    problem = f"group {name} has no valid offset in {partitions}, where Rafka's consumers now begin at the first record"
+    command = f"rafka group reset-offsets {shlex.quote(name)} --topic {partitions} --to-latest --execute"
+    return [f"{problem}: to skip those records, run `{command}`"]

@@ -1,0 +1,90 @@
+"""`rafka upgrade check` against a broker, programs and files of the previous release."""
+
+import json
+import re
+import shlex
+import sqlite3
+from contextlib import closing
+
+import pytest
+
+from tests.cli.command import in_process
+from tests.cli.process import rafka, running
+from tests.process.programs import command_of
+from tests.releases import PREVIOUS, source_of
+
+CAPTURE = """
+dead_letters = "rejected"
+source = { type = "sqlite", path = "shop.db", table = "orders", follow = false }
+transform = [{ type = "cast", fields = { total = "int" } }]
+sink = { type = "topic" }
+"""
+FILTER = """
+source = { type = "topic", topic = "orders" }
+transform = [{ type = "filter", field = "total", equals = 5 }]
+sink = { type = "sqlite", path = "report.db" }
+"""
+WINDOWS = """
+from rafka.streams import stream, tumbling
+topology = stream("clicks").window(tumbling("1m")).count().to("counts")
+"""
+
+
+@pytest.fixture
+def released(tmp_path_factory):
+    return source_of(PREVIOUS, tmp_path_factory.getbasetemp())
+
+
+def test_each_repair_in_a_cluster_goes_away_with_its_command(released, tmp_path):
+    (tmp_path / "capture.toml").write_text(CAPTURE)
+    with closing(sqlite3.connect(tmp_path / "shop.db")) as database:
+        database.executescript(
+            "CREATE TABLE orders (id INTEGER PRIMARY KEY AUTOINCREMENT, total);"
+            "INSERT INTO orders VALUES (1, 5), (2, 'lots')"
+        )
+    with running(tmp_path / "data", cwd=released) as broker:
+        at = ("-b", broker.bootstrap)
+        for line in (
+            f"connect run {tmp_path / 'capture.toml'}",
+            "topic create visits --partitions 3",
+            "produce visits -p 0 first",
+            "produce visits -p 1 second",
+            "group reset-offsets complete --topic visits --to-earliest --execute",
+            "group reset-offsets partial --topic visits:0 --to-earliest --execute",
+        ):
+            command_of(released, *shlex.split(line), *at)
+
+        def repairs():
+            return json.loads(in_process("upgrade", "check", "--json", *at).stdout)["repairs"]
+
+        commands = [re.search("`rafka (.*?)`", repair)[1] for repair in repairs()]
+        assert commands == [
+            "topic config orders --set retention.ms=-1",
+            "topic config rejected --set retention.ms=-1",
+            "group reset-offsets partial --topic visits:1 --to-latest --execute",
+        ]
+        assert "repair: retention deletes the dead letters" in in_process("upgrade", "check", *at).stdout
+        for command in commands:
+            command_of(released, *command.split(), *at)
+        assert repairs() == []
+
+
+def test_files_that_the_previous_release_accepts_are_refused_or_get_a_repair(released, tmp_path):
+    project, pipelines = tmp_path / "project", tmp_path / "pipelines"
+    for file, text in {
+        project / "rafka.toml": '[topologies.minutes]\ntarget = "minutes.py:topology"\n',
+        project / "minutes.py": WINDOWS,
+        pipelines / "undecided.toml": FILTER,
+        pipelines / "decided.toml": FILTER.replace("5 }", '5, old_rows = "keep" }'),
+    }.items():
+        file.parent.mkdir(exist_ok=True)
+        file.write_text(text)
+    command_of(released, "connect", "validate", pipelines)
+    command_of(released, "streams", "describe", f"{project / 'minutes.py'}:topology")
+    with running(tmp_path / "data", cwd=released) as broker:
+        done = rafka("upgrade", "check", project, pipelines, "--json", "-b", broker.bootstrap)
+    report = json.loads(done.stdout)
+    (refusal,), (repair,) = report["refused_files"], report["repairs"]
+    assert (done.returncode, report["next"]) == (1, "restart")
+    assert re.search(r"project.rafka\.toml:2: .*grace", refusal, re.DOTALL)
+    assert re.search(r"pipeline undecided .* filter on total .* old_rows", repair)
