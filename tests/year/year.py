@@ -43,7 +43,7 @@ class Year:
         self.broker, self.folder, self.random = broker, folder, random.Random(seed)
         self.trouble = Trouble.NONE
         self.errors = []
-        """The last line that each failed run has printed."""
+        """The error of each failed run, which is its last line that names a command or lost records."""
 
     def rounds(self, write_input):
         """Let the year pass. Yield whenever input has been written, and the program should run."""
@@ -105,11 +105,12 @@ class Year:
         return False
 
     def _follow_the_error(self):
-        error = self.lines_of("stderr")[-1]
+        lines = self.lines_of("stderr")
+        errors = [line for line in lines if REMEDY.search(line) or LOST_RANGE.search(line)]
+        assert errors, f"the program has failed, and names no way on: {lines}"
+        error = errors[-1]
         self.errors.append(error)
-        remedies = REMEDY.findall(error)
-        assert remedies or LOST_RANGE.search(error), f"the error names no way on: {error}"
-        if remedies:
+        if remedies := REMEDY.findall(error):
             with self._started(f"rafka {remedies[-1]}") as process:
                 assert process.wait(PATIENCE_S) == 0, (error, self.lines_of("stderr"))
 
