@@ -58,12 +58,15 @@ def test_a_file_that_is_replaced_under_a_running_source_is_followed(database, tm
     ("statements", "expected", "is_reported"),
     [
         (["ALTER TABLE t ADD COLUMN note", "CREATE TABLE other (a)", "VACUUM"], "", False),
-        (["UPDATE t SET name = 'C' WHERE id = 3"], "", False),
+        (["UPDATE t SET name = 'C' WHERE id = 3"], "C", False),
+        (["DELETE FROM t WHERE id = 3", "INSERT INTO t (name) VALUES ('d'), ('e')"], "de", False),
+        (["INSERT INTO t (name) VALUES ('d')", "DELETE FROM t WHERE id IN (2, 3)"], "d", False),
         (["DELETE FROM t WHERE id = 3"], "", False),
         (["DELETE FROM t"], "", False),
-        (["DELETE FROM t", "INSERT INTO t (name) VALUES ('x')"], "x", True),
-        (["DELETE FROM t WHERE id > 1", "INSERT INTO t (name) VALUES ('x')"], "x", True),
-        (["DELETE FROM t", "INSERT INTO t (name) VALUES ('x'), ('y'), ('z')"], "", True),
+        (["DELETE FROM t", "INSERT INTO t (name) VALUES ('x')"], "x", False),
+        (["DELETE FROM t WHERE id > 1", "INSERT INTO t (name) VALUES ('x')"], "x", False),
+        (["DELETE FROM t", "INSERT INTO t (name) VALUES ('x'), ('y'), ('z')"], "xyz", False),
+        (["DROP TABLE t", CREATE, "INSERT INTO t (name) VALUES ('x')"], "x", True),
     ],
 )
 def test_row_ids_that_are_used_again_are_followed_or_reported(database, statements, expected, is_reported):
@@ -74,6 +77,29 @@ def test_row_ids_that_are_used_again_are_followed_or_reported(database, statemen
     harness.read()
     database.run("INSERT INTO t (name) VALUES ('!')")
     assert (names(harness.read()), bool(harness.log)) == (f"abc{expected}!", is_reported)
+
+
+@pytest.mark.parametrize("deleted", [1, 15, 16, 30])
+@pytest.mark.parametrize("counter", ["", "AUTOINCREMENT"])
+def test_no_row_that_follows_the_deletion_of_the_last_ones_is_skipped(database, counter, deleted):
+    database.run(f"CREATE TABLE long (id INTEGER PRIMARY KEY {counter}, name)")
+    database.run("INSERT INTO long (name) VALUES " + ", ".join(["('a')"] * 40))
+    harness = SourceHarness(SqliteSource, database.reading | {"table": "long"})
+    harness.read()
+    database.run(f"DELETE FROM long WHERE id > {40 - deleted}")
+    database.run("INSERT INTO long (name) VALUES " + ", ".join(["('x')"] * 35))
+    read = names(harness.read())
+    may_repeat = not counter and deleted >= 16
+    assert (read.count("x"), read.count("a") > 40, bool(harness.log)) == (35, may_repeat, may_repeat)
+
+
+def test_an_update_is_not_repeated_if_rowids_are_never_reused(database):
+    database.run("CREATE TABLE outbox (id INTEGER PRIMARY KEY AUTOINCREMENT, name)")
+    database.run("INSERT INTO outbox (name) VALUES ('a'), ('b')")
+    harness = SourceHarness(SqliteSource, database.reading | {"table": "outbox"})
+    harness.read()
+    database.run("UPDATE outbox SET name = 'B' WHERE id = 2")
+    assert names(harness.read()) == "ab"
 
 
 def test_a_position_without_an_identity_still_opens(database):

@@ -1,12 +1,12 @@
-"""Detects that the SQLite table that a source reads was recreated or refilled.
+"""Detects that the SQLite table that a source reads was recreated, or has new rows in the places of deleted ones.
 
 A row's "place" is where it stands in the reading order: its cursor value and its key. The connector's stored
 "position" is the place of the last row that was read, together with a `TableIdentity`.
 
 A SQLite table has no id, and a recreated one may even reuse the old one's pages. So the identity has "witnesses":
-the last rows that were read and the table's first row, each with a digest of its content. If the schema or the file
-has changed, or the table no longer reaches the position, reading continues after the most recently read witness
-that is unchanged. `OrderedTable.follow` lists the exceptions.
+the last rows that were read and the table's first row, each with a digest of its content. They are checked at every
+poll, because SQLite gives the rowids of a table's last rows to the next ones once they are deleted. Reading continues
+after the most recently read witness that is unchanged. `OrderedTable.follow` lists the exceptions.
 """
 
 from collections.abc import Callable, Sequence
@@ -94,10 +94,12 @@ class OrderedTable:
 
             no row is left at or before `place`              start at the beginning
             the digests' columns are no longer all there     stay at `place`, because nothing can be compared
-            same schema, and the table reaches `place`       stay at `place`
-            same schema, and only the first row is intact    continue at the table's end
+            same schema, and AUTOINCREMENT has passed it     stay at `place`
+            same schema, later rows, the last read all gone  stay at `place`
             a witness is unchanged                           continue after the most recently read such witness
             no witness is unchanged                          start at the beginning
+
+        An updated row cannot be told from a new one in its place, so the last two cases may repeat it.
         """
         is_same_schema = known.epoch == self._epoch()
         name = f"the table {self._name}"
@@ -109,24 +111,34 @@ class OrderedTable:
             report_gap(f"{name} has lost columns: if it was made anew, its first rows are being skipped")
             return place
         witness = self._unchanged_witness(known)
-        # The table still reaches the position. Updated rows cannot be told from a refill, so only warn.
-        if is_same_schema and self._exists(">=", place):
+        if is_same_schema and self._never_reuses(place):
             if witness is None and len(known.witnesses) > 1 and self._exists("=", place):
                 report_gap(
                     f"{name} has changed throughout: if it was emptied and filled, rows are being skipped"
                 )
             return place
-        # The only unchanged witness is the extra one for the table's first row: the table's end was deleted.
-        if is_same_schema and witness is not None and known.witnesses.index(witness) == WITNESSES_MAX:
-            report_gap(f"{name} has lost its last rows: any that have taken their places since are skipped")
-            return self._last_place(up_to=[])
-        if witness is None:
+        recent = known.witnesses[:WITNESSES_MAX]
+        if is_same_schema and recent and witness not in recent and self._exists(">", place):
+            oldest_place, _ = recent[-1]
+            if not self._exists("=", oldest_place) and not self.has_rows_between(oldest_place, place):
+                return place
+        witness_place: RowPlace = [] if witness is None else witness[0]
+        # If the witnesses cover all rows that come again, each of those is new or has changed, which is no gap.
+        is_covered = witness in recent or len(recent) < WITNESSES_MAX
+        if witness is None and not is_same_schema:
             report_gap(f"{name} was made anew, and is read from its beginning")
-            return []
-        witness_place: RowPlace = witness[0]
-        if self._last_place(up_to=place) != witness_place:
-            report_gap(f"the last rows that were read of {name} have changed, and are read again")
+        elif not (is_same_schema and is_covered) and self._last_place(up_to=place) != witness_place:
+            report_gap(f"the last rows that were read of {name} have changed, so rows are read again")
         return witness_place
+
+    def _never_reuses(self, place: RowPlace) -> bool:
+        """Return whether the table is read by an AUTOINCREMENT key whose counter has reached a place."""
+        database = self._database
+        if not database.execute("SELECT 1 FROM sqlite_schema WHERE name = 'sqlite_sequence'").fetchone():
+            return False
+        query = "SELECT 1 FROM sqlite_sequence WHERE name = %s COLLATE NOCASE AND seq >= %s"
+        is_by_key = len({expression.casefold() for expression in self._order}) == 1
+        return is_by_key and database.execute(query, [self._name, place[0]]).fetchone() is not None
 
     def _unchanged_witness(self, known: TableIdentity) -> list[Any] | None:
         """Return the most recently read witness whose row still has the same digest."""
@@ -137,7 +149,7 @@ class OrderedTable:
         return None
 
     def _last_place(self, up_to: RowPlace) -> RowPlace:
-        """Return the place of the last row at or before `up_to`, or of the table's last row if that is empty."""
+        """Return the place of the last row at or before `up_to`."""
         (row,) = self.rows("1", "<=", up_to, 1, "DESC")
         return place_of(row[: len(self._order)])
 
