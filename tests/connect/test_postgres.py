@@ -48,11 +48,11 @@ def test_values_are_the_same_in_a_snapshot_in_the_log_and_after_the_sink(databas
     harness = started(database.source(table))
     database.run(f"INSERT INTO {table} VALUES (2, {content})")
     first, second = values(harness.read(2))
-    assert first == second | {"id": 1}
+    assert first == second | {"id": 1, "twice": 2}
     assert first == {
         "id": 1, "d": 7, "b %s": True, "f": "NaN", "m": "12345678901234567890.10", "t": "2024-02-29T10:00:00.5Z",
         "day": "2024-03-01", "raw": "AP8=", "j": {"a": [1.5]}, "a": ['a,"b\\', None, "NULL", "", "☃"],
-        "grid": "[0:1][1:1]={{1},{2}}", "gone": None,
+        "grid": "[0:1][1:1]={{1},{2}}", "gone": None, "twice": 2,
     }  # fmt: skip
     SinkHarness(PostgresSink, database.settings | {"table": copy}).write([first, second])
     assert rows(database, copy, f"to_jsonb({copy})") == rows(database, table, f"to_jsonb({table})")

@@ -30,7 +30,7 @@ def test_generated_columns_in_an_identity_leave_the_application_working(database
         database.table("n int, id int GENERATED ALWAYS AS (n + 1) STORED PRIMARY KEY"),
     )
     database.run(FULL.format(t=full) + f"INSERT INTO {keyed} VALUES (1)")
-    plain, shown = started(database.source(full, keyed)), started(database.source(full, generated=True))
+    plain, shown = started(database.source(full, keyed, generated=False)), started(database.source(full))
     database.run(f"UPDATE {full} SET n = 3; UPDATE {keyed} SET n = 5")
     assert values(plain.read(5)) == [
         {"id": 1, "n": 0},
@@ -46,6 +46,9 @@ REFUSED = {
     "virtual column": ("CREATE TABLE {t} (id int PRIMARY KEY, n int, v int GENERATED ALWAYS AS (n) VIRTUAL);" + FULL, "generated column v"),
     "partition's identity": (f"CREATE TABLE {{t}} ({STORED}, v int GENERATED ALWAYS AS (n) VIRTUAL) PARTITION BY RANGE (id); CREATE TABLE {{t}}_1 PARTITION OF {{t}} DEFAULT; ALTER TABLE {{t}}_1 REPLICA IDENTITY FULL", "partition .* generated column v"),
     "stored column": (f"CREATE TABLE {{t}} ({STORED}); {FULL} CREATE PUBLICATION rafka_{{t}}", "publish_generated_columns = stored"),
+    "unsent virtual column": ("CREATE TABLE {t} (id int PRIMARY KEY, v int GENERATED ALWAYS AS (id) VIRTUAL)", "column v .* generated = false"),
+    "unsent stored column": (f"CREATE TABLE {{t}} ({STORED}); CREATE PUBLICATION rafka_{{t}}", "column twice .* generated = false"),
+    "inheriting table": (PLAIN + "CREATE TABLE {t}_old () INHERITS ({t})", "{t}_old inherits .* exclude"),
     "no identity": (PARTED + "ALTER TABLE {t}_1 REPLICA IDENTITY NOTHING", "needs a primary key"),
     "deferrable key": ("CREATE TABLE {t} (id int PRIMARY KEY DEFERRABLE, n int)", "not deferrable"),
     "unlogged partition": (PARTED + "ALTER TABLE {t}_1 SET UNLOGGED", "is unlogged"),
@@ -74,17 +77,16 @@ def test_what_would_stop_the_source_or_the_application_is_refused_before_anythin
     assert database.run("SELECT count(*) FROM pg_publication_rel") == published
 
 
-def test_a_publication_that_leaves_out_changes_is_refused_only_if_the_settings_name_them(database):
+def test_a_publication_that_leaves_out_changes_is_refused_unless_the_settings_do_so_too(database):
     table = database.table()
     database.run(f"CREATE PUBLICATION rafka_{table} FOR TABLE {table} WITH (publish = 'insert')")
     with pytest.raises(FatalError, match="leaves out each update"):
-        database.source(table, pipeline=table, operations=["insert", "update"]).read(1)
-    harness = started(database.source(table, pipeline=table))
+        database.source(table, pipeline=table).read(1)
+    harness = started(database.source(table, pipeline=table, operations=["insert"]))
     database.run(
         f"INSERT INTO {table} VALUES (1, 1); UPDATE {table} SET n = 2; INSERT INTO {table} VALUES (2, 1)"
     )
     assert values(harness.read(2)) == [{"id": 1, "n": 1}, {"id": 2, "n": 1}]
-    assert said(harness, "leaves out each update and delete")
 
 
 def test_two_tables_that_already_share_a_topic_get_only_a_warning():
@@ -100,7 +102,7 @@ def test_validation_finds_missing_rights_and_slots_and_warns(database, tmp_path,
     monkeypatch.setenv("WORD", "not-a-secret")
     (path := tmp_path / f"{user}.toml").write_text(
         f'[source]\ntype = "postgres"\nport = {database.service.port}\ndatabase = "postgres"\nuser = "{user}"\n'
-        f'password.env = "WORD"\ntables = ["{table}", "none_*"]\n[sink]\ntype = "topic"'
+        f'password.env = "WORD"\ntables = ["{table}", "none_*"]\nexclude = ["*_heir"]\n[sink]\ntype = "topic"'
     )
     slots = "SELECT pg_create_physical_replication_slot('s' || n) FROM generate_series(1, 10) n"
     for statement, message in [
@@ -115,7 +117,7 @@ def test_validation_finds_missing_rights_and_slots_and_warns(database, tmp_path,
         database.run(statement)
         result = CliRunner().invoke(command, ["connect", "validate", "--connect", str(path)])
         assert message in f"{result.output} {result.exception}"
-    for warning in ("no table matches none_*", f"{table}_heir inherits", "max_slot_wal_keep_size"):
+    for warning in ("no table matches none_*", "max_slot_wal_keep_size"):
         assert warning in result.output
 
 
@@ -294,7 +296,7 @@ def test_attached_rows_arrive_and_rows_that_go_with_a_partition_are_reported(dat
         assert said(skipping, event)
 
 
-def test_patterns_find_new_tables_while_running_and_an_unfit_one_stops_nothing(database):
+def test_patterns_find_new_tables_while_running_and_an_unfit_one_stops_the_source_until_it_is_gone(database):
     database.run(
         f"CREATE SCHEMA {(schema := unique())};"
         + PARTED.format(t=f"{schema}.a")
@@ -305,13 +307,14 @@ def test_patterns_find_new_tables_while_running_and_an_unfit_one_stops_nothing(d
     with pytest.raises(FatalError, match="name the table in exclude"):
         database.source(f"{schema}.*").read(1)
     harness = started(database.source(f"{schema}.*", exclude="*.*_log", heartbeat="50ms", snapshot=False))
-    steps = [
-        f"CREATE TABLE {schema}.unfit AS SELECT 1 AS n; {PLAIN.format(t=f'{schema}.b')} INSERT INTO {schema}.b VALUES (2)"
-    ]
+    steps = [f"{PLAIN.format(t=f'{schema}.b')} INSERT INTO {schema}.b VALUES (2)"]
     harness.read(lambda: database.run(steps.pop()) if steps else bool(harness.records))
-    assert said(harness, f"{schema}.unfit is left out")
+    database.run(f"CREATE TABLE {schema}.unfit AS SELECT 1 AS n")
+    with pytest.raises(FatalError, match=r"unfit needs a primary key.*exclude"):
+        harness.read(2)
     database.run(
-        f"UPDATE {schema}.unfit SET n = 2; UPDATE {schema}.b SET n = 3; DROP TABLE {schema}.b; INSERT INTO {schema}.a VALUES (4)"
+        f"UPDATE {schema}.unfit SET n = 2; DROP TABLE {schema}.unfit;"
+        f" UPDATE {schema}.b SET n = 3; DROP TABLE {schema}.b; INSERT INTO {schema}.a VALUES (4)"
     )
     assert [(one.topic, key) for one, key in zip(harness.read(3), ids(harness.records), strict=True)] == [
         (f"{schema}.b", 2), (f"{schema}.b", 2), (f"{schema}.a", 4),

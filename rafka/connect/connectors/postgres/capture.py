@@ -72,14 +72,11 @@ class TableCapture:
     def check(self, survey: TableSurvey | None = None) -> None:
         """Find and validate the tables, without changing the database. Raises FatalError."""
         survey = survey or self.catalogue.survey(self._settings.selection)
-        self._warn_about_selection(survey)
+        self._check_selection(survey)
         PublicationCheck(self.publication).check()
-        if omitted := self.publication.omitted_operations():
-            self._warn(
-                f"the publication {self.publication.name} leaves out each {' and '.join(omitted)}:"
-                " if that is intended, list the other kinds of change in operations"
-            )
-        tables = {table.oid: table for table in survey.tables if self._is_readable(table)}
+        for table in survey.tables:
+            self._check_readable(table)
+        tables = {table.oid: table for table in survey.tables}
         labels = [table.label for table in tables.values()]
         for warning in check_topics(self._settings.selection, labels, self._known_tables):
             self._warn(warning)
@@ -99,33 +96,26 @@ class TableCapture:
             earlier_keys = [key for key in self.keys.get(oid, ()) if key != table.key]
             self.keys[oid] = [table.key, *earlier_keys][:KEYS_MAX]
 
-    def _warn_about_selection(self, survey: TableSurvey) -> None:
+    def _check_selection(self, survey: TableSurvey) -> None:
         selection = self._settings.selection
         for pattern in selection.unmatched(
             [(entry.schema, entry.name) for entry in survey.existing.values()]
         ):
             self._warn(f"no table matches {pattern} yet")
         for heir in survey.heirs:
-            self._warn(
-                f"{selection.label(heir.schema, heir.name)} inherits from a table that is read,"
-                " but its rows are left out: add it to tables"
-            )
+            if not selection.is_excluded(heir.schema, heir.name):
+                raise FatalError(
+                    f"{selection.label(heir.schema, heir.name)} inherits from a table that is read, but its rows"
+                    " would be missing: add it to tables, which gives it a topic of its own, or to exclude"
+                )
 
-    def _is_readable(self, table: CapturedTable) -> bool:
-        """Return whether a table can be read. Raises FatalError if it cannot, unless it may be skipped.
-
-        A table that a pattern first matches after the first start is skipped, so that it does not stop the others.
-        """
+    def _check_readable(self, table: CapturedTable) -> None:
         try:
             PublicationCheck(self.publication).check_table(table)
         except FatalError as error:
             if self._settings.selection.is_named(table.schema, table.name):
                 raise
-            if not self.known or table.label in self._known_tables:
-                raise FatalError(f"{error}; or name the table in exclude") from None
-            self._warn(f"{table.label} is left out until this is fixed: {error}")
-            return False
-        return True
+            raise FatalError(f"{error}; or name the table in exclude") from None
 
     def follow(self, *, has_slot: bool) -> list[SnapshotOrder]:
         """Update the publication to match the tables, and return the snapshots that are needed. Raises FatalError.

@@ -127,7 +127,7 @@ def layout_of(
     label = settings.selection.label(schema, name)
     current = capture.catalogue.describe([relation.oid]).get(relation.oid)
     if table is None and current is not None and current.label == label:
-        # The table is new or left out. The snapshot with which its reading begins will include this change.
+        # The table is new. The snapshot with which its reading begins will include this change.
         return None
     # With REPLICA IDENTITY FULL ("f") on the table and all its partitions, the log has each whole old row.
     leaves = table.leaves if table else []

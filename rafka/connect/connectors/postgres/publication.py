@@ -101,17 +101,13 @@ class Publication:
 
     def columns(self, table: CapturedTable) -> list[CatalogueColumn]:
         """Return the columns that a table's records have."""
-        has_generated = self.settings.generated or self.column_list(table) is not None
+        has_generated = self.settings.reads_generated or self.column_list(table) is not None
         return [
             column
             for column in table.columns
             if self.carries(table, column)
             and (has_generated or not column.generated or column.name in table.key)
         ]
-
-    def omitted_operations(self) -> list[str]:
-        """Return the operations that the source would read, but that are not published."""
-        return [operation for operation in self.settings.wanted if not self.publishes(operation)]
 
     def publish(self, tables: Sequence[CapturedTable], *, has_slot: bool) -> None:
         """Add tables, and create the publication if needed. `has_slot` says whether the replication slot exists."""

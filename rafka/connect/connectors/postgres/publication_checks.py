@@ -26,14 +26,15 @@ class PublicationCheck:
     def check(self) -> None:
         """Raise FatalError unless the publication exists or can be created, and carries the needed operations."""
         settings = self._settings
-        needed = list(settings.wanted) if settings.operations or settings.format == "outbox" else []
+        needed = list(settings.wanted)
         if settings.truncate == "stop":
             needed.append("truncate")
         if lacking := [operation for operation in needed if not self._publication.publishes(operation)]:
             remedy = self._alter_advice(f"publish = '{', '.join([*settings.wanted, 'truncate'])}'")
             setting = "truncate" if lacking[0] == "truncate" else "operations"
             raise FatalError(
-                f"the publication {self._publication.name} leaves out each {lacking[0]}: {remedy}, or change {setting}"
+                f"the publication {self._publication.name} leaves out each {lacking[0]}: {remedy},"
+                f" or change the setting {setting}"
             )
         may_create = "SELECT has_database_privilege(current_database(), 'CREATE')"
         if not self._publication.exists and not self._catalogue.rows(may_create)[0][0]:
@@ -55,6 +56,7 @@ class PublicationCheck:
             if self._publication.publishes("update") or self._publication.publishes("delete"):
                 self._check_harmless(table, leaf, name)
         self._check_carried(table)
+        self._check_generated(table)
         columns = self._publication.columns(table)
         if not (table.is_reachable and all(column.is_readable for column in columns)):
             raise FatalError(
@@ -97,6 +99,25 @@ class PublicationCheck:
                 raise FatalError(
                     f"{name} has the generated column {column.name} in its REPLICA IDENTITY: {remedy}, {harm}"
                 )
+
+    def _check_generated(self, table: CapturedTable) -> None:
+        """Raise FatalError if records would lack a generated column that neither a setting nor a column list omits."""
+        if not self._settings.reads_generated or self._publication.column_list(table) is not None:
+            return
+        for column in table.columns:
+            is_virtual = column.generated == "v"
+            if self._publication.carries(table, column) or (is_virtual and self._settings.generated):
+                continue
+            if self._catalogue.version < 18:
+                remedy = "upgrade to PostgreSQL 18"
+            elif is_virtual:
+                remedy = "set generated = true to leave out only the virtual columns"
+            else:
+                remedy = self._alter_advice("publish_generated_columns = stored")
+            raise FatalError(
+                f"PostgreSQL does not send the generated column {column.name} of {table.label}: {remedy},"
+                " or set generated = false to leave out all generated columns"
+            )
 
     def _check_carried(self, table: CapturedTable) -> None:
         """Raise FatalError unless the publication can carry a table's changes, with its key and under its name."""

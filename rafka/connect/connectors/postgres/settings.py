@@ -29,7 +29,7 @@ class PostgresSourceSettings(PostgresAccess):
     debezium: DebeziumSettings | None = None
     """Debezium's `topic_prefix` and modes. Records then have Debezium's topics, key bytes, schemas and encodings."""
     operations: tuple[Literal["insert", "update", "delete"], ...] | None = None
-    """The changes that are read; by default all that are published. For inserts alone, a table needs no replica
+    """The changes that are read; by default all. For inserts alone, a table needs no replica
     identity.
     """
     snapshot: bool = True
@@ -41,8 +41,10 @@ class PostgresSourceSettings(PostgresAccess):
     by Debezium's placeholder."""
     decimals: Literal["text", "number"] = "text"
     """The JSON type of numeric columns. Both keep all digits, but many readers round numbers."""
-    generated: bool = False
-    """Whether records have the stored generated columns, which needs PostgreSQL 18."""
+    generated: bool | None = None
+    """With false, records leave out all generated columns, as by default with [source.debezium]; with true, only the
+    virtual ones. By default the source stops at one that PostgreSQL does not send. Version 18 sends the stored ones.
+    """
     truncate: Literal["delete", "skip", "stop"] | None = None
     """What to do when rows disappear without a logged deletion, as with TRUNCATE or a dropped partition. The default is
     delete. An existing pipeline keeps the default that it started with."""
@@ -82,6 +84,11 @@ class PostgresSourceSettings(PostgresAccess):
     @property
     def adds_key_schemas(self) -> bool:
         return self.debezium is not None and self.debezium.key_schemas
+
+    @property
+    def reads_generated(self) -> bool:
+        """Whether records have the generated columns. Those of Debezium and of an outbox have none by default."""
+        return self.debezium is None and self.format != "outbox" if self.generated is None else self.generated
 
     @property
     def wanted(self) -> tuple[str, ...]:
