@@ -93,6 +93,18 @@ def test_a_key_needs_a_unique_index(database):
     assert rows(database, table) == [(1, 2)]
 
 
+@pytest.mark.parametrize(
+    "columns", ["id INT PRIMARY KEY, email CHAR(9) UNIQUE", "id INT UNIQUE, email CHAR(9) PRIMARY KEY"]
+)
+def test_a_record_never_overwrites_another_row_that_has_its_unique_value(database, columns):
+    database.run(f"CREATE TABLE {(table := unique())} ({columns}, n INT)")
+    sent = [(1, "a", 1), (2, "b", 2), (3, "a", 3), (2, "a", 4), (2, "c", 5), (4, "b", 6)]
+    harness = harness_of(database, table, key=["id"])
+    harness.write([dict(zip(("id", "email", "n"), cells, strict=True)) for cells in sent])
+    assert rows(database, table) == [(1, "a", 1), (2, "c", 5), (4, "b", 6)]
+    assert len(harness.dead_letters) == 2
+
+
 def test_what_waiting_cannot_cure_is_refused(database):
     database.run(f"CREATE TABLE {(table := unique())} (n INT) ENGINE = MyISAM")
     with pytest.raises(FatalError, match="has no transactions"):

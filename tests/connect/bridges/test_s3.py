@@ -135,15 +135,15 @@ def test_source_types_include_those_of_a_table_header(bucket):
     assert [row["day"] for row in rows(untyped)] == ["2026-01-31"]
 
 
-def test_seconds_in_a_timestamp_column_cause_one_warning(bucket):
+def test_seconds_in_a_timestamp_column_are_rejected(bucket):
     columns = {"seconds": "timestamp", "fractions": "timestamp", "millis": "timestamp", "count": "integer"}
     harness = SinkHarness(S3Sink, bucket | {"columns": columns}, "p")
     seconds = 1_772_400_000
     harness.write(
-        [{"seconds": seconds, "fractions": seconds + 0.5, "millis": seconds * 1000, "count": seconds}] * 2
+        [{"seconds": seconds}, {"fractions": seconds + 0.5}, {"millis": seconds * 1000, "count": seconds}]
     )
-    assert [line.split()[4] for line in harness.log if "1970" in line] == ["seconds", "fractions"]
-    assert [(row["seconds"].year, row["millis"].year) for row in rows(bucket)] == [(1970, 2026)] * 2
+    assert len(harness.dead_letters) == 2
+    assert [(row["count"], row["millis"].year) for row in rows(bucket)] == [(seconds, 2026)]
 
 
 def test_a_transforms_times_and_ids_become_text_without_quotes():

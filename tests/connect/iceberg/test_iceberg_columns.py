@@ -64,6 +64,7 @@ def test_every_kind_of_type(lake):
         "small": (DataType("int8"), -3, "int", -3),
         "level": (DataType("float32"), "Infinity", "float", float("inf")),
         "price": (DataType("decimal", precision=9, scale=2), "1.50", "decimal(9, 2)", Decimal("1.50")),
+        "amount": (DataType("decimal"), Decimal("0.10"), "string", "0.10"),
         "huge": (DataType("decimal", precision=50, scale=0), 10**45, "string", str(10**45)),
         "raw": (DataType("bytes"), b"\xff", "binary", b"\xff"),
         "id": (DataType("uuid"), uuid, "string", str(uuid)),

@@ -63,13 +63,13 @@ def test_a_nested_field_is_named_by_its_path():
     assert stored({"scans": [1772400000]}, TimeRules({"at.scans": "s"}), column_type) == {"scans": [WHEN]}
 
 
-def test_seconds_without_a_unit_stay_milliseconds_and_cause_one_warning(tmp_path):
+def test_seconds_without_a_unit_are_rejected(tmp_path):
     columns = dict.fromkeys(["paid", "sent", "early"], "timestamptz")
     units = {"sent": "s", "early": "ms"}
     lake = in_folder(tmp_path, columns=columns, timestamp_units=units, max_records=1)
     harness = SinkHarness(IcebergSink, lake)
-    harness.write([dict.fromkeys(columns, 1772400000)] * 2)
-    in_1970 = datetime(1970, 1, 21, 12, 20, tzinfo=UTC)
-    assert rows_of(lake) == [{"paid": in_1970, "sent": WHEN, "early": in_1970}] * 2
-    assert len(harness.log) == 1
-    assert 'timestamp_units = { "paid" = "s" }' in harness.log[0]
+    seconds = dict.fromkeys(columns, 1772400000)
+    harness.write([seconds, seconds | {"paid": 1772400000000}])
+    assert rows_of(lake) == [{"paid": WHEN, "sent": WHEN, "early": datetime(1970, 1, 21, 12, 20, tzinfo=UTC)}]
+    (letter,) = harness.dead_letters
+    assert 'timestamp_units = { "paid" = "s" }' in str(letter.headers)

@@ -175,7 +175,7 @@ def column_array(
                 return pa.array(cells, writing.type)
             is_milliseconds = pa.types.is_timestamp(writing.type) and times.counts_milliseconds(field.name)
             if is_milliseconds and classes == {int} and min(cells) in TIME_MS and max(cells) in TIME_MS:
-                times.look_for_seconds(field.name, cells)
+                times.refuse_seconds(field.name, cells)
                 return pa.array(cells, pa.timestamp("ms", writing.type.tz)).cast(writing.type)
             return writing.array(cells)
     # Converting the column as a whole has failed, so find out which cells are at fault.

@@ -7,6 +7,7 @@ The first two are None if they do not exist; without a declared type, the values
 
 from collections import Counter
 from collections.abc import Iterator, Mapping, Sequence
+from decimal import Decimal
 from itertools import chain
 from typing import Any
 
@@ -170,7 +171,10 @@ class SchemaWidener:
             return column
         wanted = _primitive(declared)
         if column is None:
-            return wanted
+            # JSON Schema's numbers also have the type decimal, but their cells are never of exactly these classes.
+            is_double = declared.kind == "decimal" and wanted == ice.DoubleType()
+            is_inexact = is_double and not {Decimal, str}.isdisjoint(map(type, cells))
+            return TEXT if is_inexact else wanted
         is_textual = declared.kind in ("uuid", "time", "timestamp", "decimal") and column.is_primitive
         if is_textual and TEXT in (column, wanted):  # text is their other form, so the values decide
             return column

@@ -62,7 +62,9 @@ class IcebergSinkSettings:
     columns: dict[str, str] = attrs.field(factory=dict)
     """Iceberg's types for some new columns, such as { celsius = "double" }."""
     timestamp_units: dict[str, TimestampUnit] = attrs.field(factory=dict)
-    """What the numbers in some timestamp columns count, such as { paid = "s" }; by default milliseconds."""
+    """What the numbers in some timestamp columns count, such as { paid = "s" }; by default milliseconds, and a
+    number that looks like seconds is rejected.
+    """
     truncate_times: bool = False
     """Whether a time that is finer than a microsecond is truncated. Otherwise its record is rejected."""
     partition_by: tuple[str, ...] | None = None

@@ -47,8 +47,6 @@ class IcebergSink(SinkConnector):
     _table: IcebergTable
     """Its `metadata` is None while the table does not exist. The first batch with rows creates it."""
     _times: TimeRules
-    _doubted_columns: set[str]
-    """The columns about which `_warn_of_seconds` has already warned."""
 
     @classmethod
     def format_for(cls, settings: IcebergSinkSettings) -> str:
@@ -71,7 +69,6 @@ class IcebergSink(SinkConnector):
         self.batch_bytes = settings.max_bytes
         self.batch_s = settings.every.total_seconds()
         self._times = TimeRules(settings.timestamp_units, truncates=settings.truncate_times)
-        self._doubted_columns = set()
         with catalog_errors():
             self._catalog = open_catalog(settings)
             assert self._catalog is not None
@@ -180,17 +177,8 @@ class IcebergSink(SinkConnector):
             raise RetriableError(f"other writers keep changing the columns of {settings.table}")
         if len(files) > MANY_FILES:
             self.context.log(f"one commit has {len(files):,} files: the table's partitions may be too fine")
-        self._warn_of_seconds()
         self._expire()
         self._write_version_hint()
-
-    def _warn_of_seconds(self) -> None:
-        for column in sorted(self._times.doubtful_columns - self._doubted_columns):
-            self._doubted_columns.add(column)
-            self.context.log(
-                f"numbers in the column {column} were stored as milliseconds, which puts them in 1970: "
-                f'if they count seconds, set timestamp_units = {{ "{column}" = "s" }}'
-            )
 
     def _write_version_hint(self) -> None:
         if self.settings.is_rest:

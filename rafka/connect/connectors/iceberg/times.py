@@ -26,20 +26,20 @@ class TimeRules:
     def __init__(self, units: Mapping[str, TimestampUnit] | None = None, *, truncates: bool = False) -> None:
         self._units = {**(units or {}), "_kafka_timestamp": "ms"}
         self._truncates = truncates
-        self.doubtful_columns: set[str] = set()
-        """The columns without a unit that have received a number that looks like seconds."""
 
     def counts_milliseconds(self, path: str) -> bool:
         return self._units.get(path, "ms") == "ms"
 
-    def look_for_seconds(self, path: str, numbers: Sequence[int]) -> None:
-        """Add the column to `doubtful_columns` if it has no unit, and one of the numbers looks like seconds."""
+    def refuse_seconds(self, path: str, numbers: Sequence[int]) -> None:
+        """Raise ValueError if the column has no unit, and one of the numbers looks like seconds."""
         if (
             path not in self._units
             and min(numbers) < LIKELY_SECONDS.stop
             and any(number in LIKELY_SECONDS for number in numbers)
         ):
-            self.doubtful_columns.add(path)
+            raise ValueError(
+                f'as milliseconds it is in 1970: set timestamp_units = {{ "{path}" = "s" }}, or "ms"'
+            )
 
     def time_conversion(self, convert: Any) -> Callable[[Any], Any]:
         """Extend a conversion of ISO 8601 texts, so that it truncates them to microseconds if the rules say so."""
@@ -62,7 +62,7 @@ class TimeRules:
 
     def _microseconds(self, path: str, number: float | Decimal) -> int:
         if isinstance(number, int):
-            self.look_for_seconds(path, [number])
+            self.refuse_seconds(path, [number])
         elif path not in self._units:
             raise ValueError("a number with decimals needs the column's unit in timestamp_units")
         unit = self._units.get(path, "ms")

@@ -28,7 +28,7 @@ from rafka.connect.connectors.sql.database import (
     UpsertSettings,
 )
 from rafka.connect.connectors.sql.sink import UpsertSink
-from rafka.connect.connectors.sql.statements import insertion, update_each
+from rafka.connect.connectors.sql.statements import insertion, refusal_text, update_each
 from rafka.connect.errors import (
     FatalError,
     RejectedRecord,
@@ -107,6 +107,11 @@ def _joined(rows: Iterator[str], separator: str) -> Iterator[str]:
         piece.append(row)
         size += len(row) + len(separator)
     yield separator.join(piece)
+
+
+def _rows_with_keys(action: RowAction) -> str:
+    """Return the part of a statement that comes before a list of keys."""
+    return f"FROM {quoted(action.table)} WHERE ({', '.join(map(quoted, action.key))}) IN ("
 
 
 class MysqlDatabase:
@@ -227,16 +232,32 @@ class MysqlDatabase:
         return map(str if set(map(type, cells)) == {int} else partial(escape_item, charset="utf8mb4"), cells)
 
     def write(self, action: RowAction, columns: Sequence[ColumnCells]) -> None:
-        rows = zip(*map(self._literals, columns), strict=True)
         if action.is_deletion:
-            head = f"DELETE FROM {quoted(action.table)} WHERE ({', '.join(map(quoted, action.key))}) IN ("
-            ending = ")"
+            self._over_rows(f"DELETE {_rows_with_keys(action)}", columns, ")")
+            return
+        head, ending = insertion(self, action)
+        if not action.key or len(action.shape.unique or ()) < 2:
+            self._over_rows(f"{head} VALUES", columns, ending)
+        # ON DUPLICATE KEY updates the first row that collides in any unique index, and tries the primary key first.
+        elif set(action.key) == set(action.shape.key):
+            self._over_rows(f"{head} VALUES", columns, ending)
+            keys = [columns[action.columns.index(name)] for name in action.key]
+            cursors = self._over_rows(f"SELECT count(*) {_rows_with_keys(action)}", keys, ")")
+            if sum(cursor.fetchone()[0] for cursor in cursors) < len(keys[0]):
+                refusal = "another row has its value in a unique index"
+                raise RejectedRecord(refusal_text(action.table, refusal, is_upsert=True))
         else:
-            head, ending = insertion(self, action)
-            head += " VALUES"
-        for piece in _joined(map(",".join, rows), "),("):
-            # `% ()` turns the "%%" of quoted names back into "%", because this statement is run without parameters.
-            self._run(f"{head % ()} ({piece}) {ending % ()}")
+            absent = self.update(action, columns)
+            if absent:
+                self._over_rows(f"{head} VALUES", [[cells[row] for row in absent] for cells in columns], "")
+
+    def _over_rows(self, head: str, columns: Sequence[ColumnCells], ending: str) -> list[Any]:
+        """Run a statement around a list of rows, in several pieces if that is long. Return their cursors."""
+        rows = zip(*map(self._literals, columns), strict=True)
+        # `% ()` turns the "%%" of quoted names back into "%", because these statements are run without parameters.
+        return [
+            self._run(f"{head % ()} ({piece}) {ending % ()}") for piece in _joined(map(",".join, rows), "),(")
+        ]
 
     def update(self, action: RowAction, columns: Sequence[ColumnCells]) -> list[int]:
         return update_each(self, action, columns)

@@ -85,7 +85,6 @@ class S3Sink(SinkConnector):
     # `open` sets the other fields, and the connection `_store`.
     _columns: dict[str, ParquetType]
     """The columns whose types are fixed by the settings, and not inferred."""
-    _unwarned_timestamps: list[str]
     _manifests: dict[TopicPartition, PartitionManifest]
     """The manifests of the assigned partitions. `stored_offsets` replaces them at each assignment."""
 
@@ -98,7 +97,6 @@ class S3Sink(SinkConnector):
         self.batch_records, self.batch_bytes = settings.max_records, settings.max_bytes
         self.batch_s = settings.every.total_seconds()
         self._columns = settings.columns | (METADATA if settings.metadata else {})
-        self._unwarned_timestamps = [name for name, kind in settings.columns.items() if kind == "timestamp"]
         with connector_errors():
             self._store = settings.store()
         self._manifests = {}
@@ -197,18 +195,13 @@ class S3Sink(SinkConnector):
             if len(names.union(content)) > COLUMNS_MAX:
                 raise RejectedRecord(f"its fields would give a file more than {COLUMNS_MAX} columns")
             names.update(content)
-        row = typed_row(content, self._columns)
-        self._warn_of_seconds(content)
-        return row
-
-    def _warn_of_seconds(self, fields: Mapping[str, Any]) -> None:
-        """Log once for each timestamp column that it has received a number that looks like seconds."""
-        for name in [name for name in self._unwarned_timestamps if looks_like_seconds(fields.get(name))]:
-            self._unwarned_timestamps.remove(name)
-            self.context.log(
-                f"numbers in the column {name} were stored as milliseconds, which puts them in 1970: "
-                "if they count seconds, multiply them by 1000 in a transform"
-            )
+        for name, kind in self.settings.columns.items():
+            if kind == "timestamp" and looks_like_seconds(content.get(name)):
+                raise RejectedRecord(
+                    f"its field {name} is in 1970 if it counts milliseconds: in a transform, multiply seconds by 1000,"
+                    " or give the time in ISO 8601"
+                )
+        return typed_row(content, self._columns)
 
     def _file(self, typed_rows: list[tuple[Any, DataType | None]]) -> bytes:
         rows, schemas = zip(*typed_rows, strict=True)
