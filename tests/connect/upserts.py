@@ -17,6 +17,7 @@ from rafka.connect.connectors.sql.table_checks import TableChecks
 from rafka.connect.settings import SettingsReader
 from rafka.connect.testing import SinkHarness, check_sink, check_sink_topics
 from rafka.formats.datatypes import DataType, NativeType, struct_type
+from rafka.formats.table_header import PARTIAL_HEADER, TableHeader
 from tests.connect.pipeline_files import transformed
 from tests.connect.support import unique, values
 from tests.connect.typed.ends import STORABLE_ROWS, TABLE, carried, meaning, store
@@ -94,7 +95,7 @@ class UpsertSinkTests:
         )
 
     def test_upserts_and_deletions_keep_their_order_and_absent_fields_stay(self, database):
-        harness = harness_of(database, table := unique())
+        harness = harness_of(database, table := unique(), missing_fields="keep")
         harness.write(
             [row(9), row(1, a="x", b=1), row(2, a="y", b=2), row(1, a="z", b=3), row(2), row(3, a="w", b=4)]
         )
@@ -186,6 +187,46 @@ class UpsertSinkTests:
         assert len(harness.dead_letters) == 5
         assert {"id": 1, "n": -1} in values(harness.dead_letters)
 
+    @pytest.mark.parametrize("is_one_batch", [False, True])
+    def test_a_missing_field_whose_column_has_a_value_stops_the_sink(self, database, is_one_batch):
+        harness = harness_of(database, table := unique())
+        first = [
+            row(1, total=50, coupon="HALF"),
+            row(2, total=1, coupon=None),
+            row(2, total=2),
+            row(3, total=3),
+        ]
+        if not is_one_batch:
+            harness.write(first)
+        with pytest.raises(FatalError, match=r"lacks the field coupon.*missing_fields"):
+            harness.write([*(first if is_one_batch else []), row(1, total=100)])
+        assert rows(database, table) == (
+            [] if is_one_batch else [(1, 50, "HALF"), (2, 2, None), (3, 3, None)]
+        )
+
+    @pytest.mark.parametrize(
+        ("settings", "declared", "headers", "coupon"),
+        [
+            ({"missing_fields": "null"}, (), (), None),
+            ({"missing_fields": "keep"}, ("id", "total", "coupon"), (), "HALF"),
+            ({}, ("id", "total", "coupon"), (), None),
+            ({}, ("id", "total"), (), None),
+            ({}, ("id", "total", "coupon"), (PARTIAL_HEADER,), "HALF"),
+        ],
+    )
+    def test_a_whole_row_erases_only_the_columns_that_its_topic_has_written(
+        self, database, settings, declared, headers, coupon
+    ):
+        columns = "id INTEGER PRIMARY KEY, total INTEGER, coupon TEXT, own INTEGER DEFAULT 7, other INTEGER"
+        database.run(f"CREATE TABLE {(table := unique())} ({columns})")
+        harness = harness_of(database, table, **settings)
+        harness.write([row(1, total=50, coupon="HALF")])
+        harness.write([ConnectRecord({"id": 1, "other": 8}, {"id": 1}, "other")])
+        if declared:
+            headers = (*headers, TableHeader(dict.fromkeys(declared, "int64")).encode())
+        harness.write([ConnectRecord({"id": 1, "total": 100}, {"id": 1}, headers=headers)])
+        assert rows(database, table) == [(1, 100, coupon, 7, 8)]
+
     def test_a_partial_record_keeps_the_columns_that_an_insert_would_need(self, database):
         needs = [
             "item VARCHAR(9) NOT NULL, n INTEGER",
@@ -193,7 +234,7 @@ class UpsertSinkTests:
         ]
         for columns in needs:
             database.run(f"CREATE TABLE {(table := unique())} (id INTEGER PRIMARY KEY, {columns})")
-            harness = harness_of(database, table)
+            harness = harness_of(database, table, missing_fields="keep")
             harness.write([row(1, item="tea", n=9), row(2, item="jam", n=1)])
             harness.write([row(1, n=8), row(3, n=7), row(2, n=1), ConnectRecord({"id": 2})])
             assert rows(database, table) == [(1, "tea", 8), (2, "jam", 1)]
@@ -214,7 +255,7 @@ class UpsertSinkTests:
                 model[key] = model.get(key, {}) | fields
             else:
                 refused += 1
-        (harness := harness_of(database, table)).write(records)
+        (harness := harness_of(database, table, missing_fields="keep")).write(records)
         found = sorted((int(key), *rest) for key, *rest in rows(database, table))
         assert found == sorted((key, *map(fields.get, "abc")) for key, fields in model.items())
         assert len(harness.dead_letters) == refused

@@ -260,7 +260,7 @@ def test_a_sink_with_notes_goes_back_to_the_previous_release_and_forward_again(s
     drain(shop.broker, task)
     shop.report.run("DELETE FROM orders WHERE id = 1")
     shop.rebuild("copy")
-    assert len(shop.report.run("SELECT * FROM rafka_offsets WHERE part < -2147000000")) == 2
+    assert len(shop.report.run("SELECT * FROM rafka_offsets WHERE part < -2147483646")) == 2
     shop.write("orders", {2: None, 3: {"status": "open"}})
     run_released("connect", "run", "--once")
     assert shop.report.rows("orders") == [(1, "open"), (3, "open")]

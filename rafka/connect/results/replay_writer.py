@@ -12,6 +12,7 @@ import attrs
 
 from rafka.client.offsets import TopicPartition
 from rafka.connect.connectors.sql.database import OFFSETS_TABLE, RowAction, SqlDatabase
+from rafka.connect.connectors.sql.missing_fields import WrittenColumns
 from rafka.connect.connectors.sql.rows import RowChange, TableWriter
 from rafka.connect.connectors.sql.staging import StagedTable
 from rafka.connect.connectors.sql.statements import apply_changes, plan_changes
@@ -32,6 +33,7 @@ class ReplayWriter:
         """The sink's settings, but a field without a column is left out. Only `extend_real_tables` adds columns."""
         self._staged_tables: dict[str, StagedTable] = {}
         """By the real table's name as it is written in SQL."""
+        self._written = WrittenColumns(database)
         self._created_tables: set[str] = set()
         """The real tables that this replay has created."""
         self.missing_tables: set[str] = set()
@@ -86,7 +88,7 @@ class ReplayWriter:
 
     def _write_table(self, batch: ReplayBatch, name: str, records: list[ConnectRecord]) -> None:
         database = self._database
-        writer = TableWriter(database, self._settings, name)
+        writer = TableWriter(database, self._settings, name, self._written)
         changes = _changes(batch, writer, records)
         if not changes:
             has_rows = any(record.value is not None for record in records)

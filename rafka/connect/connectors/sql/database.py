@@ -36,6 +36,10 @@ class UpsertSettings:
     """Whether a missing table is created."""
     new_fields: Literal["add", "ignore", "refuse"] = "add"
     """What happens when a record has a field for which the table has no column."""
+    missing_fields: Literal["null", "keep"] | None = None
+    """What happens to a column whose field a row's next record lacks. By default it becomes null if a schema or a
+    table's header describes the row; otherwise the sink stops if the column has a value.
+    """
     rounding: Literal["refuse", "allow"] = "refuse"
     """Whether a number or a time may lose the digits for which its column has no room."""
     foreign_keys: Literal["check", "ignore"] = "check"
@@ -94,6 +98,8 @@ class RowAction:
     is_ordered: bool
     """Whether it must keep its order relative to other actions."""
     converters: tuple[Callable[[ColumnCells], ColumnCells], ...]
+    must_be_null: tuple[str, ...] = ()
+    """The columns that its records lack for an unknown reason. The sink stops if a row has a value in one."""
 
     @property
     def updated(self) -> list[str]:

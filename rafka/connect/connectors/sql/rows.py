@@ -19,6 +19,7 @@ from rafka.connect.connectors.sql.database import (
     UpsertSettings,
 )
 from rafka.connect.connectors.sql.evolution import TableEvolution
+from rafka.connect.connectors.sql.missing_fields import MissingField, WrittenColumns, meaning_of_missing
 from rafka.connect.connectors.sql.record_keys import TableKeys
 from rafka.connect.connectors.sql.target_table import TargetTable
 from rafka.connect.errors import RejectedRecord
@@ -42,6 +43,8 @@ class _RowPlan(NamedTuple):
     cells: Callable[[dict[str, Any]], Sequence[Any]]
     key: Callable[[dict[str, Any]], Sequence[Any]]
     table: str
+    missing: tuple[str, ...]
+    """The columns that earlier records have written, and for which these have no field."""
 
 
 def _getter(names: Sequence[Any]) -> Callable[[dict[str, Any]], Sequence[Any]]:
@@ -63,15 +66,21 @@ class TableWriter:
     Call `fields` for each record, then `check` and `evolve_table` once, and then `change` for each record.
     """
 
-    def __init__(self, database: SqlDatabase, settings: UpsertSettings, name: str) -> None:
+    def __init__(
+        self,
+        database: SqlDatabase,
+        settings: UpsertSettings,
+        name: str,
+        written: WrittenColumns | None = None,
+    ) -> None:
         self._database = database
+        self._written = written or WrittenColumns(database)
         self._settings = settings
         self._table = TargetTable(database, name)
         self._keys = TableKeys(self._table, settings)
         self._evolution = TableEvolution(self._table, settings)
-        self._plans: dict[tuple[str, ...], _RowPlan] = {}
-        """The plan for each layout. `_deletion_plans` is the same for tombstones."""
-        self._deletion_plans: dict[tuple[str, ...], _RowPlan] = {}
+        self._plans: dict[tuple[tuple[str, ...], str, bool, MissingField], _RowPlan] = {}
+        """The plans, by the arguments of `_plan`."""
         self._actions: dict[Hashable, RowAction] = {}
         self._filled_columns: set[str] = set()
         """The columns for which any record has a field."""
@@ -113,12 +122,13 @@ class TableWriter:
             self._table.shape is None or self._settings.mode == "insert" or MOVED_HEADER in record.headers
         ):
             return None
-        plans = self._deletion_plans if is_deletion else self._plans
         layout = tuple(fields)
-        plan = plans.get(layout)
-        if plan is None:
-            plan = plans[layout] = self._plan(layout, is_deletion)
-        action, cells, key_cells, table = plan
+        kind = layout, record.topic, is_deletion, MissingField.UNCHANGED
+        plan = self._plans.get(kind) or self._plans.setdefault(kind, self._plan(*kind))
+        if plan.missing:
+            kind = layout, record.topic, False, meaning_of_missing(record, self._settings.missing_fields)
+            plan = self._plans.get(kind) or self._plans.setdefault(kind, self._plan(*kind))
+        action, cells, key_cells, table, _ = plan
         is_keyless_update = not action.key and UPDATE_HEADER in record.headers
         if is_keyless_update and self._settings.mode == "upsert":
             raise RejectedRecord(
@@ -156,27 +166,46 @@ class TableWriter:
                     return action, identity, cells, record
         return None
 
-    def _plan(self, layout: tuple[str, ...], is_deletion: bool) -> _RowPlan:
+    def _plan(
+        self, layout: tuple[str, ...], topic: str, is_deletion: bool, meaning: MissingField
+    ) -> _RowPlan:
         """Work out how the records with these field names are written. Raises RejectedRecord."""
         shape = self._table.shape
         field_by_column = self._writable_fields(layout)
         if shape is None or not (field_by_column or is_deletion):
             raise RejectedRecord(f"none of its fields is a column of {self._table.name}")
         key = self._key_columns(field_by_column, is_deletion)
+        missing: tuple[str, ...] = ()
         if is_deletion:
             columns = key
         else:
             written = set(field_by_column)
-            if not key:
+            if key:
+                missing = self._missing_columns(shape, topic, written)
+                if meaning is MissingField.NULL:
+                    written.update(missing)
+            else:
                 # In a plain insert, null stands for a missing field, so that sparse records share a statement.
                 written |= self._filled_columns - shape.defaulted - shape.generated
             columns = tuple(column for column in shape.columns if column in written)
         return _RowPlan(
-            action=self._action(shape, columns, key, is_deletion),
+            action=self._action(
+                shape, columns, key, is_deletion, missing if meaning is MissingField.UNKNOWN else ()
+            ),
             cells=_getter([field_by_column.get(column) for column in columns]),
             key=_getter([field_by_column[column] for column in key]),
             table=self._database.table(self._table.name).casefold(),
+            missing=missing,
         )
+
+    def _missing_columns(self, shape: TableShape, topic: str, present: set[str]) -> tuple[str, ...]:
+        """Note that a topic writes these columns, and return the others that it has written."""
+        written = self._written.of(self._table.name, topic, shape.columns)
+        if not present <= written:
+            written |= present
+            self._plans.clear()
+        missing = written - present - shape.generated - shape.fixed - set(shape.key)
+        return tuple(column for column in shape.columns if column in missing)
 
     def _writable_fields(self, layout: tuple[str, ...]) -> dict[str, str]:
         """Return the field for each column that the database does not generate. Raises RejectedRecord."""
@@ -210,15 +239,20 @@ class TableWriter:
         return key
 
     def _action(
-        self, shape: TableShape, columns: tuple[str, ...], key: tuple[str, ...], is_deletion: bool
+        self,
+        shape: TableShape,
+        columns: tuple[str, ...],
+        key: tuple[str, ...],
+        is_deletion: bool,
+        must_be_null: tuple[str, ...],
     ) -> RowAction:
         """Return the one action for these columns, so that layouts that differ only in order share a statement."""
-        signature = (columns, key, is_deletion)
+        signature = (columns, key, is_deletion, must_be_null)
         if signature not in self._actions:
             is_ordered = shape.is_ordered or (is_deletion and shape.is_referenced)
             is_ordered |= any(shape.columns[name].kind not in COMPARABLE for name in key)
             converters = tuple(self._database.converter(shape.columns[name]) for name in columns)
             self._actions[signature] = RowAction(
-                self._table.name, shape, columns, key, is_deletion, is_ordered, converters
+                self._table.name, shape, columns, key, is_deletion, is_ordered, converters, must_be_null
             )
         return self._actions[signature]

@@ -14,6 +14,7 @@ from typing import Any
 from rafka.client.offsets import TopicPartition
 from rafka.connect.connector import SinkConnector
 from rafka.connect.connectors.sql.database import OFFSETS_TABLE, NewColumn, SqlDatabase
+from rafka.connect.connectors.sql.missing_fields import COLUMN_PART, WrittenColumns
 from rafka.connect.connectors.sql.statements import apply_changes, plan_changes
 from rafka.connect.connectors.sql.table_checks import TableChecks
 from rafka.connect.errors import FatalError, RetriableError
@@ -100,8 +101,8 @@ class UpsertSink(SinkConnector, ABC):
         numbers (see `_extra_parts`).
         """
         rows = database.execute(
-            f"SELECT topic, part, next_offset FROM {database.table(OFFSETS_TABLE)} WHERE pipeline = %s",
-            [self.context.pipeline],
+            f"SELECT topic, part, next_offset FROM {database.table(OFFSETS_TABLE)} WHERE pipeline = %s AND part <> %s",
+            [self.context.pipeline, COLUMN_PART],
         ).fetchall()
         numbers = {(topic, part): number for topic, part, number in rows}
         offsets = {}
@@ -129,9 +130,11 @@ class UpsertSink(SinkConnector, ABC):
     def write(self, batch: SinkBatch) -> None:
         with self.connection() as database:
             checks = self.table_checks(database)
+            written = WrittenColumns(database, self.context.pipeline)
             changes = plan_changes(
-                database, self.settings, batch, self.context.pipeline, checks.before_creation
+                database, self.settings, batch, self.context.pipeline, checks.before_creation, written
             )
+            written.store()
             actions = set(map(itemgetter(0), changes))
             checks.learn_privileges(action.table for action in actions if action.key)
             database.begin()

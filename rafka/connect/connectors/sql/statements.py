@@ -10,6 +10,7 @@ An "action" is what the rows of one statement have in common: the table, the col
 from collections.abc import Callable, Hashable, Iterator, Mapping, Sequence
 from contextlib import suppress
 from graphlib import CycleError, TopologicalSorter
+from itertools import compress
 from typing import Any, TypeAlias
 
 from rafka.connect.connectors.sql.database import (
@@ -19,8 +20,10 @@ from rafka.connect.connectors.sql.database import (
     SqlDatabase,
     UpsertSettings,
 )
+from rafka.connect.connectors.sql.missing_fields import WrittenColumns
 from rafka.connect.connectors.sql.rows import RowChange, TableWriter
-from rafka.connect.errors import RejectedRecord
+from rafka.connect.connectors.sql.wide_keys import LOOKUP_ROWS
+from rafka.connect.errors import FatalError, RejectedRecord
 from rafka.connect.records import SinkBatch
 
 _Round: TypeAlias = dict[RowAction, list[Sequence[Any]]]
@@ -32,6 +35,7 @@ def plan_changes(
     batch: SinkBatch,
     default_topic: str,
     before_creation: Callable[[str], None] = lambda _: None,
+    written: WrittenColumns | None = None,
 ) -> list[RowChange]:
     """Create or extend the tables to fit the records, and return the changes to write.
 
@@ -46,7 +50,7 @@ def plan_changes(
             if not database.is_table_name(name) or name.casefold() == OFFSETS_TABLE:
                 batch.reject(record, f"{name[:80]!r} cannot be the name of its table")
                 continue
-            writer = writers[name] = TableWriter(database, settings, name)
+            writer = writers[name] = TableWriter(database, settings, name, written)
         try:
             readable.append((writer, record, writer.fields(record)))
         except RejectedRecord as error:
@@ -99,6 +103,8 @@ def _attempt(database: SqlDatabase, changes: Sequence[RowChange], *, updates_fir
         database.check_deferred()
     except RejectedRecord as error:
         reason = str(error)
+    except FatalError:
+        raise
     except Exception as error:
         refusal = database.refusal(error)
         if not refusal:
@@ -174,6 +180,8 @@ def _write(
             raise RejectedRecord(
                 f"its field {name} does not fit the column of {action.table}: {error}"
             ) from error
+    if action.must_be_null:
+        _check_missing_fields(database, action, columns)
     # An upsert that leaves out a required column fails even for an existing row, so update first, and insert only
     # the rows that were not found.
     if updates_first or not all(column.is_optional for column in action.lacking):
@@ -181,6 +189,26 @@ def _write(
         columns = [[cells[number] for number in absent] for cells in columns]
     if columns[0]:
         database.write(action, columns)
+
+
+def _check_missing_fields(database: SqlDatabase, action: RowAction, columns: Sequence[ColumnCells]) -> None:
+    """Raise FatalError if one of the rows has a value that its record may either keep or erase."""
+    keys = list(zip(*(columns[action.columns.index(name)] for name in action.key), strict=True))
+    has_values = ", ".join(f"{database.quoted(name)} IS NOT NULL" for name in action.must_be_null)
+    for start in range(0, len(keys), LOOKUP_ROWS):
+        chunk = keys[start : start + LOOKUP_ROWS]
+        conditions = " OR ".join([f"({key_condition(database, action)})"] * len(chunk))
+        rows = database.execute(
+            f"SELECT {has_values} FROM {database.table(action.table)} WHERE ({conditions})"
+            f" AND TRUE IN ({has_values}) LIMIT 1",
+            [cell for key in chunk for cell in key],
+        ).fetchall()
+        if rows:
+            column = next(compress(action.must_be_null, rows[0]))
+            raise FatalError(
+                f"a record lacks the field {column}, for which its row has a value: in the sink, set"
+                ' missing_fields = "null" if each record is a whole row, or "keep" if it has only the changes'
+            )
 
 
 def update_each(database: SqlDatabase, action: RowAction, columns: Sequence[ColumnCells]) -> list[int]:
