@@ -10,10 +10,11 @@ from itertools import count
 
 import pytest
 
-from rafka.connect import FatalError, SettingError
+from rafka.connect import ConnectRecord, FatalError, SettingError
 from rafka.connect.connectors.files.sink import FileSink
 from rafka.connect.connectors.files.source import FileSource
 from rafka.connect.testing import SinkHarness, SourceHarness, check_sink, check_sink_topics, check_source
+from rafka.formats.table_header import MOVED_HEADER
 from tests.connect.support import values
 
 ROWS = [{"id": "1", "name": "Åse"}, {"id": "2", "name": "two\nlines"}, {"id": "3", "name": "c"}]
@@ -338,6 +339,16 @@ def test_the_sink_refuses_a_file_whose_suffix_names_another_format(tmp_path, nam
     with pytest.raises(SettingError, match="name a "):
         SinkHarness(FileSink, {"path": str(tmp_path / name), **settings}).write([{"a": 1}])
     assert list(tmp_path.iterdir()) == []
+
+
+@pytest.mark.parametrize(("settings", "rejected_keys"), [({}, [b"gone"]), ({"tombstones": "skip"}, [])])
+def test_a_deletion_is_left_out_only_on_request(tmp_path, settings, rejected_keys):
+    harness = SinkHarness(FileSink, {"path": str(tmp_path / "a.jsonl"), **settings})
+    harness.write(
+        [{"n": 1}, ConnectRecord(None, "gone"), ConnectRecord(None, "moved", headers=(MOVED_HEADER,))]
+    )
+    assert (tmp_path / "a.jsonl").read_text() == '{"n":1}\n'
+    assert [letter.key for letter in harness.dead_letters] == rejected_keys
 
 
 def test_a_title_and_a_header_wait_for_their_rows(tmp_path):

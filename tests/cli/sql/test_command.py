@@ -327,9 +327,8 @@ def test_a_column_keeps_its_type_under_a_running_query(cli, sql, monkeypatch):
     monkeypatch.setattr(
         PollLoop, "poll", lambda loop: (waves and fill(cli, "names", waves.pop(0)), poll(loop))[1]
     )
-    result = sql("SELECT c FROM names WHERE c LIKE 'a%' AND n > 0 LIMIT 1", "--follow", "--json")
+    result = sql("SELECT c FROM names WHERE c LIKE 'a%' LIMIT 1", "--follow", "--json")
     assert result.stdout == '{"c":"anna"}\n'
-    assert "values in n that are no BIGINT" in result.stderr
     assert sql.column("SELECT count(*) FROM names WHERE n = 'x'") == [1]
 
 

@@ -92,9 +92,7 @@ def test_a_worker_that_was_replaced_commits_nothing(bucket):
 
 
 def test_columns_folders_and_misfits(bucket):
-    harness = SinkHarness(
-        S3Sink, bucket | {"columns": {"at": "timestamp", "c": "double"}, "metadata": True}, "p"
-    )
+    harness = SinkHarness(S3Sink, bucket | {"columns": {"at": "timestamp", "c": "double"}}, "p")
     harness.write(
         [
             ConnectRecord({"at": "2026-01-02T04:00:00+01:00", "c": 20, "x": 1, "big": 1 << 70}, "k"),
@@ -120,18 +118,38 @@ def test_columns_folders_and_misfits(bucket):
     assert [one.value for one in harness.dead_letters] == [b'{"c":"warm"}', b"[1]"]
 
 
+@pytest.mark.parametrize(
+    ("settings", "row_count", "letter_count"),
+    [
+        ({}, 2, 0),
+        ({"metadata": False}, 1, 1),
+        ({"metadata": False, "tombstones": "skip"}, 1, 0),
+        ({"tombstones": "skip"}, 1, 0),
+    ],
+)
+def test_a_deletion_is_left_out_only_on_request(bucket, settings, row_count, letter_count):
+    harness = SinkHarness(S3Sink, bucket | settings)
+    harness.write([ConnectRecord({"n": 1}, "k"), ConnectRecord(None, "k")])
+    assert (len(rows(bucket)), len(harness.dead_letters)) == (row_count, letter_count)
+
+
+def test_metadata_replaces_no_field(bucket):
+    (harness := SinkHarness(S3Sink, bucket)).write([{"_key": "own"}])
+    assert [letter.value for letter in harness.dead_letters] == [b'{"_key":"own"}']
+
+
 def test_source_types_include_those_of_a_table_header(bucket):
     header = TableHeader(
         {"city": "string", "total": "decimal(38,2)", "day": "date", "doc": "json"}, ("city",)
     )
     value = b'{"city":"Oslo","total":12345678901234567.50,"day":"2026-01-31","doc":{"x":1}}'
     record = ConnectRecord(value, b'["Oslo"]', headers=(header.encode(),))
-    SinkHarness(S3Sink, bucket | {"source_types": True, "metadata": True}).write([record])
+    SinkHarness(S3Sink, bucket).write([record])
     (row,) = rows(bucket)
     assert (row["total"], row["day"]) == (Decimal("12345678901234567.50"), date(2026, 1, 31))
     assert (row["doc"], row["_key"]) == ('{"x":1}', '["Oslo"]')
 
-    SinkHarness(S3Sink, untyped := bucket | {"prefix": unique()}).write([record])
+    SinkHarness(S3Sink, untyped := bucket | {"prefix": unique(), "source_types": False}).write([record])
     assert [row["day"] for row in rows(untyped)] == ["2026-01-31"]
 
 
@@ -352,7 +370,7 @@ def test_the_manuals_sink_waits_for_the_store(s3, bucket, broker, tmp_path, monk
         wait_until(lambda: run.progress.state in ("waiting", "failed"))
         s3.start()
         wait_until(lambda: run.progress.written == 2 or run.progress.state == "failed")
-    assert rows(bucket) == [{"celsius": 1}, {"celsius": 2}]
+    assert [(row["celsius"], row["_offset"]) for row in rows(bucket)] == [(1, 0), (2, 1)]
 
 
 def test_files_after_a_cut_get_new_names_and_the_manifest_keeps_the_epoch(bucket):

@@ -22,6 +22,7 @@ import attrs
 
 from rafka.client.offsets import TopicPartition
 from rafka.connect.connector import SinkConnector
+from rafka.connect.connectors.tombstones import Tombstones, refuse_tombstone
 from rafka.connect.errors import FatalError, RejectedRecord, SettingError
 from rafka.connect.pipeline.fields import text_of_field
 from rafka.connect.positions import SinkOffset
@@ -55,6 +56,8 @@ class FileSinkSettings:
     """CSV: whether a new file begins with the byte-order mark by which Excel recognises UTF-8."""
     escape_formulas: bool = True
     """CSV: whether a cell that a spreadsheet would run as a formula gets a leading '. Programs need none."""
+    tombstones: Tombstones = "reject"
+    """What happens to a tombstone, which a file cannot express."""
 
     def __attrs_post_init__(self) -> None:
         if self.separator is not None and (len(self.separator) != 1 or self.separator in '"\r\n'):
@@ -189,7 +192,12 @@ class FileSink(SinkConnector):
 
     def _lines(self, batch: SinkBatch, head: str) -> Iterator[bytes]:
         """Yield the bytes to append. `head` is the beginning of the existing file, which has the CSV header."""
-        records = [record for record in batch.records if record.value is not None]
+        records = []
+        for record in batch.records:
+            if record.value is None:
+                refuse_tombstone(batch, record, self.settings.tombstones)
+            else:
+                records.append(record)
         if self.settings.kind == "csv":
             yield from self._table(records, batch, head)
             return

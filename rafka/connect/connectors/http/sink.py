@@ -35,6 +35,7 @@ from rafka.connect import (
 )
 from rafka.connect.connectors.endpoints import TlsFiles, check_url, header_text, identified, network_failure
 from rafka.connect.connectors.http.signatures import signing_key, standard_signature
+from rafka.connect.connectors.tombstones import Tombstones, refuse_tombstone
 from rafka.connect.settings import check_range
 from rafka.core.backoff import Backoff
 from rafka.core.config.security.secret import HIDDEN
@@ -91,6 +92,8 @@ class HttpSinkSettings(TlsFiles):
     """The headers of a record that its request gets, such as ["traceparent", "x-*"]."""
     conflict_wait: timedelta = timedelta(minutes=2)
     """For this long after a start or an unanswered request, 409 means that the first attempt still runs."""
+    tombstones: Tombstones = "reject"
+    """What happens to a tombstone, which has no body to send."""
 
     def __attrs_post_init__(self) -> None:
         check_url("url", _revealed(self.url))
@@ -153,7 +156,7 @@ def _unreachable(error: Exception) -> str:
 
 
 class HttpSink(SinkConnector):
-    """Sends each record as an HTTP request, at least once. Tombstones are skipped."""
+    """Sends each record as an HTTP request, at least once."""
 
     settings: HttpSinkSettings
     format = "bytes"
@@ -228,9 +231,12 @@ class HttpSink(SinkConnector):
         lanes: list[deque[_Outgoing]] = [deque() for _ in range(self.settings.concurrency)]
         for record_id, record in identified(self.context.pipeline, batch):
             assert record.origin is not None
+            if record.value is None:
+                refuse_tombstone(batch, record, self.settings.tombstones)
+                continue
             try:
-                key, body = to_bytes(record.key), to_bytes(record.value)
-                headers = self._forwarded_headers(record) if record.headers and body is not None else {}
+                key, body = to_bytes(record.key), to_bytes(record.value) or b""
+                headers = self._forwarded_headers(record) if record.headers else {}
             except RejectedRecord as error:
                 batch.reject(record, str(error))
                 continue
@@ -242,9 +248,8 @@ class HttpSink(SinkConnector):
             }
             if key is not None and len(key) <= KEY_BYTES_MAX:
                 headers["rafka-key"] = header_text(key)
-            if body is not None:
-                lane = record.origin.partition if key is None else crc32(key)
-                lanes[lane % len(lanes)].append(_Outgoing(record, headers, body))
+            lane = record.origin.partition if key is None else crc32(key)
+            lanes[lane % len(lanes)].append(_Outgoing(record, headers, body))
         return lanes
 
     def _forwarded_headers(self, record: ConnectRecord) -> dict[str, str]:

@@ -56,6 +56,7 @@ from rafka.connect.connectors.messaging.messages import (
     MessagingServer,
     fitting,
 )
+from rafka.connect.connectors.tombstones import Tombstones, refuse_tombstone
 from rafka.connect.positions import split_position
 from rafka.connect.settings import check_range
 
@@ -141,6 +142,8 @@ class RedisSinkSettings(RedisServer):
     """The key of the stream. {topic} and {key} stand for a record's."""
     max_length: int | None = None
     """Trims a stream to about this many entries."""
+    tombstones: Tombstones = "reject"
+    """What happens to a tombstone, which a stream cannot express."""
 
     def __attrs_post_init__(self) -> None:
         super().__attrs_post_init__()
@@ -540,7 +543,9 @@ class RedisSink(SinkConnector):
         entries = []
         for record in batch.records:
             try:
-                if record.value is not None:
+                if record.value is None:
+                    refuse_tombstone(batch, record, self.settings.tombstones)
+                else:
                     entries.append((STREAM_RULE.filled(self.settings.stream, record), self._fields(record)))
             except RejectedRecord as error:
                 batch.reject(record, str(error))

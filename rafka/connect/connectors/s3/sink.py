@@ -26,6 +26,7 @@ from rafka.connect.connectors.s3.arrow import EPOCH
 from rafka.connect.connectors.s3.errors import connector_errors
 from rafka.connect.connectors.s3.manifest import PartitionManifest, check_conditions
 from rafka.connect.connectors.s3.parquet import ParquetType, looks_like_seconds, parquet_file, typed_row
+from rafka.connect.connectors.tombstones import Tombstones, refuse_tombstone
 from rafka.connect.pipeline.field_types import without_wrappers
 from rafka.connect.records import to_json
 from rafka.connect.settings import check_range
@@ -56,10 +57,12 @@ class S3SinkSettings(BucketSettings):
     """Whether the folders become record_date=… and record_hour=… if a record has a field date or hour."""
     columns: dict[str, ParquetType] = attrs.field(factory=dict)
     """Parquet: the types of some columns, such as { celsius = "double" }. Those of the others are inferred."""
-    source_types: bool = False
+    source_types: bool = True
     """Parquet: whether the other columns get the types that their source or schema declares."""
-    metadata: bool = False
-    """Whether rows get _key, _timestamp, _partition and _offset. Without it, tombstones are skipped."""
+    metadata: bool = True
+    """Whether rows get _key, _timestamp, _partition and _offset. A tombstone is then a row with only these."""
+    tombstones: Tombstones = "reject"
+    """With skip, tombstones are left out. Otherwise they are rejected if rows have no metadata."""
     every: timedelta = timedelta(minutes=1)
     """The longest time that a record waits for its file."""
     max_records: int = 100_000
@@ -72,8 +75,8 @@ class S3SinkSettings(BucketSettings):
             super().__attrs_post_init__()
         check_range("max_records", self.max_records, 1, 10_000_000)
         check_range("max_bytes", self.max_bytes, 1, 1 << 30)
-        if (self.columns or self.source_types) and self.format != "parquet":
-            raise SettingError("columns" if self.columns else "source_types", "only Parquet has columns")
+        if self.columns and self.format != "parquet":
+            raise SettingError("columns", "only Parquet has columns")
 
 
 class S3Sink(SinkConnector):
@@ -127,17 +130,21 @@ class S3Sink(SinkConnector):
             topic_partition: defaultdict(list) for topic_partition in batch.offsets
         }
         names: dict[str, set[str]] = defaultdict(set)
+        settings = self.settings
+        keeps_types = settings.source_types and settings.format == "parquet"
         for record in batch.records:
             assert record.origin is not None
-            if record.value is not None or self.settings.metadata:
-                try:
-                    plain = record if self.settings.source_types else without_wrappers(record)
-                    row, folder = self._row(plain, names[record.topic]), self._folder(plain)
-                except RejectedRecord as error:
-                    batch.reject(record, str(error))
-                else:
-                    topic_partition = TopicPartition(record.origin.topic, record.origin.partition)
-                    rows[topic_partition][folder].append((row, record.value_schema))
+            if record.value is None and (settings.tombstones == "skip" or not settings.metadata):
+                refuse_tombstone(batch, record, settings.tombstones)
+                continue
+            try:
+                plain = record if keeps_types else without_wrappers(record)
+                row, folder = self._row(plain, names[record.topic]), self._folder(plain)
+            except RejectedRecord as error:
+                batch.reject(record, str(error))
+            else:
+                topic_partition = TopicPartition(record.origin.topic, record.origin.partition)
+                rows[topic_partition][folder].append((row, record.value_schema))
         for topic_partition, covered in batch.offsets.items():
             manifest = self._manifests[topic_partition]
             offset = self.context.ledger.advanced(topic_partition, covered, manifest.offset)
@@ -179,6 +186,10 @@ class S3Sink(SinkConnector):
             content = {} if content is None else fields_of(record)
         if self.settings.metadata:
             assert record.origin is not None
+            if taken := content.keys() & METADATA.keys():
+                raise RejectedRecord(
+                    f"its field {min(taken)} is a column of the metadata: rename it, or set metadata = false"
+                )
             metadata = (
                 _key_cell(record.key),
                 _time_ms(record),

@@ -1,0 +1,17 @@
+"""What the sinks do with a tombstone if their destination cannot express a deletion."""
+
+from typing import Literal, TypeAlias
+
+from rafka.connect.records import ConnectRecord, SinkBatch
+from rafka.formats.table_header import MOVED_HEADER
+
+Tombstones: TypeAlias = Literal["reject", "skip"]
+
+
+def refuse_tombstone(batch: SinkBatch, record: ConnectRecord, setting: Tombstones) -> None:
+    """Reject a tombstone, unless the setting skips it, or its row has only moved to another partition."""
+    if setting == "reject" and MOVED_HEADER not in record.headers:
+        batch.reject(
+            record,
+            'it is a tombstone, and this sink cannot delete: to leave deletions out, set tombstones = "skip"',
+        )
