@@ -44,13 +44,23 @@ def bucket(s3):
 def test_each_record_is_in_one_file_wherever_the_worker_dies(s3):
     records = [{"n": n} for n in range(3)]
     assert (
-        check_sink(S3Sink, lambda: s3.settings | {"prefix": unique(), "max_records": 2}, records, rows)
+        check_sink(
+            S3Sink,
+            lambda: s3.settings | {"prefix": unique(), "max_records": 2, "metadata": False},
+            records,
+            rows,
+        )
         == records
     )
 
 
 def test_the_files_of_a_topic_that_is_made_anew_replace_none_of_the_old(s3):
-    check_sink_topics(S3Sink, lambda: s3.settings | {"prefix": unique()}, [{"n": n} for n in range(3)], rows)
+    check_sink_topics(
+        S3Sink,
+        lambda: s3.settings | {"prefix": unique(), "metadata": False},
+        [{"n": n} for n in range(3)],
+        rows,
+    )
 
 
 def test_a_crash_after_any_request_of_a_commit_leaves_all_or_nothing(s3):
@@ -174,7 +184,7 @@ def test_a_transforms_times_and_ids_become_text_without_quotes():
 @pytest.mark.parametrize("kind", ["parquet", "jsonl", "jsonl.gz"])
 def test_the_source_reads_what_the_sink_writes(bucket, kind):
     records = [{"id": n, "text": "é\n"} for n in range(3)]
-    SinkHarness(S3Sink, bucket | {"format": kind}).write(records)
+    SinkHarness(S3Sink, bucket | {"format": kind, "metadata": False}).write(records)
     found = SourceHarness(S3Source, bucket | {"follow": False, "key": "id"}).read()
     assert [(one.key, json.loads(one.value)) for one in found] == [(b"%d" % n, records[n]) for n in range(3)]
 
@@ -339,7 +349,7 @@ def test_a_wrong_key_is_named_but_not_shown(bucket):
 def test_the_environment_does_not_redirect_an_endpoint(bucket, monkeypatch):
     monkeypatch.setenv("AWS_ENDPOINT_URL_S3", f"http://127.0.0.1:{steady_port()}")
     SinkHarness(S3Sink, bucket).write([{"n": 1}], timeout_s=20)
-    assert rows(bucket) == [{"n": 1}]
+    assert [row["n"] for row in rows(bucket)] == [1]
 
 
 def test_a_name_that_cannot_be_listed_is_not_waited_for():
