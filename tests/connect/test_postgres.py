@@ -15,6 +15,7 @@ from rafka.connect import FatalError
 from rafka.connect.connectors.postgres.sink import PostgresSink
 from rafka.connect.connectors.postgres.source import PostgresSource
 from rafka.connect.testing import SinkHarness, check_source
+from rafka.formats.table_header import PARTIAL_HEADER
 from tests.connect.postgres.server import BIG, PASSWORD, pairs, postgres_server, started
 from tests.connect.services import MARKS, wait_until
 from tests.connect.support import Run, committed, documented, unique, values
@@ -133,6 +134,7 @@ def test_an_unchanged_large_value_is_read_left_out_or_marked(database):
         None,
         "__debezium_unavailable_value",
     ]
+    assert [PARTIAL_HEADER in one.records[1].headers for one in harnesses] == [False, True, False]
     database.run(f"UPDATE {table} SET id = 2")
     assert values(harnesses[1].read(4))[2:] == [None, {"id": 2, "n": 1, "big": big}]
 

@@ -4,6 +4,7 @@ import random
 from concurrent.futures import ThreadPoolExecutor, wait
 from contextlib import closing, contextmanager
 
+import attrs
 import pytest
 from hypothesis import HealthCheck, given
 from hypothesis import settings as examples
@@ -116,7 +117,7 @@ class UpsertSinkTests:
         shop = DataType("int32", native=NativeType("postgres", "integer"))
         other = ConnectRecord({"id": 1, "shop": 2}, {"shop": 2}, key_schema=struct_type({"shop": shop}))
         harness_of(database, table := unique()).write([row(1, shop=1)])
-        with pytest.raises(FatalError, match="change the primary key, or set key"):
+        with pytest.raises(FatalError, match="give the table the key of its source"):
             store(database, [other], table=table)
         for records in (wider, [ConnectRecord(None, wider[1].key)]):
             with pytest.raises(FatalError, match="change the primary key, or set key"):
@@ -226,6 +227,28 @@ class UpsertSinkTests:
             headers = (*headers, TableHeader(dict.fromkeys(declared, "int64")).encode())
         harness.write([ConnectRecord({"id": 1, "total": 100}, {"id": 1}, headers=headers)])
         assert rows(database, table) == [(1, 100, coupon, 7, 8)]
+
+    @pytest.mark.parametrize("form", ["json", "link", "connect"])
+    def test_a_large_value_that_a_capture_has_left_out_stays(self, database, form):
+        kinds = {"id": ("int32", "integer"), "n": ("int32", "integer"), "big": ("string", "text")}
+        declared = struct_type(
+            {
+                name: DataType(kind, native=NativeType("postgres", native))
+                for name, (kind, native) in kinds.items()
+            }
+        )
+        key_type = struct_type({"id": declared.by_name["id"]})
+        records = [
+            ConnectRecord(fields, {"id": 1}, value_schema=declared, key_schema=key_type)
+            for fields in ({"id": 1, "n": 1, "big": "large"}, {"id": 1, "n": 2})
+        ]
+        table = unique()
+        if form == "connect":  # its schema fits each record, so only the header tells
+            with pytest.raises(FatalError, match="missing_fields"):
+                store(database, carried(records, form), table=table)
+            records[1] = attrs.evolve(records[1], headers=(PARTIAL_HEADER,))
+        store(database, carried(records, form), table=table)
+        assert rows(database, table) == [(1, 2, "large")]
 
     def test_a_partial_record_keeps_the_columns_that_an_insert_would_need(self, database):
         needs = [

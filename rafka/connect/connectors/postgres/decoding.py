@@ -13,6 +13,8 @@ from collections import deque
 from collections.abc import Iterator
 from typing import Any
 
+import attrs
+
 from rafka.connect.connector import ConnectorContext
 from rafka.connect.connectors.postgres.comparison import SnapshotOrder
 from rafka.connect.connectors.postgres.large_values import IncompleteUpdate, LargeValueReader
@@ -37,6 +39,7 @@ from rafka.connect.connectors.sql.chunks import BATCH_BYTES, CELL_BYTES
 from rafka.connect.connectors.sql.snapshots import GoneRows, delete_all_rows
 from rafka.connect.errors import RejectedRecord
 from rafka.connect.records import ConnectRecord, SourceBatch
+from rafka.formats.table_header import PARTIAL_HEADER
 
 PLACEHOLDER = "__debezium_unavailable_value"
 OPERATIONS = {"insert": "c", "update": "u", "delete": "d"}
@@ -179,7 +182,13 @@ class WalDecoder:
         if update.is_moved:
             self._add(batch, layout, "u", before, after, change.lsn, changes_key=True)
         else:
+            first = len(batch.records)
             self._add(batch, layout, "u", before if layout.has_whole_old_rows else None, after, change.lsn)
+            if any(layout.reader.names[index] not in after for index in update.missing):
+                batch.records[first:] = [
+                    attrs.evolve(record, headers=(*record.headers, PARTIAL_HEADER))
+                    for record in batch.records[first:]
+                ]
         return True
 
     def _add(

@@ -11,6 +11,7 @@ from typing import Any, Final
 
 from rafka.connect.connectors.sql.database import OFFSETS_TABLE, SqlDatabase
 from rafka.connect.records import ConnectRecord, fields_of, from_json
+from rafka.connect.typed.link import TYPED_HEADER
 from rafka.formats.column_traits import POSTGRES
 from rafka.formats.table_header import PARTIAL_HEADER, table_header
 
@@ -47,9 +48,9 @@ def meaning_of_missing(record: ConnectRecord, setting: str | None) -> MissingFie
         return MissingField.NULL
     # The transform `cast` declares single fields, which says nothing about the row.
     describes_row = fields.keys() <= {*declared, *(header.columns if header else ())}
-    # Avro cannot leave a field out, so a pipeline writes a partial record with a schema that fits it exactly.
-    is_registered = stored.startswith(b"\0")
-    is_whole = describes_row and (lacks_declared or not is_registered)
+    # In the registry's formats and Kafka Connect's, a pipeline gives a partial record a schema that fits it exactly.
+    is_linked = origin is not None and any(name == TYPED_HEADER for name, _ in origin.headers)
+    is_whole = describes_row and (lacks_declared or header is not None or is_linked)
     return MissingField.NULL if is_whole else MissingField.UNKNOWN
 
 
