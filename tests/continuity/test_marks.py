@@ -77,7 +77,7 @@ def test_a_mark_shows_downstream_until_its_origin_is_accepted(broker, catalog):
     command(broker, "sql", "CREATE MATERIALIZED VIEW doubled AS SELECT 2 * n AS n FROM counts")
     catalog.session.perform(mark_diverged, catalog.definitions()["counts"].application, ["orders"], [GAP])
     warning = "doubled may be wrong, because view counts has diverged: orders-0 has a gap"
-    assert warning in command(broker, "sql", "FROM doubled")
+    assert warning in command(broker, "sql", "FROM doubled", code=3)
     assert warning in command(broker, "sql", "SHOW VIEWS")
     assert b'rafka_view_diverged{view="doubled"} 1' in metrics_text(catalog)
     assert "view doubled has diverged: its input comes from view counts" in command(broker, "health", code=1)

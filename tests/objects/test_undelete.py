@@ -313,8 +313,8 @@ def test_a_sink_and_a_view_count_each_record_once_across_an_undelete(site, tmp_p
     def write(numbers):
         site.produce("readings", [b'{"n":%d,"site":"a"}' % number for number in numbers])
 
-    def run_programs(total):
-        site.run("connect", "run", "--once", pipeline)
+    def run_programs(total, code=0):
+        site.run("connect", "run", "--once", pipeline, code=code)
         words = ("sql", "--run", "--state-dir", tmp_path / "state", "-b", site.bootstrap)
         with subprocess.Popen([sys.executable, "-m", "rafka", *words]) as views:
             try:
@@ -342,7 +342,7 @@ def test_a_sink_and_a_view_count_each_record_once_across_an_undelete(site, tmp_p
     until(lambda: not site.admin.describe_group("connect-sink").members, "the session expires", seconds=90)
     site.restore("readings", "--keep-offsets", "--at", point)
     write([8, 16])
-    run_programs(total=31)
+    run_programs(total=31, code=3)  # the sink keeps a record that the restored topic lacks
     assert re.findall(r'"n": ?(\d+)', output.read_text()) == ["1", "2", "4", "8", "16"]
 
 

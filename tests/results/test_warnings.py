@@ -105,7 +105,7 @@ def test_readers_are_warned_while_a_view_lacks_the_records_that_did_not_fit_a_gu
     chain.write("orders", {2: {"who": "ann", "amount": 19.99}})
     chain.enter_context(chain.run_views())
     wait_until(lambda: committed(chain.broker, "totals-failed"))
-    assert "it has skipped records" in chain.command("sql", "FROM totals").stderr
+    assert "it has skipped records" in chain.command("sql", "FROM totals", code=3).stderr
     assert sorted(chain.diverged()) == ["report", "totals"]
     assert "(--column) with CREATE OR REPLACE" in chain.command("health", "--strict", code=1).stdout
     chain.command("health", code=1)

@@ -19,6 +19,7 @@ from rafka.connect.catalogue import TOPIC, ConnectorRole, find_connector, settin
 from rafka.connect.connectors.debezium.settings import DebeziumSettings
 from rafka.connect.connectors.sql.database import UpsertSettings
 from rafka.connect.errors import SettingError
+from rafka.connect.pipeline.old_rows import TableTransforms
 from rafka.connect.pipeline.topics import (
     NAME_RULE,
     PLACEHOLDER,
@@ -230,6 +231,7 @@ def _tasks(top: _TopLevel, name: str, reader: SettingsReader) -> tuple[ConnectTa
     shared: dict[str, Any] = {"pipeline": name, "dead_letters": top.dead_letters, "scrub": reader.scrub}
     if isinstance(sink.get("settings"), UpsertSettings):
         shared["sink_key"] = sink["settings"].key
+    shared["table_rules"] = TableTransforms
     shared["skips_gaps"] = top.gaps == "skip"
     shared["has_rows"] = _captures_rows(source, top)
     if "writes" in sink and ("reads" in source or shared["has_rows"]):

@@ -43,11 +43,11 @@ def _bare(transform: RecordTransform) -> RecordTransform:
 
 
 def _applies(transform: RecordTransform, record: ConnectRecord) -> bool:
-    while not isinstance(transform, LimitedTransform):
-        if not hasattr(transform, "transform"):
-            return True
-        transform = transform.transform
-    return any(fnmatchcase(record.topic, pattern) for pattern in transform.patterns)
+    """Whether the setting `only` lets a transform see a record. A dry run has one more wrapper around it."""
+    for layer in (transform, getattr(transform, "transform", None)):
+        if isinstance(layer, LimitedTransform):
+            return any(fnmatchcase(record.topic, pattern) for pattern in layer.patterns)
+    return True
 
 
 def reshaped(transforms: Iterable[RecordTransform], record: ConnectRecord) -> list[ConnectRecord]:

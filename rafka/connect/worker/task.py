@@ -115,6 +115,8 @@ class ConnectTask:
     is_compactable: bool = True
     """Whether the latest record of each key in an output topic is enough: it is one whole row, and no other's."""
     transforms: Sequence[RecordTransform] = ()
+    table_rules: "Callable[[ConnectTask], Callable[[ConnectRecord], list[ConnectRecord]]] | None" = None
+    """Makes the function that applies the transforms if the task keeps a table. See `pipeline/old_rows.py`."""
     definition: str = ""
     """A short hash of the settings that decide which rows the pipeline writes, and where. Its first task has it."""
     dead_letters: str | None = None
@@ -209,9 +211,7 @@ class ConnectTask:
 
     @cached_property
     def _table_transforms(self) -> Callable[[ConnectRecord], list[ConnectRecord]] | None:
-        from rafka.connect.pipeline.old_rows import TableTransforms  # it imports this module
-
-        return TableTransforms(self) if self.keeps_table else None
+        return self.table_rules(self) if self.table_rules and self.keeps_table else None
 
     def transformed(self, record: ConnectRecord) -> list[ConnectRecord]:
         """Apply all transforms. Raises RejectedRecord, and FatalError if one would leave an old row in a table."""

@@ -130,7 +130,7 @@ class LineageGraph:
         self.nodes: dict[str, LineageNode] = {}
         self.protections: dict[str, TopicProtections] = {}
         self.warnings: list[str] = []
-        """A sentence for each share group whose dead letters the brokers drop."""
+        """A sentence for each share group whose dead letters the brokers cannot write."""
         self.expiring_tables: list[str] = []
         """A sentence for each topic in which the rows that a pipeline has written expire."""
         self.unchecked: dict[str, str] = {}

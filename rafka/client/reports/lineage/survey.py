@@ -131,7 +131,7 @@ class LineageSurvey:
         self.forks: dict[str, str] = {}
         """The parent of each fork."""
         self.warnings: list[str] = []
-        """A sentence for each share group whose dead letters the brokers drop."""
+        """A sentence for each share group whose dead letters the brokers cannot write."""
         self.unchecked: dict[str, str] = {}
         """Each thing that may be missing from the survey, with the reason."""
         self.failures: dict[str, str] = {}
