@@ -156,11 +156,11 @@ def describe(*, names: tuple[str, ...], everyone: bool, bootstrap: str, as_json:
 
 
 def _warn_of_held_letters(cluster: ConnectionPool, name: str) -> None:
-    from rafka.client.dead_letters.share_groups import drop_warnings, share_queues
+    from rafka.client.dead_letters.share_groups import queue_warnings, share_queues
 
     with suppress(RafkaError):
         queues = run(cluster, lambda _: share_queues([name]))
-        for warning in run(cluster, lambda topology: drop_warnings(topology, queues)):
+        for warning in run(cluster, lambda topology: queue_warnings(topology, queues)):
             click.echo(printable(f"warning: {warning}"), err=True)
 
 

@@ -80,7 +80,7 @@ class RedriveProgress(NamedTuple):
         match _numbers_in(batch_text.translate(_SHOW_DIGITS)):
             case [producer_id, started_ms, first, *distances]:
                 offsets = first, *(first + distance for distance in distances)
-                pending = PendingBatch(producer_id, started_ms, offsets)
+                pending: PendingBatch | None = PendingBatch(producer_id, started_ms, offsets)
             case _:
                 pending = None
         return cls(position, singles, pending, tuple(reversed(skipped)))

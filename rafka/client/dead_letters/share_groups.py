@@ -36,7 +36,7 @@ def share_queues(groups: Collection[str]) -> Steps[dict[str, str]]:
     return {group: name_beside(group, queue) for group, queue in queues.items()}
 
 
-def drop_warnings(
+def queue_warnings(
     topology: Topology, queues: Mapping[str, str], silent: Collection[int] = ()
 ) -> Steps[list[str]]:
     """Return a sentence for each group in `queues` whose letters the brokers hold back."""

@@ -10,7 +10,7 @@ from typing import Final, NamedTuple
 
 from rafka.client.configs import alter_configs, check_as, config_values, setting_steps
 from rafka.client.dead_letters.letters import QUEUE_ENABLED, QUEUE_SETTING, TRACEBACKS_SUFFIX
-from rafka.client.dead_letters.share_groups import QUEUE_PREFIX, drop_warnings, setting_of
+from rafka.client.dead_letters.share_groups import QUEUE_PREFIX, queue_warnings, setting_of
 from rafka.client.dead_letters.topics import ensure_lasting_topic
 from rafka.client.errors import BrokerError, ClientError, NotAuthorized, Unanswered, check, is_retriable
 from rafka.client.network.discovery import fetch_metadata
@@ -66,7 +66,7 @@ def declare_queue(topology: Topology, group: str, topics: Sequence[str]) -> Step
             result.warnings.append(f"share group {group} retries without a pause: {error}")
     wanted = {**QUEUE_SETTINGS, QUEUE_SETTING: dead_letters}
     result.changes.extend((yield from add_group_settings(topology, group, wanted, own)))
-    result.warnings.extend((yield from drop_warnings(topology, {group: dead_letters})))
+    result.warnings.extend((yield from queue_warnings(topology, {group: dead_letters})))
     return result
 
 

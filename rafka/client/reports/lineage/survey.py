@@ -20,7 +20,7 @@ import attrs
 
 from rafka.client.capabilities import is_rafka
 from rafka.client.catalogs import team_topics
-from rafka.client.dead_letters.share_groups import drop_warnings, share_queues
+from rafka.client.dead_letters.share_groups import queue_warnings, share_queues
 from rafka.client.errors import ClientError, NotAuthorized, Unanswered, Unsupported, check
 from rafka.client.group.requests import read_offsets
 from rafka.client.mirrors.status import MirrorStatus, merged
@@ -276,7 +276,7 @@ class LineageSurvey:
         for group_id, group in self.groups.items():
             group.dead_letters = queues.get(group_id, "")
         with suppress(ClientError):
-            self.warnings = yield from drop_warnings(self._topology, queues, self._prober.silent)
+            self.warnings = yield from queue_warnings(self._topology, queues, self._prober.silent)
 
     def _find_mirrors_and_forks(self, detail: LineageDetail) -> Steps[None]:
         prober = self._prober
