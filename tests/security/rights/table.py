@@ -155,11 +155,11 @@ TOPICS_AND_GROUPS = [
 ]
 
 DEAD_LETTERS = [
-    reads("dead-letters list", r"@dlq +\d|@workers are dropped", DISMISS, scenes.queue),
+    reads("dead-letters list", r"@dlq +\d|@workers cannot be written", DISMISS, scenes.queue),
     reads("dead-letters show @dlq", r"source .*|value .*", REDRIVE, scenes.queue),
     changes("dead-letters redrive @dlq --yes", r"letter from \S+|@workers|redrove .*", REDRIVE, scenes.queue),
     changes("dead-letters dismiss @dlq --yes", r"dismissed .*", DISMISS, scenes.queue),
-    reads("GET /dead-letters", r"@dlq|@workers are dropped", DISMISS, scenes.queue),
+    reads("GET /dead-letters", r"@dlq|@workers cannot be written", DISMISS, scenes.queue),
     reads("GET /dead-letters/@dlq", r"@jobs-0 at 0", REDRIVE, scenes.queue),
     *long(
         changes("POST /dead-letters/@dlq", r"@workers|Redrove 1 letter", REDRIVE, scenes.queue),
@@ -174,7 +174,7 @@ PROGRAMS = [
     reads("lineage @orders --json", r"export|@readers", READER, scenes.used_orders),
     changes("lineage --accept @export", r"accepted .*", EXPORT, scenes.diverged),
     changes("lineage --forget @export", r"forgot .*", EXPORT, scenes.used_orders),
-    reads("health", r"healthy|@workers are dropped", SEE_CLUSTER, scenes.queue),
+    reads("health", r"healthy|@workers cannot be written", SEE_CLUSTER, scenes.queue),
     reads("health --strict", r"@export.* diverged", SEE_CLUSTER, scenes.diverged),
     changes("compare @east --pipelines {folder}", r"same table|corrects", PIPELINE, scenes.shared_table),
     changes("rebuild @east --pipelines {folder}", r"same table|\d+ deleted", PIPELINE, scenes.shared_table),
