@@ -49,6 +49,7 @@ from rafka.core.config.setting import entries
 from rafka.core.config.topic import LEGAL_HOLD, MIRRORING, PRESERVE, READ_ONLY
 from rafka.core.metadata.mirrors.model import PAUSED, MirrorAction
 from rafka.core.metadata.tenants.settings import NEW_ID
+from rafka.core.metadata.topics.creation import SAFE_MIN_ISR
 from rafka.core.quota.entity import USER, QuotaEntity, entity_text
 from rafka.core.security.acl.model import Acl
 from rafka.core.security.sasl.scram import SCRAM_MECHANISMS
@@ -276,6 +277,8 @@ def _topic_settings(name: str, topic: WantedTopic, existing: ObservedTopic) -> D
         yield ContentsProblem("topic", name, why, is_temporary=True)
     inherits = existing.is_mirrored or FORK_OF in topic.settings
     spared = existing.settings if inherits else {*RECORDED_STATE, *_SAFEGUARDS, *topic.settings}
+    if topic.replication_factor is None and existing.settings.get(MIN_IN_SYNC) == SAFE_MIN_ISR:
+        spared = {*spared, MIN_IN_SYNC}  # the controller sets it together with the default replication factor
     yield from _edits("topic", name, settings, existing.settings, SettingsEdit, spared, existing.retention)
 
 

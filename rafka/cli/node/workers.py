@@ -31,7 +31,15 @@ import click
 from rafka.cli.main import main
 from rafka.core.backoff import Backoff
 from rafka.core.config.advertised import with_advertised_hosts
-from rafka.core.config.quorum import BOOTSTRAP, BROKER, CLUSTER_ID, CONTROLLER_NAMES, OFFSETS_REPLICAS, ROLES
+from rafka.core.config.quorum import (
+    BOOTSTRAP,
+    BROKER,
+    CLUSTER_ID,
+    CONTROLLER_NAMES,
+    DEFAULT_REPLICAS,
+    OFFSETS_REPLICAS,
+    ROLES,
+)
 from rafka.core.config.security.listeners import override_name
 from rafka.core.config.setting import entries
 from rafka.core.config.settings import Settings
@@ -198,7 +206,8 @@ def plan(base: Settings, count: int) -> list[dict[str, str]]:
         shared["listeners"] += f",CONTROLLER://{controller}"
         shared |= {ROLES: "broker,controller", CONTROLLER_NAMES: "CONTROLLER", BOOTSTRAP: controller}
         shared = _controller_security(base) | shared | _protocol_map(base)
-        shared.setdefault(OFFSETS_REPLICAS, "1")
+        # Further replicas would be on the same machine.
+        shared = {DEFAULT_REPLICAS: "1", OFFSETS_REPLICAS: "1"} | shared
         shared = with_advertised_hosts(shared, socket.getfqdn)
     plans = [_of_worker(shared, base.node_id, index) for index in range(count)]
     for worker_settings in plans:

@@ -150,7 +150,8 @@ BROKER_SETTINGS: dict[str, Setting] = table(
         "default.replication.factor",
         ConfigType.INT,
         "1",
-        "The default replication factor of a new topic.",
+        "The default replication factor of a new topic. If unset, it is 3, or the number of brokers if that is "
+        "less, and such a topic with 3 replicas gets min.insync.replicas=2 unless the cluster sets that.",
         low=1,
     ),
     Setting("delete.topic.enable", ConfigType.BOOLEAN, "true", "Whether topics can be deleted."),

@@ -28,6 +28,7 @@ INTER_BROKER: Final = "inter.broker.listener.name"
 TRANSPORT: Final = "inter.node.transport"
 TCP, UCX = "tcp", "ucx"
 UCX_POLL: Final = "inter.node.ucx.poll.us"
+DEFAULT_REPLICAS: Final = "default.replication.factor"
 OFFSETS_REPLICAS: Final = "offsets.topic.replication.factor"
 STATIC_QUORUM_REMEDY = (
     f"on Kafka 4.1 or later, upgrade to kraft.version=1 with kafka-features.sh, then set {BOOTSTRAP} "

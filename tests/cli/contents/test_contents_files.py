@@ -151,6 +151,14 @@ def test_a_fork_keeps_what_it_has_inherited(declared, pruned):
     assert ([one.edit.changes for one in plan.actions], plan.problems) == (pruned, [])
 
 
+@pytest.mark.parametrize(("factor", "pruned"), [(None, []), (3, [{"min.insync.replicas": None}])])
+def test_the_minimum_that_comes_with_the_default_replicas_is_not_pruned(factor, pruned):
+    topic = ObservedTopic(bytes(16), 1, frozenset([3]), 3, 2, settings={"min.insync.replicas": "2"})
+    wanted = WantedContents(topics={"t": WantedTopic(replication_factor=factor)})
+    plan = plan_contents(wanted, ObservedContents(topics={"t": topic}), prune=True)
+    assert [one.edit.changes for one in plan.actions] == pruned
+
+
 def test_a_prefix_covers_only_the_kinds_that_the_files_are_about(tmp_path):
     assert wanted_in(tmp_path, "a.toml", "", ["a"]).prefixes == {}
     assert wanted_in(tmp_path, "a.toml", 'prefixes = "b"\n[topics]', ["a"]).prefixes == {"topic": ("b", "a")}

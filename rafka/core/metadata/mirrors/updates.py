@@ -74,6 +74,7 @@ from rafka.core.metadata.topics.creation import (
     PARTITIONS_MAX,
     TopicPlan,
     check_collision,
+    default_durability,
     default_factor,
     new_partitions,
     partition_record,
@@ -281,7 +282,8 @@ def _create(
         default_factor(name, context), min(wanted.replication_factor, len(context.image.brokers))
     )
     protections = _protections(mirror, wanted, context)
-    settings = _followed(mirror, wanted) | protections
+    durability = {} if mirror.replication_factor else default_durability(name, similar_factor, context)
+    settings = durability | _followed(mirror, wanted) | protections
     if ENCRYPTION_KEY in protections:
         keyed = with_encryption(name, {ENCRYPTION_KEY: protections[ENCRYPTION_KEY]}, context)
         # If this cluster cannot use the key, only a mirror without NEEDS_KEY goes on.

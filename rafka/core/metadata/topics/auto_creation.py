@@ -8,11 +8,18 @@ from typing import Final
 
 from rafka.core.api.create_topics_request import CreatableTopic, CreatableTopicConfig
 from rafka.core.config.coordinators import STATE_TOPIC_PREFIXES
+from rafka.core.config.quorum import DEFAULT_REPLICAS
 from rafka.core.errors import ErrorCode
 from rafka.core.metadata.decision import ControllerContext, Refusal
 from rafka.core.metadata.features import SHARE_FEATURE, TRANSACTION_FEATURE
 from rafka.core.metadata.image import Image
-from rafka.core.metadata.topics.creation import TopicPlan, default_count, default_factor, plan_topic
+from rafka.core.metadata.topics.creation import (
+    USE_DEFAULT,
+    TopicPlan,
+    default_count,
+    default_factor,
+    plan_topic,
+)
 from rafka.core.metadata.topics.names import (
     AUDIT_TOPIC,
     CLUSTER_METADATA,
@@ -77,10 +84,11 @@ def absent(name: str) -> Refusal:
 
 
 def _plain(name: str, context: ControllerContext) -> CreatableTopic:
+    is_factor_set = DEFAULT_REPLICAS in context.settings.given
     return CreatableTopic(
         name=name,
         num_partitions=default_count(name, context),
-        replication_factor=default_factor(name, context),
+        replication_factor=default_factor(name, context) if is_factor_set else USE_DEFAULT,
     )
 
 

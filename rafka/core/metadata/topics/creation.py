@@ -7,9 +7,11 @@ order of the checks and the error messages.
 """
 
 from collections.abc import Mapping, Sequence
+from typing import Final
 
 from rafka.core.api.create_topics_request import CreatableReplicaAssignment, CreatableTopic
 from rafka.core.config.combinations import TopicOperation
+from rafka.core.config.quorum import BROKER, DEFAULT_REPLICAS
 from rafka.core.config.racks import LEADER_RACK
 from rafka.core.config.remote.tiering import is_diskless
 from rafka.core.config.resolve import topic_value
@@ -19,6 +21,7 @@ from rafka.core.config.topic import TOPIC_SETTINGS, kinds_in
 from rafka.core.errors import ErrorCode
 from rafka.core.message import Message
 from rafka.core.message.base import replaced
+from rafka.core.metadata.bootstrap_records import MIN_ISR
 from rafka.core.metadata.configs.racks import in_rack, refusal_of_racks
 from rafka.core.metadata.configs.topic_bounds import bounded_default, refusal_of_count
 from rafka.core.metadata.configs.topic_configs import checked
@@ -40,6 +43,9 @@ from rafka.core.types import ReplicaIds, Uuid
 PARTITIONS_MAX = 10_000
 """How many partitions one request may create."""
 USE_DEFAULT = -1
+SAFE_REPLICAS: Final = 3
+SAFE_MIN_ISR: Final = "2"
+"""With these, an acknowledged record is on two disks, and writes go on while one broker is down."""
 
 
 @value
@@ -100,6 +106,8 @@ def plan_topic(wanted: CreatableTopic, context: ControllerContext) -> TopicPlan 
     placed = _manual(wanted, context.image) if wanted.assignments else _automatic(wanted, context)
     if isinstance(placed, Refusal):
         return placed
+    if not wanted.assignments and wanted.replication_factor == USE_DEFAULT:
+        configs = default_durability(wanted.name, len(placed[0]), context) | configs
     # Registries and connectors keep their state in one compacted partition, so the minimum count does not apply.
     is_state = len(placed) == 1 and "compact" in configs.get("cleanup.policy", "")
     # An operator may bound the numbers of partitions and replicas, and a tenant's partitions are limited in total.
@@ -283,7 +291,32 @@ def default_count(name: str, context: ControllerContext) -> int:
 
 def default_factor(name: str, context: ControllerContext) -> int:
     """Return the replication factor of a topic whose client names none."""
-    return bounded_default(name, REPLICAS, context.settings.default_replication_factor, context.image)
+    factor = context.settings.default_replication_factor
+    if DEFAULT_REPLICAS not in context.settings.given:
+        factor = max(1, min(SAFE_REPLICAS, _usable_brokers(context)))
+    return bounded_default(name, REPLICAS, factor, context.image)
+
+
+def _usable_brokers(context: ControllerContext) -> int:
+    """Count the brokers that can take replicas, including those that are down or that a new cluster still awaits."""
+    image, settings = context.image, context.settings
+    count = len(image.brokers)
+    if BROKER in settings.membership.roles:
+        # The other voters are probably brokers too, unless the offsets topic is set up for fewer.
+        count = max(count, min(len(context.voters), settings.offsets_topic_replication_factor))
+    return count - sum(map(image.is_cordoned, image.brokers))
+
+
+def default_durability(name: str, factor: int, context: ControllerContext) -> dict[str, str]:
+    """Return the settings that go with a replication factor that neither a client nor the operator has chosen."""
+    given = context.settings.given
+    if factor < SAFE_REPLICAS or DEFAULT_REPLICAS in given or MIN_ISR in given:
+        return {}
+    # A cluster stores its minimum when it is formed, so a stored 1 does not show that anybody has chosen it.
+    if topic_value(TOPIC_SETTINGS[MIN_ISR], {}, context.image.layers())[0] != "1":
+        return {}
+    settings = {MIN_ISR: SAFE_MIN_ISR}
+    return {} if isinstance(checked(name, settings, context), Refusal) else settings
 
 
 def _manual(wanted: CreatableTopic, image: Image) -> list[ReplicaIds] | Refusal:
