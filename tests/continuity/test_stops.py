@@ -128,7 +128,7 @@ def test_an_application_stops_at_a_gap_unless_it_may_skip(broker, tmp_path, gaps
     lose_the_second_payment(broker)
     if gaps == "stop":
         for _ in range(2):
-            stopping = pytest.raises(RafkaError, match=r"payments-0: offsets 1 to 1 .* --accept copier`")
+            stopping = pytest.raises(RafkaError, match=r"offsets 1 to 1 of payments-0 .* --accept copier`")
             with stopping, application(broker, tmp_path) as running:
                 running.wait(60)
         assert copied(broker) == [1]

@@ -45,7 +45,7 @@ def test_rows_changed_by_hand_are_found_and_corrected_under_a_busy_sink(shop, da
         "items", {number: {"name": "a", "price": "1.5", "facts": {"b": 1, "a": 2}} for number in range(20)}
     )
     shop.write("items", {19: None, 4: {"name": "a", "price": None}})
-    shop.start(shop.pipeline("report", "items", database.access | {"table": table}))
+    shop.start(shop.pipeline("report", "items", database.access | {"table": table, "missing_fields": "keep"}))
     wait_until(lambda: database.run(f"SELECT count(*), count(price) FROM {table}")[0] == (19, 18))
     with continually(lambda number: shop.write("items", {10 + number % 5: {"name": str(number)}})):
         assert shop.differences("report") == []

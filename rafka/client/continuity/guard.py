@@ -107,16 +107,20 @@ class ContinuityGuard:
 
     def stop_reason(self) -> str:
         """Return why the program must stop, with the way on, or "". Ask once `store` has nothing left to do."""
-        may_stop = self.may_stop and not self._is_rebuilding
-        for divergence in (*self._findings.values(), *self._record.divergences) if may_stop else ():
-            is_gap = divergence.kind == DivergenceKind.UNREAD
-            if divergence.kind in STOPS_PROGRAM and not (is_gap and self._skips_gaps):
-                cause = named_text(divergence.cause, self._topic_names)
-                accept = f"`rafka lineage --accept {program_name(self._group_id)}`"
-                if self._is_refused:  # the mark is not stored, so nobody can accept it
-                    return f'{cause}: to go on, set gaps = "skip"'
-                return f"{cause}: repair the result as `rafka health` says, or go on with {accept}"
-        return ""
+        if not self.may_stop or self._is_rebuilding:
+            return ""
+        causes = dict.fromkeys(
+            named_text(divergence.cause, self._topic_names)
+            for divergence in (*self._findings.values(), *self._record.divergences)
+            if divergence.kind in STOPS_PROGRAM
+            and not (self._skips_gaps and divergence.kind == DivergenceKind.UNREAD)
+        )
+        if not causes:
+            return ""
+        if self._is_refused:  # the mark is not stored, so nobody can accept it
+            return f'{"; ".join(causes)}: to go on, set gaps = "skip"'
+        accept = f"`rafka lineage --accept {program_name(self._group_id)}`"
+        return f"{'; '.join(causes)}: repair the result as `rafka health` says, or go on with {accept}"
 
     def ignore_stop(self) -> None:
         """Let the program run until its present mark is removed."""

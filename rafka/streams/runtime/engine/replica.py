@@ -15,6 +15,7 @@ from typing import Literal
 
 import attrs
 
+from rafka.client.continuity.guard import deletion_message
 from rafka.client.continuity.notes import OffsetNotes
 from rafka.client.continuity.outputs import OutputEnds
 from rafka.client.errors import ClientError
@@ -224,7 +225,7 @@ class TaskReplica:
             self._progress[partition] = opening.committed[partition].progress
         if offset < start:
             self._environment.report_gap(
-                f"{partition}: offsets {offset} to {start - 1} were deleted before they were read",
+                deletion_message(partition, range(offset, start)),
                 topic_id,
                 is_unread=True,
             )
