@@ -22,7 +22,7 @@ from rafka.streams.operators.keyed import global_tables
 from rafka.streams.operators.keyed.checks import checked_spelling
 from rafka.streams.operators.keys import natural_placing
 from rafka.streams.operators.operation import GlobalSource, Operation, Outlet, Push, Wiring
-from rafka.streams.operators.windows import TimeSpan, span_ms, span_text
+from rafka.streams.operators.windows import TimeSpan, grace_ms, span_ms, span_text
 from rafka.streams.timing.order import above
 
 JoinKind = Literal["inner", "left", "outer"]
@@ -83,14 +83,14 @@ def of_streams(
     combine: _Combine,
     how: JoinKind,
     within: TimeSpan | tuple[TimeSpan, TimeSpan],
-    grace: TimeSpan,
+    grace: TimeSpan | None,
     name: str | None,
 ) -> Flow:
     """Join records that are close in time."""
     keeps = keeps_of(combine, how, "inner", "left", "outer")
     spans = within if isinstance(within, tuple) else (within, within)
     before, after = (span_ms(span, "within", 0) for span in spans)
-    rule = stream_join.JoinRule(combine, before, after, span_ms(grace, "grace", 0), keeps)
+    rule = stream_join.JoinRule(combine, before, after, grace_ms(grace, "A join of two streams"), keeps)
     left = left.placed_like(right, "join-left", _part(name, "left"))
     right = right.placed_like(left, "join-right", _part(name, "right"))
     detail = f"{how}, from {span_text(before)} before to {span_text(after)} after"

@@ -298,10 +298,6 @@ class Stream(Aggregations[V, "Table[K, Any]"], Generic[K, V]):
             raise TopologyError(f"join() takes a stream or a table, not a {type(given).__name__}")
         if within is None:
             raise TopologyError('A join of two streams needs a window, such as within="5m"')
-        if grace is None:
-            raise TopologyError(
-                'A join of two streams must say how long it waits for out-of-order records, such as grace="10s"'
-            )
         return Stream(joins.of_streams(self.flow, given.flow, combine, how, within, grace, name))
 
     def to_table(self, *, name: str | None = None) -> "Table[K, V]":

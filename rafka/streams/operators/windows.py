@@ -97,18 +97,29 @@ def _day_of(zone: str, moment: int) -> tuple[int, int]:
     return bounds if moment < bounds[1] else _day_around(zone, bounds[1])
 
 
-def _ends(grace: TimeSpan, keep: TimeSpan) -> tuple[int, int]:
+def grace_ms(grace: TimeSpan | None, what: str) -> int:
+    """Return a grace period in ms. There is no default, since only the user knows how disordered the input is."""
+    if grace is None:
+        raise TopologyError(
+            f'{what} must say how long it waits for out-of-order records, such as grace="10s"'
+        )
+    return span_ms(grace, "grace", 0)
+
+
+def _ends(grace: TimeSpan | None, keep: TimeSpan) -> tuple[int, int]:
     """Return the grace period and the retention of closed windows, in ms."""
-    return span_ms(grace, "grace", 0), span_ms(keep, "keep", 0)
+    return grace_ms(grace, "A time window"), span_ms(keep, "keep", 0)
 
 
-def tumbling(size: TimeSpan, *, grace: TimeSpan, keep: TimeSpan = "0s") -> Windows:
-    """Return windows of one size, back to back since 1970."""
+def tumbling(size: TimeSpan, *, grace: TimeSpan | None = None, keep: TimeSpan = "0s") -> Windows:
+    """Return windows of one size, back to back since 1970. Like all time windows, they need a `grace`."""
     length = span_ms(size, "The size of a window")
     return Windows("tumbling", length, length, *_ends(grace, keep))
 
 
-def hopping(size: TimeSpan, *, every: TimeSpan, grace: TimeSpan, keep: TimeSpan = "0s") -> Windows:
+def hopping(
+    size: TimeSpan, *, every: TimeSpan, grace: TimeSpan | None = None, keep: TimeSpan = "0s"
+) -> Windows:
     """Return overlapping windows of one size, of which one starts at each multiple of `every`."""
     length, advance = span_ms(size, "The size of a window"), span_ms(every, "every")
     if advance > length:
@@ -123,7 +134,7 @@ def hopping(size: TimeSpan, *, every: TimeSpan, grace: TimeSpan, keep: TimeSpan 
     return Windows("hopping", length, advance, *_ends(grace, keep))
 
 
-def sliding(size: TimeSpan, *, grace: TimeSpan, keep: TimeSpan = "0s") -> Windows:
+def sliding(size: TimeSpan, *, grace: TimeSpan | None = None, keep: TimeSpan = "0s") -> Windows:
     """Return a window for each distinct set of a key's records that are at most `size` apart.
 
     A window includes its end, and becomes final 1 ms later than in Kafka Streams.
@@ -131,7 +142,7 @@ def sliding(size: TimeSpan, *, grace: TimeSpan, keep: TimeSpan = "0s") -> Window
     return Windows("sliding", span_ms(size, "The size of a window"), 0, *_ends(grace, keep))
 
 
-def session(gap: TimeSpan, *, grace: TimeSpan, keep: TimeSpan = "0s") -> Windows:
+def session(gap: TimeSpan, *, grace: TimeSpan | None = None, keep: TimeSpan = "0s") -> Windows:
     """Return windows that last while a key's records are at most `gap` apart.
 
     When sessions merge, a null value deletes each old result. Unlike in Kafka Streams, a record inside a session
@@ -140,7 +151,7 @@ def session(gap: TimeSpan, *, grace: TimeSpan, keep: TimeSpan = "0s") -> Windows
     return Windows("session", span_ms(gap, "The gap of a session"), 0, *_ends(grace, keep))
 
 
-def daily(zone: str, *, grace: TimeSpan, keep: TimeSpan = "0s") -> Windows:
+def daily(zone: str, *, grace: TimeSpan | None = None, keep: TimeSpan = "0s") -> Windows:
     """Return the days of a time zone such as "Europe/Oslo", from midnight to midnight, however long they are.
 
     This needs the system's time zone database, or the package `tzdata`.

@@ -8,6 +8,7 @@ from pathlib import Path
 import rafka
 from rafka.core.errors import RafkaError
 from rafka.streams.dsl.topology import StreamTopology
+from rafka.streams.errors import TopologyError
 
 _OURS = (str(Path(rafka.__file__).parent), importlib.__file__, "<frozen importlib")
 
@@ -30,6 +31,9 @@ def load_topology(target: str) -> StreamTopology:
         sys.path.insert(0, folder)
     try:
         module = importlib.import_module(module_name)
+    except TopologyError as error:
+        place = "".join(f"{frame.filename}, line {frame.lineno}: " for frame in _user_frames(error)[-1:])
+        raise RafkaError(f"{target} cannot be loaded: {place}{error}") from error
     except Exception as error:
         raise RafkaError(f"{target} cannot be loaded:\n{user_traceback(error)}") from error
     if file is not None and Path(getattr(module, "__file__", None) or "").resolve() != file.resolve():
@@ -49,11 +53,15 @@ def load_topology(target: str) -> StreamTopology:
 
 def user_traceback(error: BaseException) -> str:
     """Format an error's traceback without the frames of Rafka and of the import system."""
-    frames = [
-        frame for frame in traceback.extract_tb(error.__traceback__) if not frame.filename.startswith(_OURS)
-    ]
+    frames = _user_frames(error)
     lines = ["Traceback (most recent call last):\n", *traceback.format_list(frames)] if frames else []
     return "".join([*lines, *traceback.format_exception_only(error)]).rstrip()
+
+
+def _user_frames(error: BaseException) -> list[traceback.FrameSummary]:
+    return [
+        frame for frame in traceback.extract_tb(error.__traceback__) if not frame.filename.startswith(_OURS)
+    ]
 
 
 def _split(target: str) -> tuple[Path | None, str, str]:

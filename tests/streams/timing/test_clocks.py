@@ -7,7 +7,17 @@ import pytest
 
 from rafka.client.offsets import TopicPartition
 from rafka.core.types import MonoNs
-from rafka.streams import DroppedRecord, TestDriver, every, session, sliding, stream, table, tumbling
+from rafka.streams import (
+    DroppedRecord,
+    TestDriver,
+    TopologyError,
+    every,
+    session,
+    sliding,
+    stream,
+    table,
+    tumbling,
+)
 from rafka.streams.operators.operation import DropReport
 from rafka.streams.runtime.engine.drops import INTERVAL_MS, DropLog
 from rafka.streams.simulation.generated import GeneratedCase
@@ -179,7 +189,7 @@ def test_dropped_records_are_dead_letters_that_name_their_source(catch):
 
 @pytest.mark.parametrize("window", [tumbling, session, sliding])
 def test_a_time_window_has_no_default_grace(window):
-    with pytest.raises(TypeError, match="grace"):
+    with pytest.raises(TopologyError, match="grace="):
         window("1s")
 
 
