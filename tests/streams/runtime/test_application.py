@@ -356,7 +356,7 @@ def test_records_that_were_deleted_unread_are_named_and_leave_no_lag(site, admin
     admin.delete_records({TopicPartition(site.source, 0): 3})
     with caplog.at_level(logging.WARNING, "rafka.streams"), site.app(gaps="skip"):
         until(lambda: site.broker.committed(site.name)[site.source, 0] == 3, "the gap is committed")
-    assert "offsets 1 to 2 were deleted before they were read" in caplog.text
+    assert f"offsets 1 to 2 of {site.source}-0 were deleted before they were read" in caplog.text
 
 
 def test_processed_records_of_a_repartition_topic_are_deleted(site, admin):
