@@ -118,6 +118,7 @@ def test_a_filter_deletes_a_row_from_a_sources_topic(shop):
 @pytest.mark.usefixtures("orders")
 def test_another_spelling_of_the_same_settings_is_no_change(shop):
     def run(sink, transforms):
+        sink |= {"missing_fields": "null"}
         task = task_of(shop, "copy", "orders", shop.report.access | sink, f"transform = [{transforms}]")
         shop.write("orders", {1: {"status": "open"}})
         return drain(shop.broker, task).is_diverged
