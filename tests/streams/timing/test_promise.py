@@ -125,7 +125,13 @@ def test_a_task_that_is_far_ahead_waits_until_the_slowest_follows():
 
 
 def test_a_task_is_idle_however_late_its_news_comes_but_not_without_any():
-    counts = stream("in").key_by(lambda _: "first").window(tumbling("1s", grace="0s")).count().to_stream()
+    counts = (
+        stream("in")
+        .key_by(lambda _: "first")
+        .window(tumbling("1s", grace="0s"))
+        .count(name="first")
+        .to_stream()
+    )
     topology = counts.key_by(lambda _: "all").window(tumbling("1s", grace="0s")).count().to("out")
     cluster = ListLogs(topology, 2, ahead_records=1, fetch_wait_ms=50)
     write(cluster, 0, [5] * 20)
