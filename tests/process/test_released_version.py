@@ -82,6 +82,9 @@ def test_a_cluster_and_its_programs_are_upgraded_rolled_back_and_finalized_under
     directory = unpack(archived, "broker", tmp_path) / "cluster" if archived else tmp_path
     nodes = Nodes(directory, released)
     if archived:
+        nodes.expected += (
+            "log shortened log=shortened-0 end=0 was=3",
+        )  # the archive's writer has removed it
         for node in nodes.by_id.values():
             in_place(node)
     else:
