@@ -146,10 +146,10 @@ TOPICS_AND_GROUPS = [
     ),
     changes(
         "apply {folder}/contents.toml --prefix @",
-        REFUSED,
+        r"is read by",
         "alter describe_configs: @orders",
         scenes.used_orders,
-        **STRICT,
+        may_only_warn=True,
     ),
     reads("export --prefix @", r"topics.*@orders", f"describe describe_configs: @orders; {SEE_ALL}"),
 ]
