@@ -174,7 +174,8 @@ PROGRAMS = [
     reads("lineage @orders --json", r"export|@readers", READER, scenes.used_orders),
     changes("lineage --accept @export", r"accepted .*", EXPORT, scenes.diverged),
     changes("lineage --forget @export", r"forgot .*", EXPORT, scenes.used_orders),
-    reads("health", r"healthy|@workers cannot be written", SEE_CLUSTER, scenes.queue),
+    # The other scenes of this broker have diverged programs.
+    reads("health --no-strict", r"healthy|@workers cannot be written", SEE_CLUSTER, scenes.queue),
     reads("health --strict", r"@export.* diverged", SEE_CLUSTER, scenes.diverged),
     changes("compare @east --pipelines {folder}", r"same table|corrects", PIPELINE, scenes.shared_table),
     changes("rebuild @east --pipelines {folder}", r"same table|\d+ deleted", PIPELINE, scenes.shared_table),
