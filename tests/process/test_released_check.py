@@ -24,6 +24,10 @@ source = { type = "topic", topic = "orders" }
 transform = [{ type = "filter", field = "total", equals = 5 }]
 sink = { type = "sqlite", path = "report.db" }
 """
+EXPORT = """
+source = { type = "topic", topic = "orders" }
+sink = { type = "file", path = "orders.jsonl" }
+"""
 WINDOWS = """
 from rafka.streams import stream, tumbling
 topology = stream("clicks").window(tumbling("1m")).count().to("counts")
@@ -74,6 +78,7 @@ def test_files_that_the_previous_release_accepts_are_refused_or_get_a_repair(rel
     for file, text in {
         project / "rafka.toml": '[topologies.minutes]\ntarget = "minutes.py:topology"\n',
         project / "minutes.py": WINDOWS,
+        pipelines / "export.toml": EXPORT,
         pipelines / "undecided.toml": FILTER,
         pipelines / "decided.toml": FILTER.replace("5 }", '5, old_rows = "keep" }'),
     }.items():
@@ -84,7 +89,8 @@ def test_files_that_the_previous_release_accepts_are_refused_or_get_a_repair(rel
     with running(tmp_path / "data", cwd=released) as broker:
         done = rafka("upgrade", "check", project, pipelines, "--json", "-b", broker.bootstrap)
     report = json.loads(done.stdout)
-    (refusal,), (repair,) = report["refused_files"], report["repairs"]
+    (refusal,), (sink_repair, filter_repair) = report["refused_files"], report["repairs"]
     assert (done.returncode, report["next"]) == (1, "restart")
     assert re.search(r"project.rafka\.toml:2: .*grace", refusal, re.DOTALL)
-    assert re.search(r"pipeline undecided .* filter on total .* old_rows", repair)
+    assert re.search(r"pipeline undecided .* filter on total .* old_rows", filter_repair)
+    assert re.search(r"pipeline export .* tombstones", sink_repair)

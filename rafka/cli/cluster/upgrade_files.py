@@ -51,10 +51,14 @@ def _restored_environment() -> Iterator[None]:
 
 
 def _pipeline_repairs(file: Path) -> Iterator[str]:
-    """Yield the steps that lack `old_rows`. Only the records show whether they are the rows of a table."""
+    """Yield the steps that need a decision. Only the records show whether they are the rows of a table."""
     pipeline = load_pipeline(file)
     title = f"if pipeline {pipeline.name} carries the rows of a table"
     for task in pipeline.tasks:
+        if getattr(task.settings, "tombstones", "") == "reject" and not getattr(
+            task.settings, "metadata", False
+        ):
+            yield f'{title}, its sink rejects each deletion: to leave them out, set tombstones = "skip" in [sink]'
         if not evolve(task, has_rows=True).keeps_table:
             continue
         for transform in plain_transforms(task):
