@@ -112,6 +112,8 @@ class ConnectTask:
     """The setting `key` of the pipeline's SQL sink."""
     has_rows: bool = False
     """Whether its records are the rows of tables, and not events: those of a capture or of a compacted topic."""
+    may_have_rows: bool = False
+    """Whether an input's settings are hidden, so that it may be a table. Its records then must not expire."""
     is_compactable: bool = True
     """Whether the latest record of each key in an output topic is enough: it is one whole row, and no other's."""
     transforms: Sequence[RecordTransform] = ()
@@ -138,7 +140,7 @@ class ConnectTask:
         if self.is_linked:
             return self.links_table
         if self.reads is not None:
-            return self.keeps_rows
+            return self.has_rows if self.writes.compact is None else self.writes.compact
         return bool(self.writes.compact) or "update" in captured_operations(self.type_name, self.settings)
 
     @property
@@ -148,7 +150,7 @@ class ConnectTask:
             return self.has_rows and (self.links_table or self.keeps_table)
         if self.writes is None:
             return False
-        return self.has_rows if self.writes.compact is None else self.writes.compact
+        return (self.has_rows or self.may_have_rows) if self.writes.compact is None else self.writes.compact
 
     @property
     def compacts(self) -> bool:
