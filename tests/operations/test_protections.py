@@ -128,7 +128,7 @@ def test_an_erasure_names_the_state_of_a_program_that_is_gone(state):
         session.perform(lambda _: create_derived_topic(state, ["people"], 1, {}))
         outcome = erase(session, "people")
     assert [copy.name for copy in outcome.remaining] == [f"topic {state}"]
-    assert (outcome.is_done, outcome.has_failed) == (False, False)
+    assert (outcome.is_done, outcome.has_failed) == (False, True)
 
 
 def test_the_erasures_that_a_paused_mirror_lacks_are_found():

@@ -94,7 +94,7 @@ def test_the_letters_of_a_pipeline_do_not_expire(node, tmp_path):
         sink = { type = "topic", topic = "clean" }
         """
     )
-    CommandLine(node.bootstrap)(f"connect run --once {tmp_path / 'copy.toml'}")
+    CommandLine(node.bootstrap)(f"connect run --once {tmp_path / 'copy.toml'}", code=3)
     assert retention_ms(node, "orders.dlq") == "-1"
 
 

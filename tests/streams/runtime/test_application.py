@@ -21,6 +21,7 @@ from rafka.streams.runtime.engine import machine
 from rafka.streams.runtime.engine.errors import StateUnusable, TopologyChanged
 from rafka.streams.runtime.queries import PartitionQuery, StateUnavailable
 from rafka.streams.runtime.sqlite import SqliteStorage
+from tests.cli.command import CommandLine
 from tests.cli.process import until
 from tests.streams.runtime.applications import QUICK, Site, get, states
 
@@ -199,6 +200,9 @@ def test_state_without_its_offsets_and_offsets_without_their_state_are_refused(s
     )
     if "disk" in lost:
         shutil.rmtree(site.folder / site.name)
+    # The lost positions may be noticed first. Accepting their loss must not let the state through.
+    if "lineage --accept" in str(site.failure(RafkaError)):
+        CommandLine(site.broker.bootstrap)(f"lineage --accept {site.name}")
     assert words in str(site.failure(StateUnusable))
     assert site.output() == [("a", 1)]
 
