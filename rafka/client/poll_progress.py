@@ -9,7 +9,7 @@ import weakref
 from collections.abc import Iterator
 from itertools import islice, repeat
 from operator import index, length_hint
-from typing import Any, Final, SupportsIndex, TypeVar
+from typing import Any, Final, Self, SupportsIndex, TypeVar
 
 T = TypeVar("T")
 L = TypeVar("L", bound=Iterator[Any])
@@ -47,7 +47,6 @@ class PollProgress:
         """Note the end of a poll, and return its records for the application."""
         if records:
             copy = _PolledRecords(records)
-            copy.is_watched = True
             self._records, self._copy = records, copy
             records = copy
         self._is_polling = False
@@ -71,11 +70,11 @@ class PollProgress:
         if has_failed or is_in_loop or self._is_polling:
             return []
         copy = self._copy
-        if copy is None or not copy or copy.is_exhausted:
+        if copy is None or not copy or copy.is_taken_whole or copy.is_exhausted:
             return None
         if copy != self._records:  # its indexes are no longer those of the poll
             return []
-        if copy.indexed_count == len(copy):
+        if len(copy) in (copy.indexed_count, len(copy.picked_indexes)):
             return None
         iterated_count = 0 if copy.iterator is None else len(copy) - length_hint(copy.iterator)
         taken_count = max(iterated_count, copy.indexed_count)
@@ -92,13 +91,27 @@ class ConsumerLoop(map):  # type: ignore[type-arg]  # Python 3.11 cannot subscri
 
 
 class _PolledRecords(list[T]):
-    """A list that remembers how far it has been read."""
+    """A list that remembers how far it has been read.
 
-    is_watched = False
+    `list`'s own methods read the items without an iterator, so those that hand out records are overridden.
+    """
+
+    is_watched = True
     iterator: Iterator[T] | None = None
     """The iterator of the first loop that has reached the end, or else of the latest loop."""
     indexed_count = 0
     """The number of records from the start that were taken by index or slice, without a gap."""
+    picked_indexes: set[int]
+    """The indexes that were taken by any slice, or one by one from the end backwards.
+
+    Other single indexes are left out, or a look at the last record would complete a loop that has stopped before it.
+    """
+    is_taken_whole = False
+    """Whether a backward loop has ended, or the records were added to another list."""
+
+    def __init__(self, records: list[T]) -> None:
+        super().__init__(records)
+        self.picked_indexes = set()
 
     def __iter__(self) -> Iterator[T]:
         iterator = super().__iter__()
@@ -115,7 +128,32 @@ class _PolledRecords(list[T]):
             stop, step = start + 1, 1
         if step == 1 and start <= self.indexed_count < stop:
             self.indexed_count = stop
+        if isinstance(key, slice) or stop == len(self) or stop in self.picked_indexes:
+            self.picked_indexes.update(range(start, stop, step))
         return item
+
+    def __reversed__(self) -> Iterator[T]:
+        yield from super().__reversed__()
+        self.is_taken_whole = True
+
+    def copy(self) -> list[T]:
+        return list(self)
+
+    def __add__(self, other: Any) -> Any:
+        return self.copy() + other
+
+    def __radd__(self, other: object) -> Any:
+        # Python asks this first, also for `other += self`. `list` then does the work, in place where it should.
+        self.is_taken_whole |= isinstance(other, list)
+        return NotImplemented
+
+    def __mul__(self, count: SupportsIndex) -> list[T]:
+        return self.copy() * count
+
+    __rmul__ = __mul__
+
+    def __imul__(self, count: SupportsIndex) -> Self:
+        return super().__imul__(count)  # or `*=` would call `__mul__`, and not change the list
 
     def __reduce__(self) -> tuple[Any, ...]:
         return list, (list(self),)
