@@ -46,8 +46,13 @@ def test_only_a_log_that_ends_with_the_stored_offset_is_whole():
 
         assert split("whole", 3) is None
         assert split("whole", None) is None
-        assert "from offset 1 on, but no positions" in split("whole", 1)
-        assert "has lost records" in split("whole", 5)
-        assert "no positions" in split("interleaved", 2)
-        assert "has aborted" in split("open", 1)
-        assert "has aborted" in split("open", None)
+        for topic, end, expected_kind, phrase in [
+            ("whole", 1, "possible split", "from offset 1 on, but no positions"),
+            ("whole", 5, "lost output", "has lost records"),
+            ("interleaved", 2, "possible split", "no positions"),
+            ("open", 1, "possible split", "has aborted"),
+            ("open", None, "possible split", "has aborted"),
+        ]:
+            kind, cause = split(topic, end)
+            assert kind == expected_kind
+            assert phrase in cause

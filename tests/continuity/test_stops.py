@@ -7,7 +7,6 @@ import pytest
 import rafka.testing
 from rafka.client import Admin
 from rafka.client.reports.lineage.divergence import (
-    DivergenceKind,
     ProgramDivergence,
     mark_diverged,
     read_continuity,
@@ -74,10 +73,10 @@ def test_a_pipeline_skips_a_gap_if_its_file_says_so(broker, tmp_path):
     command(broker, "health", "--strict")
 
 
-@pytest.mark.parametrize(("cause", "code"), [("it has missed records", 1), ("records may be missing", 0)])
-def test_a_pipeline_with_another_mark_goes_on_but_is_no_success(broker, catalog, tmp_path, cause, code):
+@pytest.mark.parametrize(("kind", "code"), [("gap", 1), ("possible gap", 0), ("possible split", 0)])
+def test_a_pipeline_with_another_mark_goes_on_but_is_no_success(broker, catalog, tmp_path, kind, code):
     run(broker, tmp_path, COPY)
-    mark = ProgramDivergence(DivergenceKind.GAP, cause, 1)
+    mark = ProgramDivergence(kind, "the table may has lost its rows", 1)
     catalog.session.perform(mark_diverged, "connect-copy", ["payments"], [mark])
     broker.produce("payments", '{"n": 2}')
     run(broker, tmp_path, COPY, code=3)

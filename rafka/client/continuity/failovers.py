@@ -12,6 +12,7 @@ from rafka.client.batches.ranges import AtDeleted, AtOpenTransaction, RangeReade
 from rafka.client.network.topology import Topology
 from rafka.client.offsets import EARLIEST, LATEST, READ_COMMITTED, TopicPartition
 from rafka.client.positions import StoredPosition, TopicAncestry, look_up_resumptions
+from rafka.client.reports.lineage.divergence import DivergenceKind
 from rafka.client.reports.records import fetch_batches, offsets_at
 from rafka.client.script import Steps
 
@@ -61,8 +62,8 @@ def highest_offsets(stored: Iterable[Mapping[str, Sequence[int]]]) -> dict[Topic
 
 def find_split(
     topology: Topology, topic: str, history: TopicAncestry, written: Mapping[TopicPartition, int] | None
-) -> Steps[str | None]:
-    """Return a sentence about what the failover of a topic has done to a program, or None if it has done nothing.
+) -> Steps[tuple[DivergenceKind, str] | None]:
+    """Return the kind and the cause of what the failover of a topic has done to a program, or None if nothing.
 
     `written` has the end offsets of the program's records, as its positions have stored them. It is None for an input.
     """
@@ -76,19 +77,19 @@ def find_split(
     for partition, resumption in resumptions.items():
         cut = resumption.lost.start if resumption.lost else ends[partition]
         if (yield from _has_abort_at(topology, partition, cut)):
-            return (
+            return DivergenceKind.POSSIBLE_SPLIT, (
                 f"a failover has aborted a transaction in {partition}, so records may be missing or repeated"
             )
         if written is None:
             continue
         end = written.get(partition, 0)
         if end > cut:
-            return lost_output_text(partition, end)
+            return DivergenceKind.LOST_OUTPUT, lost_output_text(partition, end)
         is_deleted = starts[partition] > end + TRAILING_MARKERS
         if is_deleted or (
             yield from _may_have_commits(topology, partition, range(max(end, starts[partition]), cut))
         ):
-            return (
+            return DivergenceKind.POSSIBLE_SPLIT, (
                 f"a failover has copied records of {partition} from offset {end} on, but no positions for them,"
                 " so they may be written again"
             )

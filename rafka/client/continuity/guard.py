@@ -340,7 +340,7 @@ class ContinuityGuard:
             f"offsets {offsets.start} to {offsets.stop - 1} of {partition} were not read within delete.retention.ms,"
             " so the result may keep rows that were deleted"
         )
-        self.report(DivergenceKind.GAP, cause, topology.topic_id(partition.topic))
+        self.report(DivergenceKind.POSSIBLE_GAP, cause, topology.topic_id(partition.topic))
 
     def check_failover(
         self,
@@ -379,10 +379,10 @@ class ContinuityGuard:
         if evidence not in (*self._record.known_evidence, *self._failover_evidence):
             self._topics += [topic for topic in failed_over if topic not in self._topics]
             for topic, history in failed_over.items():
-                if cause := (
+                if split := (
                     yield from find_split(topology, topic, history, written if topic in outputs else None)
                 ):
-                    self.report(DivergenceKind.LOST_OUTPUT, cause, facts)
+                    self.report(*split, facts)
             self._failover_evidence.append(evidence)
             self.has_news = True
         self._checked_failovers.update(failed_over.values())

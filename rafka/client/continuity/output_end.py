@@ -84,7 +84,7 @@ def find_loss(topology: Topology, end: OutputEnd, history: TopicAncestry) -> Ste
         return OutputProblem(DivergenceKind.LOST_OUTPUT, cause, (history.history_id, end))
     if history.has_failed_over_since(end.leader_epoch):
         cause = f"{end.topic} has failed over without --consistent, {POSSIBLE_LOSS_PHRASE}"
-        return OutputProblem(DivergenceKind.LOST_OUTPUT, cause, (history.topic_id, history.failover_epoch))
+        return OutputProblem(DivergenceKind.POSSIBLE_GAP, cause, (history.topic_id, history.failover_epoch))
     return None
 
 

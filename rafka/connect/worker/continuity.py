@@ -112,13 +112,12 @@ class TaskContinuity:
         self.outputs.load(end for notes in own for end in notes.outputs)
         self.outputs.offsets.load(notes.end_offsets for notes in own)
 
-    def report_failover(self, context: ConnectorContext, risk: str) -> None:
+    def report_failover(self, context: ConnectorContext, risk: str, facts: object = None) -> None:
         """Log and count a plain failover as a gap. It marks the pipeline only if `load` could not check the output."""
-        if self._has_checked_failover:
-            context.log(risk)
-            context.on_gap()
-        else:
-            context.report_gap(risk)
+        context.log(risk)
+        context.on_gap()
+        if not self._has_checked_failover:
+            self.guard.add(DivergenceKind.POSSIBLE_GAP, risk, facts)
 
     def settle(self) -> None:
         """Check the outputs whose logs have changed, and store the findings. This must precede each commit.

@@ -43,7 +43,7 @@ def readers_behind(
 def mark_readers(cluster: ClusterSession, topic: str, readers: Iterable[LineageNode]) -> None:
     """Mark the result of `readers_behind`. A view loses the mark when the erasure has rebuilt it."""
     cause = f"tombstones of {topic} were erased before they were read, so the result may keep rows that were deleted"
-    divergence = ProgramDivergence(DivergenceKind.GAP, cause, cluster.wall_ms())
+    divergence = ProgramDivergence(DivergenceKind.POSSIBLE_GAP, cause, cluster.wall_ms())
     for reader in readers:
         with suppress(RafkaError):  # the erasure's report names the reader in any case
             cluster.perform(mark_diverged, group_of(reader), [topic], [divergence])

@@ -190,7 +190,8 @@ def _lost_inputs(graph: LineageGraph, program: LineageNode) -> list[str]:
         for writer in writers_of(graph, topic)
         if writer.id != program.id
         and any(
-            mark.kind == DivergenceKind.LOST_OUTPUT and not mark.cause.endswith(POSSIBLE_LOSS_PHRASE)
+            mark.kind in (DivergenceKind.LOST_OUTPUT, DivergenceKind.POSSIBLE_SPLIT)
+            and not mark.cause.endswith(POSSIBLE_LOSS_PHRASE)
             for mark in writer.divergences
         )
     ]

@@ -45,6 +45,10 @@ class DivergenceKind(StrEnum):
 
     GAP = "gap"
     """The program has missed input records, or has processed records that no longer exist."""
+    POSSIBLE_GAP = "possible gap"
+    """The program cannot rule out that it has missed, lost or repeated records."""
+    POSSIBLE_SPLIT = "possible split"
+    """A failover has left traces of copying only a part of one of the program's transactions."""
     UNREAD = "unread"
     """Input was deleted before the program had read it. The program has stopped in front of the gap."""
     LOST_OUTPUT = "lost output"
@@ -85,8 +89,8 @@ class ProgramDivergence:
 
     @property
     def is_suspected(self) -> bool:
-        """Whether the program only cannot rule out a wrong result. Every such cause says what "may" be wrong."""
-        return self.kind not in STOPS_PROGRAM and " may " in self.cause
+        """Whether the program only cannot rule out a wrong result."""
+        return self.kind in (DivergenceKind.POSSIBLE_GAP, DivergenceKind.POSSIBLE_SPLIT)
 
 
 @attrs.frozen

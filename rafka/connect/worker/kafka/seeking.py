@@ -250,6 +250,7 @@ class AssignmentSeeker:
             self._context,
             f"the group's offsets of {topics} are from before a failover,"
             f" which copies offsets and records separately: records from just before the failover may {risk}",
+            sorted((history.topic_id, history.failover_epoch) for history in self._topics.histories.values()),
         )
         self._checks.settle()
         # Committed with the failover's epoch, the offsets of idle partitions are not reported at every start.
