@@ -101,11 +101,13 @@ def _expiring_tables(survey: LineageSurvey) -> Steps[list[str]]:
         ):
             continue
         _, name = _identity(group_id, record.kind)
+        # Only the source's database knows which of its tables have a key.
+        restore = (
+            f". To bring back the deleted ones, run `rafka rebuild {name}` if their table has a key,"
+            " or else give the pipeline a new name and a new output"
+        ) * (not record.inputs)
         for topic in (*record.outputs, *record.internal):
             if topic in cleanups and cleanups[topic].limits:
-                restore = (
-                    "" if record.inputs else f", and bring back the deleted ones with `rafka rebuild {name}`"
-                )
                 consent = ". If they may expire, set compact = false in [sink]" * (topic in record.outputs)
                 lines.append(f"pipeline {name}: {expiry_text(topic, cleanups[topic])}{restore}{consent}")
     return lines
