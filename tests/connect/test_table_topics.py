@@ -7,7 +7,7 @@ from contextlib import closing
 import pytest
 
 import rafka.testing
-from rafka.client import Admin
+from rafka.client import Admin, NotAuthorized
 from rafka.connect import FatalError
 from rafka.connect.pipeline.file import parse_pipeline
 from tests.cli.command import in_process
@@ -18,6 +18,10 @@ CAPTURE = 'source = { type = "sqlite", path = "shop.db", table = "orders", follo
 UPDATES = CAPTURE % ', cursor = "version"'
 TO_ROWS = 'sink = { type = "topic", topic = "rows"%s }\n'
 COMPACTED, LASTING, EXPIRING = "compacted", "lasting", "expiring"
+OPEN_ACLS = {
+    "authorizer.class.name": "org.apache.kafka.metadata.authorizer.StandardAuthorizer",
+    "allow.everyone.if.no.acl.found": "true",
+}
 
 
 @pytest.fixture
@@ -91,6 +95,32 @@ def test_a_copy_is_compacted_only_if_that_loses_nothing(broker, folder, inputs, 
     assert cleanup_of(broker, "rows") == cleanup
 
 
+@pytest.mark.parametrize(
+    ("policy", "is_reported", "setting", "cleanup"),
+    [
+        ("compact", True, "", COMPACTED),
+        ("delete", True, "", EXPIRING),
+        ("compact,delete", True, "", LASTING),
+        ("compact", False, "", LASTING),
+        ("compact", False, ", compact = false", EXPIRING),
+    ],
+)
+def test_a_copy_expires_only_if_its_input_with_hidden_settings_is_known_to_have_events(
+    folder, monkeypatch, policy, is_reported, setting, cleanup
+):
+    if not is_reported:  # as by Kafka
+        monkeypatch.setattr("rafka.core.metadata.topics.descriptions._add_protections", lambda *_: None)
+    with rafka.testing.broker(settings=OPEN_ACLS) as broker:
+        broker.create_topic("people", cleanup_policy=policy)
+        broker.produce("people", ("1", "Ada"))
+        acl = "acl", "add", "--for", "*", "read", "people"
+        assert in_process(*acl, "-b", broker.bootstrap).returncode == 0
+        with Admin(broker.bootstrap) as admin, pytest.raises(NotAuthorized):
+            admin.describe_configs("people")
+        run(broker, folder, 'source = { type = "topic", topic = "people" }\n' + TO_ROWS % setting)
+        assert cleanup_of(broker, "rows") == cleanup
+
+
 def test_a_new_capture_refuses_a_topic_that_expires(broker, folder):
     broker.create_topic("rows")
     for _ in range(2):
@@ -117,3 +147,22 @@ def test_a_running_capture_goes_on_and_health_fails_until_the_repair(broker, fol
     repair = health.stdout.split("`")[1].split()
     assert command(*repair[1:]).returncode == 0
     assert command("health").returncode == 0
+
+
+def test_health_names_a_way_to_the_expired_rows_of_a_table_without_a_key(broker, folder):
+    def command(*words):
+        return in_process(*words, "-b", broker.bootstrap)
+
+    with closing(sqlite3.connect(folder / "shop.db")) as database:
+        database.executescript("CREATE TABLE visits (city text); INSERT INTO visits VALUES ('Oslo')")
+    text = (CAPTURE % "").replace("orders", "visits") + TO_ROWS % ""
+    (folder / "load.toml").write_text(text, "utf-8")
+    assert command("connect", "run", str(folder / "load.toml")).returncode == 0
+    assert command("topic", "config", "rows", "--set", "retention.ms=86400000").returncode == 0
+    advice = (
+        "`rafka rebuild load` if their table has a key, or else give the pipeline a new name and a new output"
+    )
+    assert advice in " ".join(command("health").stdout.split())
+    (folder / "again.toml").write_text(text.replace('"rows"', '"all-rows"'), "utf-8")
+    assert command("connect", "run", str(folder / "again.toml")).returncode == 0
+    assert len(committed(broker, "all-rows")) == 1

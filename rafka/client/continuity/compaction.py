@@ -1,14 +1,14 @@
 """What the checks need to know about the compaction and the retention of a topic."""
 
-from collections.abc import Iterable
-from typing import NamedTuple
+from collections.abc import Iterable, Mapping
+from typing import Final, NamedTuple
 
+from rafka.client.cleanup_policies import POLICY, visible_cleanup_settings
 from rafka.client.configs import config_values, skip_refused
-from rafka.client.network.topology import metadata_request
-from rafka.client.script import Steps, call
-from rafka.core.api.metadata_response import MetadataResponse
+from rafka.client.script import Steps
 from rafka.core.metadata.image import TOPIC
-from rafka.core.security.acl.model import AclOperation, is_allowed
+
+_LIMITS: Final = ("retention.ms", "retention.bytes")
 
 
 class TopicCleanup(NamedTuple):
@@ -25,27 +25,29 @@ class TopicCleanup(NamedTuple):
 
 
 def look_up_cleanup(topics: Iterable[str]) -> Steps[dict[str, TopicCleanup]]:
-    """Return how topics remove records. A topic that is missing, or whose settings are hidden, is left out."""
-    request = metadata_request(topics)
-    request.include_topic_authorized_operations = True
-    # Asking for hidden settings would put a denial into the audit log.
-    visible = [
-        topic.name
-        for topic in (yield from call(request, MetadataResponse)).topics
-        if topic.name
-        and not topic.error_code
-        and is_allowed(AclOperation.DESCRIBE_CONFIGS, topic.topic_authorized_operations)
-    ]
-    if not visible:
-        return {}
-    limits = ["retention.ms", "retention.bytes"]
-    settings = yield from config_values(TOPIC, visible, ["cleanup.policy", *limits], on_refusal=skip_refused)
-    cleanups = {}
-    for topic, values in settings.items():
-        policy = values.get("cleanup.policy", "")
-        active = tuple(name for name in limits if "delete" in policy and int(values.get(name, -1)) >= 0)
-        cleanups[topic] = TopicCleanup("compact" in policy, active)
-    return cleanups
+    """Return how topics remove records. A topic is left out if it is missing, or if hidden settings decide that."""
+    settings = yield from visible_cleanup_settings(topics, _LIMITS)
+    return {topic: cleanup for topic, values in settings.items() if (cleanup := _cleanup_in(values))}
+
+
+def look_up_tables(topics: Iterable[str]) -> Steps[dict[str, bool]]:
+    """Return whether topics are tables. A topic is left out if it is missing, or if hidden settings decide that."""
+    are_tables = {}
+    for topic, values in (yield from visible_cleanup_settings(topics, _LIMITS)).items():
+        if cleanup := _cleanup_in(values):
+            are_tables[topic] = cleanup.is_table
+        elif POLICY in values and "compact" not in values[POLICY]:
+            are_tables[topic] = False
+    return are_tables
+
+
+def _cleanup_in(values: Mapping[str, str]) -> TopicCleanup | None:
+    """Return what a topic's visible settings say, or None if they do not suffice."""
+    policy = values.get(POLICY)
+    if policy is None or ("delete" in policy and values.keys().isdisjoint(_LIMITS)):
+        return None
+    active = tuple(name for name in _LIMITS if "delete" in policy and int(values.get(name, -1)) >= 0)
+    return TopicCleanup("compact" in policy, active)
 
 
 def expiry_text(topic: str, cleanup: TopicCleanup) -> str:

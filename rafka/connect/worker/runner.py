@@ -7,7 +7,7 @@ from contextlib import closing
 
 import attrs
 
-from rafka.client.continuity.compaction import look_up_cleanup
+from rafka.client.continuity.compaction import look_up_tables
 from rafka.client.errors import (
     AuthenticationFailed,
     BrokerError,
@@ -66,10 +66,15 @@ def _with_kind_of_input(cluster: ConnectCluster, task: ConnectTask) -> ConnectTa
         return task
     topics = task.reads.topic
     with cluster.admin() as admin:
-        cleanups = admin.perform(lambda _: look_up_cleanup(topics), "describing the topics")
-    tables = {topic for topic, cleanup in cleanups.items() if cleanup.is_table}
+        are_tables = admin.perform(lambda _: look_up_tables(topics), "describing the topics")
+    tables = {topic for topic, is_table in are_tables.items() if is_table}
     has_events = bool(tables) and tables != set(topics)
-    return attrs.evolve(task, has_rows=bool(tables), is_compactable=task.is_compactable and not has_events)
+    return attrs.evolve(
+        task,
+        has_rows=bool(tables),
+        may_have_rows=not are_tables.keys() >= set(topics),
+        is_compactable=task.is_compactable and not has_events,
+    )
 
 
 def _live(run: TaskRun, instance: str) -> None:
