@@ -53,6 +53,8 @@ class ConnectRecord:
     """Whether its source knows that it replaces no row, because it is from an insert or a snapshot."""
     dropped_row: dict[str, Any] | None = attrs.field(default=None, eq=False, repr=False, kw_only=True)
     """In a tombstone that a filter has made for a SQL sink: the fields of the record that did not match."""
+    refusal: str = attrs.field(default="", eq=False, repr=False, kw_only=True)
+    """In such a tombstone: why the sink must stop if its table has a key, since the row may still match."""
 
 
 def is_row_of_table(record: ConnectRecord) -> bool:
@@ -77,7 +79,7 @@ def untyped_records(
         record.value, record.key, record.origin = value, key, origin
         record.topic, record.headers, record.timestamp = origin.topic, origin.headers, origin.timestamp
         record.partition = record.value_schema = record.key_schema = record.dropped_row = None
-        record.is_new = False
+        record.is_new, record.refusal = False, ""
         record.__class__ = ConnectRecord
         records.append(record)
     return records

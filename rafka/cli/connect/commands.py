@@ -183,7 +183,7 @@ def run(
     from rafka.cli.lineage import known_lineage
     from rafka.client.reports.lineage.survey import LineageDetail
     from rafka.connect.supervisor.child import RunSettings
-    from rafka.connect.supervisor.predecessors import refuse_renamed
+    from rafka.connect.supervisor.predecessors import refuse_renamed, refuse_shared_topics
     from rafka.connect.supervisor.supervision import ConnectSupervisor
 
     pipelines, cluster = _pipelines(files), cluster_at(bootstrap)
@@ -192,6 +192,7 @@ def run(
         raise click.UsageError(
             f"--instance goes with pipelines that read topics, and {without_input_topic.name} does not"
         )
+    refuse_shared_topics(pipelines, cluster)
     if not force:
         refuse_renamed(pipelines, known_lineage(bootstrap, LineageDetail.DIVERGENCES))
     settings = RunSettings(cluster, str(instance), log)

@@ -19,7 +19,7 @@ from rafka.connect.catalogue import TOPIC, ConnectorRole, find_connector, settin
 from rafka.connect.connectors.debezium.settings import DebeziumSettings
 from rafka.connect.connectors.sql.database import UpsertSettings
 from rafka.connect.errors import SettingError
-from rafka.connect.pipeline.old_rows import TableTransforms
+from rafka.connect.pipeline.old_rows import TableTransforms, filter_settings
 from rafka.connect.pipeline.topics import (
     NAME_RULE,
     PLACEHOLDER,
@@ -231,6 +231,8 @@ def _tasks(top: _TopLevel, name: str, reader: SettingsReader) -> tuple[ConnectTa
     shared: dict[str, Any] = {"pipeline": name, "dead_letters": top.dead_letters, "scrub": reader.scrub}
     if isinstance(sink.get("settings"), UpsertSettings):
         shared["sink_key"] = sink["settings"].key
+        shared["sink_missing_fields"] = sink["settings"].missing_fields
+    shared["has_deleting_filter"] = None in filter_settings(transforms)
     shared["table_rules"] = TableTransforms
     shared["skips_gaps"] = top.gaps == "skip"
     shared["has_rows"] = _captures_rows(source, top)

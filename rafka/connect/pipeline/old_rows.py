@@ -8,10 +8,12 @@ record. A transform with the setting `old_rows` does neither, and one without it
 from collections.abc import Iterable, Sequence
 from contextlib import suppress
 from fnmatch import fnmatchcase
+from itertools import accumulate
 from typing import Final
 
 from attrs import evolve
 
+from rafka.connect.connectors.sql.missing_fields import MissingField, meaning_of_missing
 from rafka.connect.errors import FatalError, RejectedRecord
 from rafka.connect.pipeline.fields import ABSENT, field_at
 from rafka.connect.pipeline.topics import likeliest
@@ -24,6 +26,7 @@ from rafka.connect.pipeline.transforms import (
     undecided_fields,
 )
 from rafka.connect.records import ConnectRecord, fields_of, is_row_of_table, to_bytes
+from rafka.connect.typed.logical import is_placeholder
 from rafka.connect.worker.task import (
     ConnectTask,
     KeepingTransform,
@@ -40,6 +43,11 @@ def _bare(transform: RecordTransform) -> RecordTransform:
     while not isinstance(transform, KeepingTransform | PluginTransform) and hasattr(transform, "transform"):
         transform = transform.transform
     return transform
+
+
+def filter_settings(transforms: Iterable[RecordTransform]) -> set[str | None]:
+    """Return the values of `old_rows` that the filters among some transforms have."""
+    return {bare.old_rows for bare in map(_bare, transforms) if isinstance(bare, FilterTransform)}
 
 
 def _applies(transform: RecordTransform, record: ConnectRecord) -> bool:
@@ -141,15 +149,18 @@ class TableTransforms:
         """Return the tombstones for the row of a record that the filter at `index` has dropped."""
         if record.is_new or _is_in_key(record, field):
             return []  # no earlier record of this row can have matched
+        refusal = self._refusal(record, field)
         later = range(index + 1, len(self._transforms))
         code_index = next(
             (at for at in later if self._is_code[at] and _applies(self._transforms[at], record)), None
         )
         dropped = reshaped(self._transforms[index + 1 : code_index], record)
         if code_index is None:
-            return [tombstone for row in dropped if (tombstone := self._tombstone(row))]
+            return [tombstone for row in dropped if (tombstone := self._tombstone(row, refusal))]
         if not any(map(self._names_row, dropped)):
             return []
+        if refusal:
+            raise FatalError(refusal)
         if not self._is_row(record):
             raise FatalError(
                 f"the filter on {field} cannot tell which row to delete, since the code after it may choose the key:"
@@ -159,15 +170,48 @@ class TableTransforms:
         tombstones = (evolve(row, value=None, value_schema=None) for row in dropped)
         return [result for tombstone in tombstones for result in self(tombstone, code_index)]
 
-    def _tombstone(self, record: ConnectRecord) -> ConnectRecord | None:
+    def _refusal(self, record: ConnectRecord, field: str) -> str:
+        """Say why a dropped record does not show that its row has stopped matching, or return "" if it does."""
+        task = self._task
+        fields = fields_of(record)
+        paths = accumulate(field.split("."), "{}.{}".format)
+        contents = [content for path in paths if (content := field_at(fields, path)) is not ABSENT]
+        is_left_out = any(map(is_placeholder, contents))
+        if not is_left_out and field_at(fields, field) is not ABSENT:
+            return ""
+        problem = f"a record lacks the field {field}, so the filter cannot tell whether its row still matches"
+        if is_left_out or meaning_of_missing(record, None) is MissingField.UNCHANGED:
+            return (
+                f'{problem}: capture the table with toast = "read" or REPLICA IDENTITY FULL, or give the filter {KEEP}'
+                " to drop such records"
+            )
+        # A record replaces the whole row in a topic, and an object replaces the whole column in a table.
+        if contents or not self._feeds_sql_sink:
+            return ""
+        setting = task.sink_missing_fields
+        is_captured = task.reads is None and task.has_rows and setting is None
+        if is_captured or meaning_of_missing(record, setting) is MissingField.NULL:
+            return ""
+        return (
+            f'{problem}: set missing_fields = "null" in [sink] if each record is a whole row, or give the filter'
+            f" {KEEP} to drop such records"
+        )
+
+    def _tombstone(self, record: ConnectRecord, refusal: str) -> ConnectRecord | None:
         """Return the tombstone of a dropped record that has its final key and topic, or None if it has no row."""
         task = self._task
         try:
             if task.writes is None and record.value is not None:
                 # Only the sink knows its table's key, which may consist of any fields.
-                return evolve(record, value=None, value_schema=None, dropped_row=fields_of(record))
+                return evolve(
+                    record, value=None, value_schema=None, dropped_row=fields_of(record), refusal=refusal
+                )
             if task.is_linked and not all(_is_in_key(record, name) for name in task.sink_key):
                 record = keyed_by(task.sink_key, record)
         except RejectedRecord:
             return None
-        return evolve(record, value=None, value_schema=None) if self._names_row(record) else None
+        if not self._names_row(record):
+            return None
+        if refusal:
+            raise FatalError(refusal)
+        return evolve(record, value=None, value_schema=None)

@@ -1,20 +1,28 @@
-"""Keeps a renamed pipeline from writing everything a second time, since a pipeline's positions go with its name."""
+"""Refuses at the start a pipeline that would repeat or undo what another one writes."""
 
 from collections.abc import Sequence
 from fnmatch import fnmatchcase
+from itertools import permutations
 
+import attrs
+
+from rafka.client.continuity.compaction import look_up_cleanup
 from rafka.client.reports.lineage.graph import READS, WRITES, LineageGraph, LineageNode
 from rafka.client.reports.lineage.record import PIPELINE
+from rafka.connect.cluster import ConnectCluster
 from rafka.connect.pipeline.file import ConnectPipeline
 from rafka.connect.pipeline.topics import PLACEHOLDER
 from rafka.connect.supervisor.lineage import system_name
+from rafka.connect.worker.other_writers import shared_output_problem
+from rafka.connect.worker.task import ConnectTask
 from rafka.core.errors import RafkaError
 
 
 def refuse_renamed(pipelines: Sequence[ConnectPipeline], graph: LineageGraph) -> None:
     """Raise RafkaError if a pipeline is new, and the lineage has another one with its source and its output.
 
-    Pipelines that are started together have different names on purpose.
+    A pipeline's positions go with its name, so it would write everything again. Pipelines that are started together
+    have different names on purpose.
     """
     registered = {part.name: part for part in graph.parts() if part.kind == PIPELINE}
     others = [
@@ -28,6 +36,29 @@ def refuse_renamed(pipelines: Sequence[ConnectPipeline], graph: LineageGraph) ->
                     f' {output}: to go on where that one was, set name = "{other.name}" in {pipeline.path}.'
                     " To start anyway, add --force"
                 )
+
+
+def refuse_shared_topics(pipelines: Sequence[ConnectPipeline], cluster: ConnectCluster) -> None:
+    """Raise RafkaError if a filter would delete rows in a topic that another of these pipelines writes.
+
+    The workers look for other writers in the lineage, which does not have those that start at the same moment.
+    """
+    for pipeline, other in permutations(pipelines, 2):
+        task = pipeline.tasks[-1]
+        if not task.has_deleting_filter:
+            continue
+        topic = task.fixed_output
+        if topic and topic == other.tasks[-1].fixed_output and _keeps_table(task, cluster):
+            raise RafkaError(f"{pipeline.path}: {shared_output_problem(other.name, f'the topic {topic}')}")
+
+
+def _keeps_table(task: ConnectTask, cluster: ConnectCluster) -> bool:
+    if task.reads is None:
+        return task.keeps_table
+    inputs = task.reads.topic
+    with cluster.admin() as admin:
+        cleanups = admin.perform(lambda _: look_up_cleanup(inputs), "describing the topics")
+    return attrs.evolve(task, has_rows=any(cleanup.is_table for cleanup in cleanups.values())).keeps_table
 
 
 def _shared_output(pipeline: ConnectPipeline, other: LineageNode, graph: LineageGraph) -> str | None:

@@ -1,10 +1,11 @@
 """Looks up who has written the rows in a source's topic. The read is bounded, since the source waits for it."""
 
+from collections.abc import Iterator, Sequence
 from contextlib import suppress
 from typing import Final
 
 from rafka.client.errors import NotAuthorized, NotThere
-from rafka.connect.records import GENERATION_HEADER
+from rafka.connect.records import GENERATION_HEADER, EncodedRecord
 from rafka.connect.worker.ports import SourceOutput
 
 RECORDS_MAX: Final = 100_000
@@ -29,3 +30,40 @@ def row_writers(output: SourceOutput, topic: str) -> set[str]:
             if (count := count + len(records)) > RECORDS_MAX:
                 break
     return set(writer_by_key.values())
+
+
+class FirstRows:
+    """Leaves out the tombstones that a filter makes in a first snapshot for rows that their topic never had."""
+
+    def __init__(self, output: SourceOutput, *, is_active: bool) -> None:
+        self.is_active = is_active
+        """Once false, it stays false, since the keys are no longer followed."""
+        self._output = output
+        self._written: set[int] = set()
+        """The hash of the topic and the key of each row. A collision only keeps a tombstone."""
+        self._had_rows: dict[str, bool] = {}
+
+    def needed(self, records: Sequence[EncodedRecord]) -> Iterator[EncodedRecord]:
+        """Yield those of the records that must be written."""
+        for record in records:
+            row = hash((record.topic, record.key))
+            if record.value is not None:
+                self._written.add(row)
+                self.is_active &= len(self._written) <= RECORDS_MAX
+            elif self.is_active and row not in self._written and not self._has_other_rows(record.topic):
+                continue
+            yield record
+
+    def _has_other_rows(self, topic: str) -> bool:
+        if topic not in self._had_rows:
+            try:
+                self._had_rows[topic] = any(
+                    hash((topic, record.key)) not in self._written
+                    for records in self._output.read_back(topic)
+                    for record in records
+                )
+            except NotAuthorized:
+                self._had_rows[topic] = True
+            except NotThere:
+                self._had_rows[topic] = False
+        return self._had_rows[topic]

@@ -24,6 +24,7 @@ from rafka.client.offsets import TopicPartition
 from rafka.client.reports.lineage.divergence import DivergenceKind
 from rafka.connect.connector import ConnectorContext, SinkConnector, SourceConnector
 from rafka.connect.errors import FatalError, RejectedRecord, RetriableError
+from rafka.connect.pipeline.old_rows import filter_settings
 from rafka.connect.pipeline.topics import TopicDecoder
 from rafka.connect.positions import OffsetLedger, SinkOffset
 from rafka.connect.records import (
@@ -34,7 +35,9 @@ from rafka.connect.records import (
     SourceBatch,
     SourcePositions,
 )
+from rafka.connect.worker.earlier_rows import FirstRows
 from rafka.connect.worker.generations import RowGenerations
+from rafka.connect.worker.other_writers import OtherWriters
 from rafka.connect.worker.policy import FailurePolicy, closed_afterwards, connecting
 from rafka.connect.worker.ports import SinkInput, SourceOutput, size_of
 from rafka.connect.worker.rebuilds import SourceRebuild
@@ -198,6 +201,9 @@ def _run_source_instance(run: TaskRun, output: SourceOutput) -> bool:
     source: SourceConnector = task.instantiate(_source_context(run, context, committed))
     rebuild = SourceRebuild(source, positions)
     generations.is_rebuild = rebuild.is_active
+    filters_rows = task.has_rows and not task.is_linked and bool(filter_settings(task.transforms) - {"keep"})
+    first_rows = FirstRows(output, is_active=filters_rows and not committed and not rebuild.is_active)
+    other_writers = OtherWriters(task, run.context.cluster)
 
     def dead_letter(record: ConnectRecord, reason: str) -> EncodedRecord:
         if task.dead_letters is None and source.counts_deliveries:
@@ -215,12 +221,15 @@ def _run_source_instance(run: TaskRun, output: SourceOutput) -> bool:
         for record in batch.records:
             try:
                 encoded = list(map(encode, task.transformed(record))) if task.transforms else [encode(record)]
+                if first_rows.is_active and record.value is not None:
+                    encoded = list(first_rows.needed(encoded))
                 if marks_rows and record.key is not None:
                     encoded = [generations.marked(record.topic, result) for result in encoded]
                 records += encoded
             except RejectedRecord as error:
                 dead_letters.append(dead_letter(record, str(error)))
                 source.note_rejection(batch, record, task.scrub(str(error)))
+        other_writers.check_topics(records)
         generations.check_first_snapshots(run.progress.topics)
         generations.follow(batch)
         moved = {**batch.positions, **generations.changed_positions()}
@@ -245,6 +254,7 @@ def _run_source_instance(run: TaskRun, output: SourceOutput) -> bool:
         sweep()
         while not run.context.stopping.is_set():
             if (batch := rebuild.poll(POLL_S)) is None:
+                first_rows.is_active &= not run.progress.read  # the source has caught up
                 run.count()
             else:
                 commit(batch)
@@ -275,11 +285,13 @@ class _Gathering:
         """The time at which `_polled` is written even if the batch is not full."""
         self._check_due = time.monotonic() + DESTINATION_EVERY_S
         self._task = run.task
+        other_writers = OtherWriters(run.task, run.context.cluster)
         self.context = attrs.evolve(
             run.new_context(),
             on_wait=self._stay_in_group,
             on_divergence=self._mark,
             is_in_use=topics.is_in_use,
+            on_shared_deletion=other_writers.check_table if run.task.has_deleting_filter else None,
             last_rebuild_ms=lambda: run.guard.rebuilt_ms,
         )
         self.sink: SinkConnector = run.task.instantiate(self.context)
@@ -422,6 +434,7 @@ def run_copy(run: TaskRun, topics: SinkInput) -> None:
     assert task.reads is not None
     decode = task.decoder()
     encode = task.encoder()
+    other_writers = OtherWriters(task, run.context.cluster)
     topics.join(lambda _: None, run.new_context())
     while not run.context.stopping.is_set():
         polled = topics.poll(POLL_S, COPY_RECORDS, COPY_BYTES)
@@ -436,6 +449,7 @@ def run_copy(run: TaskRun, topics: SinkInput) -> None:
             except RejectedRecord as error:
                 dead_letters.append(task.dead_letter(consumed, str(error)))
         if polled:
+            other_writers.check_topics(records)
             topics.forward(records + dead_letters)
             run.note_outputs({record.topic for record in records})
         run.count(len(polled), len(records), len(dead_letters))

@@ -12,7 +12,13 @@ from rafka.connect.cluster import ConnectCluster
 from rafka.connect.connector import ConnectorBase, ConnectorContext, SinkConnector
 from rafka.connect.errors import FatalError, RejectedRecord, RetriableError
 from rafka.connect.pipeline.field_types import without_wrappers
-from rafka.connect.pipeline.topics import TopicDecoder, TopicEncoder, TopicSinkSettings, TopicSourceSettings
+from rafka.connect.pipeline.topics import (
+    PLACEHOLDER,
+    TopicDecoder,
+    TopicEncoder,
+    TopicSinkSettings,
+    TopicSourceSettings,
+)
 from rafka.connect.records import ConnectRecord, EncodedRecord, RecordOrigin, to_bytes
 from rafka.formats.migrations import refuse_compatibility_variable
 
@@ -110,6 +116,10 @@ class ConnectTask:
     """Whether the connector at the other end of that topic keeps a table."""
     sink_key: tuple[str, ...] = ()
     """The setting `key` of the pipeline's SQL sink."""
+    sink_missing_fields: str | None = None
+    """Its setting `missing_fields`."""
+    has_deleting_filter: bool = False
+    """Whether the pipeline has a filter without `old_rows`, which deletes rows if the pipeline keeps a table."""
     has_rows: bool = False
     """Whether its records are the rows of tables, and not events: those of a capture or of a compacted topic."""
     may_have_rows: bool = False
@@ -131,6 +141,11 @@ class ConnectTask:
     @property
     def role(self) -> str:
         return "source" if self.reads is None else "sink"
+
+    @property
+    def fixed_output(self) -> str | None:
+        """The topic that the task writes, unless its records choose it."""
+        return None if self.writes is None or PLACEHOLDER in self.writes.topic else self.writes.topic
 
     @property
     def keeps_table(self) -> bool:

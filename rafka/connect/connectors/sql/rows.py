@@ -22,7 +22,7 @@ from rafka.connect.connectors.sql.evolution import TableEvolution
 from rafka.connect.connectors.sql.missing_fields import MissingField, WrittenColumns, meaning_of_missing
 from rafka.connect.connectors.sql.record_keys import TableKeys
 from rafka.connect.connectors.sql.target_table import TargetTable
-from rafka.connect.errors import RejectedRecord
+from rafka.connect.errors import FatalError, RejectedRecord
 from rafka.connect.pipeline.fields import NUMBER, text_of_field
 from rafka.connect.records import UPDATE_HEADER, ConnectRecord, fields_of
 from rafka.connect.typed.view_keys import PrimaryKey
@@ -163,6 +163,8 @@ class TableWriter:
                         is_numeric = action.shape.columns[column].kind.startswith(("int", "float", "decimal"))
                         if is_numeric and isinstance(cell, str) and not NUMBER.fullmatch(cell.strip()):
                             return None
+                    if record.refusal:
+                        raise FatalError(record.refusal)
                     return action, identity, cells, record
         return None
 

@@ -145,6 +145,7 @@ class UpsertSink(SinkConnector, ABC):
             first_topics = {partition.topic for partition in batch.offsets if is_first_batch}
             unsettled = checks.before_write(actions, first_topics)
             apply_changes(database, changes, batch)
+            checks.check_other_writers(actions)
             checks.after_write(actions, unsettled)
             database.execute("COMMIT")
 

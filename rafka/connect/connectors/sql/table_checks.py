@@ -174,6 +174,19 @@ class TableChecks:
                 f"the table {name} already had rows from another pipeline, and keeps those that are gone since"
             )
 
+    def check_other_writers(self, actions: Collection[RowAction]) -> None:
+        """Report deletions in shared tables. Call it after them, so that it sees the notes of the rows' writers."""
+        report = self._context.on_shared_deletion
+        if report is None or not (tables := {action.table for action in actions if action.is_deletion}):
+            return
+        notes = self._database.execute(
+            f"SELECT pipeline, topic FROM {self._offsets_table} WHERE pipeline <> %s AND part = %s",
+            [self._context.pipeline, NOTE_PART],
+        ).fetchall()
+        for table in sorted(tables):
+            if others := [other for other, name in notes if name.casefold() == table.casefold()]:
+                report(table, others)
+
     def after_write(self, actions: Collection[RowAction], unsettled: set[str]) -> None:
         """Note which tables have rows now."""
         tables = _tables_of(actions)

@@ -81,6 +81,10 @@ class KafkaInput:
             if self._task.keeps_rows:
                 self._writer.has_positions = self._checks.has_group_offsets()
         self._checks.start()
+        task = self._task
+        if task.has_deleting_filter and task.has_rows and task.compacts and task.fixed_output:
+            # The lineage shows only outputs that exist, and other writers must see this one before the first record.
+            self._writer.create_topics([EncodedRecord(task.fixed_output, b"", None)])
 
         def mark_gap(cause: str) -> None:
             # Each start finds a gap again, until the task has written past it. `logs` identifies it as the same gap.
