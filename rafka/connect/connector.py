@@ -52,10 +52,12 @@ class ConnectorContext:
     """For a sink: the time of the last `rafka rebuild` that has corrected its rows, or 0."""
     is_in_use: Callable[[str], bool] = attrs.field(default=lambda _: True, kw_only=True)
     """For a sink: whether the pipeline of that name runs, or has finished its last run."""
-    on_shared_deletion: Callable[[str, list[str]], None] | None = attrs.field(default=None, kw_only=True)
+    on_shared_deletion: Callable[[str, Mapping[str, Sequence[str]]], None] | None = attrs.field(
+        default=None, kw_only=True
+    )
     """If set, a SQL sink calls it before it commits deletions in a table that other pipelines have written.
 
-    It gets the names of the table and of those pipelines, and may raise FatalError.
+    It gets the table's name and the input topics of each of those pipelines, and may raise FatalError.
     """
 
     def report_gap(self, what: str) -> None:

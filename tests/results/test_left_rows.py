@@ -7,7 +7,7 @@ import pytest
 
 from rafka.client import Producer
 from rafka.client.reports.lineage.divergence import read_divergences
-from rafka.client.reports.lineage.record import PIPELINE, RETIRED, ProgramRecord, register_program
+from rafka.client.reports.lineage.record import PIPELINE, ProgramRecord, register_program
 from rafka.connect import FatalError
 from tests.connect.support import committed, drain, latest
 
@@ -254,14 +254,16 @@ def test_a_filter_does_not_delete_the_rows_of_another_pipeline(shop, sink):
         drain(shop.broker, first)
     assert stored(shop, sink) == [1, 2, 3]
 
-    shop.catalog.session.perform(register_program, "connect-paid", retired_record(shop))
+    stopped = ProgramRecord(
+        kind=PIPELINE,
+        state="stopped",
+        inputs=("orders",),
+        reported_ms=shop.catalog.session.wall_ms() + 900_000,
+    )
+    shop.catalog.session.perform(register_program, "connect-paid", stopped)
+    shop.command("lineage", "--forget", "paid")
     drain(shop.broker, first)
     assert stored(shop, sink) == [1, 2]
-
-
-def retired_record(shop):
-    later_ms = shop.catalog.session.wall_ms() + 900_000
-    return ProgramRecord(kind=PIPELINE, state=RETIRED, inputs=("orders",), reported_ms=later_ms)
 
 
 def test_pipelines_with_filters_are_not_started_together_on_one_compacted_topic(shop):

@@ -32,7 +32,7 @@ def row_writers(output: SourceOutput, topic: str) -> set[str]:
     return set(writer_by_key.values())
 
 
-class FirstRows:
+class SnapshotTombstones:
     """Leaves out the tombstones that a filter makes in a first snapshot for rows that their topic never had."""
 
     def __init__(self, output: SourceOutput, *, is_active: bool) -> None:

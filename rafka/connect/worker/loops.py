@@ -35,7 +35,7 @@ from rafka.connect.records import (
     SourceBatch,
     SourcePositions,
 )
-from rafka.connect.worker.earlier_rows import FirstRows
+from rafka.connect.worker.earlier_rows import SnapshotTombstones
 from rafka.connect.worker.generations import RowGenerations
 from rafka.connect.worker.other_writers import OtherWriters
 from rafka.connect.worker.policy import FailurePolicy, closed_afterwards, connecting
@@ -202,7 +202,9 @@ def _run_source_instance(run: TaskRun, output: SourceOutput) -> bool:
     rebuild = SourceRebuild(source, positions)
     generations.is_rebuild = rebuild.is_active
     filters_rows = task.has_rows and not task.is_linked and bool(filter_settings(task.transforms) - {"keep"})
-    first_rows = FirstRows(output, is_active=filters_rows and not committed and not rebuild.is_active)
+    first_snapshot = SnapshotTombstones(
+        output, is_active=filters_rows and not committed and not rebuild.is_active
+    )
     other_writers = OtherWriters(task, run.context.cluster)
 
     def dead_letter(record: ConnectRecord, reason: str) -> EncodedRecord:
@@ -221,8 +223,8 @@ def _run_source_instance(run: TaskRun, output: SourceOutput) -> bool:
         for record in batch.records:
             try:
                 encoded = list(map(encode, task.transformed(record))) if task.transforms else [encode(record)]
-                if first_rows.is_active and record.value is not None:
-                    encoded = list(first_rows.needed(encoded))
+                if first_snapshot.is_active and record.value is not None:
+                    encoded = list(first_snapshot.needed(encoded))
                 if marks_rows and record.key is not None:
                     encoded = [generations.marked(record.topic, result) for result in encoded]
                 records += encoded
@@ -254,7 +256,7 @@ def _run_source_instance(run: TaskRun, output: SourceOutput) -> bool:
         sweep()
         while not run.context.stopping.is_set():
             if (batch := rebuild.poll(POLL_S)) is None:
-                first_rows.is_active &= not run.progress.read  # the source has caught up
+                first_snapshot.is_active &= not run.progress.read  # the source has caught up
                 run.count()
             else:
                 commit(batch)

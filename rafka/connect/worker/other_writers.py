@@ -4,21 +4,28 @@ Two filters that share a table's rows, such as region = "eu" and region = "us", 
 """
 
 import time
-from collections.abc import Collection, Iterable
-from contextlib import suppress
+from collections.abc import Iterable, Mapping, Sequence
 from typing import Final
 
-from rafka.client.errors import NotAuthorized
-from rafka.client.reports.lineage.graph import WRITES, topic_node_id
-from rafka.client.reports.lineage.record import PIPELINE, RETIRED, read_record
-from rafka.client.reports.lineage.report import describe_lineage
+from rafka.client.blocking import Admin
+from rafka.client.reports.lineage.graph import (
+    WRITES,
+    LineageGraph,
+    LineageNode,
+    MissingProgram,
+    topic_node_id,
+)
+from rafka.client.reports.lineage.record import PIPELINE
+from rafka.client.reports.lineage.report import describe_lineage, look_up_program
 from rafka.client.reports.lineage.survey import LineageDetail
 from rafka.connect.cluster import ConnectCluster
 from rafka.connect.errors import FatalError, RetriableError
 from rafka.connect.records import EncodedRecord
+from rafka.connect.worker.continuity import REGISTRATION_S
 from rafka.connect.worker.task import ConnectTask
 from rafka.net.compression import Compression
 
+LOOKING: Final = "looking for other writers"
 PAUSE_FACTOR: Final = 20
 """What the cluster has said is trusted for this many times as long as it took to ask, which bounds the cost."""
 
@@ -39,14 +46,15 @@ class OtherWriters:
         self._cluster = cluster
         self._trusted_until: dict[tuple[str, ...], float] = {}
 
-    def check_table(self, table: str, others: Collection[str]) -> None:
-        """Implements `ConnectorContext.on_shared_deletion`."""
+    def check_table(self, table: str, others: Mapping[str, Sequence[str]]) -> None:
+        """Implements `ConnectorContext.on_shared_deletion`. Pipelines that the lineage has forgotten do not count."""
         if self._cluster is None or self._is_trusted(subject := (table, *sorted(others))):
             return
+        if subject not in self._trusted_until:
+            _check_forgotten(self._cluster, table, others)
+            time.sleep(REGISTRATION_S)  # one that has just started is not registered yet
         started = time.monotonic()
-        for other in sorted(others):
-            if not _is_retired(self._cluster, other):
-                raise _refusal(other, f"the table {table}")
+        _check_forgotten(self._cluster, table, others)
         self._trust([subject], started)
 
     def check_topics(self, records: Iterable[EncodedRecord]) -> None:
@@ -59,14 +67,7 @@ class OtherWriters:
             return
         started = time.monotonic()
         with self._cluster.admin() as admin:
-            graph = admin.perform(
-                lambda cluster: describe_lineage(
-                    cluster.topology, Compression(), 0, LineageDetail.DIVERGENCES
-                ),
-                "looking for other writers",
-            )
-        if reason := graph.failures.get("groups"):
-            raise RetriableError(f"cannot look for other writers: {reason}")
+            graph = _lineage(admin, LineageDetail.DIVERGENCES)
         for topic in sorted(topics):
             for edge in graph.incoming(topic_node_id(topic)):
                 writer = graph.nodes[edge.source]
@@ -88,10 +89,27 @@ def _refusal(other: str, output: str) -> FatalError:
     )
 
 
-def _is_retired(cluster: ConnectCluster, pipeline: str) -> bool:
-    with suppress(NotAuthorized), cluster.admin() as admin:
-        record = admin.perform(
-            lambda client: read_record(client.topology, f"connect-{pipeline}"), "looking for other writers"
-        )
-        return record is not None and record.state == RETIRED
-    return False
+def _lineage(admin: Admin, detail: LineageDetail) -> LineageGraph:
+    graph = admin.perform(
+        lambda cluster: describe_lineage(cluster.topology, Compression(), 0, detail), LOOKING
+    )
+    if reason := graph.failures.get("groups"):
+        raise RetriableError(f"{LOOKING}: {reason}")
+    return graph
+
+
+def _check_forgotten(cluster: ConnectCluster, table: str, others: Mapping[str, Sequence[str]]) -> None:
+    with cluster.admin() as admin:
+        graph = _lineage(admin, LineageDetail.VISIBILITY)
+        for reason in graph.failures.values():
+            raise RetriableError(f"{LOOKING}: {reason}")
+
+        def look_up(other: str) -> LineageNode | MissingProgram:
+            return admin.perform(
+                lambda client: look_up_program(client.topology, graph, f"connect-{other}", others[other]),
+                LOOKING,
+            )
+
+        for other in sorted(others):
+            if look_up(other) is not MissingProgram.ABSENT:
+                raise _refusal(other, f"the table {table}")

@@ -180,11 +180,16 @@ class TableChecks:
         if report is None or not (tables := {action.table for action in actions if action.is_deletion}):
             return
         notes = self._database.execute(
-            f"SELECT pipeline, topic FROM {self._offsets_table} WHERE pipeline <> %s AND part = %s",
+            f"SELECT n.topic, o.pipeline, o.topic FROM {self._offsets_table} n JOIN {self._offsets_table} o"
+            " ON o.pipeline = n.pipeline WHERE n.pipeline <> %s AND n.part = %s AND o.part >= 0",
             [self._context.pipeline, NOTE_PART],
         ).fetchall()
         for table in sorted(tables):
-            if others := [other for other, name in notes if name.casefold() == table.casefold()]:
+            others: dict[str, list[str]] = {}
+            for name, other, topic in sorted(set(map(tuple, notes))):
+                if name.casefold() == table.casefold():
+                    others.setdefault(other, []).append(topic)
+            if others:
                 report(table, others)
 
     def after_write(self, actions: Collection[RowAction], unsettled: set[str]) -> None:
