@@ -25,7 +25,9 @@ from typing import Any, TypeAlias
 
 import attrs
 
+from rafka.client.continuity.guard import ContinuityGuard
 from rafka.client.errors import NotAuthorized, NotThere
+from rafka.client.reports.lineage.divergence import DivergenceKind
 from rafka.connect.connector import ConnectorContext
 from rafka.connect.errors import RejectedRecord
 from rafka.connect.pipeline.old_rows import reshaped
@@ -180,7 +182,12 @@ class RowGenerations:
     """The generations of one source's tables. A table is identified by the `topic` that the source gives its rows."""
 
     def __init__(
-        self, task: ConnectTask, context: ConnectorContext, positions: SourcePositions, output: SourceOutput
+        self,
+        task: ConnectTask,
+        context: ConnectorContext,
+        positions: SourcePositions,
+        output: SourceOutput,
+        guard: ContinuityGuard,
     ) -> None:
         self.is_rebuild = False
         """Whether the source runs for `rafka rebuild`. `loops.py` sets this and `read_tables`."""
@@ -190,6 +197,7 @@ class RowGenerations:
         self._encode = task.encoder()
         self._task = task
         self._context = context
+        self._guard = guard
         self._tables = {
             stream.removeprefix(STREAM_PREFIX): _TableGeneration(*position)
             for stream, position in positions.items()
@@ -349,10 +357,13 @@ class RowGenerations:
         if deleted:
             self._context.log(f"{deleted:,} rows that are gone from {table} were deleted from {topic}")
         if unmarked:
-            self._context.report_gap(
+            cause = (
                 f"{topic} keeps {unmarked:,} rows that may be gone from {table}: they lack the header"
                 f" {GENERATION_HEADER}, so another producer has written them, or the pipeline before it marked its rows"
             )
+            self._context.log(cause)
+            self._context.on_gap()
+            self._guard.add(DivergenceKind.POSSIBLE_GAP, self._task.scrub(cause))
 
 
 def _repeat_moved_rows(

@@ -196,7 +196,7 @@ def _run_source_instance(run: TaskRun, output: SourceOutput) -> bool:
     committed = dict(positions)
     # A source may mark each row with its table's "generation", which changes when it reads the table anew. A "sweep"
     # then writes tombstones for the rows of earlier generations.
-    generations = RowGenerations(run.task, run.new_context(), positions, output)
+    generations = RowGenerations(run.task, run.new_context(), positions, output, run.guard)
     context = attrs.evolve(run.new_context(), on_first_snapshot=generations.begin_first_snapshot)
     source: SourceConnector = task.instantiate(_source_context(run, context, committed))
     rebuild = SourceRebuild(source, positions)
