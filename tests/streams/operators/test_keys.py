@@ -252,9 +252,17 @@ def test_other_bytes_for_the_same_key_are_noticed():
 
 def test_misplaced_keys_stop_a_store_that_queries_would_miss_them_in():
     (part,) = stream("in").count(name="seen").to("out").plan("app").subtopologies
-    task = StreamTask(part, 0, {"seen": MemoryStore()}, {"in": 4, "out": 1})
+    task = StreamTask(part, 3, {"seen": MemoryStore()}, {"in": 4, "out": 1})
     with pytest.raises(ProcessingFailed, match=r"queries of seen by key would miss it\. Call \.repartition"):
         task.process("in", [(user.encode(), b"1", (), 0, at) for at, user in enumerate(USERS)])
+
+
+def test_keys_from_before_partitions_were_added_do_not_stop_a_store():
+    (part,) = stream("in").count(name="seen").to("out").plan("app").subtopologies
+    task = StreamTask(part, 1, {"seen": MemoryStore()}, {"in": 4, "out": 1})
+    keys = [key for n in range(40) if partition_of(key := b"%d" % n, 2) == 1]
+    assert any(partition_of(key, 4) != 1 for key in keys)
+    assert task.process("in", [(key, b"1", (), 0, at) for at, key in enumerate(keys)])
 
 
 def source():

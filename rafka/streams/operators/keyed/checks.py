@@ -236,6 +236,13 @@ class PlacementCheck:
             if len(source.placed) < CONVINCING_KEYS:
                 source.placed.add(placing)
             return ""
+        # A rebuilt topic still has its records from before it grew, and tombstones for them. Another partitioner shows
+        # in the last partition, which no smaller count explains.
+        smaller_counts = range(self._partition + 1, self._partitions[topic])
+        if not source.peers and any(
+            partition_of(placing, count) == self._partition for count in smaller_counts
+        ):
+            return ""
         other_bytes = "" if placing == raw_key else f", as the topology writes it ({placing!r:.60}),"
         return (
             f"The key {raw_key!r:.60} at offset {offset} of {topic} is in partition {self._partition}, "
