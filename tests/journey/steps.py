@@ -32,9 +32,10 @@ def opening(shop):
     east.add_outsider()
     east.admin("backup", "enable", "--every", "2s")
     east.admin("topic", "create", "shop.customers", "shop.orders", "--config", "cleanup.policy=compact")
-    east.admin("topic", "create", "shop.couriers", "--config", "encryption.key=shop")
+    lasting = ("--config", "retention.ms=-1")
+    east.admin("topic", "create", "shop.couriers", "--config", "encryption.key=shop", *lasting)
     tiered = ("--config", "remote.storage.enable=true", "--config", "local.retention.ms=500")
-    east.admin("topic", "create", "shop.parcels", *tiered)
+    east.admin("topic", "create", "shop.parcels", *tiered, *lasting)
 
     shop.start("capture", "copy")
     for table in COPIES:  # A view takes its column types from the records that exist.

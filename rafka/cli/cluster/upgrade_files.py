@@ -65,7 +65,7 @@ def _pipeline_repairs(file: Path) -> Iterator[str]:
             if isinstance(transform, FilterTransform) and transform.old_rows is None:
                 yield (
                     f"{title}, its filter on {transform.field} deletes a row that stops matching:"
-                    f' give it old_rows = "delete" to agree, or {KEEP}'
+                    f" give it {KEEP} if such rows must stay, or if another pipeline writes the same rows"
                 )
             elif is_code(transform) and not isinstance(transform, KeepingTransform):
                 yield f"{title}, it stops when its code drops or moves a row: return a tombstone, or set {KEEP}"
