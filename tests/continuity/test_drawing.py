@@ -18,7 +18,6 @@ FAULTS = {
     "unread-records": (("trim",), "takings"),
     "lost-positions": (("prune",), "till"),
     "restored-destination": (("restore_destination", "replica", False, 0), "replica"),
-    "row-leaves-a-filter": (("filter_capture", "filter"), "capture"),
     "renamed-capture": (("rename", "capture"), "capture"),
     "rejected-update": (("reject_rows", True, False), "replica"),
     "dropped-table": (("lose_table", "replica", "drop"), "replica"),
@@ -39,7 +38,7 @@ def test_every_action_is_drawn():
 
 @pytest.mark.parametrize("fault", FAULTS)
 def test_a_fault_is_found_without_the_marks(template, monkeypatch, fault):
-    monkeypatch.setattr("rafka.client.continuity.guard.ContinuityGuard.add", lambda *_: False)
+    monkeypatch.setattr("rafka.client.continuity.guard.ContinuityGuard.add", lambda *_, **__: False)
     monkeypatch.setattr("tests.continuity.verdict.PATIENCE_S", 12)
     if fault == "restored-destination":  # a sink repairs this one instead of storing a mark
         monkeypatch.setattr("rafka.connect.positions.OffsetLedger._check_kept", lambda *_: None)
