@@ -183,14 +183,15 @@ def cases(group):
     """Yield the name, the driver and the records of each case."""
     if group == "generated":
         test_judge = import_module("tests.sql.test_judge")  # that of the release, whose queries both can run
+        queries = import_module("tests.sql.generated_queries")
         for seed in range(24):
             random = Random(seed)
-            query = (test_judge.generated_nested if seed % 3 == 2 else test_judge.generated)(random)
-            records = from_tests(test_judge.records_of(random, 160))
+            query = (test_judge.generated_nested if seed % 3 == 2 else queries.generated)(random)
+            records = from_tests(queries.records_of(random, 160))
             for value in random.sample(ODD_JSON, 5 * (seed % 2)):
                 index = random.randrange(len(records))
                 records[index] = (*records[index][:2], value, *records[index][3:])
-            yield query, test_judge.planned(query), records
+            yield query, queries.planned(query), records
     elif group == "nexmark":
         test_nexmark = import_module("tests.sql.test_nexmark")
         for name, query in test_nexmark.QUERIES.items():

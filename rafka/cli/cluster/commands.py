@@ -348,9 +348,10 @@ def _settings(local: "LocalCluster", node: "NodeProcess", overrides: dict[str, s
         "process.roles": ["broker", "controller"],
         "listeners": [f"PLAINTEXT://127.0.0.1:{node.port}", f"CONTROLLER://127.0.0.1:{node.controller_port}"],
         "controller.listener.names": "CONTROLLER",
-        "controller.quorum.bootstrap.servers": [
+        # A list would take several lines, and the runbook for new addresses edits this one line.
+        "controller.quorum.bootstrap.servers": ",".join(
             f"127.0.0.1:{voter.controller_port}" for voter in local.nodes
-        ],
+        ),
         "default.replication.factor": replicas,
         "offsets.topic.replication.factor": replicas,
         "min.insync.replicas": max(1, replicas - 1),
