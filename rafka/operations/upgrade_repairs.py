@@ -6,11 +6,11 @@ A *repair* is a sentence that names such a thing, and the command that deals wit
 import shlex
 from collections.abc import Iterator
 
-from rafka.client.continuity.compaction import TopicCleanup, expiry_text, look_up_cleanup
+from rafka.client.continuity.compaction import TopicCleanup, expiry_text, keeping_command, look_up_cleanup
 from rafka.client.dead_letters.letters import TRACEBACKS_SUFFIX
 from rafka.client.network.topology import Topology
 from rafka.client.offsets import TopicPartition
-from rafka.client.reports.lineage.graph import DEAD_LETTERS, GROUP, SYSTEM, TOPIC, LineageGraph, LineageNode
+from rafka.client.reports.lineage.graph import DEAD_LETTERS, GROUP, SYSTEM, TOPIC, LineageGraph
 from rafka.client.reports.lineage.record import PIPELINE, SQL_CONNECTORS
 from rafka.client.reports.lineage.report import lineage_graph
 from rafka.client.reports.lineage.survey import LineageDetail, LineageSurvey, SurveyedGroup
@@ -31,7 +31,7 @@ def cluster_repairs(topology: Topology, codecs: Codecs, now_ms: int) -> Steps[li
     repairs += [*graph.warnings, *_expiring_tables(graph, cleanups), *_expiring_letters(graph, cleanups)]
     ranges: dict[str, dict[TopicPartition, range]] = {}
     for part in graph.parts():
-        for topic in _neighbors(graph, part, TOPIC) if part.kind == GROUP else ():
+        for topic in graph.input_topics(part.id) if part.kind == GROUP else ():
             if topic not in ranges:
                 ranges[topic] = yield from offset_ranges(topology, topic)
             repairs += _new_starts(part.name, survey.groups[part.name], topic, ranges[topic])
@@ -40,19 +40,10 @@ def cluster_repairs(topology: Topology, codecs: Codecs, now_ms: int) -> Steps[li
     return [*dict.fromkeys(repairs), *graph.caveats]
 
 
-def _neighbors(graph: LineageGraph, part: LineageNode, kind: str) -> list[str]:
-    """Return the names of the topics or the outside systems that a part reads."""
-    sources = (graph.nodes[edge.source] for edge in graph.incoming(part.id))
-    return [source.name for source in sources if source.kind == kind]
-
-
 def _expiring_tables(graph: LineageGraph, cleanups: dict[str, TopicCleanup]) -> Iterator[str]:
     """Yield the expiring topics of pipelines that read tables. Their stored records do not say what they write."""
     for part in graph.parts():
-        reads_table = any(
-            system.partition(" ")[0] in SQL_CONNECTORS for system in _neighbors(graph, part, SYSTEM)
-        ) or any(topic in cleanups and cleanups[topic].is_table for topic in _neighbors(graph, part, TOPIC))
-        if part.kind != PIPELINE or not reads_table:
+        if part.kind != PIPELINE or not _reads_table(graph, part.id, cleanups):
             continue
         for edge in graph.outgoing(part.id):
             target = graph.nodes[edge.target]
@@ -62,13 +53,20 @@ def _expiring_tables(graph: LineageGraph, cleanups: dict[str, TopicCleanup]) -> 
                 yield f"{part.title}: {expiry_text(target.name, cleanup)}. {consent}"
 
 
+def _reads_table(graph: LineageGraph, part_id: str, cleanups: dict[str, TopicCleanup]) -> bool:
+    """Whether a part reads a database or a compacted topic."""
+    sources = (graph.nodes[edge.source] for edge in graph.incoming(part_id))
+    if any(source.kind == SYSTEM and source.name.partition(" ")[0] in SQL_CONNECTORS for source in sources):
+        return True
+    return any(topic in cleanups and cleanups[topic].is_table for topic in graph.input_topics(part_id))
+
+
 def _expiring_letters(graph: LineageGraph, cleanups: dict[str, TopicCleanup]) -> Iterator[str]:
     queues = sorted(graph.nodes[edge.target].name for edge in graph.edges if edge.role == DEAD_LETTERS)
     for topic in (name for queue in queues for name in (queue, queue + TRACEBACKS_SUFFIX)):
         if topic in cleanups and cleanups[topic].limits:
-            changes = " ".join(f"--set {name}=-1" for name in cleanups[topic].limits)
-            command = f"rafka topic config {topic} {changes}"
-            yield f"retention deletes the dead letters in {topic}: keep them with `{command}`"
+            command = keeping_command(topic, cleanups[topic])
+            yield f"retention deletes the dead letters in {topic}: keep them with {command}"
 
 
 def _new_starts(

@@ -53,23 +53,23 @@ def _restored_environment() -> Iterator[None]:
 def _pipeline_repairs(file: Path) -> Iterator[str]:
     """Yield the steps that need a decision. Only the records show whether they are the rows of a table."""
     pipeline = load_pipeline(file)
-    title = f"if pipeline {pipeline.name} carries the rows of a table"
+    condition = f"if pipeline {pipeline.name} carries the rows of a table"
     for task in pipeline.tasks:
         if getattr(task.settings, "tombstones", "") == "reject" and not getattr(
             task.settings, "metadata", False
         ):
-            yield f'{title}, its sink rejects each deletion: to leave them out, set tombstones = "skip" in [sink]'
+            yield f'{condition}, its sink rejects each deletion: to leave them out, set tombstones = "skip" in [sink]'
         if not evolve(task, has_rows=True).keeps_table:
             continue
         for transform in plain_transforms(task):
             if isinstance(transform, FilterTransform) and transform.old_rows is None:
                 yield (
-                    f"{title}, its filter on {transform.field} deletes a row that stops matching:"
+                    f"{condition}, its filter on {transform.field} deletes a row that stops matching:"
                     f" give it {KEEP} if such rows must stay, or if another pipeline writes the same rows"
                 )
             elif is_code(transform) and not isinstance(transform, KeepingTransform):
-                yield f"{title}, it stops when its code drops or moves a row: return a tombstone, or set {KEEP}"
+                yield f"{condition}, it stops when its code drops or moves a row: return a tombstone, or set {KEEP}"
             elif fields := undecided_fields(transform):
-                yield f"{title}, it stops unless their key has {', '.join(fields)}: give that transform {KEEP}"
+                yield f"{condition}, it stops unless their key has {', '.join(fields)}: give that transform {KEEP}"
         if task.sink_key and getattr(task.settings, "old_rows", "") is None:
-            yield f"{title}, it stops unless their key has {', '.join(task.sink_key)}: set {KEEP} in [sink]"
+            yield f"{condition}, it stops unless their key has {', '.join(task.sink_key)}: set {KEEP} in [sink]"

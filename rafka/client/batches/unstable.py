@@ -7,19 +7,16 @@ transactions' markers, and then for the records.
 
 from bisect import bisect_left
 from collections import defaultdict
-from typing import Final
 
 from rafka.client.batches.fetch import FetchedBatch
 from rafka.client.batches.ranges import AtDeleted, RangeReader
 from rafka.client.network.topology import Topology
-from rafka.client.offsets import TopicPartition
+from rafka.client.offsets import READ_UNCOMMITTED, TopicPartition
 from rafka.client.script import Steps
 from rafka.core.record.builder import Record
 from rafka.core.record.compression import Codecs
 from rafka.core.record.marker import marker_of
 from rafka.core.record.reader import rows_of
-
-_READ_UNCOMMITTED: Final = 0
 
 
 class UnstableReader:
@@ -31,7 +28,7 @@ class UnstableReader:
         self.offsets = offsets
         self._codecs = codecs
         self._marker_reader, self._record_reader = (
-            RangeReader(partition, offsets, isolation=_READ_UNCOMMITTED, at_deleted=AtDeleted.FAIL)
+            RangeReader(partition, offsets, isolation=READ_UNCOMMITTED, at_deleted=AtDeleted.FAIL)
             for _ in range(2)
         )
         self._markers: dict[int, list[tuple[int, bool]]] = defaultdict(list)

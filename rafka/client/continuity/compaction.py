@@ -50,12 +50,17 @@ def _cleanup_in(values: Mapping[str, str]) -> TopicCleanup | None:
     return TopicCleanup("compact" in policy, active)
 
 
+def keeping_command(topic: str, cleanup: TopicCleanup) -> str:
+    """Return the command that removes a topic's retention limits, in backticks."""
+    changes = " ".join(f"--set {name}=-1" for name in cleanup.limits)
+    return f"`rafka topic config {topic} {changes}`"
+
+
 def expiry_text(topic: str, cleanup: TopicCleanup) -> str:
     """Say that a topic loses the rows of a table, and how to keep them."""
-    changes = " ".join(f"--set {name}=-1" for name in cleanup.limits)
     return (
         f"retention deletes the rows in {topic} that have not changed for a while:"
-        f" keep them with `rafka topic config {topic} {changes}`"
+        f" keep them with {keeping_command(topic, cleanup)}"
     )
 
 

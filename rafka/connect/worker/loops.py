@@ -4,9 +4,8 @@ Each loop runs one "life" of a connector: from `open` until the connector ends, 
 a retriable failure, `runner.py` starts another life with a new instance. A "turn" is one pass through a loop.
 
 A *gap* is a report that records may be lost or repeated. It usually *marks* the pipeline as diverged, which says that
-its result may no longer equal its input. The run's `guard` stores that mark in the cluster, and
-says whether the task must stop. "Marking rows" is
-unrelated: see `generations.py`.
+its result may no longer equal its input. The run's `guard` stores that mark in the cluster, and says whether the task
+must stop. "Marking rows" is unrelated: see `generations.py`.
 """
 
 import json

@@ -229,12 +229,8 @@ class LineageErasure:
         origins = []
         for edge in self._graph.incoming(node.id) if self._choices.follows else ():
             writer = self._graph.nodes[edge.source]
-            is_copier = writer.kind in (
-                PIPELINE,
-                TRANSFORM,
-                APPLICATION,
-                SHARE_GROUP,
-            ) and not is_tenants_view(writer)
+            copying_kinds = (PIPELINE, TRANSFORM, APPLICATION, SHARE_GROUP)
+            is_copier = writer.kind in copying_kinds and not is_tenants_view(writer)
             is_copiers_output = is_copier and edge.role != INTERNAL
             is_inserts_output = writer.id in self._rebuilds.appending and edge.role == WRITES
             if edge.role in (FORK, COPY):

@@ -157,9 +157,8 @@ class TableWriter:
                 if change := self.change(attrs.evolve(record, dropped_row=None), fields):
                     action, identity, cells, _ = change
                     for column, convert, cell in zip(action.columns, action.converters, cells, strict=True):
-                        convert(
-                            [cell]
-                        )  # raises if the key does not fit its column, but leaves text to the database
+                        # This raises if the key does not fit its column, but leaves text to the database.
+                        convert([cell])
                         is_numeric = action.shape.columns[column].kind.startswith(("int", "float", "decimal"))
                         if is_numeric and isinstance(cell, str) and not NUMBER.fullmatch(cell.strip()):
                             return None

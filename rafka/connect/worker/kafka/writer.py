@@ -108,7 +108,7 @@ class TaskWriter:
         keyless_topics = {record.topic for record in records if record.key is None}
         for topic in sorted(new_topics):
             self._create_topic(topic, has_keys=topic not in keyless_topics)
-        for topic in sorted(keyless_topics & self._compacted_topics):
+        if topic := min(keyless_topics & self._compacted_topics, default=""):
             raise FatalError(
                 f"a record has no key, which the compacted topic {topic} needs: give its table a primary key, or run"
                 f" `rafka topic config {topic} --set cleanup.policy=delete --set retention.ms=-1`"
