@@ -24,6 +24,7 @@ from rafka.core.api.list_config_resources_request import ListConfigResourcesRequ
 from rafka.core.api.list_config_resources_response import ConfigResource, ListConfigResourcesResponse
 from rafka.core.config.broker import BROKER_SETTINGS
 from rafka.core.config.inert import STORED_SETTINGS
+from rafka.core.config.quorum import DEFAULT_REPLICAS
 from rafka.core.config.remote.tiering import is_diskless
 from rafka.core.config.resolve import (
     DEFAULT,
@@ -45,6 +46,7 @@ from rafka.core.metadata.configs.subscription_configs import subscription_values
 from rafka.core.metadata.decision import ControllerContext, ControllerResult, Refusal
 from rafka.core.metadata.image import BROKER, BROKER_LOGGER, CLIENT_METRICS, GROUP, TOPIC
 from rafka.core.metadata.tenants.admin import tenant_values, unknown_tenant
+from rafka.core.metadata.topics.creation import unset_factor
 from rafka.core.metadata.topics.names import wrong_with
 from rafka.core.shape import evolve, field, mutable
 from rafka.core.tenant.image import TENANT
@@ -188,6 +190,8 @@ def _values(
     if resource.resource_type == BROKER and resource.resource_name:
         for setting in STORED_SETTINGS.values():
             origins = broker_origins(setting, layers)
+            if setting.name == DEFAULT_REPLICAS:  # the last origin is the default
+                origins[-1] = evolve(origins[-1], value=str(unset_factor(context)))
             if origins or setting.name in BROKER_SETTINGS:  # a setting without effect is shown once it is set
                 yield setting, origins[0].value if origins else None, origins
         # The settings for one listener, `listener.name.NAME.*`, each with the general setting as a further origin.

@@ -293,18 +293,18 @@ def default_factor(name: str, context: ControllerContext) -> int:
     """Return the replication factor of a topic whose client names none."""
     factor = context.settings.default_replication_factor
     if DEFAULT_REPLICAS not in context.settings.given:
-        factor = max(1, min(SAFE_REPLICAS, _usable_brokers(context)))
+        factor = unset_factor(context)
     return bounded_default(name, REPLICAS, factor, context.image)
 
 
-def _usable_brokers(context: ControllerContext) -> int:
-    """Count the brokers that can take replicas, including those that are down or that a new cluster still awaits."""
+def unset_factor(context: ControllerContext) -> int:
+    """Return the default of default.replication.factor. Brokers count even if they are down, or still awaited."""
     image, settings = context.image, context.settings
     count = len(image.brokers)
     if BROKER in settings.membership.roles:
         # The other voters are probably brokers too, unless the offsets topic is set up for fewer.
         count = max(count, min(len(context.voters), settings.offsets_topic_replication_factor))
-    return count - sum(map(image.is_cordoned, image.brokers))
+    return max(1, min(SAFE_REPLICAS, count - sum(map(image.is_cordoned, image.brokers))))
 
 
 def default_durability(name: str, factor: int, context: ControllerContext) -> dict[str, str]:

@@ -3,6 +3,7 @@
 import pytest
 
 from rafka.core.api.create_topics_request import CreateTopicsRequest
+from rafka.core.api.describe_configs_request import DescribeConfigsRequest, DescribeConfigsResource
 from rafka.core.api.metadata_request import MetadataRequest, MetadataRequestTopic
 from rafka.core.metadata.image import BROKER
 from rafka.sim.clients import requests
@@ -27,6 +28,20 @@ def test_a_topic_gets_up_to_three_replicas(ask, brokers, expected):
     controller = ControllerWithBrokers(range(1, brokers + 1))
     controller.ask(ask)
     assert durability(controller.image) == expected
+
+
+@pytest.mark.parametrize("settings", [{}, {"default.replication.factor": "1"}])
+@pytest.mark.parametrize("brokers", [1, 2, 5])
+def test_the_described_factor_is_the_one_that_a_topic_gets(brokers, settings):
+    controller = ControllerWithBrokers(range(1, brokers + 1), **settings)
+    controller.ask(creation())
+    resource = DescribeConfigsResource(
+        resource_type=BROKER,
+        resource_name=str(controller.controller.node_id),
+        configuration_keys=["default.replication.factor"],
+    )
+    (entry,) = controller.ask(DescribeConfigsRequest(resources=[resource])).results[0].configs
+    assert int(entry.value) == durability(controller.image)[0]
 
 
 def test_an_automatic_topic_is_the_same_if_another_node_was_asked():
