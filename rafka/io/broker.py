@@ -121,7 +121,7 @@ def run(  # noqa: PLR0913 – one keyword for each option of the command
             from rafka.io.kafka_directory import take_over_from_kafka
 
             options = option_settings(data_dir, listen, advertise, node_id)
-            take_over_from_kafka(directory.path, notes, {**settings, **options})
+            take_over_from_kafka(directory.path, directory.node_id, notes, {**settings, **options})
         identity = _identity(directory, node_settings, notes)
         reporter = StartupReporter(
             notes, ready_file, on_ready, is_broker=BROKER in node_settings.membership.roles

@@ -29,17 +29,18 @@ FINDINGS_SHOWN = 10
 
 
 def take_over_from_kafka(
-    path: str, notes: Callable[[Note], None], settings: Mapping[str, str] | None = None
+    path: str, node_id: int, notes: Callable[[Note], None], settings: Mapping[str, str] | None = None
 ) -> None:
     """Convert the directory if Kafka was the last to use it, and empty Kafka's checkpoints.
 
     The conversion warns of the defaults that differ from Kafka's, as far as the node's `settings` rely on them.
 
     Raises RafkaError, without having changed anything, if Rafka cannot read the metadata, or a record format that
-    Kafka serves. A damaged partition is only reported, because it must not keep the others from being served.
+    Kafka serves, or if the node had further directories. A damaged partition is only reported, because it must not
+    keep the others from being served.
     """
     if os.path.exists(f"{path}/{RECOVERY_POINTS}"):
-        _convert(path, notes)
+        _convert(path, node_id, notes)
         for sentence in differing_defaults(settings or {}):
             notes(Note("warning", "setting", {"what": sentence}))
     if _was_taken_over(path):
@@ -72,16 +73,22 @@ def _report_unapplied_starts(path: str, notes: Callable[[Note], None]) -> None:
             notes(Note("warning", "records deleted in Kafka are served", fields))
 
 
-def _convert(path: str, notes: Callable[[Note], None]) -> None:
+def _convert(path: str, node_id: int, notes: Callable[[Note], None]) -> None:
     from rafka.core.log.recovery.inspection import DAMAGE
     from rafka.core.log.recovery.takeover import inspect_kafka_logs, take_over
-    from rafka.core.node.quorum.stored_version import stored_metadata_version
+    from rafka.core.node.quorum.stored_version import stored_directory_counts, stored_metadata_version
 
     reader = ReadOnlyRunner(path)
     level = reader.run(stored_metadata_version())
     if level is not None and not LEVEL_MIN <= level <= LEVEL_MAX:
         why = f"its metadata.version is {level}, and Rafka supports {LEVEL_MIN} (Kafka 4.0) to {LEVEL_MAX}"
         raise DataDirError(path, f"{REFUSAL} {why}. Change the level in Kafka, or migrate with a mirror")
+    if (count := reader.run(stored_directory_counts()).get(node_id, 1)) > 1:
+        raise DataDirError(
+            path,
+            f"{REFUSAL} broker {node_id} has {count} log.dirs, and the partitions in the others would be lost. Reassign"
+            " its partitions to a new Rafka broker, or move them into this directory and restart Kafka with it alone",
+        )
     states = reader.run(read_kafka_states()) or {}
     notes(Note("info", "inspecting Kafka's logs", {"logs": len(states)}))
     reports = reader.run(inspect_kafka_logs(states))

@@ -143,7 +143,7 @@ class Runner:
             if directory.has_kafka_checkpoints():
                 from rafka.io.kafka_directory import take_over_from_kafka
 
-                take_over_from_kafka(directory.path, notes)
+                take_over_from_kafka(directory.path, directory.node_id, notes)
             ids = (directory.node_id, directory.cluster_id, directory.directory_id)
             with skipping_syncs(is_temporary):
                 identity = NodeIdentity(

@@ -22,6 +22,7 @@ from rafka.core.raft.voters import NO_VOTERS
 from rafka.core.record.builder import Record, build_batch
 from rafka.core.shape import evolve
 from rafka.core.stored.feature_level_record import FeatureLevelRecord
+from rafka.core.stored.register_broker_record import RegisterBrokerRecord
 from rafka.io.kafka_directory import prepare_rollback, take_over_from_kafka
 from rafka.io.storage.script_runner import ReadWriteRunner
 from tests.cli.command import in_process
@@ -64,7 +65,7 @@ DAMAGED = {
 
 
 def take_over(data):
-    take_over_from_kafka(str(data), lambda note: None)
+    take_over_from_kafka(str(data), 1, lambda note: None)
 
 
 def recovered(data):
@@ -131,7 +132,7 @@ def test_an_unreadable_segment_does_not_stop_the_takeover(tmp_path, monkeypatch)
     monkeypatch.setattr(inspection, "scan", fail)
     leave_as_kafka(tmp_path, {0: TEN}, synced=10)
     notes = []
-    take_over_from_kafka(str(tmp_path), notes.append)
+    take_over_from_kafka(str(tmp_path), 1, notes.append)
     assert [note.fields["log"] for note in notes if note.name == "damaged log taken over"] == ["t-0"]
 
 
@@ -148,13 +149,13 @@ def test_start_offsets_that_an_earlier_takeover_ignored_are_reported_and_not_app
     leave_as_kafka(tmp_path, {0: TEN}, start=8)
     (tmp_path / "recovery-point-offset-checkpoint").unlink()  # all that 0.3.0 does with Kafka's checkpoints
     notes = []
-    take_over_from_kafka(str(tmp_path), notes.append)
+    take_over_from_kafka(str(tmp_path), 1, notes.append)
     assert [(note.fields["log"], note.fields["start_in_kafka"]) for note in notes] == [("t-0", 8)]
     assert recovered(tmp_path) == (list(range(10)), 10)
     leave_as_kafka(tmp_path, {0: TEN}, start=8)
     take_over(tmp_path)
     prepare_rollback(str(tmp_path), pytest.fail)
-    take_over_from_kafka(str(tmp_path), pytest.fail)
+    take_over_from_kafka(str(tmp_path), 1, pytest.fail)
 
 
 def test_the_metadata_version_decides_whether_kafka_is_new_enough(tmp_path):
@@ -170,6 +171,24 @@ def test_the_metadata_version_decides_whether_kafka_is_new_enough(tmp_path):
         take_over(tmp_path)
     (metadata / f"{5:020}.log").write_bytes(build_batch(level(25), timestamp=0, base_offset=5))
     take_over(tmp_path)
+
+
+def test_one_of_several_directories_is_refused_until_kafka_has_run_with_it_alone(tmp_path):
+    def registration(node_id, count):
+        directories = [bytes([node_id, index]) * 8 for index in range(count)]
+        return encode(RegisterBrokerRecord(broker_id=node_id, log_dirs=directories))
+
+    leave_as_kafka(tmp_path, {0: TEN})
+    log = tmp_path / "__cluster_metadata-0" / f"{0:020}.log"
+    log.parent.mkdir()
+    log.write_bytes(build_batch([registration(1, 2)], timestamp=0))
+    before = contents_of(tmp_path)
+    with pytest.raises(RafkaError, match=r"broker 1 has 2 log\.dirs"):
+        take_over(tmp_path)
+    assert contents_of(tmp_path) == before
+    log.write_bytes(build_batch([registration(1, 2), registration(1, 1), registration(2, 3)], timestamp=0))
+    take_over(tmp_path)
+    assert recovered(tmp_path) == (list(range(10)), 10)
 
 
 def test_a_malformed_checkpoint_is_refused(tmp_path):

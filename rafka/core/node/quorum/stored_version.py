@@ -1,4 +1,4 @@
-"""Reads metadata.version and the kind of quorum from the files of a stopped node, without changing them."""
+"""Reads metadata.version, the kind of quorum and the directories of brokers from the files of a stopped node."""
 
 from collections.abc import Callable
 from contextlib import suppress
@@ -16,7 +16,9 @@ from rafka.core.record.batch import Header
 from rafka.core.record.builder import records_of
 from rafka.core.record.control import KRAFT_VOTERS, control_type
 from rafka.core.script import Script
+from rafka.core.stored.broker_registration_change_record import BrokerRegistrationChangeRecord
 from rafka.core.stored.feature_level_record import FeatureLevelRecord
+from rafka.core.stored.register_broker_record import RegisterBrokerRecord
 
 
 def stored_metadata_version() -> Script[int | None]:
@@ -31,6 +33,23 @@ def stored_metadata_version() -> Script[int | None]:
 
     yield from _read_metadata(read_levels)
     return levels[-1] if levels else None
+
+
+def stored_directory_counts() -> Script[dict[int, int]]:
+    """Return the number of working log directories of each broker that has registered them. Raises RafkaError."""
+    counts: dict[int, int] = {}
+
+    def read_counts(batch: memoryview) -> None:
+        for record in records_of(batch):
+            message = decode(record.value or b"")
+            if (
+                isinstance(message, RegisterBrokerRecord | BrokerRegistrationChangeRecord)
+                and message.log_dirs
+            ):
+                counts[message.broker_id] = len(message.log_dirs)
+
+    yield from _read_metadata(read_counts)
+    return counts
 
 
 def stores_voters() -> Script[bool]:
