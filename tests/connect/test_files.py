@@ -291,6 +291,8 @@ def test_cells_are_no_formulas_and_a_new_field_is_not_dropped_in_silence(tmp_pat
         "-$5.00",
         "-01:30",
         "\tindented",
+        "=",
+        "to do; - call Ada (urgent); -5 (net)",
     ],
 )
 def test_text_that_only_begins_like_a_formula_is_written_unchanged(tmp_path, text):
@@ -312,11 +314,28 @@ def test_text_that_only_begins_like_a_formula_is_written_unchanged(tmp_path, tex
         "@SUM(1)",
         "@cmd|x!A0",
         "-1+cmd|x!A0",
+        "\0=1",
+        "\t\0=1",
+        "====",
     ],
 )
 def test_a_formula_gets_an_apostrophe(tmp_path, text):
     SinkHarness(FileSink, {"path": str(tmp_path / "a.csv")}).write([{"text": text}])
     assert list(csv.reader((tmp_path / "a.csv").read_text().splitlines())) == [["text"], [f"'{text}"]]
+
+
+@pytest.mark.parametrize(
+    ("separator", "text", "written"),
+    [
+        (",", "a;=SUM (1);b,=SUM(1)", "a;'=SUM (1);b,=SUM(1)"),
+        (";", "a;=SUM(1),+SUM(1)", "a;=SUM(1),'+SUM(1)"),
+        (",", "a\n-1+cmd|x!A0", "a\n'-1+cmd|x!A0"),
+    ],
+)
+def test_a_call_behind_the_separator_of_another_locale_gets_an_apostrophe(tmp_path, separator, text, written):
+    SinkHarness(FileSink, {"path": str(tmp_path / "a.csv"), "separator": separator}).write([{"text": text}])
+    with (tmp_path / "a.csv").open(newline="") as file:
+        assert list(csv.reader(file, delimiter=separator)) == [["text"], [written]]
 
 
 def test_a_header_with_an_apostrophe_still_fits_its_field(tmp_path):

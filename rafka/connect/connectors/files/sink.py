@@ -248,7 +248,7 @@ class FileSink(SinkConnector):
 
     def _cell(self, content: Any) -> str:
         text = "" if content is None else text_of_field(content)
-        return escaped_formula(text) if self.settings.escape_formulas else text
+        return escaped_formula(text, self.settings.delimiter) if self.settings.escape_formulas else text
 
     def _header(self, head: str, wanted: list[str]) -> list[str]:
         path = self.settings.path
