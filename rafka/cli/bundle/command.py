@@ -16,6 +16,7 @@ from rafka.cli.options import Seconds, with_bootstrap, with_json
 from rafka.cli.terminal.output import show_json
 from rafka.cli.terminal.text import printable
 from rafka.core.errors import RafkaError
+from rafka.formats.suffixes import format_by_suffix
 from rafka.formats.timestamps import iso
 from rafka.formats.units import counted, size_text
 
@@ -89,6 +90,8 @@ def bundle(  # noqa: PLR0913 – one parameter for each option
     from rafka.cli.settings.files import read_config
 
     path = Path(out or time.strftime("rafka-bundle-%Y%m%dT%H%M%SZ.zip", time.gmtime()))
+    if (promised := format_by_suffix(path.name)) not in (None, "zip"):
+        raise click.BadParameter(f"its suffix means {promised}: name a .zip file", param_hint="--out")
     for existing in filter(os.path.lexists, (path, _key_of(path))):
         raise RafkaError(f"{existing} exists; choose another name with --out")
     collector, mask = BundleCollector(bootstrap, timeout_s), SecretMask()

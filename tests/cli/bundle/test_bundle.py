@@ -55,6 +55,7 @@ def test_a_plain_broker_needs_no_options_and_its_recording_is_encrypted(tmp_path
         )
         result = cli.json("bundle -o b.zip --timeout 60")
         assert "exists" in cli("bundle -o b.zip", 1).stderr
+        assert "name a .zip file" in cli("bundle -o b.tar.gz", 2).stderr
         assert cli.json("bundle -o c.zip --timeout 60 --record-bytes 0")["key"] is None
     files = unpacked(tmp_path, result["key"])
     assert result["missing"] == {}
