@@ -28,6 +28,7 @@ class DescribedStorageTopic(Message):
         "fetched_bytes",
         "store_reads",
         "is_stalled",
+        "loss",
     )
     VERSIONS = range(0, 1)
     FLEXIBLE_FROM = 0
@@ -50,6 +51,7 @@ class DescribedStorageTopic(Message):
         ("fetched_bytes", "int64", None, "0+", "", "", 0, False),
         ("store_reads", "int64", None, "0+", "", "", 0, False),
         ("is_stalled", "bool", None, "0+", "", "0:0+", False, False),
+        ("loss", "string", None, "0+", "", "1:0+", "", False),
     )
 
     def __init__(
@@ -73,6 +75,7 @@ class DescribedStorageTopic(Message):
         fetched_bytes: int = 0,
         store_reads: int = 0,
         is_stalled: bool = False,
+        loss: str = "",
     ) -> None:
         self.name: str = name
         self.topic_id: Uuid = topic_id
@@ -92,6 +95,7 @@ class DescribedStorageTopic(Message):
         self.fetched_bytes: int = fetched_bytes
         self.store_reads: int = store_reads
         self.is_stalled: bool = is_stalled
+        self.loss: str = loss
 
 
 class DescribedServiceFailure(Message):

@@ -77,17 +77,26 @@ class StorageReport:
             for topic in topics
         }
 
+    def losses(self) -> list[str]:
+        """Return a line for each topic whose records cannot be read, because their objects are damaged or missing."""
+        rows = (topic for answer in self.answers.values() for topic in answer.topics if topic.loss)
+        return _first_few(sorted(f"topic {topic.name}: {topic.loss}" for topic in rows))
+
     def problems(self) -> list[str]:
-        """Return a line for each problem of the object store, and one for all those after the first few."""
+        """Return a line for each problem of the object store, beginning with the losses."""
         lines = [
             f"broker {node}: {response.problem}"
             for node, response in sorted(self.answers.items())
             if response.problem
         ]
         lines += (f"topic {topic.name}: {line}" for topic in self.topics() for line in _problems(topic))
-        if len(lines) > LINES_MAX + 1:
-            lines[LINES_MAX:] = [f"{len(lines) - LINES_MAX:,} more problems"]
+        return [*self.losses(), *_first_few(lines)]
+
+
+def _first_few(lines: list[str]) -> list[str]:
+    if len(lines) <= LINES_MAX + 1:
         return lines
+    return [*lines[:LINES_MAX], f"{len(lines) - LINES_MAX:,} more problems"]
 
 
 def ask_for_storage(

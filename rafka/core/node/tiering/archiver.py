@@ -207,9 +207,7 @@ class Archiver:
         return UploadLag(max(size_bytes, 0), 0 if self._due_ms is None else max(wall_ms - self._due_ms, 0))
 
     def problem(self, now: Now) -> str:
-        """Return which objects are lost, or why uploads keep failing, or reads have failed; "" if none of it is so."""
-        if lost := self.damaged.problem(self.extents, self.partition.log.log_start_offset):
-            return lost
+        """Return why uploads keep failing, or reads have failed; "" if neither is so."""
         if self._parent_wait is not None and now.mono > self._parent_wait.began_at + _TAIL_REPORTED_NS:
             return f"the fork waits until the leader of {self._parent_wait.parent_name} has uploaded its newest records"
         if self.failures >= _FAILURES_REPORTED and self._due_ms is not None:

@@ -175,7 +175,9 @@ def _wants_only_tiered(event: Requested) -> bool:
 
 def _add_remote(row: DescribedStorageTopic, archiver: "Archiver", now: Now) -> None:
     """Add the sizes in the object store, and the upload lag, of a partition that this broker leads."""
-    if not row.problem and (problem := archiver.problem(now)):
+    if loss := archiver.damaged.problem(archiver.extents, archiver.partition.log.log_start_offset):
+        row.loss = row.loss or f"partition {archiver.partition.index}: {loss}"
+    elif not row.problem and (problem := archiver.problem(now)):
         row.problem = f"partition {archiver.partition.index}: {problem}"
     # The partition's list of objects has not been loaded yet.
     if archiver.partition.log.remote is None:
