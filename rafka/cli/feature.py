@@ -53,7 +53,7 @@ def list_(*, bootstrap: str, as_json: bool) -> None:
             "highest": supported.max_version,
         }
         for supported in sorted(described.supported_features, key=lambda supported: supported.name)
-        # These have no level to change here: `rafka upgrade` manages the one, and a setting the other.
+        # These have no level to change here: `rafka upgrade` manages the one, and the other is always on.
         if supported.name not in (RELEASE_FEATURE, STRICT_FEATURE)
     ]
     (show_json if as_json else show_rows)(rows)

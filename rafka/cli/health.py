@@ -59,8 +59,8 @@ ANSWER_S = 10.0
     "--strict/--no-strict",
     "chosen_strictness",
     default=None,
-    help="--strict also fails for what is only suspected, for hidden programs, an unencrypted copy of an encrypted"
-    " topic and a wrong backup store. --no-strict judges only the brokers, as --wait does by default: use it for"
+    help="--strict also fails for what is only suspected, for hidden programs"
+    " and for a wrong backup store. --no-strict judges only the brokers, as --wait does by default: use it for"
     " a container's check.",
 )
 @with_bootstrap
@@ -78,23 +78,27 @@ def health(
     """Check the controllers, brokers, disks and transactions, and that every partition is replicated and served.
 
     A healthy cluster prints one line and exits with 0. Otherwise each problem is printed with a remedy, and the exit
-    code is 1. Lost records, damaged objects, diverged results and tables whose rows expire are problems too. Nothing
-    is written. Checks for which the user lacks permissions are listed, and do not count as problems. Pipelines,
+    code is 1. Lost records, damaged objects, diverged results, tables whose rows expire and unencrypted copies of
+    encrypted topics are problems too. Nothing is written.
+    Checks for which the user lacks permissions are listed, and do not count as problems. Pipelines,
     views, transforms, applications and mirrors that have stopped or are stuck are named, but count only with
     --programs.
     --programs also says when each result last passed `rafka compare`.
     """
     if wait_s and chosen_strictness is None:
         chosen_strictness = False  # a diverged view must not stop a rolling restart or a recovery
-    report, graph = _poll_until_healthy(bootstrap, wait_s, chosen_strictness, counts_programs=counts_programs)
-    is_strict = report.is_strict if chosen_strictness is None else chosen_strictness
-    warnings = list(starmap(unencrypted_text, unencrypted_copies(graph).items()))
+    is_strict = bool(chosen_strictness)
+    report, graph = _poll_until_healthy(
+        bootstrap, wait_s, is_strict=is_strict, counts_programs=counts_programs
+    )
+    plain_copies = list(starmap(unencrypted_text, unencrypted_copies(graph).items()))
+    warnings = plain_copies if chosen_strictness is False else []
     checks_coverage = (counts_programs or is_strict) and not report.unreachable
     coverage_warnings = _coverage_warnings(graph) if checks_coverage else []
     # The brokers serve despite these, so --no-strict does not count them.
     opt_in_troubles = _program_troubles(graph) if counts_programs else []
     if chosen_strictness is not False:
-        opt_in_troubles += [*losses(report), *map(printable, graph.expiring_tables)]
+        opt_in_troubles += [*losses(report), *map(printable, graph.expiring_tables), *plain_copies]
     is_certain = any(not cause.is_suspected for part in graph.parts() for cause in part.divergences)
     counts_divergences = is_strict or (is_certain and chosen_strictness is not False)
     if counts_divergences:
@@ -103,10 +107,7 @@ def health(
         opt_in_troubles.append("a broker has the wrong store for the backup")
     if is_strict:
         opt_in_troubles += [phrase for phrase in caveats(report) if phrase == POSSIBLY_LOST]
-        opt_in_troubles += warnings
-        warnings = []
-    # In strict mode, a team's user could otherwise never get a healthy answer.
-    (opt_in_troubles if chosen_strictness else warnings).extend(coverage_warnings)
+    (opt_in_troubles if is_strict else warnings).extend(coverage_warnings)
     is_healthy = report.is_healthy and not opt_in_troubles
     troubles = [*problems(report), *opt_in_troubles]
     named = [part for part in graph.parts() if part.needs_attention]
@@ -135,13 +136,11 @@ def health(
         lines += [printable(_comparison_line(part)) for part in results]
         lines += [printable(f"warning: {warning}") for warning in (*graph.warnings, *warnings)]
         click.echo("\n".join(lines))
-        for leniency in report.leniencies:
-            click.echo(f"note: {leniency}", err=True)
     ctx.exit(0 if is_healthy else UNHEALTHY)
 
 
 def _poll_until_healthy(
-    bootstrap: str, wait_s: float, chosen_strictness: bool | None, *, counts_programs: bool
+    bootstrap: str, wait_s: float, *, is_strict: bool, counts_programs: bool
 ) -> tuple[ClusterHealth, LineageGraph]:
     """Return the report and the lineage once they show no problem, or as they are after `wait_s`.
 
@@ -160,7 +159,6 @@ def _poll_until_healthy(
         cluster_troubles = list(problems(report))
         if not report.is_healthy and sleep_if_time_left(cluster_troubles[0]):
             continue
-        is_strict = report.is_strict if chosen_strictness is None else chosen_strictness
         detail = LineageDetail.VISIBILITY if counts_programs or is_strict else LineageDetail.STATES
         graph = known_lineage(bootstrap, detail, report.unreachable)
         program_troubles = _program_troubles(graph) if counts_programs else []
@@ -234,7 +232,6 @@ def as_data(found: ClusterHealth, troubles: list[str]) -> dict[str, object]:
         **({"mirrors": list(found.mirrors)} if found.mirrors else {}),
         **({"store": list(found.store)} if found.store else {}),
         **({"backup": list(found.backup)} if found.backup else {}),
-        **({"notes": list(found.leniencies)} if found.leniencies else {}),
         **_nearly_full_disks(found.faults),
         **_failed_services(found),
         **_saturated_brokers(found),

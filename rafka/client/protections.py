@@ -11,6 +11,7 @@ from rafka.client.capabilities import ask_is_rafka
 from rafka.client.errors import NotAuthorized, check
 from rafka.client.group.requests import find_coordinator
 from rafka.client.network.topology import Topology, metadata_request
+from rafka.client.safety import UnsafeChange, refuse
 from rafka.client.script import Steps, call
 from rafka.core.api.create_topics_request import CreatableTopic, CreatableTopicConfig, CreateTopicsRequest
 from rafka.core.api.create_topics_response import CreateTopicsResponse
@@ -131,30 +132,30 @@ def need_group_permission(topology: Topology, group_id: str, operation: AclOpera
         )
 
 
-def borrowed_access(topology: Topology, inputs: Sequence[str], outputs: Sequence[str]) -> Steps[list[str]]:
-    """Return a warning for each topic that a new program would use with a permission which its author lacks."""
-    warnings = []
+def need_own_access(topology: Topology, inputs: Sequence[str], outputs: Sequence[str]) -> Steps[None]:
+    """Raise UnsafeChange if a new program would use a topic with a permission that only its worker has."""
     for operation, names in ((AclOperation.READ, inputs), (AclOperation.WRITE, outputs)):
         for name in names:
             try:
                 yield from need_topic_permissions(topology, [name], operation)
             except NotAuthorized:
-                warnings.append(
-                    f"you lack {operation.label} on {name}, so this relies on the permissions of the worker"
-                )
-    return warnings
+                raise UnsafeChange(
+                    f"you lack {operation.label} on {name}, and may not use the worker's permission instead: an"
+                    f" administrator grants it with `rafka acl add --for USER {operation.label.lower()} {name}`"
+                ) from None
 
 
-def lost_encryption(topology: Topology, inputs: Sequence[str], outputs: Sequence[str]) -> Steps[list[str]]:
-    """Return a warning for each existing output that would store the data of an encrypted input in plain text."""
+def need_encrypted_outputs(topology: Topology, inputs: Sequence[str], outputs: Sequence[str]) -> Steps[None]:
+    """Raise UnsafeChange if an existing output would store the data of an encrypted input in plain text."""
     protections = yield from look_up_protections(topology, [*inputs, *outputs])
     encrypted = [name for name in inputs if name in protections and protections[name].is_encrypted]
     plain = [name for name in outputs if name in protections and not protections[name].is_encrypted]
-    return [unencrypted_text(name, encrypted[0]) for name in plain if encrypted]
+    refuse([unencrypted_text(name, encrypted[0]) for name in plain if encrypted])
 
 
 def unencrypted_text(topic: str, origin: str) -> str:
-    """Return the warning about a topic that stores the data of an encrypted origin in plain text."""
+    """Describe a topic that stores the data of an encrypted origin in plain text, and name the remedy."""
     return (
-        f"{topic} is not encrypted, but gets data from the encrypted topic {origin}: set its encryption.key"
+        f"{topic} is not encrypted, but gets data from the encrypted topic {origin}: run `rafka topic config {topic}"
+        f" --set encryption.key=KEY` with the key of {origin}"
     )

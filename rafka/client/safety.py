@@ -1,11 +1,24 @@
-"""The changes that brokers accept although they break a cluster.
+"""The changes that brokers accept although they break a cluster or a program.
 
-The command line, the console, the HTTP API and the operator all ask these functions. Each returns the danger as a
-clause, or None. The caller refuses the change, or warns where only strict mode refuses it.
+The command line, the console, the HTTP API and the operator all ask these functions. They return each danger as a
+clause, and the caller refuses the change.
 """
 
+from collections.abc import Sequence
+
 from rafka.core.config.security.authorization import NODE_USER
+from rafka.core.errors import RafkaError
 from rafka.core.metadata.topics.names import CONSUMER_OFFSETS, is_internal
+
+
+class UnsafeChange(RafkaError):
+    """A change that Rafka's own tools refuse, although the brokers would accept it."""
+
+
+def refuse(dangers: Sequence[str], way_on: str = "") -> None:
+    """Raise UnsafeChange if there are dangers. `way_on` is a sentence for dangers that name no remedy."""
+    if dangers:
+        raise UnsafeChange("; ".join(dangers) + (f". {way_on}" if way_on else ""))
 
 
 def danger_of_deleting(topic: str) -> str | None:

@@ -12,7 +12,6 @@ memory through which Python and the module's instance exchange a stride.
 """
 
 import os
-import re
 import sys
 import threading
 import time
@@ -46,7 +45,6 @@ MARGIN = 4
 """A stride is planned to use only 1/MARGIN of its fuel."""
 LINES_PER_S = 200
 LINE_MAX = 2000
-_WORD = re.compile(r"\w{3,}")
 
 
 class WasmResults(NamedTuple):
@@ -71,8 +69,6 @@ class WasmSandbox:
 
     `log` is called with each line that the module prints. The constructor raises UnusableModule. While the module
     waits in vain for its `registry`, the methods raise RegistryUnavailable and reject no record.
-
-    A line gets `quote_prefix` if one of its words occurs in the records that the module is working on.
     """
 
     def __init__(
@@ -81,12 +77,11 @@ class WasmSandbox:
         settings: WasmSettings,
         log: Callable[[str], object],
         registry: "ModuleRegistry | None" = None,
-        quote_prefix: str = "",
     ) -> None:
         self.settings = settings
         self.registry = registry
         self._module = module
-        self._log = _LimitedLog(log, quote_prefix)
+        self._log = _LimitedLog(log)
         self._instance: WasmInstance | None = None
         self._process = os.getpid()
         self._stride = 1
@@ -176,14 +171,13 @@ class WasmSandbox:
         instance.put(layout.IN_SIZES, pack(f"<{count}I", *sizes))
         instance.put(layout.IN_TIMES, pack(f"<{count}q", *records.times[start : start + count]))
         instance.put(layout.IN_OFFSETS, pack(f"<{count}q", *records.offsets[start : start + count]))
-        input_bytes = b"".join(tails)
-        instance.put(layout.IN_DATA, input_bytes)
+        instance.put(layout.IN_DATA, b"".join(tails))
         try:
             instance.resume(fuel)
         except BaseException:  # Ctrl-C, while the module is awake
             self.close()
             raise
-        self._log.take(instance, input_bytes)
+        self._log.take(instance)
         # The next stride must not grow too fast, and should fit the fuel and STRIDE_BYTES of results at this
         # stride's rates.
         self._stride = max(
@@ -235,14 +229,13 @@ def _results(instance: WasmInstance, taken: int) -> WasmResults:
 class _LimitedLog:
     """Passes on LINES_PER_S lines a second, and says when it leaves others out."""
 
-    def __init__(self, log: Callable[[str], object], quote_prefix: str) -> None:
+    def __init__(self, log: Callable[[str], object]) -> None:
         self._log = log
-        self._quote_prefix = quote_prefix
         self._room = 0
         """The lines that may still be logged in this second; negative once the omission has been reported."""
         self._renewal = 0.0
 
-    def take(self, instance: WasmInstance, input_bytes: bytes = b"") -> None:
+    def take(self, instance: WasmInstance) -> None:
         lines = instance.printed().splitlines()
         is_cut = bool(instance.number(layout.LOG_LOST))
         if not (lines or is_cut):
@@ -251,12 +244,7 @@ class _LimitedLog:
             self._room, self._renewal = LINES_PER_S, time.monotonic() + 1
         if self._room >= 0:
             for line in filter(None, lines[: self._room]):
-                self._log(self._marked(line[:LINE_MAX], input_bytes))
+                self._log(line[:LINE_MAX])
             self._room = -1 if is_cut else self._room - len(lines)
             if self._room < 0:
                 self._log(f"(some output is left out: a second has room for {counted(LINES_PER_S, 'line')})")
-
-    def _marked(self, line: str, input_bytes: bytes) -> str:
-        if self._quote_prefix and any(word.encode() in input_bytes for word in set(_WORD.findall(line))):
-            return self._quote_prefix + line
-        return line

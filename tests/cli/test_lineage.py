@@ -87,11 +87,8 @@ def test_a_failed_application_is_named_by_health_erase_and_delete_until_it_is_fo
         *not_done,
         "topic daily",
     }
-    deletion = cli("topic delete daily")
-    assert (deletion.stdout, deletion.stderr) == (
-        "deleted daily\n",
-        "warning: daily is written by application rates\n",
-    )
+    assert "daily is written by application rates" in cli("topic delete daily", 1).stderr
+    assert cli("topic delete daily --force").stdout == "deleted daily\n"
 
     assert "is a plain group" in cli("lineage --forget audit", 1).stderr
     assert cli("lineage --forget rates").stdout == "forgot application rates\n"
@@ -106,7 +103,8 @@ def test_a_consumer_group_is_listed_even_if_it_is_named_like_a_lineage_group(cli
     assert "odd@rafka-lineage" in cli("group list").stdout
     with Admin(cli.bootstrap) as admin:
         assert "odd@rafka-lineage" in [group.group_id for group in admin.list_groups()]
-    assert "is read by group odd@rafka-lineage" in cli("topic delete odds").stderr
+    assert "is read by group odd@rafka-lineage" in cli("topic delete odds*").stderr
+    cli("topic delete odds")
     cli("group delete odd@rafka-lineage")
 
 
@@ -265,7 +263,8 @@ def test_views_are_stopped_running_broken_and_gone(cli, tmp_path):
         thread.start()
         try:
             until(lambda: view()["state"] == "running" and view()["reported_ms"], "the view has registered")
-            assert "is read by view counts, insert into pages" in cli("topic delete clicks").stderr
+            assert "is read by view counts, insert into pages" in cli("topic delete clicks", 1).stderr
+            cli("topic delete clicks --force")
             cli("topic create clicks")
             until(lambda: "deleted and created again" in view()["error"], "the view is broken")
             assert view()["state"] == "failed"

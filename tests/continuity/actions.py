@@ -120,7 +120,7 @@ class Operator:
         self._retire_other_clusters()
         self.may_have_lost = True
         with self._programs_stopped():
-            self.shop.rafka("topic", "delete", topic)
+            self.shop.rafka("topic", "delete", topic, "--force")
         self.shop.start("capture", "till", "archive")
         self.trade()
         if topic == "connect-till-offsets":
@@ -145,7 +145,7 @@ class Operator:
             'prefixes = ["connect-", "spent"]\n[topics.spent]\nsettings."cleanup.policy" = "compact"'
         )
         with self._programs_stopped():
-            self.shop.rafka("apply", file, "--prune")
+            self.shop.rafka("apply", file, "--prune", "--force")
             self.may_have_lost |= "connect-till-offsets" not in self.shop.rafka("topic", "list")
 
     def _choose_filter(self):
@@ -161,7 +161,7 @@ class Operator:
         self._retire_other_clusters()
         self.may_have_lost = True
         self._catch_up()
-        self.shop.rafka("sql", "DROP VIEW totals")
+        self.shop.rafka("sql", "DROP VIEW totals", "--force")
         self._choose_filter()
         self.shop.create_totals()
         self._catch_up()
@@ -209,7 +209,9 @@ class Operator:
         """Yield the options with which `rafka restore` finds a new restore point, while all programs are stopped."""
         shop = self.shop
         self._retire_other_clusters()
-        shop.rafka("backup", "enable", "--every", "1s", "--topics", topics, "--exclude-topics", excluded)
+        shop.rafka(
+            "backup", "enable", "--every", "1s", "--topics", topics, "--exclude-topics", excluded, "--force"
+        )
         point = None
         if loses_changes:
             point = self._restore_point()
@@ -230,7 +232,7 @@ class Operator:
             self.restore(True, loses_changes)
             return
         with self._outage_after_backup(".*", loses_changes) as options:
-            self.shop.rafka("topic", "delete", topic)
+            self.shop.rafka("topic", "delete", topic, "--force")
             self._restore_point()
             self.shop.rafka("restore", *options, "--topic", f"{topic}={topic}", "--keep-offsets")
 

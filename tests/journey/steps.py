@@ -185,9 +185,8 @@ def failback(shop):
     """East returns, copies what it has missed, and takes the writes back."""
     east, west = shop.east, shop.west
     east.start()
-    east.admin(
-        "topic", "delete", "shop.parcels"
-    )  # `reverse` refuses a tiered topic, but copies a missing one.
+    # `reverse` refuses a tiered topic, but copies a missing one.
+    east.admin("topic", "delete", "shop.parcels", "--force")
     east.admin("mirror", "reverse", "east", "--from-config", west.admin_config)
     shop.write("UPDATE customers SET city = 'Bern' WHERE id = 4; INSERT INTO parcels VALUES (7, 2, 70)")
     shop.settle()

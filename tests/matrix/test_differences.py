@@ -9,9 +9,8 @@ from threading import Event
 
 import pytest
 
-from rafka.client.admin import BROKER
 from rafka.core.api.consumer_group_describe_request import ConsumerGroupDescribeRequest
-from rafka.core.config.security.authorization import STANDARD_AUTHORIZER, STRICT_MODE
+from rafka.core.config.security.authorization import STANDARD_AUTHORIZER
 from rafka.core.node.requests.list_offsets import LATEST, LATEST_TIERED
 from rafka.core.security.acl.model import Acl, AclOperation, AclPermission, ResourceType
 from rafka.hosting.ports import steady_ports
@@ -152,7 +151,7 @@ class TestSecureBroker:
     @pytest.fixture(scope="class")
     @staticmethod
     def site(tmp_path_factory, tls, addresses):
-        """A broker in strict mode, which its ApiVersions responses announce. The second address has TLS."""
+        """A broker with an authorizer. The second address has TLS."""
         config = tmp_path_factory.mktemp("broker") / "server.properties"
         config.write_text("listeners=PLAINTEXT://{},SSL://{}\n".format(*addresses))
         settings = {"authorizer.class.name": STANDARD_AUTHORIZER, "allow.everyone.if.no.acl.found": "true"}
@@ -160,7 +159,6 @@ class TestSecureBroker:
         try:
             broker.serve("auto")
             with Site(addresses[0]) as site:
-                site.admin.alter_configs("", {STRICT_MODE: "true"}, BROKER)
                 yield site
             broker.still_alive()
         finally:

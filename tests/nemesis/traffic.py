@@ -52,7 +52,7 @@ class Traffic:
             cluster.create(topic, partitions, **TOPIC_SETTINGS.get(topic, {}))
         cluster.admin("group", "config", SHARE_GROUP, "--set", "share.auto.offset.reset=earliest")
         topics = ",".join([*PARTITIONS, LEDGER, STATEMENTS])
-        cluster.admin("backup", "enable", "--topics", topics, "--full-every", "5m", "--keep", "5m")
+        cluster.admin("backup", "enable", "--topics", topics, "--full-every", "5m", "--keep", "5m", "--force")
         self._producers = {
             topic: OnceProducer(cluster.bootstrap, topic, PARTITIONS[topic], topic, padding, **settings)
             for topic, padding in {EVENTS: b"." * 500, JOBS: b""}.items()

@@ -109,7 +109,7 @@ class DropView(Case):
         session.admin.alter_group_offsets(self.view.application, {TopicPartition(self.name, 0): 2})
 
     def run(self, session):
-        self.warnings = drop_query(session.catalog(), self.view.name)
+        self.warnings = drop_query(session.catalog(), self.view.name, force=True)
 
     def is_done(self):
         contents = self.contents()

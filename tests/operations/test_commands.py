@@ -28,8 +28,8 @@ def test_health_names_a_copy_that_lacks_the_key_of_its_origin():
         output_of("health", "--strict", "-b", broker.bootstrap)
         with Admin(broker.bootstrap) as admin:
             admin.alter_configs("people", {"encryption.key": "first"})
-        assert "warning: copy is not encrypted" in output_of("health", "-b", broker.bootstrap)
-        output_of("health", "--strict", "-b", broker.bootstrap, code=1)
+        assert "copy is not encrypted" in output_of("health", "-b", broker.bootstrap, code=1)
+        output_of("health", "--no-strict", "-b", broker.bootstrap)
 
 
 def test_a_copy_has_the_masks_of_its_origin():
@@ -45,14 +45,12 @@ def test_a_copy_has_the_masks_of_its_origin():
             assert "has masked fields" in result.text
 
 
-def test_deleting_the_nodes_user_gets_a_warning_or_a_refusal(monkeypatch):
+def test_deleting_the_nodes_user_needs_force():
     with testing.broker() as broker:
         output_of("user", "create", "rafka-node", "--generate", "-b", broker.bootstrap)
         words = ("user", "delete", "rafka-node", "-b", broker.bootstrap)
-        with monkeypatch.context() as patch:
-            patch.setenv("RAFKA_REFUSE_UNSAFE", "1")
-            assert in_process(*words).returncode == 1
-        assert "warning: rafka-node is the nodes' own user" in in_process(*words).stderr
+        assert "add --force" in in_process(*words).stderr
+        assert output_of(*words, "--force") == "deleted rafka-node\n"
 
 
 def restore_point(broker):
@@ -232,7 +230,7 @@ def test_a_transforms_log_quotes_its_input_only_while_all_readers_of_the_log_may
         logs = logs_after("Private")
     assert "Private" not in logs
     assert "a line may quote the input" in logs
-    assert logs.count("starting with module") == 2
+    assert logs.count("starting with module") == 1
 
 
 def test_a_restore_of_several_nodes_says_that_its_cluster_id_repeats(backed_up, store, tmp_path):

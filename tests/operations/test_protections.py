@@ -23,7 +23,6 @@ from rafka.core.backup.protections import (
     suspend_tenant_expiry,
 )
 from rafka.core.backup.reads import DamagedBackup
-from rafka.core.config.security.authorization import STRICT_HOLDS
 from rafka.core.errors import RafkaError
 from rafka.core.metadata.image import BROKER
 from rafka.core.metadata.mirrors.model import MirrorAction
@@ -150,12 +149,9 @@ def test_a_team_has_its_own_catalogue_and_an_erasure_finds_its_views():
         assert list(session.catalog("sales").contents().replacements) == ["totals"]
 
 
-def test_a_view_of_a_forbidden_topic_gets_a_warning_or_a_refusal(monkeypatch):
+def test_a_view_of_a_forbidden_topic_is_refused():
     fill(site := new_site(), "people")
     with denied(site, ResourceType.TOPIC, "people", AclOperation.READ), SimulatedSession(site) as session:
-        (warning,) = create_query(session.catalog(), view_of("people", "first"))
-        assert "you lack Read on people" in warning
-        monkeypatch.setenv("RAFKA_REFUSE_UNSAFE", "1")
         before = state_of(site)
         with pytest.raises(RafkaError, match="you lack Read"):
             create_query(session.catalog(), view_of("people", "second"))
@@ -163,23 +159,12 @@ def test_a_view_of_a_forbidden_topic_gets_a_warning_or_a_refusal(monkeypatch):
 
 
 @pytest.mark.parametrize("parent", ["people", "middle"])
-def test_a_readers_hold_on_a_fork_is_logged_and_named_to_the_user_whose_erasure_it_blocks(parent):
+def test_a_hold_on_a_fork_is_named_to_the_user_whose_erasure_it_blocks(parent):
     fill(site := new_site(), "people", **{"remote.storage.enable": "true"})
     site.admin("create_topic", "middle", configs={"fork.of": "people"})
-    site.admin("create_topic", "owned", configs={"fork.of": parent, "legal.hold": "true"})
-    with denied(site, ResourceType.TOPIC, "people", AclOperation.ALTER_CONFIGS):
-        site.admin("create_topic", "created", configs={"fork.of": parent, "legal.hold": "true"})
-        site.admin("create_topic", "altered", configs={"fork.of": parent})
-        site.admin("alter_configs", "altered", {"legal.hold": "preserve"})
-        for hold in ("true", "preserve", None):
-            site.admin("alter_configs", "owned", {"legal.hold": hold})
-    warnings = [
-        note.fields for note in site.hosts[0].process.notes if note.name == "legal hold requested on a fork"
-    ]
-    assert {fields["fork"]: fields["blocks_erasures_in"] for fields in warnings} == {
-        "created": "people",
-        "altered": "people",
-    }
+    site.admin("create_topic", "created", configs={"fork.of": parent, "legal.hold": "true"})
+    site.admin("create_topic", "altered", configs={"fork.of": parent})
+    site.admin("alter_configs", "altered", {"legal.hold": "preserve"})
     with SimulatedSession(site) as session:
         with pytest.raises(RafkaError, match=r"Its fork altered is under a legal hold.*created"):
             erase(session, "people")
@@ -189,8 +174,8 @@ def test_a_readers_hold_on_a_fork_is_logged_and_named_to_the_user_whose_erasure_
     assert site.values("people") == [b"Bob"]
 
 
-def test_strict_holds_keep_a_reader_from_blocking_erasures():
-    fill(site := new_site(**{STRICT_HOLDS: "true"}), "people", **{"remote.storage.enable": "true"})
+def test_a_reader_cannot_block_erasures():
+    fill(site := new_site(), "people", **{"remote.storage.enable": "true"})
     with denied(site, ResourceType.CLUSTER, "kafka-cluster", AclOperation.ALTER_CONFIGS):
         with pytest.raises(NotAuthorized, match="AlterConfigs"):
             site.admin("create_topic", "fork", configs={"fork.of": "people", "legal.hold": "true"})
@@ -233,8 +218,8 @@ def test_a_topic_is_exposed_by_a_log_that_has_further_readers(readers, exposed):
         assert site.script(lambda _: exposed_topics("logs", ["people"])) is None
 
 
-def test_holds_can_be_reserved_for_the_administrators_of_the_cluster():
-    fill(site := new_site(**{STRICT_HOLDS: "true"}), "people", **{"legal.hold": "true"})
+def test_holds_are_reserved_for_the_administrators_of_the_cluster():
+    fill(site := new_site(), "people", **{"legal.hold": "true"})
     with denied(site, ResourceType.CLUSTER, "kafka-cluster", AclOperation.ALTER_CONFIGS):
         site.admin("alter_configs", "people", {"retention.ms": "-1"})
         with pytest.raises(NotAuthorized):

@@ -25,15 +25,14 @@ def register(session, subject):
             return version.schema_id
 
 
-def test_after_an_undelete(monkeypatch):
+def test_after_an_undelete():
     with SimulatedSession(site := new_site()) as session:
         register(session, "kept")
         catalogue = back_up(site)
         lost_id = register(session, "lost")
     site.admin("delete_topic", "_schemas")
-    monkeypatch.setenv("RAFKA_REFUSE_UNSAFE", "1")
     with SimulatedSession(site) as session:
-        with pytest.raises(RafkaError, match="reuses the ids"):
+        with pytest.raises(RafkaError, match=r"reuse the ids.*--keep-offsets"):
             restore(session, catalogue, {"_schemas": "_schemas"})
         restore(session, catalogue, {"_schemas": "_schemas"}, keeps_offsets=True)
         new_id = register(session, "new")

@@ -114,8 +114,9 @@ def test_a_drop_warns_of_state_that_is_hidden_from_its_user():
         ],
     )
     with SimulatedSession(site) as session:
-        caveat, warning = drop_query(session.catalog(), "people-view")
-    assert caveat == HIDDEN_PROGRAMS
+        with pytest.raises(RafkaError, match=f"{HIDDEN_PROGRAMS}.*--force"):
+            drop_query(session.catalog(), "people-view")
+        (warning,) = drop_query(session.catalog(), "people-view", force=True)
     assert "any state of people-view remains" in warning
 
 

@@ -1,4 +1,4 @@
-"""Changes name the programs that they would harm, and views tell of the records that they skip."""
+"""Changes that would harm programs are refused, and views tell of the records that they skip."""
 
 import pytest
 
@@ -22,14 +22,7 @@ def chain(shop):
     return shop
 
 
-@pytest.mark.parametrize("switch", ["variable", "setting"])
-def test_changes_name_the_programs_before_they_harm_them(chain, monkeypatch, switch):
-    def refuse_unsafe(value):
-        if switch == "variable":
-            monkeypatch.setenv("RAFKA_REFUSE_UNSAFE", value)
-        else:
-            chain.command("broker", "config", "--set", f"strict.mode.enable={value}")
-
+def test_changes_that_harm_programs_need_force(chain):
     changes = {
         (
             "sql",
@@ -39,27 +32,25 @@ def test_changes_name_the_programs_before_they_harm_them(chain, monkeypatch, swi
         ("sql", "DROP VIEW totals"): "pipeline report reads totals",
     }
     before = chain.catalog.contents()
-    refuse_unsafe("true")
     for words, harm in changes.items():
-        assert harm in chain.command(*words, code=1).stderr
+        refusal = chain.command(*words, code=1).stderr
+        assert (harm in refusal, "add --force" in refusal) == (True, True)
     assert chain.catalog.contents() == before
-    refuse_unsafe("false")
     for words, harm in changes.items():
         # This broker has no store for a backup.
-        assert harm in chain.command(*words, code=None if "backup" in words else 0).stderr
+        assert harm not in chain.command(*words, "--force", code=None if "backup" in words else 0).stderr
+    assert not chain.catalog.definitions()
 
 
-def test_pruning_names_the_programs_and_deletes_their_undeclared_topics(chain, monkeypatch):
+def test_pruning_deletes_the_topics_of_programs_only_with_force(chain):
     path = chain.folder / "topics.toml"
     path.write_text('prefixes = ["c", "o", "t"]\n[topics.orders]\n')
     undeclared = {"connect-capture-offsets", "totals", "totals-failed"}
-    monkeypatch.setenv("RAFKA_REFUSE_UNSAFE", "1")
-    chain.command("apply", path, "--prune", code=1)
+    for command, code in (("plan", 3), ("apply", 1)):
+        harms = chain.command(command, path, "--prune", code=code).stderr
+        assert all(word in harms for word in ("pipeline capture", "pipeline report", "--force"))
     assert undeclared <= set(chain.admin.list_topics())
-    monkeypatch.delenv("RAFKA_REFUSE_UNSAFE")
-    warnings = chain.command("apply", path, "--prune").stderr
-    assert "pipeline capture" in warnings
-    assert "pipeline report" in warnings
+    chain.command("apply", path, "--prune", "--force")
     assert undeclared.isdisjoint(chain.admin.list_topics())
 
 
@@ -90,7 +81,7 @@ def test_positions_and_definitions_can_follow_the_topics_of_a_backup(tmp_path):
             shop.pipeline(topic, shop.source.access | {"table": topic}, topic)
         shop.write("orders", {1: {"who": "ann", "amount": 20}})
         shop.sql(f"CREATE {TOTALS}")
-        shop.command("backup", "enable", "--topics", "orders,totals")
+        shop.command("backup", "enable", "--topics", "orders,totals", "--force")
         assert "lose the definition of view totals" in shop.command("backup", "status", code=None).stderr
         assert not shop.command("backup", "enable", "--topics", "orders,totals", "--with-programs").stderr
         is_backed_up = backup_filter(stored_choice(broker.bootstrap))

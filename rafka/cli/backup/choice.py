@@ -12,7 +12,7 @@ from rafka.core.config.setting import entries
 from rafka.core.errors import RafkaError
 from rafka.core.metadata.image import BROKER
 from rafka.core.regex.syntax import PatternError
-from rafka.operations.results.harm import ProgramHarms, harm_of_partial_backup, state_patterns
+from rafka.operations.results.harm import harm_of_partial_backup, state_patterns
 
 
 def stored_choice(bootstrap: str) -> dict[str, str]:
@@ -23,14 +23,14 @@ def stored_choice(bootstrap: str) -> dict[str, str]:
     return {}
 
 
-def harm_of_choice(bootstrap: str, settings: Mapping[str, str]) -> ProgramHarms:
+def harm_of_choice(bootstrap: str, settings: Mapping[str, str]) -> list[str]:
     """Return how the patterns among some settings harm programs."""
     if not chooses_topics(settings):
-        return ProgramHarms([], [])
+        return []
     try:
         is_backed_up = backup_filter(settings)
     except PatternError:
-        return ProgramHarms([], [])  # the broker explains what is wrong with the pattern
+        return []  # the broker explains what is wrong with the pattern
     return harm_of_partial_backup(known_lineage(bootstrap), is_backed_up)
 
 

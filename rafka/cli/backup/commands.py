@@ -19,12 +19,13 @@ from rafka.cli.network.connection import BrokerConnection
 from rafka.cli.network.retry import persist
 from rafka.cli.network.scripts import run
 from rafka.cli.options import Seconds, refuse_idle, with_broker, with_json
-from rafka.cli.results.warnings import warn_of_harm
 from rafka.cli.terminal.output import show_json, show_listing
 from rafka.cli.terminal.progress import ProgressLine
 from rafka.cli.terminal.signals import exit_on_sigterm
+from rafka.cli.terminal.text import printable
 from rafka.cli.timestamps import read_duration
 from rafka.client.reports.storage.backup import backup_text, backup_warnings, describe_backup, is_late
+from rafka.client.safety import refuse
 from rafka.core.api.describe_backup_response import DescribeBackupResponse
 from rafka.core.backup.metadata import image_of
 from rafka.core.backup.names import PointId
@@ -100,6 +101,7 @@ def backup() -> None:
     is_flag=True,
     help="Add to --topics the positions, state and definitions of the programs that now write those topics.",
 )
+@click.option("--force", is_flag=True, help="Allow a choice of topics that leaves out what a program needs.")
 @with_broker
 def enable(  # noqa: PLR0913
     *,
@@ -110,6 +112,7 @@ def enable(  # noqa: PLR0913
     topics: str | None,
     exclude_topics: str | None,
     with_programs: bool,
+    force: bool,
     bootstrap: str,
     as_json: bool,
 ) -> None:
@@ -140,7 +143,9 @@ def enable(  # noqa: PLR0913
             stored = stored_choice(bootstrap)
             if with_programs:
                 changes[store.BACKUP_INCLUDE] = topics_with_programs(bootstrap, stored | changes)
-            warn_of_harm(bootstrap, harm_of_choice(bootstrap, stored | changes))
+            if not force:
+                way_on = "Choose these topics too, with --topics and --with-programs, or add --force"
+                refuse(harm_of_choice(bootstrap, stored | changes), way_on)
         alter(connection, _ALL_BROKERS, {store.BACKUP_ENABLE: "true", **changes})
     if as_json:
         show_json({"enabled": True})
@@ -194,7 +199,8 @@ def status(ctx: click.Context, *, wait_s: float, bootstrap: str, as_json: bool) 
             from rafka.cli.backup.choice import harm_of_choice, stored_choice
 
             # Programs may have been added since the topics were chosen.
-            warn_of_harm(bootstrap, harm_of_choice(bootstrap, stored_choice(bootstrap)), is_dry_run=True)
+            for harm in harm_of_choice(bootstrap, stored_choice(bootstrap)):
+                click.echo(printable(f"warning: {harm}"), err=True)
     is_current = response.is_enabled and response.point_ms >= 0 and not is_late(response)
     ctx.exit(0 if is_current and not response.store_problem and not response.gap_count else 1)
 

@@ -88,10 +88,13 @@ def plan(**options: Unpack[ContentsOptions]) -> None:
     A PATH is a TOML file, a file with Strimzi's KafkaTopic and KafkaUser resources, a directory of these, or - for
     standard input. The exit code is 0 without a difference, 3 with one, and 1 if something cannot be applied.
     """
+    from rafka.cli.contents.programs import harm_of_plan
     from rafka.contents.planner import plan_contents
 
-    with _opened(options, is_dry_run=True) as (declared, session, observed):
+    with _opened(options) as (declared, session, observed):
         contents_plan = session.checked(plan_contents(session.wanted, observed, prune=session.prune))
+        for harm in harm_of_plan(session, observed, options["bootstrap"]):
+            click.echo(printable(f"warning: `rafka apply` needs --force, because {harm}"), err=True)
     if not options["as_json"]:
         for action in contents_plan.actions:
             show_action(action)
@@ -107,14 +110,23 @@ def plan(**options: Unpack[ContentsOptions]) -> None:
     short_help="Make topics, users and more match their files.",
     examples=["rafka apply .", "rafka apply . --prefix shop. --prune --profile prod"],
 )
+@click.option(
+    "--force", is_flag=True, help="With --prune, also delete topics that a program uses, or may use."
+)
 @_with_files
-def apply(**options: Unpack[ContentsOptions]) -> None:
+def apply(*, force: bool, **options: Unpack[ContentsOptions]) -> None:
     """Create and change topics, settings, users, ACLs, quotas, tenants, schemas and mirrors as files declare them.
 
     A PATH is as for `rafka plan`. Nothing is deleted without --prune, or after a failure. The command is safe to
     repeat.
     """
+    from rafka.cli.contents.programs import harm_of_plan
+    from rafka.client.safety import refuse
+
     with _opened(options) as (declared, session, observed):
+        if not force:
+            way_on = "Nothing was changed: declare the topics, list them in `ignore`, or add --force to delete them"
+            refuse(harm_of_plan(session, observed, options["bootstrap"]), way_on)
         contents_plan = session.apply(observed, (lambda _: None) if options["as_json"] else show_action)
     _conclude(contents_plan, declared, "made", options)
     if contents_plan.problems:
@@ -181,14 +193,12 @@ def export(
 
 @contextmanager
 def _opened(
-    options: ContentsOptions, *, is_dry_run: bool = False
+    options: ContentsOptions,
 ) -> Iterator[tuple["Declarations", "ContentsSession", "ObservedContents"]]:
     """Read the files, connect and observe the cluster. All files are read before the first request."""
     from rafka.cli.contents.files import read_files
-    from rafka.cli.contents.programs import harm_of_plan
     from rafka.cli.contents.session import ContentsSession, subjects_at
     from rafka.cli.network.admin import admin_of
-    from rafka.cli.results.warnings import warn_of_harm
 
     declared = read_files(options["paths"])
     wanted = declared.wanted(options["prefixes"])
@@ -200,9 +210,6 @@ def _opened(
         renewed_mirrors = frozenset(wanted.mirrors if options["set_passwords"] else ())
         session = ContentsSession(admin, subjects, wanted, options["prune"], renewed_users, renewed_mirrors)
         observed = session.observe()
-        warn_of_harm(
-            options["bootstrap"], harm_of_plan(session, observed, options["bootstrap"]), is_dry_run=is_dry_run
-        )
         mirrors_with_secrets = {
             name for name, mirror in wanted.mirrors.items() if any(mirror.secrets.values())
         }

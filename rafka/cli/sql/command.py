@@ -114,6 +114,9 @@ def read_memory(_ctx: click.Context, _param: click.Parameter, text: str) -> int:
     help="Replace a view whose sources no longer have all records, or INSERT changing rows into a topic that expires.",
 )
 @click.option(
+    "--force", is_flag=True, help="Drop or replace a view although that harms, or may harm, its readers."
+)
+@click.option(
     "--run", is_flag=True, help="After any QUERY, keep all continuous queries running until Ctrl-C."
 )
 @click.option(
@@ -184,6 +187,8 @@ def sql(
             statement = views.view_statement(text)
             if not (statement and statement.query):
                 refuse_idle(ctx, ("keep", "allow_loss"), "CREATE MATERIALIZED VIEW or INSERT INTO")
+            if not statement:
+                refuse_idle(ctx, ("force",), "DROP VIEW or CREATE OR REPLACE")
             if statement:
                 refuse_idle(ctx, (*ReadingBounds._fields, "follow", "output", "as_text"), "a SELECT")
                 views.execute(
@@ -195,6 +200,7 @@ def sql(
                     will_run=options["run"],
                     inherits=True,
                     allows_loss=options["allow_loss"],
+                    force=options["force"],
                 )
             elif query is not None:
                 _run(text, bootstrap, bounds, choices, memory, form, output, follow)

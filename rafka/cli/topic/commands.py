@@ -16,7 +16,7 @@ from rafka.cli.topic.patterns import TopicPatterns
 from rafka.cli.topic.requests import create_topic, delete_topics
 from rafka.client.admin_requests import create_partitions_request
 from rafka.client.network.topology import metadata_request
-from rafka.client.safety import danger_of_adding_partitions, danger_of_deleting
+from rafka.client.safety import danger_of_adding_partitions, danger_of_deleting, refuse
 from rafka.core.api.create_partitions_response import CreatePartitionsResponse
 from rafka.core.api.metadata_response import MetadataResponse
 from rafka.core.errors import ErrorCode, RafkaError
@@ -239,6 +239,13 @@ def describe(*, names: tuple[str, ...], regex: bool, bootstrap: str, as_json: bo
         for_each(topics, describe_one)
 
 
+def _deletable(connection: BrokerConnection, topics: list[str]) -> list[str]:
+    """Leave out the topics that are missing or hidden, for which the broker's refusal says more."""
+    described = connection.call(metadata_request(topics), MetadataResponse).topics if topics else []
+    refused = (ErrorCode.UNKNOWN_TOPIC_OR_PARTITION, ErrorCode.TOPIC_AUTHORIZATION_FAILED)
+    return [entry.name or "" for entry in described if entry.error_code not in refused]
+
+
 @topic.command(
     short_help="Delete topics and their records.",
     examples=[
@@ -251,7 +258,9 @@ def describe(*, names: tuple[str, ...], regex: bool, bootstrap: str, as_json: bo
 @with_regex
 @click.option("--execute", is_flag=True, help="Delete the topics that a pattern matches.")
 @click.option("--if-exists", is_flag=True, help="Succeed if a topic does not exist.")
-@click.option("--force", is_flag=True, help="Allow deleting internal topics, such as __consumer_offsets.")
+@click.option(
+    "--force", is_flag=True, help="Also delete an internal topic, or one that a program uses or may use."
+)
 @with_broker
 def delete(
     *,
@@ -265,11 +274,11 @@ def delete(
 ) -> None:
     """Delete topics and all their records. If the broker refuses one topic, the others are still deleted.
 
-    With a pattern such as 'test-*', the command only shows the topics, unless --execute is given. What reads or
-    writes the topics is named on standard error.
+    With a pattern such as 'test-*', the command only shows the topics, unless --execute is given. Without --force,
+    nothing is deleted if a program or a running group uses one of the topics, or if that cannot be checked.
     """
     from rafka.cli.lineage import known_lineage, warn_of_users
-    from rafka.client.reports.lineage.graph import LineageGraph
+    from rafka.client.reports.deletion import harm_of_deleting
 
     wanted = TopicPatterns(names, is_regex=regex)
     for name in wanted.names:
@@ -277,22 +286,24 @@ def delete(
             raise RafkaError(f"{danger}: add --force to delete it")
     with BrokerConnection(bootstrap) as connection:
         topics = expanded(connection, wanted, may_be_empty=if_exists)
-        # Under --json, standard error is kept for the one line of an error.
-        lineage = known_lineage(bootstrap) if topics and not as_json else LineageGraph()
         if wanted.patterns and topics and not execute:
             if as_json:
                 show_json({"deleted": [], "matched": topics})
             else:
                 click.echo(f"would delete {', '.join(topics)}")
-                warn_of_users(lineage, topics)
+                warn_of_users(known_lineage(bootstrap), topics)
                 click.echo("nothing was changed: add --execute to delete these topics", err=True)
             return
+        if not force and (deletable := _deletable(connection, topics)):
+            refuse(
+                harm_of_deleting(known_lineage(bootstrap), deletable),
+                "Nothing was deleted: add --force to delete all the same",
+            )
         results = delete_topics(connection, topics) if topics else []
         gone = [result.name for result in results if result.error_code == ErrorCode.NONE]
         if as_json:
             show_json({"deleted": gone})
         elif gone:
-            warn_of_users(lineage, filter(None, gone))
             click.echo(f"deleted {', '.join(name or '' for name in gone)}")
         for result in results:
             if not (if_exists and result.error_code == ErrorCode.UNKNOWN_TOPIC_OR_PARTITION):

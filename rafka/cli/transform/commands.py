@@ -277,8 +277,6 @@ def deploy(
         new = catalog.deploy(*checked_definition(file, base, given, registry), start)
         is_run = any(row["state"] not in ("stopped", "paused") for row in _rows(catalog))
         is_paused = catalog.is_paused(new)
-        for warning in catalog.warnings(new):
-            click.echo(f"warning: {warning}", err=True)
     if as_json:
         show_json({"name": name, "module": new.sha256, "replaced": old is not None})
         return

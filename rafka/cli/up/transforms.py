@@ -56,6 +56,4 @@ def deploy_transforms(project: ProjectFile, bootstrap: str) -> None:
                 )
             if wanted != deployed:
                 catalog.deploy(wanted, code, None)
-                for warning in catalog.warnings(wanted):
-                    click.echo(f"warning: {warning}", err=True)
                 click.echo(f"{'change' if deployed else 'create'} transform {name}")

@@ -12,7 +12,6 @@ from rafka.cli.lazy import LazyGroup
 from rafka.cli.network import credentials
 from rafka.cli.network.errors import check
 from rafka.cli.network.pool import ConnectionPool
-from rafka.cli.network.scripts import perform
 from rafka.cli.options import F, refuse_idle, with_broker
 from rafka.cli.records.options import at_most_one
 from rafka.cli.terminal.output import show_json, show_listing
@@ -20,7 +19,7 @@ from rafka.cli.terminal.text import printable
 from rafka.cli.user.passwords import FORMATS, choose_password, private_file, settings_text
 from rafka.client.admin_requests import describe_user_scram_credentials_request
 from rafka.client.drivers.system import ClientEntropy
-from rafka.client.safety import danger_of_changing_login
+from rafka.client.safety import danger_of_changing_login, refuse
 from rafka.client.security import users
 from rafka.client.security.properties import MECHANISM, PASSWORD, USERNAME
 from rafka.core.api.alter_user_scram_credentials_response import AlterUserScramCredentialsResponse
@@ -28,7 +27,6 @@ from rafka.core.api.describe_user_scram_credentials_response import DescribeUser
 from rafka.core.errors import ErrorCode, RafkaError
 from rafka.core.message import Message
 from rafka.core.security.sasl.scram import ITERATIONS_MAX, ITERATIONS_MIN, SCRAM_MECHANISMS
-from rafka.operations.strictness import UnsafeChange, unsafe_refusal
 
 
 class PasswordOptions(TypedDict):
@@ -126,6 +124,9 @@ def create(name: str, **options: Unpack[PasswordOptions]) -> None:
         _await_brokers(cluster, name, set(wanted))
 
 
+_with_force = click.option("--force", is_flag=True, help="Allow it for the user as whom the nodes log in.")
+
+
 @user.command(
     short_help="Change a user's password.",
     examples=["rafka user password alice", "rafka user password billing --output billing.properties"],
@@ -133,12 +134,13 @@ def create(name: str, **options: Unpack[PasswordOptions]) -> None:
 @click.argument("name")
 @with_password
 @with_mechanisms("all that the user has")
+@_with_force
 @with_broker
-def password(name: str, **options: Unpack[PasswordOptions]) -> None:
+def password(name: str, *, force: bool, **options: Unpack[PasswordOptions]) -> None:
     """Change the password of the user NAME. Open connections last until `rafka user revoke`."""
     with ConnectionPool(options["bootstrap"], []) as cluster:
         current = _existing(cluster, name)
-        _check_login_change(cluster, name)
+        _check_login_change(name, force=force)
         wanted = {
             mechanism: current.get(mechanism, ITERATIONS_MIN)
             for mechanism in options["mechanisms"] or current
@@ -159,14 +161,17 @@ def list_users(*, bootstrap: str, as_json: bool) -> None:
 @user.command(short_help="Delete users.", examples=["rafka user delete alice"])
 @click.argument("names", nargs=-1, required=True, metavar="NAME...")
 @with_mechanisms("all")
+@_with_force
 @with_broker
-def delete(*, names: tuple[str, ...], mechanisms: tuple[str, ...], bootstrap: str, as_json: bool) -> None:
+def delete(
+    *, names: tuple[str, ...], mechanisms: tuple[str, ...], force: bool, bootstrap: str, as_json: bool
+) -> None:
     """Delete the credentials of users, with their delegation tokens and open connections. Their ACLs remain."""
     security = credentials.current()
     with ConnectionPool(bootstrap, []) as cluster:
         by_user = {name: set(_existing(cluster, name)) for name in names}
         for name, stored in by_user.items():
-            _check_login_change(cluster, name)
+            _check_login_change(name, force=force)
             if missing := set(mechanisms) - stored:
                 raise RafkaError(f"{printable(name)} has no credential for {min(missing)}")
             if (
@@ -189,11 +194,9 @@ def delete(*, names: tuple[str, ...], mechanisms: tuple[str, ...], bootstrap: st
         click.echo(f"deleted {part}{printable(', '.join(by_user))}")
 
 
-def _check_login_change(cluster: ConnectionPool, name: str) -> None:
-    if danger := danger_of_changing_login(name):
-        if refusal := perform(cluster, unsafe_refusal, [danger]):
-            raise UnsafeChange(refusal)
-        click.echo(f"warning: {danger}", err=True)
+def _check_login_change(name: str, *, force: bool) -> None:
+    if not force and (danger := danger_of_changing_login(name)):
+        refuse([danger], "If no node logs in with it any more, add --force")
 
 
 def _warn_of_survivors(cluster: ConnectionPool, deleted: list[str]) -> None:

@@ -15,7 +15,6 @@ from rafka.client.network.topology import Topology
 from rafka.client.offsets import TopicPartition
 from rafka.client.reports.brokers import describe_brokers
 from rafka.client.reports.durability import RackRules, rack_rules
-from rafka.client.reports.leniency import leniency_notes
 from rafka.client.reports.load import BrokerActivity, saturated_brokers
 from rafka.client.reports.probes.prober import BrokerProber
 from rafka.client.reports.probes.service import ServiceFaults, service_faults
@@ -33,7 +32,7 @@ from rafka.core.api.metadata_response import (
     MetadataResponse,
     MetadataResponseTopic,
 )
-from rafka.core.metadata.features import is_in_strict_mode, versions_request
+from rafka.core.metadata.features import versions_request
 from rafka.core.metadata.mirrors.model import PAUSED
 from rafka.core.shape import field, value
 
@@ -83,10 +82,6 @@ class ClusterHealth:
     """Whether a broker has another store than the one in which the backup began. `backup` names the broker."""
     saturated: Sequence[BrokerActivity] = ()
     """The brokers whose threads have no time to spare. They still serve, and so leave the cluster healthy."""
-    is_strict: bool = False
-    """Whether the cluster is in strict mode."""
-    leniencies: Sequence[str] = ()
-    """The protections that a secured cluster could have, and lacks."""
 
     @property
     def is_healthy(self) -> bool:
@@ -122,13 +117,6 @@ def cluster_health(topology: Topology) -> Steps[ClusterHealth]:
         if broker.node_id in prober.silent
     }
     are_all_rafka = bool(versions) and all(map(is_rafka, versions.values()))
-    is_strict = any(map(is_in_strict_mode, versions.values()))
-    leniencies: list[str] = []
-    if (
-        quorum is not None and not unreachable
-    ):  # only a user who may describe the quorum may describe the ACLs
-        topics = {topic.name or "" for topic in metadata.topics}
-        leniencies = yield from leniency_notes(topics, could_be_stricter=are_all_rafka and not is_strict)
     return ClusterHealth(
         cluster_id=metadata.cluster_id or "",
         has_controller=has_controller,
@@ -148,8 +136,6 @@ def cluster_health(topology: Topology) -> Steps[ClusterHealth]:
         compares_logs=are_all_rafka,
         racks=racks,
         saturated=saturated,
-        is_strict=is_strict,
-        leniencies=leniencies,
         store=[f"object store, {line}" for line in StorageReport(storage).problems()],
         failed_services=service_failures(storage),
         backup=[] if backup is None else backup_notices(backup),

@@ -15,7 +15,7 @@ from rafka.client.dead_letters.topics import ensure_lasting_topic
 from rafka.client.errors import BrokerError, ClientError, NotAuthorized, Unanswered, check, is_retriable
 from rafka.client.network.discovery import fetch_metadata
 from rafka.client.network.topology import Topology
-from rafka.client.protections import lost_encryption
+from rafka.client.protections import need_encrypted_outputs
 from rafka.client.script import PROBE_MS, Sleep, Steps, call
 from rafka.core.api.api_versions_response import ApiVersionsResponse
 from rafka.core.config import resolve
@@ -136,7 +136,7 @@ def _declare_dead_letters(
         (yield from _create_if_missing(topology, name + TRACEBACKS_SUFFIX, [*origins, name], 1, settings))
     )
     # Topics that existed before have not inherited the key of an origin that the queue has gained since.
-    result.warnings.extend((yield from lost_encryption(topology, origins, [name, name + TRACEBACKS_SUFFIX])))
+    yield from need_encrypted_outputs(topology, origins, [name, name + TRACEBACKS_SUFFIX])
 
 
 def _create_if_missing(

@@ -22,9 +22,8 @@ import tomli_w
 from rafka.client.blocking import Admin
 from rafka.client.catalogs import STATE_TOPICS, team_topic
 from rafka.client.errors import NotAuthorized, NotThere
-from rafka.client.network.network_client import NetworkClient
 from rafka.client.offsets import EARLIEST, LATEST, TopicPartition
-from rafka.client.protections import borrowed_access, lost_encryption, need_topic_permissions
+from rafka.client.protections import need_encrypted_outputs, need_own_access, need_topic_permissions
 from rafka.client.reports.pipelines import (
     STATUS_TOPIC,
     TRANSFORM_LOGS_TOPIC,
@@ -32,7 +31,6 @@ from rafka.client.reports.pipelines import (
     ConnectorStatus,
     connector_statuses,
 )
-from rafka.client.script import Steps
 from rafka.client.views import LatestRecords
 from rafka.connect.cluster import ConnectCluster, ensure_state_topic
 from rafka.connect.errors import SettingError
@@ -42,7 +40,6 @@ from rafka.connect.wasm.registry import RegistryOptions
 from rafka.core.errors import RafkaError
 from rafka.core.security.acl.model import AclOperation
 from rafka.net.compression import Compression
-from rafka.operations.strictness import UnsafeChange, unsafe_refusal
 from rafka.operations.teams import selected_team
 from rafka.wasm.settings import FUEL, MEMORY_BYTES, MODULE_BYTES_MAX, REGISTRY_INTERFACE
 
@@ -104,13 +101,9 @@ class TransformDefinition:
     def group(self) -> str:
         return f"connect-{self.pipeline}"
 
-    def pipeline_text(self, module: Path, registry: RegistryOptions, quote_prefix: str = "") -> str:
+    def pipeline_text(self, module: Path, registry: RegistryOptions) -> str:
         """Return the pipeline file that runs it."""
-        transform: dict[str, Any] = {
-            "type": "wasm",
-            "module": str(module.absolute()),
-            "quote_prefix": quote_prefix,
-        }
+        transform: dict[str, Any] = {"type": "wasm", "module": str(module.absolute())}
         transform |= {name: getattr(self, name) for name in ("input", "outputs", "env", "fuel", "memory")}
         # RAFKA_REGISTRY may be set for other commands, and must not affect a module that has no use for it.
         if registry.url and REGISTRY_INTERFACE.encode() in module.read_bytes():
@@ -209,9 +202,9 @@ class TransformCatalog:
         admin.perform(
             lambda net: need_topic_permissions(net.topology, [self._topic], AclOperation.WRITE), self._topic
         )
-        dangers = self.warnings(new)
-        if refusal := admin.perform(lambda net: unsafe_refusal(net.topology, dangers), "strict mode"):
-            raise UnsafeChange(refusal)
+        admin.perform(lambda net: need_own_access(net.topology, [new.input], new.outputs), new.name)
+        outputs = [*new.outputs, new.dead_letters]
+        admin.perform(lambda net: need_encrypted_outputs(net.topology, [new.input], outputs), new.name)
         ensure_state_topic(admin, self._topic, CONFIGS)
         if old is None and start is not None:
             admin.alter_group_offsets(new.group, self._first_offsets(partitions, start))
@@ -224,16 +217,6 @@ class TransformCatalog:
         if old is not None:
             self._write(dict.fromkeys(self._keys(f"{old.name}/{old.version}/")))
         return new
-
-    def warnings(self, definition: TransformDefinition) -> list[str]:
-        """Return the ways in which a transform takes its input out of the reach of ACLs or of encryption."""
-
-        def look_up(net: NetworkClient) -> Steps[list[str]]:
-            inputs, outputs = [definition.input], definition.outputs
-            borrowed = yield from borrowed_access(net.topology, inputs, outputs)
-            return borrowed + (yield from lost_encryption(net.topology, inputs, outputs))
-
-        return self._admin.perform(look_up, f"the topics of {definition.name}")
 
     def _first_offsets(
         self, partitions: list[TopicPartition], start: TransformStart

@@ -21,7 +21,7 @@ from rafka.connect.pipeline.topics import TopicSourceSettings
 from rafka.connect.supervisor.child import ConnectorProcess, RunSettings
 from rafka.connect.supervisor.lineage import connector_state
 from rafka.connect.wasm.catalog import LOOK_S, WORKER_BYTES, TransformCatalog, TransformDefinition
-from rafka.connect.wasm.logs import QUOTE_PREFIX, LogPublisher
+from rafka.connect.wasm.logs import LogPublisher
 from rafka.connect.wasm.registry import RegistryOptions
 from rafka.connect.worker.task import ConnectTask
 from rafka.core.errors import RafkaError
@@ -196,7 +196,7 @@ class TransformHost(Supervisor):
         task = ConnectTask(
             pipeline=name, type_name="wasm", reads=TopicSourceSettings(topic=(definition.input,))
         )
-        text = definition.pipeline_text(module, self._registry, QUOTE_PREFIX)
+        text = definition.pipeline_text(module, self._registry)
         memory_bytes = WORKER_BYTES + definition.memory
         pipeline = ConnectPipeline(module, text, name, memory_bytes, (task,))
         log = partial(self._note, definition, f"{name} {task.role}: ")

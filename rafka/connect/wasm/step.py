@@ -45,8 +45,6 @@ class WasmStepSettings:
     memory: ByteSize = ByteSize(MEMORY_BYTES)
     registry: RegistrySettings | None = None
     """The schema registry that the module may call."""
-    quote_prefix: str = ""
-    """Marks each line of the module's output that has a word from the records which it is working on."""
 
     def load(self, reader: SettingsReader) -> "WasmStep":
         if not all(map(TOPIC_NAME.fullmatch, self.outputs)):
@@ -67,7 +65,7 @@ class WasmStepSettings:
             )
             module = load_module(self.module)
             registry = module_registry(self.registry) if self.registry else None
-            sandbox = WasmSandbox(module, settings, _printer(reader.scrub), registry, self.quote_prefix)
+            sandbox = WasmSandbox(module, settings, _printer(reader.scrub), registry)
             # A module may call the registry as it starts, and reading a pipeline's file must contact no server.
             if not module.uses_registry:
                 sandbox.check()

@@ -16,7 +16,6 @@ from rafka.core.backup.catalogue import Catalogue
 from rafka.core.backup.metadata import RETENTION, image_of
 from rafka.core.backup.points import read_state
 from rafka.core.config.resolve import topic_defaults
-from rafka.core.config.security.authorization import STRICT_MODE
 from rafka.core.config.security.encryption import ENCRYPTION_KEY, KEY_IDS
 from rafka.core.config.security.topic_bounds import BOUND_SETTINGS
 from rafka.core.config.setting import entries
@@ -98,10 +97,6 @@ def _keeps_longer(before: str | None, after: str | None, old: Image) -> bool:
 def _of_cluster(old: Image, new: Image) -> Iterator[LaterProtection]:
     before = old.broker_configs.get("", {})
     after = new.broker_configs.get("", {})
-    if after.get(STRICT_MODE) == "true" and before.get(STRICT_MODE) != "true":
-        yield LaterProtection(
-            f"the cluster got {STRICT_MODE}=true", [_setting(BROKER, "", STRICT_MODE, "true")]
-        )
     for name in BOUND_SETTINGS:
         if set(entries(after.get(name, ""))).difference(entries(before.get(name, ""))):
             yield LaterProtection(

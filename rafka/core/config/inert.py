@@ -24,6 +24,7 @@ _ROWS: Final = (
     ("num.network.threads", ConfigType.INT, 1),
     ("num.recovery.threads.per.data.dir", ConfigType.INT, 1),
     ("share.coordinator.cached.buffer.max.bytes", ConfigType.INT, 0),
+    ("strict.mode.enable", ConfigType.BOOLEAN, None),  # Rafka's own; the previous release obeys it
     ("transaction.partition.verification.enable", ConfigType.BOOLEAN, None),
 )
 INERT_SETTINGS: Final = {

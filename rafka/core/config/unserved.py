@@ -83,6 +83,9 @@ _HARMLESS = {
     controlled.shutdown.retry.backoff.ms inter.broker.protocol.version leader.imbalance.per.broker.percentage
     log.message.downconversion.enable log.message.format.version offsets.commit.required.acks reserved.broker.max.id
     """,
+    "the protections that it turned on always apply": """
+    legal.hold.needs.cluster.permission strict.mode.enable
+    """,
     "a node renews its own token on a fixed schedule": """
     sasl.login.connect.timeout.ms sasl.login.read.timeout.ms sasl.login.refresh. sasl.login.retry.
     """,

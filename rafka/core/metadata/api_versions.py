@@ -66,9 +66,7 @@ def api_versions(request: ApiVersionsRequest, context: ControllerContext) -> Con
 
         if level := release_level(context.image):
             levels[RELEASE_FEATURE] = level
-    supported = (
-        {**ADVERTISED_FEATURES, STRICT_FEATURE: (1, 1)} if context.image.is_strict else ADVERTISED_FEATURES
-    )
+    supported = {**ADVERTISED_FEATURES, STRICT_FEATURE: (1, 1)}
     return ControllerResult(
         ApiVersionsResponse(
             api_keys=_keys(tuple(context.served.items()), listener, hidden),

@@ -27,7 +27,6 @@ from rafka.core.config.racks import CLUSTER_WIDE, LEADER_RACK
 from rafka.core.config.remote.store import STORE_URL, is_backed_up
 from rafka.core.config.remote.tiering import is_diskless, is_tiered
 from rafka.core.config.restoring import RESTORE_MARK
-from rafka.core.config.security.authorization import STRICT_MODE
 from rafka.core.config.security.encryption import KEY_IDS
 from rafka.core.config.security.topic_bounds import BOUND_SETTINGS
 from rafka.core.config.topic import (
@@ -135,10 +134,6 @@ def denies_groups(image: Image) -> bool:
 def _bounds_topics(image: Image) -> bool:
     owners = (image.broker_configs.get("", {}), *image.tenant_configs.values())
     return any(own.get(name) for own in owners for name in BOUND_SETTINGS)
-
-
-def _has_strict_mode(image: Image) -> bool:
-    return image.broker_configs.get("", {}).get(STRICT_MODE) == "true"
 
 
 def names_racks(own: Mapping[str, str]) -> bool:
@@ -268,7 +263,6 @@ ENCRYPTION: Final = Capability(
 GROUP_ACLS: Final = Capability("ACLs for groups of users", is_required=denies_groups)
 TOPIC_BOUNDS: Final = Capability("ceilings and floors of topics", is_required=_bounds_topics)
 REVOCATIONS: Final = Capability("revocations", is_required=_has_revocations)
-STRICTNESS: Final = Capability("rules of strict mode", is_required=_has_strict_mode)
 RACKS: Final = Capability(
     "min.insync.racks and preferred.leader.rack", is_required=_cluster_names_racks, is_on_topic=names_racks
 )
@@ -303,7 +297,7 @@ CLOSED_RESTORES: Final = Capability("closed topics during a restore", is_on_topi
 ERASURES: Final = Capability("erasures and legal holds", is_required=_has_erasures, is_on_topic=is_held)
 
 CAPABILITIES: Final[tuple[Capability, ...]] = (
-    *(TENANTS, RECEIPTS, SCHEMA_CHECKS, ENCRYPTION, GROUP_ACLS, TOPIC_BOUNDS, REVOCATIONS, STRICTNESS),
+    *(TENANTS, RECEIPTS, SCHEMA_CHECKS, ENCRYPTION, GROUP_ACLS, TOPIC_BOUNDS, REVOCATIONS),
     *(RACKS, DELAYED_RETRIES, TOPIC_ORIGINS),
     *(MIRRORS, HISTORIES, MIRROR_PROTECTIONS, MIRROR_RECOVERY, MIRRORED_ENTITIES),
     *(UNDONE_FAILOVERS, RESUMABLE_PROMOTIONS),

@@ -80,7 +80,7 @@ only brokers and voters that support it."""
 
 
 STRICT_FEATURE: Final = "rafka.strict"
-"""Advertised while the cluster is in strict mode. Unlike a setting, every user and tenant may read a feature."""
+"""Makes the commands and web servers of the previous release refuse unsafe changes, instead of warning of them."""
 
 
 def versions_request(software_version: str = "unknown") -> ApiVersionsRequest:
@@ -104,11 +104,6 @@ def is_unfinalized(response: ApiVersionsResponse, release: int = RELEASE) -> boo
     """Whether a node's cluster can still go back to a release before the given one."""
     levels = response.finalized_features
     return any(feature.name == RELEASE_FEATURE and feature.max_version_level < release for feature in levels)
-
-
-def is_in_strict_mode(response: ApiVersionsResponse) -> bool:
-    """Whether a node's cluster is in strict mode."""
-    return STRICT_FEATURE in supported_in(response)
 
 
 def release_of(features: Mapping[str, Range]) -> int:

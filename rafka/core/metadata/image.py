@@ -22,7 +22,6 @@ from rafka.core.config.cordoned import ALL, CORDONED, is_cordoned, names_of
 from rafka.core.config.inert import STORED_SETTINGS
 from rafka.core.config.log import LogConfig
 from rafka.core.config.resolve import Layers, broker_origins, log_config
-from rafka.core.config.security.authorization import STRICT_MODE
 from rafka.core.config.topic import TOPIC_SETTINGS
 from rafka.core.message import Message
 from rafka.core.metadata import opaque_records
@@ -338,11 +337,6 @@ class Image:
         """Return this broker's settings by layer."""
         this_broker = self.broker_configs.get(str(self.node_id), {})
         return Layers(this_broker, self.broker_configs.get("", {}), self.static)
-
-    @property
-    def is_strict(self) -> bool:
-        """Whether the cluster is in strict mode."""
-        return self.broker_configs.get("", {}).get(STRICT_MODE, self.static.get(STRICT_MODE)) == "true"
 
     def data_dir_names(self) -> tuple[str, ...]:
         """Return the names that settings may use for this broker's data directory."""

@@ -31,7 +31,6 @@ from typing import TYPE_CHECKING
 from rafka.core.config.cordoned import CORDONED
 from rafka.core.config.log import UNPACK_LIMIT
 from rafka.core.config.native import native_listeners
-from rafka.core.config.security.authorization import STRICT_MODE_ADVICE
 from rafka.core.config.security.encryption import ALLOW_MISSING, KEY_FILE
 from rafka.core.config.settings import Settings
 from rafka.core.effects import List, Listen, Stop
@@ -415,8 +414,6 @@ class Startup:
             self.out.note("warning", "the data directory is cordoned", setting=CORDONED)
         if unused := unused_protections(image, self.settings):
             self.out.note("warning", "security is off", why=unused)
-        elif self.settings.authorization.is_enabled and not image.is_strict:
-            self.out.note("info", "strict mode is off", advice=STRICT_MODE_ADVICE)
 
     def _addresses(self) -> str:
         """Return the bound listeners in the format of the setting `listeners`."""

@@ -31,6 +31,7 @@ from rafka.client.protections import (
     need_group_permission,
     need_topic_permissions,
 )
+from rafka.client.safety import UnsafeChange
 from rafka.client.settings import CODECS
 from rafka.core.backup.catalogue import Catalogue
 from rafka.core.backup.choice import topics_left_out
@@ -76,11 +77,10 @@ from rafka.operations.backup.undelete import PartitionUndelete, restore_position
 from rafka.operations.erasure.lists import export_list
 from rafka.operations.progress import ProgressFactory
 from rafka.operations.session import ClusterSession
-from rafka.operations.strictness import tolerated
 
 _RECORD_BYTES_MAX: Final = 30 << 20
 _SCHEMA_IDS_REUSED: Final = (
-    "a registry on this copy of _schemas reuses the ids of the schemas that came after the restore point, which "
+    "a registry on this copy of _schemas would reuse the ids of the schemas that came after the restore point, which "
     "clients may have cached: restore the topic with --keep-offsets"
 )
 _BATCH_BYTES: Final = 256 << 10
@@ -183,7 +183,7 @@ def restore_topics(
         topic.notes += gap_notes(reader, point, own_cuts, image)
         _keep_later_protections(topic, image, newest)
         if visible_name(topic.old.name) == "_schemas" and not wanted.keeps_offsets:
-            topic.notes += tolerated(session, [_SCHEMA_IDS_REUSED])
+            raise UnsafeChange(_SCHEMA_IDS_REUSED)
         age_ms = session.wall_ms() - point.time_ms
         topic.mark = topic.mark._replace(
             erasures=len(erasures.get(topic_id, ())),

@@ -1,7 +1,10 @@
-"""Names the programs that a change of topics or views would harm."""
+"""Names the programs that a change of topics or views would harm.
+
+Each list ends with the reasons why the lineage may lack programs, since a hidden program is harmed as much.
+"""
 
 from collections.abc import Callable, Collection, Iterable
-from typing import Final, NamedTuple
+from typing import Final
 
 from rafka.client.catalogs import team_topics
 from rafka.client.reports.lineage.graph import INSERT, INTERNAL, TOPIC, VIEW, LineageGraph, LineageNode
@@ -14,19 +17,11 @@ _CATALOGS: Final = {VIEW: VIEWS_TOPIC, INSERT: VIEWS_TOPIC, TRANSFORM: TRANSFORM
 """The shared topic with the definitions of each kind of program."""
 
 
-class ProgramHarms(NamedTuple):
-    """What a check of a change has found. Only `known` harms are a reason to refuse the change."""
-
-    known: list[str]
-    caveats: list[str]
-    """Warnings that the change may also harm programs that the check could not see."""
-
-
 def _titles(programs: Iterable[LineageNode]) -> str:
     return ", ".join(program.title for program in programs)
 
 
-def harm_of_dropping(graph: LineageGraph, view: str) -> ProgramHarms:
+def harm_of_dropping(graph: LineageGraph, view: str) -> list[str]:
     """Name the programs that would keep the rows of a dropped view."""
     harms = [
         f"{reader.title} reads {view}, and keeps its rows"
@@ -37,12 +32,12 @@ def harm_of_dropping(graph: LineageGraph, view: str) -> ProgramHarms:
         )
         for reader in readers_of(graph, view)
     ]
-    return ProgramHarms(harms, graph.caveats)
+    return [*harms, *graph.caveats]
 
 
 def harm_of_replacing(
     graph: LineageGraph, view: str, lost_columns: Collection[str], *, changes_keys: bool
-) -> ProgramHarms:
+) -> list[str]:
     """Name the programs that cannot follow a view's new version. Queries that read the view are checked elsewhere."""
     readers = _titles(reader for reader in readers_of(graph, view) if reader.kind not in (VIEW, INSERT))
     harms = []
@@ -53,10 +48,10 @@ def harm_of_replacing(
         )
     if readers and changes_keys:
         harms.append(f"{view} is read by {readers}, and its primary key changes")
-    return ProgramHarms(harms, graph.caveats)
+    return [*harms, *graph.caveats]
 
 
-def harm_of_partial_backup(graph: LineageGraph, is_backed_up: Callable[[str], bool]) -> ProgramHarms:
+def harm_of_partial_backup(graph: LineageGraph, is_backed_up: Callable[[str], bool]) -> list[str]:
     """Name the programs that would go on after a restore without some of their input, results or state."""
     harms = []
     for program in filter(is_program, graph.parts()):
@@ -89,7 +84,7 @@ def harm_of_partial_backup(graph: LineageGraph, is_backed_up: Callable[[str], bo
             harms.append(
                 f"the backup leaves out {', '.join(left_out)}: a restore may lose the definition of {_titles(defined)}"
             )
-    return ProgramHarms(harms, graph.caveats)
+    return [*harms, *graph.caveats]
 
 
 def state_patterns(graph: LineageGraph, is_backed_up: Callable[[str], bool]) -> list[str]:

@@ -16,14 +16,15 @@ from rafka.client.errors import BrokerError, NotAuthorized, NotThere
 from rafka.client.offsets import LATEST
 from rafka.client.positions import look_up_histories
 from rafka.client.protections import (
-    borrowed_access,
     create_derived_topic,
     look_up_protections,
-    lost_encryption,
+    need_encrypted_outputs,
     need_group_permission,
+    need_own_access,
     need_topic_permissions,
 )
 from rafka.client.reports.coverage import hidden_topics
+from rafka.client.safety import refuse
 from rafka.client.views import NEXT_SUFFIX, UNFINISHED_SUFFIX, CatalogContents, ViewDefinition, read_catalogs
 from rafka.core.errors import ErrorCode, RafkaError
 from rafka.core.security.acl.model import AclOperation
@@ -31,14 +32,13 @@ from rafka.net.compression import Compression
 from rafka.operations.results.harm import harm_of_dropping, harm_of_replacing
 from rafka.operations.results.programs import current_lineage
 from rafka.operations.session import WaitLimit
-from rafka.operations.strictness import tolerated
 from rafka.sql.views.catalog import COMPACTED, LOOK_S, STOP_S, CatalogRecord, ViewCatalog
 
 
 def create_query(
     catalog: ViewCatalog, view: ViewDefinition, *, is_compacted: bool = False, allows_loss: bool = False
-) -> list[str]:
-    """Create a query's topics, store its definition, and return warnings.
+) -> None:
+    """Create a query's topics, and store its definition.
 
     Of two views with one name, the first to create the topic wins. The new topic of an INSERT is compacted if its
     rows can change, or with `is_compacted`.
@@ -79,7 +79,7 @@ def create_query(
     for topic, partitions, own in ((view.name, view.partitions, settings), (view.failed_topic, 1, {})):
         if topic not in existing:
             _check_creation(catalog, topic, partitions, own)
-    warnings = _tolerated_warnings(catalog, view)
+    _check_protections(catalog, view)
 
     catalog.ensure_topic(catalog.topic, 1, COMPACTED, ())
     begun, finished = _progress_records(attrs.evolve(view, topic_ids={}))
@@ -90,12 +90,15 @@ def create_query(
         raise name_is_taken
     catalog.session.perform(ensure_lasting_topic, view.failed_topic, view.source_topics)
     catalog.write(CatalogRecord.of(catalog.as_stored(view)), *finished)
-    # Only now is it certain whether the new topics have inherited their sources' key.
-    return list(dict.fromkeys([*warnings, *_encryption_warnings(catalog, view)]))
 
 
 def replace_view(
-    catalog: ViewCatalog, contents: CatalogContents, version: ViewDefinition, *, allows_loss: bool = False
+    catalog: ViewCatalog,
+    contents: CatalogContents,
+    version: ViewDefinition,
+    *,
+    allows_loss: bool = False,
+    force: bool = False,
 ) -> list[str]:
     """Store a new version of a view, if the queries that read the view can follow it. Return warnings."""
     from rafka.sql.views.evolution import check_readers, has_same_keys, with_stable_keys
@@ -108,7 +111,7 @@ def replace_view(
         )
     version = with_stable_keys(current, version)
     check_readers(catalog, contents, version)
-    warnings = _tolerated_warnings(catalog, version)
+    _check_protections(catalog, version)
     incomplete = [topic for topic in catalog.incomplete_sources(version) if topic in current.source_topics]
     if incomplete and not allows_loss:
         raise RafkaError(
@@ -117,19 +120,19 @@ def replace_view(
         )
     lost_columns = [name for name in current.columns if name not in version.columns]
     changes_keys = not has_same_keys(current, version)
-    if lost_columns or changes_keys:
+    if (lost_columns or changes_keys) and not force:
         graph = current_lineage(catalog.session)
         harms = harm_of_replacing(graph, version.name, lost_columns, changes_keys=changes_keys)
-        warnings += [*tolerated(catalog.session, harms.known), *harms.caveats]
-    if changes_keys:
-        warnings.append(
-            f"the rows of {version.name} get other keys: a sink that follows the view must start again with a new table"
-        )
+        refuse(harms, "Nothing was changed: to replace the view all the same, add --force")
     catalog.replace(version)
-    return warnings
+    if not changes_keys:
+        return []
+    return [
+        f"the rows of {version.name} get other keys: a sink that follows the view must start again with a new table"
+    ]
 
 
-def drop_query(catalog: ViewCatalog, name: str) -> list[str]:
+def drop_query(catalog: ViewCatalog, name: str, *, force: bool = False) -> list[str]:
     """Stop a query, delete its state and its failures, and return warnings. A view's topic goes too.
 
     This also removes what an interrupted statement has left of the query.
@@ -145,10 +148,9 @@ def drop_query(catalog: ViewCatalog, name: str) -> list[str]:
     ]
     applications = [version.application for version in (view, *new_versions) if version.name == name]
     _check_drop(catalog, view, topics, applications)
-    warnings = []
-    if view.is_view:
+    if view.is_view and not force:
         harms = harm_of_dropping(current_lineage(session), name)
-        warnings = [*tolerated(session, harms.known), *harms.caveats]
+        refuse(harms, "Nothing was changed: to drop the view all the same, add --force")
 
     histories = session.perform(look_up_histories, topics)
     topic_ids = {topic: history.topic_id.hex() for topic, history in histories.items()}
@@ -156,7 +158,7 @@ def drop_query(catalog: ViewCatalog, name: str) -> list[str]:
     catalog.write(*begun, CatalogRecord(name, None))
     session.sleep(2 * LOOK_S)  # a runner that has just read the definition is not in the group yet
     if (restored := catalog.definitions().get(name)) and restored.application in applications:
-        drop_query(catalog, name)  # a runner has stored a new version at the same moment
+        drop_query(catalog, name, force=True)  # a runner has stored a new version at the same moment
     if not WaitLimit(session, STOP_S * 1000).wait_for(lambda: all(map(catalog.delete_state, applications))):
         remedy = (
             "repeat this statement"
@@ -170,7 +172,7 @@ def drop_query(catalog: ViewCatalog, name: str) -> list[str]:
     if len(applications) > 1:
         finished.insert(0, CatalogRecord(name + NEXT_SUFFIX, None))
     catalog.write(*finished)
-    return warnings + [
+    return [
         f"you may not see {hidden}, so any state of {name} remains there"
         for application in applications
         for hidden in _hidden_state(catalog, application)
@@ -254,14 +256,6 @@ def _retention_of_sources(catalog: ViewCatalog, view: ViewDefinition) -> dict[st
     return {"retention.ms": "-1" if retention_ms == inf else str(retention_ms)}
 
 
-def _tolerated_warnings(catalog: ViewCatalog, view: ViewDefinition) -> list[str]:
-    dangers = [*_source_warnings(catalog, view), *_encryption_warnings(catalog, view)]
-    return tolerated(catalog.session, dangers)
-
-
-def _source_warnings(catalog: ViewCatalog, view: ViewDefinition) -> list[str]:
-    return catalog.session.perform(borrowed_access, view.source_topics, [] if view.is_view else [view.name])
-
-
-def _encryption_warnings(catalog: ViewCatalog, view: ViewDefinition) -> list[str]:
-    return catalog.session.perform(lost_encryption, view.source_topics, [view.name, view.failed_topic])
+def _check_protections(catalog: ViewCatalog, view: ViewDefinition) -> None:
+    catalog.session.perform(need_own_access, view.source_topics, [] if view.is_view else [view.name])
+    catalog.session.perform(need_encrypted_outputs, view.source_topics, [view.name, view.failed_topic])

@@ -17,7 +17,6 @@ from rafka.client.errors import check_exists
 from rafka.core.api.metadata_response import MetadataResponseTopic
 from rafka.formats.http_error import HttpError
 from rafka.formats.timestamps import moment_of
-from rafka.operations.strictness import unsafe_refusal
 from rafka.schemas.cache import ExpiringCache
 from rafka.web.console.rendering import TEMPLATES, sort_name, url
 from rafka.web.console.sessions import ConsoleAdmin, ConsoleSession, SessionStore, remember
@@ -282,11 +281,6 @@ class PageRequest:
     @property
     def is_confirmed(self) -> bool:
         return "confirmed" in self.form
-
-    async def check_unsafe_change(self, dangers: list[str]) -> None:
-        """Raise PageError if a change has dangers, and unsafe changes are refused."""
-        if refusal := await self.admin.perform(unsafe_refusal, dangers):
-            raise PageError(f"{refusal}.", 403)
 
     def confirm(
         self,

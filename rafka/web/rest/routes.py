@@ -87,7 +87,7 @@ ROUTES = (
     RestRoute("POST", _CLUSTER + "/topics", topics.create_topic, "Topic", "NewTopic", 201),
     RestRoute("GET", _TOPIC, topics.get_topic, "Topic"),
     RestRoute("PATCH", _TOPIC, topics.add_partitions, "Topic", "PartitionCount"),
-    RestRoute("DELETE", _TOPIC, topics.delete_topic),
+    RestRoute("DELETE", _TOPIC, topics.delete_topic, query=topics.DELETION_QUERY),
     *_config_routes(_TOPIC + "/configs", "topic"),
     *_config_routes(_CLUSTER + "/brokers/{broker_id}/configs", "broker"),
     *_config_routes(_CLUSTER + "/broker-configs", "cluster"),

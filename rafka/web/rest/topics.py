@@ -4,15 +4,16 @@ The docstring of each handler is published as its summary in the OpenAPI descrip
 """
 
 import logging
-from contextlib import suppress
+from typing import Final
 
 from starlette.responses import Response
 
 from rafka.client.admin import REQUEST_MS
 from rafka.client.admin_requests import TopicToCreate, create_topics_request, list_reassignments_request
-from rafka.client.errors import ClientError, check
+from rafka.client.errors import check
 from rafka.client.network.topology import metadata_request
 from rafka.client.offsets import EARLIEST, LATEST, TopicPartition
+from rafka.client.reports.deletion import harm_of_deleting
 from rafka.client.reports.descriptions import (
     PartitionDescription,
     TopicDescription,
@@ -29,11 +30,12 @@ from rafka.core.api.metadata_response import MetadataResponse
 from rafka.formats.http_error import HttpError
 from rafka.formats.json_fields import JsonObject, json_object, optional, required
 from rafka.net.compression import Compression
-from rafka.operations.strictness import unsafe_refusal
 from rafka.web.json_api import integer, json_body, json_response, short
 from rafka.web.rest.call import RestCall
 from rafka.web.rest.configs import setting_text
 from rafka.web.rest.shapes import fields_of
+
+DELETION_QUERY: Final = {"force": {"type": "boolean", "default": False}}
 
 
 async def list_topics(call: RestCall) -> JsonObject:
@@ -81,13 +83,10 @@ async def create_topic(call: RestCall) -> Response:
 async def add_partitions(call: RestCall) -> JsonObject:
     """Increase a topic's number of partitions."""
     count = required(await json_body(call.request, fields_of("PartitionCount")), "partitions_count", int)
-    await _check_change(call, danger_of_adding_partitions(call.name("topic_name")))
+    if danger := danger_of_adding_partitions(call.name("topic_name")):
+        raise HttpError(403, f"{danger}.")
     admin = call.caller.admin
-    graph = LineageGraph()
-    with suppress(ClientError):
-        graph = await admin.run(
-            describe_lineage(admin.topology, Compression(), 0, LineageDetail.EDGES), "the lineage"
-        )
+    graph = await _lineage(call)
     check_growth = growth_refusal(admin.topology, graph, call.name("topic_name"), count)
     if refusal := await admin.run(check_growth, "checking the topic"):
         raise HttpError(403, f"{refusal}.")
@@ -98,18 +97,22 @@ async def add_partitions(call: RestCall) -> JsonObject:
 
 
 async def delete_topic(call: RestCall) -> None:
-    """Delete a topic with all its records."""
-    await _check_change(call, danger_of_deleting(call.name("topic_name")))
-    await call.caller.admin.delete_topic(call.name("topic_name"))
+    """Delete a topic with all its records. If a program uses it, or may use it, that needs `force=true`."""
+    name = call.name("topic_name")
+    if danger := danger_of_deleting(name):
+        raise HttpError(403, f"{danger}. Only `rafka topic delete {name} --force` deletes it.")
+    if call.request.query_params.get("force") != "true" and (
+        harms := harm_of_deleting(await _lineage(call), [name])
+    ):
+        raise HttpError(403, f"{'; '.join(harms)}. To delete it all the same, add ?force=true.")
+    await call.caller.admin.delete_topic(name)
 
 
-async def _check_change(call: RestCall, danger: str | None) -> None:
-    if not danger:
-        return
+async def _lineage(call: RestCall) -> LineageGraph:
     admin = call.caller.admin
-    if refusal := await admin.run(unsafe_refusal(admin.topology, [danger]), "strict mode"):
-        raise HttpError(403, f"{refusal}.")
-    logging.getLogger(__name__).warning("a request makes an unsafe change: %s", danger)
+    return await admin.run(
+        describe_lineage(admin.topology, Compression(), 0, LineageDetail.EDGES), "the lineage"
+    )
 
 
 async def list_partitions(call: RestCall) -> JsonObject:

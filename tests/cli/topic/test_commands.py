@@ -265,8 +265,9 @@ def test_delete_deletes_what_it_can_and_fails_for_the_rest(scripted, ask):
         DeletableTopicResult(name="c"),
     ]
     scripted.answers["DeleteTopicsRequest"] = DeleteTopicsResponse(responses=results)
-    # The broker does not answer the look-up of dependents, which must not prevent the deletion.
-    assert ask("delete", "a", "b", "c").stderr.startswith("warning: some dependents may be unknown")
+    # The broker does not answer the look-up of dependents.
+    assert ask("delete", "a", "b", "c").exit_code == 1
+    assert not any(isinstance(request, DeleteTopicsRequest) for request in scripted.asked)
     scripted.answers["MetadataRequest"] = MetadataResponse()
     answer = ask("delete", "a", "b", "c")
     assert answer.exit_code == 1
@@ -276,7 +277,7 @@ def test_delete_deletes_what_it_can_and_fails_for_the_rest(scripted, ask):
     )
     assert json.loads(ask("delete", "a", "b", "c", "--json").stdout) == {"deleted": ["a", "c"]}
     deletions = [request.topics for request in scripted.asked if isinstance(request, DeleteTopicsRequest)]
-    assert deletions == 3 * [[DeleteTopicState(name=name) for name in "abc"]]
+    assert deletions == 2 * [[DeleteTopicState(name=name) for name in "abc"]]
 
 
 def test_a_broker_that_hangs_up_is_named(scripted, ask):

@@ -24,7 +24,6 @@ SWITCHES = {
     "schema checks": ("t", TOPIC, "confluent.key.schema.validation", "true"),
     "encryption": ("t", TOPIC, "encryption.key", "k"),
     "bounds": ("", BROKER, "topic.floors", "partitions:1"),
-    "strict mode": ("", BROKER, "strict.mode.enable", "true"),
     "legal holds": ("t", TOPIC, "legal.hold", "true"),
     "retry backoffs": ("workers", 32, "share.retry.backoff.ms", "1000"),
 }

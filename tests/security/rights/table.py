@@ -31,8 +31,6 @@ class Row(NamedTuple):
     scene: Callable = scenes.orders
     changes: bool = False
     scope: Scope = Scope.NAMESPACE
-    is_strict: bool = False
-    """Whether the user has asked for refusals in place of warnings."""
     may_only_warn: bool = False
     """Whether the team may make a change that the administrator is refused, with a warning. That holds only where
     nothing that the team can read shows the harm, since a refusal would then stop all its changes of this kind."""
@@ -81,8 +79,6 @@ TRANSFORMS = (
 )
 APPLICATION = "read: @orders; write: @counts; all: group:@app group:@app-+ @app-+ transactional_id:@app-+"
 SUM = """SELECT 'sum=' || sum(amount) AS answer FROM "@total" """
-STRICT = {"is_strict": True, "may_only_warn": True}
-REFUSED = r"refused because"
 
 TOPICS_AND_GROUPS = [
     reads("topic list", r"@orders +1", "describe: @orders"),
@@ -100,7 +96,8 @@ TOPICS_AND_GROUPS = [
         scenes.used_orders,
         may_only_warn=True,
     ),
-    changes("topic delete @orders", r"is read by|deleted @orders", "delete: @orders", scenes.used_orders),
+    changes("topic delete @orders", r"is read by", "delete: @orders", scenes.used_orders),
+    changes("topic delete @orders --force", r"deleted @orders", "delete: @orders", scenes.used_orders),
     changes("topic trim @orders --offset 1", r"0 1 1 2", "delete describe_configs: @orders"),
     changes("topic fork @orders @trial", r"@trial", "read: @orders; create describe: @trial"),
     changes("produce @orders third", r"^", "write: @orders"),
@@ -205,10 +202,10 @@ PROGRAMS = [
         scenes.filled_view,
         scope=Scope.OWN,
     ),
-    changes("sql 'DROP VIEW @total'", REFUSED, VIEW_WORKER, scenes.view, **STRICT),
+    changes("sql 'DROP VIEW @total'", r"keeps its rows", VIEW_WORKER, scenes.view),
     *long(
         changes(f"sql 'CREATE MATERIALIZED VIEW @total AS {TOTAL}'", r"created @total", VIEW_WORKER),
-        changes("sql 'DROP VIEW @total'", r"keeps its rows|dropped", VIEW_WORKER, scenes.view),
+        changes("sql 'DROP VIEW @total' --force", r"dropped", VIEW_WORKER, scenes.view),
         changes(
             "sql 'CREATE OR REPLACE MATERIALIZED VIEW @total AS SELECT customer FROM @orders GROUP BY customer'",
             r"loses the columns|replacing",

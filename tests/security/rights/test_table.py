@@ -149,7 +149,7 @@ class Site(ExitStack):
             if action.startswith(("GET", "POST")):
                 text, is_refused = visit(self.browser(user, row.scope is Scope.CLUSTER), action)
             else:
-                text, is_refused = command(login, action, scene.team, is_strict=row.is_strict)
+                text, is_refused = command(login, action, scene.team)
         text = text.replace(stem, "@")
         after = scene.state(self.operator) if row.changes else []
         return Outcome(
@@ -174,10 +174,9 @@ def acls_in(needs):
                 )
 
 
-def command(login, line, team, *, is_strict):
+def command(login, line, team):
     environment = {
         "RAFKA_CATALOG": team,
-        "RAFKA_REFUSE_UNSAFE": "1" if is_strict else "",
         "RAFKA_COMMAND_CONFIG": str(login.file),
         "RAFKA_RETRY_FOR": "30",
         "XDG_CONFIG_HOME": "/nonexistent",

@@ -3,7 +3,7 @@
 A "part" is a node that reads or writes topics, such as a group or a pipeline.
 """
 
-from collections.abc import Iterable, Iterator
+from collections.abc import Callable, Iterable, Iterator
 from typing import Final
 
 from rafka.client.reports.lineage.divergence import NEEDS_NEW_QUERY
@@ -144,16 +144,18 @@ def divergence_text(part: LineageNode) -> str:
     return f"{causes_text(part)}. {repair}, or keep the result with `rafka lineage --accept {part.name}`"
 
 
-def usage_text(graph: LineageGraph, topic: str, subject: str = "") -> str:
+def usage_text(
+    graph: LineageGraph, topic: str, subject: str = "", counts: Callable[[LineageNode], bool] = lambda _: True
+) -> str:
     """Return a sentence that names the parts that use a topic, or "" if none is known.
 
-    The sentence begins with `subject`, or else with the topic's name.
+    The sentence begins with `subject`, or else with the topic's name. `counts` chooses among the parts.
     """
     users = graph.users(topic)
     clauses = [
         f"{phrase} {_some(titles)}"
         for role, phrase in _USES.items()
-        if (titles := [part.title for part, part_role in users if part_role == role])
+        if (titles := [part.title for part, part_role in users if part_role == role and counts(part)])
     ]
     return f"{subject or topic} {', and '.join(clauses)}" if clauses else ""
 

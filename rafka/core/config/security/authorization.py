@@ -9,11 +9,6 @@ from rafka.core.shape import value
 AUTHORIZER: Final = "authorizer.class.name"
 SUPER_USERS: Final = "super.users"
 ALLOW_EVERYONE: Final = "allow.everyone.if.no.acl.found"
-STRICT_HOLDS: Final = "legal.hold.needs.cluster.permission"
-STRICT_MODE: Final = "strict.mode.enable"
-STRICT_MODE_ADVICE: Final = (
-    f"`rafka broker config --set {STRICT_MODE}=true` restricts legal holds and refuses unsafe changes"
-)
 STANDARD_AUTHORIZER: Final = "org.apache.kafka.metadata.authorizer.StandardAuthorizer"
 NODE_USER: Final = "rafka-node"
 """The super user as whom the nodes log in at each other, with --secure and under the operator."""
@@ -57,20 +52,6 @@ AUTHORIZATION_ROWS: Final = (
         "false",
         "Whether everyone may use a resource that no ACL applies to.",
     ),
-    Setting(
-        STRICT_HOLDS,
-        ConfigType.BOOLEAN,
-        "false",
-        "Whether setting or lifting a legal hold also needs AlterConfigs on the cluster. Rafka only.",
-    ),
-    Setting(
-        STRICT_MODE,
-        ConfigType.BOOLEAN,
-        "false",
-        f"Whether {STRICT_HOLDS} applies, Rafka's commands, workers and web servers refuse unsafe changes, "
-        "and `rafka health` is strict. Rafka only.",
-        dynamic=True,
-    ),
 )
 
 
@@ -81,7 +62,6 @@ class AuthorizationSettings:
     is_enabled: bool
     super_users: tuple[str, ...] = ()
     allows_everyone: bool = False
-    has_strict_holds: bool = False
 
 
 def authorization_settings(given: Mapping[str, str]) -> AuthorizationSettings:
@@ -90,7 +70,6 @@ def authorization_settings(given: Mapping[str, str]) -> AuthorizationSettings:
         bool(given.get(AUTHORIZER)),
         tuple(_principals(given.get(SUPER_USERS, ""))),
         given.get(ALLOW_EVERYONE) == "true",
-        given.get(STRICT_HOLDS) == "true",
     )
 
 
@@ -104,6 +83,6 @@ def authorization_warnings(given: Mapping[str, str]) -> tuple[str, ...]:
         )
     return tuple(
         f"{name} does nothing: without {AUTHORIZER} every client may do everything"
-        for name in (SUPER_USERS, ALLOW_EVERYONE, STRICT_HOLDS)
+        for name in (SUPER_USERS, ALLOW_EVERYONE)
         if given.get(name)
     )

@@ -41,7 +41,6 @@ from rafka.core.config.inert import STORED_SETTINGS
 from rafka.core.config.racks import CLUSTER_WIDE
 from rafka.core.config.remote.store import BACKUP_SETTINGS
 from rafka.core.config.resolve import Layers, effective, topic_value
-from rafka.core.config.security.authorization import STRICT_MODE
 from rafka.core.config.security.topic_bounds import BOUND_SETTINGS
 from rafka.core.config.setting import ConfigType, Setting, entries
 from rafka.core.config.settings import check_flush, setting_of
@@ -52,7 +51,6 @@ from rafka.core.message import Message
 from rafka.core.message.wire import STRING_LENGTH_MAX
 from rafka.core.metadata.capabilities import (
     RACKS,
-    STRICTNESS,
     backup_refusal,
     capability_refusal,
     names_racks,
@@ -148,8 +146,8 @@ def alter_configs(request: AlterConfigsRequest, context: ControllerContext) -> C
             for config in requested.configs
         ]
         omitted = [name for name in _own(resource, context) if all(step.name != name for step in steps)]
-        # A legal hold or strict mode is lifted only by a request that names it.
-        omitted = [name for name in omitted if name not in (LEGAL_HOLD, STRICT_MODE)]
+        # A legal hold is lifted only by a request that names it.
+        omitted = [name for name in omitted if name != LEGAL_HOLD]
         deletions = [
             AlterableConfig(name=name, config_operation=ConfigOperation.DELETE.value, value=None)
             for name in omitted
@@ -449,7 +447,7 @@ def _broker_checked(
         return _bad(
             f"Cannot update these configs at default cluster level, broker id must be specified: {what}"
         )
-    cluster_wide = (*BOUND_SETTINGS, *CLUSTER_WIDE, *BACKUP_SETTINGS, STRICT_MODE)
+    cluster_wide = (*BOUND_SETTINGS, *CLUSTER_WIDE, *BACKUP_SETTINGS)
     if broker_id and (shared := [name for name in cluster_wide if name in wanted]):
         return _bad(f"{shared[0]} applies to the whole cluster: set it for all brokers, without a broker id")
     is_other = bool(broker_id) and int(broker_id) != context.node_id
@@ -472,9 +470,6 @@ def _broker_checked(
     except ConfigError as error:
         return _bad(refused(error).message or "")
     if names_racks(layer) and not names_racks(current) and (refusal := capability_refusal(RACKS, context)):
-        return refusal
-    is_strictness_set = layer.get(STRICT_MODE) not in (None, current.get(STRICT_MODE))
-    if is_strictness_set and (refusal := capability_refusal(STRICTNESS, context)):
         return refusal
     refusal = backup_refusal(layer, context) if not broker_id else None
     return refusal or refusal_of_bounds(layers.merged(), after.merged(), context) or layer

@@ -12,7 +12,7 @@ from typing import Final
 from rafka.core.config.broker import BROKER_SETTINGS
 from rafka.core.config.quorum import BROKER, CONTROLLER
 from rafka.core.config.security.audit import AUDIT_ENABLE, AUDIT_RETENTION
-from rafka.core.config.security.authorization import ALLOW_EVERYONE, AUTHORIZER, STRICT_MODE, SUPER_USERS
+from rafka.core.config.security.authorization import ALLOW_EVERYONE, AUTHORIZER, SUPER_USERS
 from rafka.core.config.security.encryption import DEFAULT_KEY
 from rafka.core.config.security.listeners import PLAINTEXT, TLS_PROTOCOLS
 from rafka.core.config.security.tenants import TENANT_LISTENERS
@@ -30,9 +30,7 @@ _FEATURE: Final = "rafka.setting."
 _NODE: Final = "node"
 """A role that every node has, besides its process roles."""
 _NEEDED_ON: Final = {
-    **dict.fromkeys(
-        (AUTHORIZER, SUPER_USERS, ALLOW_EVERYONE, STRICT_MODE, AUDIT_ENABLE, *BOUND_SETTINGS), _NODE
-    ),
+    **dict.fromkeys((AUTHORIZER, SUPER_USERS, ALLOW_EVERYONE, AUDIT_ENABLE, *BOUND_SETTINGS), _NODE),
     **dict.fromkeys((DEFAULT_KEY, AUDIT_RETENTION, "delete.topic.enable"), CONTROLLER),
     **dict.fromkeys((TENANT_LISTENERS, "auto.create.topics.enable", "connections.max.reauth.ms"), BROKER),
     "sasl.oauthbearer.groups.claim.name": BROKER,

@@ -9,7 +9,6 @@ from rafka.client.network.discovery import fetch_metadata
 from rafka.client.network.topology import Topology
 from rafka.client.offsets import LATEST, TopicPartition
 from rafka.client.reports.growth import growth_refusal
-from rafka.client.reports.lineage.graph import LineageGraph
 from rafka.client.reports.lineage.survey import LineageDetail
 from rafka.client.reports.lineage.text import usage_text
 from rafka.client.reports.records import offsets_at
@@ -145,9 +144,7 @@ async def add_partitions(page: PageRequest) -> Response:
     """Raise a topic's number of partitions."""
     name, before = page.text("topic"), len((await page.topic()).partitions)
     count, back = page.number("count", low=before + 1, high=INT32_MAX), url("/topics", name, "partitions")
-    graph = LineageGraph()
-    with suppress(ClientError):
-        graph = await lineage_of(page, LineageDetail.EDGES)
+    graph = await lineage_of(page, LineageDetail.EDGES)
     if refusal := await page.admin.perform(growth_refusal, graph, name, count):
         raise PageError(f"{refusal}.", 403)
     if page.is_confirmed:
@@ -188,10 +185,8 @@ async def _affected(page: PageRequest) -> str:
     """Return sentences on those who depend on the topic's records."""
     if page.text("topic") == SCHEMAS_TOPIC:
         return " This topic holds the schema registry: without it, no record with a schema id can be decoded."
-    with suppress(ClientError):
-        graph = await lineage_of(page, LineageDetail.EDGES)
-        return _sentences([usage_text(graph, page.text("topic"), "It"), *graph.caveats])
-    return ""
+    graph = await lineage_of(page, LineageDetail.EDGES)
+    return _sentences([usage_text(graph, page.text("topic"), "It"), *graph.caveats])
 
 
 def _sentences(clauses: list[str]) -> str:

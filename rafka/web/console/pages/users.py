@@ -44,13 +44,13 @@ async def delete(page: PageRequest) -> Response:
     """Delete all credentials of a user."""
     name = page.text("name")
     if danger := danger_of_changing_login(name):
-        await page.check_unsafe_change([danger])
+        raise PageError(
+            f"{danger}. If no node logs in with it any more, run `rafka user delete {name} --force`.", 409
+        )
     if not page.is_confirmed:
         effect = f"{name} can no longer log in. Its connections and tokens end. ACLs stay."
         if name == page.session.user:
             effect += " This is your own user."
-        if danger:
-            effect += " The nodes log in at each other as this user, so a cluster stops working."
         return page.confirm("Delete user", effect, url("/users"))
     mechanisms = (await _users(page)).get(name)
     if not mechanisms:

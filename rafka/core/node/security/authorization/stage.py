@@ -33,7 +33,6 @@ from rafka.core.node.routing.refusals import array_of
 from rafka.core.node.routing.stages import RequestStages
 from rafka.core.node.security.authorization import rights
 from rafka.core.node.security.authorization.access import AccessPolicy, RequestAccess, RequestDeniedError
-from rafka.core.node.security.authorization.holds import HOLD_APIS, warn_of_fork_holds
 from rafka.core.node.security.authorization.records import ConnectionGrants, RecordAccess
 from rafka.core.node.security.authorization.rules import ACCESS_RULES
 from rafka.core.note_limit import LineAllowance
@@ -186,8 +185,6 @@ class AuthorizationStage:
             self._count(access.withheld)
             if access.withheld:  # the filter waits for the response, and must not keep the batches
                 access.request = evolve(request, body=type(request.body)())
-        elif key in HOLD_APIS:
-            warn_of_fork_holds(access, body, self._stages.out)
         if rule.after or access.withheld or key in _WAITING_READS:
             self._stages.amend(
                 request, _ResponseFilter(access, self._acls.changed_at, self._stages.out).apply

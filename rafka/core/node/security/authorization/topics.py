@@ -13,12 +13,13 @@ from functools import partial
 from typing import Any
 
 from rafka.core.api.describe_topic_partitions_request import TopicRequest
+from rafka.core.config.remote.tiering import FORK_OF
 from rafka.core.errors import ErrorCode
 from rafka.core.message.base import replaced
 from rafka.core.metadata.decision import Refusal
 from rafka.core.node.security.authorization import rights
 from rafka.core.node.security.authorization.access import RequestAccess, RequestDeniedError
-from rafka.core.node.security.authorization.holds import fork_parents, refusal_of_created_hold
+from rafka.core.node.security.authorization.holds import refusal_of_created_hold
 from rafka.core.receipts.documents import ProofKind
 from rafka.core.security.acl.model import AclOperation, ResourceType
 from rafka.core.tenant.names import prefix_of, visible_name
@@ -119,7 +120,9 @@ def create(access: RequestAccess, body: Any) -> Any:
     """Withhold the topics that the client may not create, and the forks of those that it may not read."""
 
     def check(topic: Any) -> Refusal | None:
-        parents = fork_parents(topic)
+        parents = [
+            prefix_of(topic.name) + (config.value or "") for config in topic.configs if config.name == FORK_OF
+        ]
         refusals = (access.refusal(rights.READ_TOPIC, name) for name in parents)
         return (
             _creation(access, topic)

@@ -1,0 +1,92 @@
+"""Changes that would break a cluster or a program are refused, and each refusal's advice works."""
+
+import re
+import shlex
+
+import pytest
+
+import rafka.testing
+from rafka.client import Admin, Consumer
+from rafka.client.errors import TimedOut
+from tests.cli.command import in_process
+
+RETIRED = "strict.mode.enable"
+
+
+@pytest.fixture(scope="module")
+def secure(tmp_path_factory):
+    store = tmp_path_factory.mktemp("store")
+    with rafka.testing.broker(secure=True, settings={"remote.storage.url": store}) as broker:
+        broker.create_user("ida")
+        yield broker
+
+
+@pytest.fixture
+def run(secure, tmp_path):
+    def run_as(line, user=None, code=0):
+        login = tmp_path / "login.properties"
+        settings = secure.client_settings(user) if user else secure.client_settings()
+        login.write_text("".join(f"{key}={text}\n" for key, text in settings.items()))
+        done = in_process(*shlex.split(line), "--command-config", login)
+        assert done.returncode == code, done.stdout + done.stderr
+        return done.stdout + done.stderr
+
+    return run_as
+
+
+def advice_in(refusal):
+    """Return the command that a refusal names."""
+    (command,) = re.findall(r"`rafka ([^`]+)`", refusal)
+    return command
+
+
+def test_a_user_who_sees_little_is_healthy_unless_strict(run):
+    run("acl add --for ida describe cluster")
+    run("topic create unseen")
+    run("health", user="ida")
+    assert "your permissions may hide" in run("health --strict", user="ida", code=1)
+
+
+def test_strict_health_fails_if_it_cannot_rule_out_hidden_programs(run, monkeypatch):
+    def unanswered(*_):
+        raise TimedOut("no answer")
+
+    run("health --strict")
+    monkeypatch.setattr("rafka.client.reports.lineage.survey.describe_directories", unanswered)
+    assert "could not be ruled out" in run("health --strict", code=1)
+
+
+def test_a_reader_cannot_block_erasures_whatever_is_stored(run):
+    run(f"broker config --set {RETIRED}=false")
+    run("topic create people --config remote.storage.enable=true")
+    run("acl add --for ida read people")
+    run("acl add --for ida create,describe trial --prefix")
+    assert "AlterConfigs" in run("topic fork people trial --config legal.hold=preserve", user="ida", code=1)
+    run(f"broker config --delete {RETIRED}")
+
+
+def test_a_topic_whose_readers_are_hidden_is_deleted_only_with_force(run):
+    run("topic create mine theirs")
+    run("acl add --for ida delete mine")
+    assert re.search("may hide other readers.*add --force", run("topic delete mine", user="ida", code=1))
+    assert "mine" in run("topic list")
+    assert run("topic delete mine --force", user="ida") == "deleted mine\n"
+
+
+def test_no_topic_is_deleted_while_a_group_reads_one_of_them():
+    with rafka.testing.broker(topics={"idle": 1, "busy": 1}) as broker, Admin(broker.bootstrap) as admin:
+        broker.produce("busy", "one")
+        words = ("topic", "delete", "idle", "busy", "-b", broker.bootstrap)
+        with Consumer(broker.bootstrap, group_id="billing") as consumer:
+            consumer.subscribe(["busy"])
+            next(iter(consumer))
+            assert "busy is read by group billing" in in_process(*words).stderr
+            assert {"idle", "busy"} <= set(admin.list_topics())
+        assert in_process(*words).stdout == "deleted idle, busy\n"
+
+
+@pytest.mark.parametrize("topic", ["_schemas", "_rafka_views", "_rafka_views.sales", "rafka-transforms"])
+def test_the_topics_of_the_registry_and_the_catalogues_need_force(run, topic):
+    run(f"topic create {topic}")
+    assert f"{topic} holds the" in run(f"topic delete {topic}", code=1)
+    run(f"topic delete {topic} --force")
