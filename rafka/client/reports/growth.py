@@ -6,7 +6,7 @@ a row in each partition, and a tombstone deletes only one of them.
 
 from collections.abc import Iterator
 
-from rafka.client.continuity.compaction import cleanup_settings
+from rafka.client.cleanup_policies import cleanup_policies
 from rafka.client.network.discovery import fetch_metadata
 from rafka.client.network.topology import Topology
 from rafka.client.offsets import LATEST, TopicPartition, ask_leaders
@@ -27,12 +27,17 @@ def growth_refusal(topology: Topology, graph: LineageGraph, topic: str, count: i
     if not errors and not any(end.offset for end in ends.values()):
         return None
     uses = list(_uses_by_programs(graph, topic))
-    if "compact" in (yield from cleanup_settings(topic)).get("cleanup.policy", ""):
+    policy = (yield from cleanup_policies(topology, [topic])).get(topic)
+    if policy and "compact" in policy:
         uses.insert(0, "compacted")
-    if not uses:
+    if uses:
+        reason = f"{topic} is {' and '.join(uses)}"
+    elif doubts := graph.caveats if policy else ["its cleanup.policy is hidden from you"]:
+        reason = f"{topic} may hold a table ({'; '.join(doubts)})"
+    else:
         return None
     return (
-        f"{topic} is {' and '.join(uses)}: with more partitions, its rows would stay where they are while their"
+        f"{reason}: with more partitions, its rows would stay where they are while their"
         " updates and deletions go elsewhere, so a table of its keys would keep outdated rows; to add the partitions"
         f" anyway, run `rafka topic alter {topic} --partitions {count} --force`{''.join(_repairs(graph, topic))}"
     )
