@@ -6,19 +6,24 @@ A *repair* is a sentence that names such a thing, and the command that deals wit
 import shlex
 from collections.abc import Iterator
 
+from rafka.client.configs import config_values, skip_refused
 from rafka.client.continuity.compaction import TopicCleanup, expiry_text, keeping_command, look_up_cleanup
-from rafka.client.dead_letters.letters import TRACEBACKS_SUFFIX
+from rafka.client.dead_letters.letters import QUEUE_SETTING, TRACEBACKS_SUFFIX
 from rafka.client.network.topology import Topology
 from rafka.client.offsets import TopicPartition
-from rafka.client.reports.lineage.graph import DEAD_LETTERS, GROUP, SYSTEM, TOPIC, LineageGraph
-from rafka.client.reports.lineage.record import PIPELINE, SQL_CONNECTORS
+from rafka.client.reports.lineage.graph import DEAD_LETTERS, GROUP, SHARE_GROUP, SYSTEM, TOPIC, LineageGraph
+from rafka.client.reports.lineage.record import APPLICATION, PIPELINE, SQL_CONNECTORS
 from rafka.client.reports.lineage.report import lineage_graph
 from rafka.client.reports.lineage.survey import LineageDetail, LineageSurvey, SurveyedGroup
 from rafka.client.reports.lineage.text import divergence_text
 from rafka.client.reports.probes.prober import BrokerProber, impatient
 from rafka.client.reports.topic_scan import offset_ranges
 from rafka.client.script import Steps
+from rafka.client.share.declaration import has_dead_letters
+from rafka.core.config.resolve import DYNAMIC_GROUP
+from rafka.core.metadata.image import GROUP as GROUP_RESOURCE
 from rafka.core.record.compression import Codecs
+from rafka.operations.results.programs import output_topics
 
 
 def cluster_repairs(topology: Topology, codecs: Codecs, now_ms: int) -> Steps[list[str]]:
@@ -29,6 +34,8 @@ def cluster_repairs(topology: Topology, codecs: Codecs, now_ms: int) -> Steps[li
     cleanups = yield from look_up_cleanup(survey.topics)
     repairs = [divergence_text(part) for part in graph.parts() if part.divergences]
     repairs += [*graph.warnings, *_expiring_tables(graph, cleanups), *_expiring_letters(graph, cleanups)]
+    repairs += _expiring_results(graph, cleanups)
+    repairs += yield from _discarding_groups(graph)
     ranges: dict[str, dict[TopicPartition, range]] = {}
     for part in graph.parts():
         for topic in graph.input_topics(part.id) if part.kind == GROUP else ():
@@ -67,6 +74,31 @@ def _expiring_letters(graph: LineageGraph, cleanups: dict[str, TopicCleanup]) ->
         if topic in cleanups and cleanups[topic].limits:
             command = keeping_command(topic, cleanups[topic])
             yield f"retention deletes the dead letters in {topic}: keep them with {command}"
+
+
+def _expiring_results(graph: LineageGraph, cleanups: dict[str, TopicCleanup]) -> Iterator[str]:
+    """Yield the expiring outputs of the applications that have not reported which of them hold tables."""
+    for part in graph.parts():
+        for topic in output_topics(graph, part) if part.kind == APPLICATION else ():
+            if topic in cleanups and cleanups[topic].limits:
+                yield f"if {part.title} writes a table, {expiry_text(topic, cleanups[topic])}"
+
+
+def _discarding_groups(graph: LineageGraph) -> Steps[list[str]]:
+    """Return the share groups for which nobody has named a dead-letter topic, or chosen to have none."""
+    groups = [part.name for part in graph.parts() if part.kind == SHARE_GROUP]
+    if not groups or not (yield from has_dead_letters()):
+        return []
+    own_settings = yield from config_values(
+        GROUP_RESOURCE, groups, on_refusal=skip_refused, source=DYNAMIC_GROUP
+    )
+    return [
+        f"share group {group} discards failed jobs, at which a Worker now stops unless it may change the group: run"
+        f" `rafka group config {shlex.quote(group)} --set {shlex.quote(f'{QUEUE_SETTING}=dlq.{group}')}"
+        " --set errors.deadletterqueue.copy.record.enable=true`"
+        for group, settings in own_settings.items()
+        if QUEUE_SETTING not in settings
+    ]
 
 
 def _new_starts(

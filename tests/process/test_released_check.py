@@ -28,6 +28,15 @@ EXPORT = """
 source = { type = "topic", topic = "orders" }
 sink = { type = "file", path = "orders.jsonl" }
 """
+COMPOSE = """
+one: {test: [CMD, rafka, health, --no-strict]}
+two:
+  test:
+    - rafka
+    - health
+    - --wait=60
+three: {test: rafka health -b localhost:9092}
+"""
 WINDOWS = """
 from rafka.streams import stream, tumbling
 topology = stream("clicks").window(tumbling("1m")).count().to("counts")
@@ -55,6 +64,8 @@ def test_each_repair_in_a_cluster_goes_away_with_its_command(released, tmp_path)
             "produce visits -p 1 second",
             "group reset-offsets complete --topic visits --to-earliest --execute",
             "group reset-offsets partial --topic visits:0 --to-earliest --execute",
+            "group config jobs --set share.auto.offset.reset=earliest",
+            "consume visits --share jobs -n 1",
         ):
             command_of(released, *shlex.split(line), *at)
 
@@ -65,11 +76,15 @@ def test_each_repair_in_a_cluster_goes_away_with_its_command(released, tmp_path)
         assert commands == [
             "topic config orders --set retention.ms=-1",
             "topic config rejected --set retention.ms=-1",
+            (
+                "group config jobs --set errors.deadletterqueue.topic.name=dlq.jobs"
+                " --set errors.deadletterqueue.copy.record.enable=true"
+            ),
             "group reset-offsets partial --topic visits:1 --to-latest --execute",
         ]
         assert "repair: retention deletes the dead letters" in in_process("upgrade", "check", *at).stdout
         for command in commands:
-            command_of(released, *command.split(), *at)
+            assert in_process(*command.split(), *at).returncode == 0
         assert repairs() == []
 
 
@@ -80,17 +95,32 @@ def test_files_that_the_previous_release_accepts_are_refused_or_get_a_repair(rel
         project / "minutes.py": WINDOWS,
         pipelines / "export.toml": EXPORT,
         pipelines / "undecided.toml": FILTER,
-        pipelines / "decided.toml": FILTER.replace("5 }", '5, old_rows = "keep" }'),
+        pipelines / "decided.toml": FILTER.replace("5 }", '5, old_rows = "keep" }').replace(
+            '.db"', '.db", missing_fields = "keep"'
+        ),
+        tmp_path / "compose.yaml": COMPOSE,
     }.items():
         file.parent.mkdir(exist_ok=True)
         file.write_text(text)
-    command_of(released, "connect", "validate", pipelines)
+    command_of(released, "connect", "validate", pipelines / "export.toml", pipelines / "undecided.toml")
     command_of(released, "streams", "describe", f"{project / 'minutes.py'}:topology")
     with running(tmp_path / "data", cwd=released) as broker:
-        done = rafka("upgrade", "check", project, pipelines, "--json", "-b", broker.bootstrap)
+        done = rafka(
+            "upgrade",
+            "check",
+            project,
+            pipelines,
+            tmp_path / "compose.yaml",
+            "--json",
+            "-b",
+            broker.bootstrap,
+        )
     report = json.loads(done.stdout)
-    (refusal,), (sink_repair, filter_repair) = report["refused_files"], report["repairs"]
+    (refusal,), repairs = report["refused_files"], report["repairs"]
+    sink_repair, filter_repair, fields_repair, probe_repair = repairs
     assert (done.returncode, report["next"]) == (1, "restart")
     assert re.search(r"project.rafka\.toml:2: .*grace", refusal, re.DOTALL)
     assert re.search(r"pipeline undecided .* filter on total .* old_rows", filter_repair)
     assert re.search(r"pipeline export .* tombstones", sink_repair)
+    assert re.search(r"pipeline undecided .* missing_fields", fields_repair)
+    assert re.search(r"compose\.yaml:8: .* --no-strict", probe_repair)

@@ -98,9 +98,9 @@ def upgrade() -> None:
 def check(files: Sequence[Path], *, wait_s: float, bootstrap: str, as_json: bool) -> None:
     """Show what to repair, each node's version, whether a rollback is possible, and the next step.
 
-    FILES are pipeline files, project files, or their folders. The repairs are what this version refuses or treats
-    differently in them, and in the cluster's topics, groups and programs. With --wait the cluster is not searched for
-    repairs. Nothing in the cluster is changed.
+    FILES are pipeline files, project files, their folders, or other files that run `rafka health`. The repairs are
+    what this version refuses or treats differently in them, and in the cluster's topics, groups and programs. The
+    sources `postgres` are tried on their databases. With --wait the cluster is not searched. Nothing is changed.
 
     The exit code is 1 if a file is refused, or if the next step is not safe now. With --json, the field `next` is
     restart, finalize, none or refused.

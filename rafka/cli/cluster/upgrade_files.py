@@ -1,12 +1,14 @@
-"""Finds what an upgrade would refuse or treat differently in pipelines' and projects' files."""
+"""Finds what an upgrade would refuse or treat differently in the files of pipelines, projects and containers."""
 
 import os
+import re
 from collections.abc import Iterator
 from contextlib import chdir, contextmanager
 from pathlib import Path
 
 from attrs import evolve
 
+from rafka.cli.connect.commands import check_connection
 from rafka.cli.up.checks import check_project
 from rafka.cli.up.file import ProjectFile
 from rafka.connect.pipeline.file import load_pipeline
@@ -16,6 +18,10 @@ from rafka.connect.results.connectors import plain_transforms
 from rafka.connect.worker.task import KeepingTransform
 from rafka.core.errors import RafkaError
 from rafka.hosting.project_folder import PROJECT_FILE, is_project_file
+
+_HEALTH_COMMAND = re.compile(r"\brafka\W+health\b.*(?:\n\s*[-\"'].*)*")
+"""`rafka health` with its arguments, which may follow as a list with one on each line."""
+_ONLY_BROKERS = re.compile(r"--no-strict|--wait|\W-w\b")
 
 
 def files_in(path: Path) -> list[Path]:
@@ -31,13 +37,19 @@ def files_in(path: Path) -> list[Path]:
 
 def file_repairs(file: Path, bootstrap: str) -> list[str]:
     """Return the repairs of a file that this version accepts. Raises RafkaError for the first thing that it refuses."""
+    if file.suffix != ".toml":
+        return list(_probe_repairs(file))
     if not is_project_file(file):
-        return list(_pipeline_repairs(file))
+        return list(_pipeline_repairs(file, bootstrap))
     with chdir(file.parent), _restored_environment():
         project = ProjectFile(os.environ)
         os.environ.update(project.environment, RAFKA_BOOTSTRAP=bootstrap)
         check_project(project, is_local=False)
-        return [repair for pipeline in project.tables.pipelines for repair in _pipeline_repairs(pipeline)]
+        return [
+            repair
+            for pipeline in project.tables.pipelines
+            for repair in _pipeline_repairs(pipeline, bootstrap)
+        ]
 
 
 @contextmanager
@@ -50,11 +62,21 @@ def _restored_environment() -> Iterator[None]:
         os.environ.update(variables)
 
 
-def _pipeline_repairs(file: Path) -> Iterator[str]:
+def _probe_repairs(file: Path) -> Iterator[str]:
+    text = file.read_text("utf-8", errors="replace")
+    for command in _HEALTH_COMMAND.finditer(text):
+        if not _ONLY_BROKERS.search(command[0]):
+            line = 1 + text.count("\n", 0, command.start())
+            yield f"{file}:{line}: `rafka health` also fails for wrong results: in a probe, add --no-strict"
+
+
+def _pipeline_repairs(file: Path, bootstrap: str) -> Iterator[str]:
     """Yield the steps that need a decision. Only the records show whether they are the rows of a table."""
     pipeline = load_pipeline(file)
     condition = f"if pipeline {pipeline.name} carries the rows of a table"
     for task in pipeline.tasks:
+        if task.type_name == "postgres" and task.reads is None:  # its catalogue decides what is refused
+            check_connection(task, bootstrap, lambda _warning: None)
         if getattr(task.settings, "tombstones", "") == "reject" and not getattr(
             task.settings, "metadata", False
         ):
@@ -71,5 +93,10 @@ def _pipeline_repairs(file: Path) -> Iterator[str]:
                 yield f"{condition}, it stops when its code drops or moves a row: return a tombstone, or set {KEEP}"
             elif fields := undecided_fields(transform):
                 yield f"{condition}, it stops unless their key has {', '.join(fields)}: give that transform {KEEP}"
+        if task.writes is None and not task.is_linked and task.sink_missing_fields is None:
+            yield (
+                f"unless pipeline {pipeline.name} reads a captured table, a view or records with a schema, it stops"
+                ' at a record that lacks a field of its row: set missing_fields = "null", or "keep", in [sink]'
+            )
         if task.sink_key and getattr(task.settings, "old_rows", "") is None:
             yield f"{condition}, it stops unless their key has {', '.join(task.sink_key)}: set {KEEP} in [sink]"

@@ -4,7 +4,7 @@ A pipeline is a TOML file that names a source, some transforms and a sink. It ru
 worker process that a supervisor starts and watches.
 """
 
-from collections.abc import Iterator, Sequence
+from collections.abc import Callable, Iterator, Sequence
 from contextlib import ExitStack, closing, contextmanager
 from functools import partial
 from itertools import islice, zip_longest
@@ -93,6 +93,18 @@ def _without_secrets(task: "ConnectTask") -> Iterator[None]:
     except Exception as error:
         text = str(error) if isinstance(error, RafkaError) else f"{type(error).__name__}: {error}"
         raise RafkaError(f"{task.pipeline} {task.role}: {task.scrub(text)}") from None
+
+
+def check_connection(task: "ConnectTask", bootstrap: str, warn: Callable[[str], None]) -> None:
+    """Try a connector's settings on its system, which stays unchanged. Raises RafkaError."""
+    from rafka.connect.connector import ConnectorContext
+    from rafka.connect.worker.policy import closed_afterwards
+
+    with _without_secrets(task):
+        cluster = cluster_at(bootstrap) if getattr(task.connector, "writes_topics", False) else None
+        connector = task.instantiate(ConnectorContext(task.pipeline, cluster, log=warn, is_dry_run=True))
+        with closed_afterwards(connector):
+            connector.check()
 
 
 def _warn_of_absence(bootstrap: str) -> None:
@@ -232,22 +244,11 @@ def _doubt(status: "ConnectorStatus") -> str:
 def validate(files: Sequence[Path], connects: bool, bootstrap: str, as_json: bool) -> None:
     """Check pipeline files: their settings, secrets and libraries."""
     from rafka.cli.terminal.output import show_json
-    from rafka.connect.connector import ConnectorContext
-    from rafka.connect.worker.policy import closed_afterwards
 
     for pipeline in _pipelines(files):
         for task in pipeline.tasks:
             if connects and task.connector is not None:
-                with _without_secrets(task):
-                    cluster = (
-                        cluster_at(bootstrap) if getattr(task.connector, "writes_topics", False) else None
-                    )
-                    context = ConnectorContext(
-                        task.pipeline, cluster, log=partial(_warn, task), is_dry_run=True
-                    )
-                    connector = task.instantiate(context)
-                    with closed_afterwards(connector):
-                        connector.check()
+                check_connection(task, bootstrap, partial(_warn, task))
         first, last = pipeline.tasks[0], pipeline.tasks[-1]
         source = "topic" if first.reads else first.type_name
         sink = "topic" if last.writes else last.type_name

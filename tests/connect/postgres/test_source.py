@@ -7,6 +7,7 @@ from contextlib import contextmanager
 import pytest
 from click.testing import CliRunner
 
+from rafka import testing
 from rafka.cli.main import rafka as command
 from rafka.connect import FatalError
 from rafka.connect.connectors.sql.chunks import BATCH_BYTES, CELL_BYTES
@@ -119,6 +120,26 @@ def test_validation_finds_missing_rights_and_slots_and_warns(database, tmp_path,
         assert message in f"{result.output} {result.exception}"
     for warning in ("no table matches none_*", "max_slot_wal_keep_size"):
         assert warning in result.output
+
+
+def test_the_check_before_an_upgrade_finds_what_the_source_would_refuse(database, tmp_path, monkeypatch):
+    table, user = database.table(), unique()
+    monkeypatch.setenv("WORD", "not-a-secret")
+    database.run(
+        f"CREATE USER {user} SUPERUSER PASSWORD 'not-a-secret'; CREATE TABLE {table}_old () INHERITS ({table})"
+    )
+    text = (
+        f'[sink]\ntype = "topic"\n[source]\ntype = "postgres"\nport = {database.service.port}\n'
+        f'database = "postgres"\nuser = "{user}"\npassword.env = "WORD"\ntables = ["{table}"]\n'
+    )
+    (tmp_path / "refused.toml").write_text(text)
+    (tmp_path / "repaired.toml").write_text(text + 'exclude = ["*_old"]')
+    with testing.broker() as broker:
+        done = CliRunner().invoke(
+            command, ["upgrade", "check", str(tmp_path), "--json", "-b", broker.bootstrap]
+        )
+    (refusal,) = json.loads(done.stdout)["refused_files"]
+    assert f"refused.toml: refused source: {table}_old inherits" in refusal
 
 
 def test_a_snapshot_does_without_its_guard_if_the_user_has_no_connection_to_spare(database):
