@@ -72,7 +72,10 @@ def put_mirrors(page: Page, node: Node, now: Now) -> None:
         records = sum(
             max(copier.source.end_offset - copier.partition.high_watermark, 0) for copier in copiers
         )
-        age_ns = max((now.mono - copier.lag.caught_up_ns for copier in copiers), default=0)
+        # A first copy without records has no age, and the time since its start lets an alert fire.
+        ages_ns = [now.mono - copier.lag.caught_up_ns for copier in copiers]
+        ages_ns += [copier.lag.age_ms(copier.partition.log, now) * 1_000_000 for copier in copiers]
+        age_ns = max(ages_ns, default=0)
         rows[name] = records, max(age_ns, 0) / 1e9, link.count_problems(), link.fetched_bytes
     for column, metric in enumerate(
         (of.MIRROR_LAG, of.MIRROR_LAG_SECONDS, of.MIRROR_PROBLEMS, of.MIRROR_BYTES)

@@ -392,3 +392,16 @@ def test_a_reversal_passes_over_repartition_records_that_were_read(topic, read_t
     west.admin("delete_records", {TopicPartition(topic, 0): 2})
     with pytest.raises(NeedsForce) if is_refused else nullcontext():
         east.drive(need_no_earlier_records("m", (), WALL_MS), west)
+
+
+def test_an_unfinished_first_copy_is_as_old_as_its_newest_record():
+    east, west = sites(1, 1)
+    east.admin("create_topic", "t", configs={"retention.ms": "-1"})
+    day_ms = 86_400_000
+    for days in range(30, 0, -1):
+        east.write("t", bytes(100_000), timestamp_ms=-days * day_ms)
+    west.follow(east, bytes_per_second="50000")
+    west.until(lambda: any(partition.end_offset > 0 for _, partition in west.status().followed))
+    ((_, partition),) = west.status().followed
+    assert partition.end_offset < 30
+    assert west.status().lag_ms >= (30 - partition.end_offset) * day_ms

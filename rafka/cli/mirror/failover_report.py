@@ -12,7 +12,7 @@ from rafka.cli.mirror.source import MirrorClusters
 from rafka.client.mirrors.consistent import ConsistentFailover
 from rafka.client.mirrors.groups import committed_groups
 from rafka.client.mirrors.procedure import MirrorSide, at
-from rafka.client.mirrors.status import MirrorStatus, MirrorTopicStatus
+from rafka.client.mirrors.status import MirrorStatus, MirrorTopicStatus, longest_lag_ms
 from rafka.core.config.topic import MIRRORING
 from rafka.core.errors import RafkaError
 from rafka.core.metadata.mirrors.model import PAUSED
@@ -57,7 +57,7 @@ def lag_report(
     warnings = [f"the source had at least {more}"] if lag else []
     if lag or before.state == PAUSED or before.problems:
         warnings.append("the source's latest erasures may be missing here: repeat them with `rafka erase`")
-    lag_ms = max((partition.lag_ms for partition, _ in pairs), default=-1)
+    lag_ms = longest_lag_ms(partition for partition, _ in pairs)
     if lag_ms < 0:
         return FailoverReport({"known_lag": lag, "lag_seconds": None}, warnings=warnings)
     # A copy that lacks records must not be reported as complete 0.0 s ago.

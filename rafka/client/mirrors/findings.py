@@ -11,7 +11,7 @@ from enum import StrEnum
 from typing import Final, NamedTuple
 
 from rafka.client.mirrors.inventory import ClusterInventory, InventoriedGroup, ItemKind
-from rafka.client.mirrors.status import MirrorStatus, MirrorTopicStatus
+from rafka.client.mirrors.status import MirrorStatus, MirrorTopicStatus, longest_lag_ms
 from rafka.client.offsets import TopicPartition
 from rafka.client.reports.groups import SHARE
 from rafka.client.reports.lineage import graph as lineage
@@ -284,8 +284,13 @@ def findings_without_source(
     for topic in moved:
         yield MoveFinding(ItemKind.TOPIC, topic.name, FOLLOWS)
         lag = sum(max(partition.lag, 0) for partition in topic.partitions)
-        age_s = max(0, *(partition.lag_ms for partition in topic.partitions)) / 1000
-        detail = f"at least {counted(lag, 'offset')} not copied; last known to be complete {age_s:.1f} s ago"
+        age_s = longest_lag_ms(topic.partitions) / 1000
+        age = (
+            "not known ever to have been complete"
+            if age_s < 0
+            else f"last known to be complete {age_s:.1f} s ago"
+        )
+        detail = f"at least {counted(lag, 'offset')} not copied; {age}"
         yield MoveFinding(ItemKind.RECORDS, topic.name, STAYS if lag else UNKNOWN, detail)
     for group_id, group in sorted(target.groups.items()):
         unread = [target.ends[key] - offset for key, offset in group.offsets.items() if key in target.ends]

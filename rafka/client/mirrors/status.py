@@ -109,6 +109,12 @@ class MirrorPartitionStatus:
             )
 
 
+def longest_lag_ms(partitions: Iterable[MirrorPartitionStatus]) -> int:
+    """Return how long ago the slowest of some partitions was last caught up; UNKNOWN if that is so for any."""
+    lags_ms = [partition.lag_ms for partition in partitions]
+    return UNKNOWN if min(lags_ms, default=UNKNOWN) < 0 else max(lags_ms)
+
+
 @value
 class MirrorTopicStatus:
     """The state of one topic of a mirror."""
@@ -182,7 +188,7 @@ class MirrorStatus:
     @property
     def lag_ms(self) -> int:
         """How long ago the slowest partition was last caught up."""
-        return max((partition.lag_ms for _, partition in self.followed), default=UNKNOWN)
+        return longest_lag_ms(partition for _, partition in self.followed)
 
     @property
     def diverged(self) -> dict[TopicPartition, int]:

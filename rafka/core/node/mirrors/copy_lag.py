@@ -16,6 +16,8 @@ class CopyLag:
 
     caught_up_ns: int
     """The last time at which everything that the source had was also committed here. The lag is measured from it."""
+    _has_begun_empty: bool = False
+    """Whether the copy has never been known to be complete, so that `caught_up_ns` is only when it began."""
     _goal: tuple[int, int] | None = None
     """A high watermark of the source that is not committed here yet, and the time at which it was seen."""
     _tombstones_since_ns: int | None = None
@@ -25,12 +27,22 @@ class CopyLag:
     def of_new_leader(cls, log: Log, point_ms: int, now: Now) -> "CopyLag":
         """Return the lag of a leader that has not heard from the source yet.
 
-        The copy is as recent as its newest record or as the mirror's consistent point, whichever is later. If it has
-        neither, the lag is measured from now.
+        The copy is as recent as its newest record or as the mirror's consistent point, whichever is later. It may have
+        neither.
         """
         known_ms = max(point_ms, log.newest_timestamp)
         age_ms = max(now.wall - known_ms, 0) if known_ms >= 0 else 0
-        return cls(now.mono - age_ms * MS)
+        return cls(now.mono - age_ms * MS, known_ms < 0)
+
+    def age_ms(self, log: Log, now: Now) -> int:
+        """Return how long ago the copy was complete. During a first copy, that is the age of its newest record.
+
+        Returns -1 while a first copy has no record.
+        """
+        age_ms = max(now.mono - self.caught_up_ns, 0) // MS
+        if not self._has_begun_empty:
+            return age_ms
+        return -1 if log.newest_timestamp < 0 else max(age_ms, now.wall - log.newest_timestamp)
 
     def source_answered(self, source_end: int, high_watermark: int, now: Now) -> None:
         """Compare the source's current end offset with this partition's high watermark."""
@@ -46,6 +58,7 @@ class CopyLag:
 
     def _caught_up(self, at_ns: int) -> None:
         self.caught_up_ns = at_ns
+        self._has_begun_empty = False
         self._tombstones_since_ns = at_ns
         self._goal = None
 

@@ -163,7 +163,7 @@ class MirrorService:
                 described.source_end_offset = (
                     copier.source.end_offset if copier.history.is_checked or copier.problem else -1
                 )
-                described.lag_ms = max(now.mono - copier.lag.caught_up_ns, 0) // MS
+                described.lag_ms = copier.lag.age_ms(copier.partition.log, now)
         return described
 
 

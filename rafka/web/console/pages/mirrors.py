@@ -5,7 +5,7 @@ from typing import NamedTuple
 from starlette.responses import Response
 
 from rafka.client.errors import Unsupported
-from rafka.client.mirrors.status import UNKNOWN, describe_mirrors
+from rafka.client.mirrors.status import UNKNOWN, describe_mirrors, longest_lag_ms
 from rafka.web.console.page import PageRequest, SortKeys
 
 
@@ -42,7 +42,7 @@ async def listing(page: PageRequest) -> Response:
             UNKNOWN
             if any(partition.lag < 0 for partition in topic.partitions)
             else sum(partition.lag for partition in topic.partitions),
-            max(partition.lag_ms for partition in topic.partitions),
+            longest_lag_ms(topic.partitions),
         )
         for mirror in mirrors
         for topic in mirror.topics
