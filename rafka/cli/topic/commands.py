@@ -137,7 +137,9 @@ def expanded(wire: BrokerConnection, wanted: TopicPatterns, *, may_be_empty: boo
 @click.option(
     "-p", "--partitions", type=click.IntRange(min=1), required=True, help="New total number of partitions."
 )
-@click.option("--force", is_flag=True, help="Allow it for a topic that is compacted, or that a program uses.")
+@click.option(
+    "--force", is_flag=True, help="Allow it for a topic that is compacted, or that a program may use."
+)
 @with_broker
 def alter(*, name: str, partitions: int, force: bool, bootstrap: str, as_json: bool) -> None:
     """Add partitions to the topic NAME.
@@ -145,7 +147,7 @@ def alter(*, name: str, partitions: int, force: bool, bootstrap: str, as_json: b
     Partitions cannot be removed again. Keys map to different partitions afterwards, so a key's newer records may be
     read before its older ones.
     """
-    from rafka.cli.lineage import known_lineage, warn_of_users
+    from rafka.cli.lineage import known_lineage
     from rafka.cli.network.scripts import perform
     from rafka.client.reports.growth import growth_refusal
 
@@ -153,10 +155,8 @@ def alter(*, name: str, partitions: int, force: bool, bootstrap: str, as_json: b
         raise RafkaError(danger)
     if not force:
         with ConnectionPool(bootstrap, []) as cluster:
-            lineage = known_lineage(bootstrap)
-            if refusal := perform(cluster, growth_refusal, lineage, name, partitions):
+            if refusal := perform(cluster, growth_refusal, known_lineage(bootstrap), name, partitions):
                 raise RafkaError(refusal)
-        warn_of_users(lineage, [])  # that programs may have been overlooked
     with BrokerConnection(bootstrap) as connection:
         request = create_partitions_request({name: partitions}, answer_ms())
         (altered,) = connection.call(request, CreatePartitionsResponse).results

@@ -3,7 +3,6 @@
 The docstring of each handler is published as its summary in the OpenAPI description.
 """
 
-import logging
 from typing import Final
 
 from starlette.responses import Response
@@ -90,8 +89,6 @@ async def add_partitions(call: RestCall) -> JsonObject:
     check_growth = growth_refusal(admin.topology, graph, call.name("topic_name"), count)
     if refusal := await admin.run(check_growth, "checking the topic"):
         raise HttpError(403, f"{refusal}.")
-    for caveat in graph.caveats:
-        logging.getLogger(__name__).warning("a request adds partitions, and %s", caveat)
     await admin.create_partitions(call.name("topic_name"), count)
     return _described(call, call.topic) | {"partitions_count": count}
 
