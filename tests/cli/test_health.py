@@ -5,6 +5,7 @@ import json
 import pytest
 from click.testing import CliRunner
 
+from rafka import testing
 from rafka.cli.main import rafka
 from rafka.client.reports.problems import DOWN_REMEDY
 from rafka.core.api.api_versions_response import SupportedFeatureKey
@@ -18,7 +19,9 @@ from rafka.core.api.list_partition_reassignments_response import (
 from rafka.core.errors import ErrorCode
 from rafka.core.metadata.features import RELEASE, RELEASE_FEATURE
 from tests.cli import process
+from tests.cli.command import CommandLine, in_process
 from tests.cli.scripted_cluster import NEW, ScriptedCluster, described, state
+from tests.clients.support import until
 
 
 @pytest.fixture
@@ -289,3 +292,30 @@ def test_a_broker_that_has_got_replicas_while_it_stopped_is_not_unregistered(scr
     ended = CliRunner().invoke(rafka, ["unregister", "3", "--bootstrap", scripted.bootstrap])
     assert "broker 3 has 2 replicas, such as orders-0" in ended.output
     assert "UnregisterBrokerRequest" not in {type(one).__name__ for one in scripted.asked}
+
+
+def test_a_lost_object_fails_until_it_is_back(tmp_path):
+    (store := tmp_path / "store").mkdir()
+    intervals = ["remote.log.manager.task", "log.retention.check", "remote.log.scrub"]
+    settings = {"remote.storage.url": str(store)} | {f"{name}.interval.ms": 100 for name in intervals}
+    with testing.broker(settings=settings, data_dir=tmp_path / "data") as broker:
+        cli = CommandLine(broker.bootstrap)
+        tiered = "--config remote.storage.enable=true --config local.retention.ms=100"
+        cli(f"topic create t --config file.delete.delay.ms=0 {tiered}")
+        broker.produce("t", "the only copy")
+        until(
+            lambda: not (tmp_path / "data" / "t-0" / f"{0:020}.log").exists(), "the record has left the disk"
+        )
+        (stored,) = (
+            path for path in store.rglob("*") if path.is_file() and b"only copy" in path.read_bytes()
+        )
+        stored.rename(tmp_path / "aside")
+
+        def exit_code():
+            return in_process("health", "-b", broker.bootstrap).returncode
+
+        until(lambda: exit_code() == 1, "the scrub has missed the object")
+        assert cli("health", 1).stdout.count(stored.name) == 1
+        assert stored.name in cli("health --no-strict").stdout
+        (tmp_path / "aside").rename(stored)
+        until(lambda: exit_code() == 0, "the scrub has found the object")

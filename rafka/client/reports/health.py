@@ -74,6 +74,8 @@ class ClusterHealth:
     racks: RackRules = field(factory=RackRules)
     store: Sequence[str] = ()
     """The object store's problems. New keys need a rolling restart, so only those that stop writes are `faults`."""
+    lost_objects: Sequence[str] = ()
+    """The lines of `store` about objects that had the only copy of their records."""
     backup: Sequence[str] = ()
     """The age of the last restore point, and what delays the next. A late one leaves the cluster healthy too."""
     failed_services: Sequence[ServiceFailure] = ()
@@ -137,6 +139,7 @@ def cluster_health(topology: Topology) -> Steps[ClusterHealth]:
         racks=racks,
         saturated=saturated,
         store=[f"object store, {line}" for line in StorageReport(storage).problems()],
+        lost_objects=[f"object store, {line}" for line in StorageReport(storage).losses()],
         failed_services=service_failures(storage),
         backup=[] if backup is None else backup_notices(backup),
         has_wrong_backup_store=backup is not None and bool(backup.store_problem),

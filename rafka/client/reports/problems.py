@@ -36,8 +36,6 @@ records that are gone.
 """
 
 POSSIBLY_LOST = "records may have been lost"
-LOST_OBJECT = ", and the leader has no copy: "
-"""Part of what a broker says about a damaged or missing object whose records are unreadable."""
 
 
 def summary(found: ClusterHealth) -> str:
@@ -119,7 +117,7 @@ def problems(found: ClusterHealth) -> Iterator[str]:
 
 def losses(found: ClusterHealth) -> Iterator[str]:
     """Yield a line for the records that are known to be lost. The brokers serve nevertheless, and may be restarted."""
-    yield from (line for line in found.store if LOST_OBJECT in line)
+    yield from found.lost_objects
     if places := _shortened(found, is_final=True):
         yield (
             f"committed records are lost ({places}), and new ones take their offsets: "

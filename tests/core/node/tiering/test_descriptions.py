@@ -100,3 +100,12 @@ def test_many_problems_are_counted_and_a_short_wait_for_a_list_is_none():
     lines = StorageReport({1: DescribeStorageResponse(topics=rows)}).problems()
     assert lines[0].startswith("topic t2: the old records of 2 partitions have been unavailable for 12 s")
     assert lines[5:] == ["3 more problems"]
+
+
+def test_no_other_problem_hides_a_loss():
+    rows = [DescribedStorageTopic(name=f"t{number}", problem="uploads fail") for number in range(10)]
+    lossy = DescribedStorageTopic(name="t9", loss="an object is missing")
+    storage = StorageReport(
+        {1: DescribeStorageResponse(topics=rows), 2: DescribeStorageResponse(topics=[lossy])}
+    )
+    assert storage.losses() == storage.problems()[:1] == ["topic t9: an object is missing"]
