@@ -29,6 +29,8 @@ from tests.privileges import root_privileges
 CACHE = Path(__file__).parents[2] / ".peers" / "services"
 if os.geteuid() == 0 and not all(folder.stat().st_mode & 0o001 for folder in CACHE.parents[1:]):
     CACHE = Path(tempfile.gettempdir()) / "rafka-services"  # `nobody` cannot reach a checkout under /root
+DISGUISED_LOOPBACK = "127.1"
+"""The resolver reads this as 127.0.0.1, but a connector takes it for the name of another machine."""
 MARKS = [pytest.mark.services, pytest.mark.timeout(600)]
 TIMEOUT_S = 120
 

@@ -16,6 +16,9 @@ from rafka.formats.urls import url_problem
 from rafka.tls.https import default_context_for
 from rafka.tls.renewal import DelegatingContext, Renewal
 
+SSLMODE_ADVICE = 'name the server\'s CA in sslrootcert, or trust the network with sslmode = "prefer"'
+"""The way on after a database could not be verified."""
+
 
 @attrs.frozen(kw_only=True)
 class TlsFiles:

@@ -15,7 +15,7 @@ from rafka.connect import ConnectRecord, FatalError, Secret, SettingError
 from rafka.connect.connectors.http import sink
 from rafka.connect.connectors.http.signatures import is_signed, signing_key
 from rafka.connect.connectors.http.sink import HttpSink, retry_after_s
-from rafka.connect.connectors.http.source import WebhookSource
+from rafka.connect.connectors.http.source import WebhookSettings, WebhookSource
 from rafka.connect.testing import SinkHarness, SourceHarness, _Killed, check_sink
 from rafka.core.backoff import Backoff
 from rafka.hosting import connection_limit, http_server
@@ -155,6 +155,7 @@ def test_signatures_follow_their_specifications():
     "settings",
     [
         {"listen": "0.0.0.0:1"},
+        {"listen": "0.0.0.0:1", "token": "x"},
         {"token": ""},
         {"signature": "github"},
         {"secret": "?"},
@@ -164,6 +165,10 @@ def test_signatures_follow_their_specifications():
 def test_unsafe_settings_are_refused(settings):
     with pytest.raises(SettingError):
         SourceHarness(WebhookSource, settings)
+
+
+def test_a_proxy_may_end_tls():
+    assert WebhookSettings(listen="0.0.0.0:1", token=Secret("x"), tls_proxy=True)
 
 
 def test_a_signed_sink_waits_for_its_server_and_feeds_it_exactly_once(broker, tmp_path, monkeypatch):

@@ -41,7 +41,7 @@ from tests.connect.bridges import servers
 from tests.connect.bridges.servers import PASSWORD, task_of, topic
 from tests.connect.bridges.wire import amqp_table, publish_amqp, publish_mqtt, publish_nats, sized
 from tests.connect.ledgers import check_cut
-from tests.connect.services import MARKS, wait_until
+from tests.connect.services import DISGUISED_LOOPBACK, MARKS, wait_until
 from tests.connect.support import committed, example, running, unique
 
 pytestmark = MARKS
@@ -171,6 +171,13 @@ class SystemTests:
         connect(service.tls)
         with pytest.raises(RetriableError, match="CERTIFICATE_VERIFY_FAILED"):
             connect({"tls": True, "port": service.tls["port"]})
+
+    @pytest.mark.filterwarnings("ignore:unclosed <ssl.SSLSocket")  # paho drops it after a failed handshake
+    def test_another_machine_is_reached_without_tls_only_on_request(self, service):
+        remote = service.settings | {"host": DISGUISED_LOOPBACK}
+        with pytest.raises(RetriableError, match="trust the network with tls = false"):
+            SinkHarness(self.channel_class.sink, remote).write([], timeout_s=0)
+        SinkHarness(self.channel_class.sink, remote | {"tls": False}).write([], timeout_s=0)
 
     @pytest.fixture
     def manual(self, service, broker, tmp_path, monkeypatch):

@@ -38,6 +38,8 @@ class WebhookSettings(TlsFiles):
 
     listen: str = "127.0.0.1:8090"
     """Host and port. With cert_file it serves HTTPS; with ca_file as well, only to that authority's clients."""
+    tls_proxy: bool = False
+    """Allows an address beyond loopback without cert_file, since a proxy in front ends TLS."""
     path: str = "/"
     """The one path that is served."""
     token: Secret | None = None
@@ -61,6 +63,9 @@ class WebhookSettings(TlsFiles):
         host = listened_host(self.listen)
         if not self.is_guarded and not is_loopback_host(host):
             raise SettingError("listen", "other machines could write records: set token or secret too")
+        if not (is_loopback_host(host) or self.cert_file or self.tls_proxy):
+            why = "requests would cross the network unencrypted"
+            raise SettingError("listen", f"{why}: set cert_file, or tls_proxy = true if a proxy ends TLS")
         if not self.path.startswith("/"):
             raise SettingError("path", 'a path begins with "/"')
         if self.secret is not None:

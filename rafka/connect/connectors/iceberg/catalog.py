@@ -13,6 +13,7 @@ from pyiceberg.catalog.sql import SqlCatalog
 from pyiceberg.io import FileIO
 from requests import RequestException
 from requests.exceptions import SSLError
+from sqlalchemy import make_url
 from sqlalchemy.exc import DBAPIError
 
 from rafka.connect import FatalError, RetriableError, Secret
@@ -23,6 +24,7 @@ from rafka.connect.connectors.iceberg.warehouse import (
     FolderWarehouse,
     WarehouseIO,
 )
+from rafka.connect.connectors.sql.libpq_tls import default_authorities, is_unverified
 from rafka.connect.errors import UnexplainedError
 
 TIMEOUT_S = 60
@@ -85,12 +87,26 @@ def open_catalog(settings: IcebergSinkSettings, *, may_create: bool = True) -> C
         return None
     return SqlCatalog(
         settings.catalog_name or "default",
-        uri=url.replace("postgresql://", "postgresql+psycopg://", 1),
+        uri=_database_url(settings),
         warehouse=settings.warehouse,
         init_catalog_tables=str(may_create),
         pool_pre_ping="true",
         **common,
     )
+
+
+def _database_url(settings: IcebergSinkSettings) -> str:
+    """Return SQLAlchemy's URL of a SQL catalog. A remote server is verified, unless the URL has an sslmode."""
+    url = settings.catalog_url
+    if not url.startswith("postgresql://"):
+        return url
+    parsed = make_url(url).set(drivername="postgresql+psycopg")
+    options = parsed.query
+    if settings.implies_tls or ("sslrootcert" in options and "sslmode" not in options):
+        parsed = parsed.update_query_dict({"sslmode": "verify-full"})
+        if "sslrootcert" not in options and (authorities := default_authorities()):
+            parsed = parsed.update_query_dict({"sslrootcert": authorities})
+    return parsed.render_as_string(hide_password=False)
 
 
 def _one_line(error: BaseException | None) -> str:
@@ -115,6 +131,9 @@ def catalog_errors() -> Iterator[None]:
         text = _one_line(error.orig)
         if "authentication failed" in text:
             raise FatalError(f"the catalog refuses the login: {text}") from error
+        if is_unverified(text):
+            advice = "add ?sslrootcert=FILE with the server's CA to its URL, or trust the network with ?sslmode=prefer"
+            raise UnexplainedError(f"the catalog: {text}; {advice}") from error
         is_temporary = error.connection_invalidated or "connection" in text or "is locked" in text
         raise (RetriableError if is_temporary else UnexplainedError)(f"the catalog: {text}") from error
     except ModuleNotFoundError as error:

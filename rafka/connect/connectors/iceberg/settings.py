@@ -4,6 +4,7 @@ import re
 from datetime import timedelta
 from pathlib import Path
 from typing import Any, Literal
+from urllib.parse import parse_qs, urlsplit
 
 import attrs
 from pyiceberg.transforms import Transform, parse_transform
@@ -12,6 +13,7 @@ from pyiceberg.types import IcebergType
 from rafka.connect import ByteSize, Secret, SettingError
 from rafka.connect.connectors.iceberg.times import TimestampUnit
 from rafka.connect.connectors.s3.errors import connector_errors
+from rafka.connect.connectors.sql.libpq_tls import is_remote
 from rafka.connect.settings import check_range
 from rafka.formats.urls import url_problem
 from rafka.objects.bucket import BucketSettings
@@ -116,6 +118,14 @@ class IcebergSinkSettings:
         if self.catalog is None:
             return f"sqlite:///{self.warehouse.removeprefix('file://')}/catalog.db"
         return self.catalog if isinstance(self.catalog, str) else self.catalog.reveal()
+
+    @property
+    def implies_tls(self) -> bool:
+        """Whether the catalog is a PostgreSQL server on another machine, and its URL has no sslmode."""
+        url = urlsplit(self.catalog_url)
+        options = parse_qs(url.query)
+        hosts = [url.hostname or "", *options.get("host", ()), *options.get("hostaddr", ())]
+        return url.scheme == "postgresql" and "sslmode" not in options and is_remote(hosts)
 
     @property
     def is_rest(self) -> bool:

@@ -186,7 +186,8 @@ class _Link:
         self._error: Exception | None = None
 
     def connect(self) -> None:
-        self.run(self._connect())
+        with self._server.connecting():
+            self.run(self._connect())
 
     async def _connect(self) -> None:
         server = self._server
@@ -195,7 +196,7 @@ class _Link:
             self._error = error
 
         await self.client.connect(
-            f"{'tls' if server.tls else 'nats'}://{join_address(server.host, server.port or 4222)}",
+            f"{'tls' if server.uses_tls else 'nats'}://{join_address(server.host, server.port or 4222)}",
             error_cb=note,
             name="rafka-connect",
             allow_reconnect=False,

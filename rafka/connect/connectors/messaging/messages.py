@@ -4,6 +4,7 @@ import re
 import ssl
 import time
 from collections.abc import Callable, Iterable, Iterator, Sequence
+from contextlib import contextmanager
 from typing import NamedTuple, TypeAlias
 
 import attrs
@@ -21,6 +22,7 @@ from rafka.connect import (
 from rafka.connect.connectors.endpoints import TlsFiles, header_text, identified
 from rafka.connect.settings import check_host, check_range
 from rafka.core.backoff import Backoff
+from rafka.formats.address import is_loopback_host
 
 TIMEOUT_S = 30.0
 """How long a server may take to answer."""
@@ -71,16 +73,41 @@ class MessagingServer(TlsFiles):
     """By default the protocol's."""
     user: str | None = None
     password: Secret | None = None
-    tls: bool = False
+    tls: bool | None = None
+    """By default true; false for a server on this machine without certificate files."""
 
     def __attrs_post_init__(self) -> None:
         check_host(self.host)
         check_range("port", 1 if self.port is None else self.port, 1, 65_535)
-        if not self.tls and (self.ca_file or self.cert_file or self.key_file):
+        if self.tls is False and self._has_files:
             raise SettingError("tls", "certificates are given: set it to true")
 
+    @property
+    def _has_files(self) -> bool:
+        return bool(self.ca_file or self.cert_file or self.key_file)
+
+    @property
+    def implies_tls(self) -> bool:
+        """Whether the server is verified because it is on another machine, and the file does not say otherwise."""
+        return self.tls is None and not is_loopback_host(self.host)
+
+    @property
+    def uses_tls(self) -> bool:
+        return bool(self.tls) or self._has_files or self.implies_tls
+
     def client_tls(self) -> ssl.SSLContext | None:
-        return self.tls_context() if self.tls else None
+        return self.tls_context() if self.uses_tls else None
+
+    @contextmanager
+    def connecting(self) -> Iterator[None]:
+        """Add advice to a failure, since a server without TLS looks like one that is down."""
+        try:
+            yield
+        except RetriableError as error:
+            if not self.implies_tls:
+                raise
+            advice = "it is reached with TLS: name its CA in ca_file, or trust the network with tls = false"
+            raise type(error)(f"{error}; {advice}") from error
 
     def plain_password(self) -> str | None:
         return None if self.password is None else self.password.reveal()

@@ -178,7 +178,7 @@ class _Link:
         client = self.client
         if server.user is not None:
             client.username_pw_set(server.user, server.plain_password())
-        if server.tls:
+        if server.uses_tls:
             client.tls_set_context(server.tls_context())
         options: dict[str, Any] = {}
         if self.is_v5:
@@ -186,10 +186,11 @@ class _Link:
                 PacketTypes.CONNECT, SessionExpiryInterval=session_s, ReceiveMaximum=BATCH_MESSAGES
             )
             options = {"clean_start": not self._has_session, "properties": limits}
-        try:
-            client.connect(server.host, server.port or (8883 if server.tls else 1883), **options)
-        except OSError as error:
-            raise network_failure(f"the MQTT server cannot be reached: {error}") from error
+        with server.connecting():
+            try:
+                client.connect(server.host, server.port or (8883 if server.uses_tls else 1883), **options)
+            except OSError as error:
+                raise network_failure(f"the MQTT server cannot be reached: {error}") from error
         client.loop_start()
         flags, reason, properties = self.answer()
         _check(reason, "the connection")

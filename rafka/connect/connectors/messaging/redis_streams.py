@@ -95,7 +95,7 @@ class RedisServer(MessagingServer):
     def client(self) -> Any:
         """Return a client that repeats no command by itself."""
         tls: dict[str, Any] = {}
-        if self.tls:
+        if self.uses_tls:
             self.tls_context()  # only to raise FatalError for unusable files: the library loads them itself
             files = {
                 "ssl_ca_certs": self.ca_file,
@@ -187,7 +187,7 @@ def _check_permissions(
     server: RedisServer, streams: Sequence[str], commands: Sequence[Sequence[str]]
 ) -> None:
     """Queue commands in a transaction that never runs: the server checks the rights, and that it takes writes."""
-    with _redis_errors(), closing(server.client()) as client:
+    with server.connecting(), _redis_errors(), closing(server.client()) as client:
         _check_types(client, streams)
         with closing(client.client()) as single:
             for command in (["MULTI"], *commands, ["DISCARD"]):
@@ -332,7 +332,7 @@ class RedisSource(SourceConnector):
         self._saved = dict(positions)
         self._count = FIRST_READ
         self._inspected_at = -INSPECT_S
-        with _redis_errors():
+        with self.settings.connecting(), _redis_errors():
             self._cursors = {name: self._resume(name, positions.get(name)) for name in self.settings.streams}
             if not self.context.is_dry_run:
                 for name, cursor in self._cursors.items():
@@ -507,7 +507,7 @@ class RedisSink(SinkConnector):
 
     def open(self) -> None:
         self._client = self.settings.client()
-        with _redis_errors():
+        with self.settings.connecting(), _redis_errors():
             self._client.ping()
 
     def _offset_key(self, topic_partition: TopicPartition) -> str:

@@ -7,9 +7,11 @@ from typing import Any, Literal, Protocol
 import attrs
 import pymysql
 
-from rafka.connect.errors import ConnectionBroken, FatalError, RetriableError, UnexplainedError
+from rafka.connect.connectors.endpoints import SSLMODE_ADVICE
+from rafka.connect.errors import ConnectionBroken, FatalError, RetriableError, SettingError, UnexplainedError
 from rafka.connect.settings import check_host, check_range
 from rafka.core.config.security.secret import Secret
+from rafka.formats.address import is_loopback_host
 
 TEMPORARY_CODES = (1021, 1040, 1053, 1114, 1203, 1205, 1213, 1226, 1290, 1317, 2002, 2003)
 """The codes of temporary errors: a full disk or table, too many connections, a shutdown, a lock timeout, a
@@ -21,6 +23,8 @@ DOUBTFUL = (0, 1030, 1050, 1060, 1105)
 """The codes of errors that may or may not be temporary: no code, a storage engine's error, a table or column that
 another worker may just have created, and "unknown error".
 """
+NO_TLS = 2026
+"""The code for a server without TLS, where that is required."""
 
 
 def _unchecked_tls() -> ssl.SSLContext:
@@ -46,13 +50,23 @@ class MysqlAccess:
     database: str
     user: str
     password: Secret | None = None
-    sslmode: Literal["prefer", "require", "verify-full"] = "prefer"
+    sslmode: Literal["prefer", "require", "verify-full"] | None = None
+    """By default verify-full; prefer for a server on this machine without sslrootcert."""
     sslrootcert: Path | None = None
-    """The CA that must have issued the server's certificate."""
+    """The CA that must have issued the server's certificate. By default the system's CAs are trusted."""
 
     def __attrs_post_init__(self) -> None:
         check_host(self.host)
         check_range("port", self.port, 1, 65_535)
+        if self.sslrootcert and self.sslmode in ("prefer", "require"):
+            raise SettingError(
+                "sslmode", "it checks no certificate, although sslrootcert is set: leave it out"
+            )
+
+    @property
+    def implies_tls(self) -> bool:
+        """Whether the server is verified because it is on another machine, and the file does not say otherwise."""
+        return self.sslmode is None and not is_loopback_host(self.host)
 
     def connect(self, **more: Any) -> "pymysql.Connection[Any]":
         return _Connection(**self.options(), **more)
@@ -60,7 +74,7 @@ class MysqlAccess:
     def options(self) -> dict[str, Any]:
         """Return the arguments of `pymysql.connect`."""
         tls: dict[str, Any] = {}
-        if self.sslmode == "verify-full":
+        if self.sslmode == "verify-full" or self.sslrootcert or self.implies_tls:
             tls["ssl"] = ssl.create_default_context(cafile=self.sslrootcert)
         elif self.sslmode == "require":
             tls["ssl"] = _unchecked_tls()
@@ -97,6 +111,8 @@ def sorted_error(error: pymysql.Error) -> RetriableError | FatalError:
     """Translate an error of PyMySQL into one that the worker acts on."""
     text = " ".join(str(error).split())
     code = error_code(error)
+    if code == NO_TLS or "CERTIFICATE_VERIFY_FAILED" in text:
+        return UnexplainedError(f"{text}; {SSLMODE_ADVICE}")
     if code in BROKEN or isinstance(error, pymysql.InterfaceError):
         return ConnectionBroken(text)
     if code in DOUBTFUL:

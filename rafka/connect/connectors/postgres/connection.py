@@ -8,6 +8,8 @@ import attrs
 import psycopg
 from psycopg import pq
 
+from rafka.connect.connectors.endpoints import SSLMODE_ADVICE
+from rafka.connect.connectors.sql.libpq_tls import default_authorities, is_remote, is_unverified
 from rafka.connect.errors import ConnectionBroken, FatalError, RetriableError, UnexplainedError
 from rafka.connect.settings import check_host, check_range
 from rafka.core.config.security.secret import Secret
@@ -60,9 +62,10 @@ class PostgresAccess:
     database: str
     user: str
     password: Secret | None = None
-    sslmode: Literal["disable", "prefer", "require", "verify-ca", "verify-full"] = "prefer"
+    sslmode: Literal["disable", "prefer", "require", "verify-ca", "verify-full"] | None = None
+    """By default verify-full; prefer for a server on this machine without sslrootcert."""
     sslrootcert: Path | None = None
-    """The CA that must have issued the server's certificate."""
+    """The CA that must have issued the server's certificate. By default the system's CAs are trusted."""
 
     def __attrs_post_init__(self) -> None:
         for host in self.host.split(","):  # libpq also takes several, and the folder of a socket
@@ -70,16 +73,23 @@ class PostgresAccess:
                 check_host(host)
         check_range("port", self.port, 1, 65_535)
 
+    @property
+    def implies_tls(self) -> bool:
+        """Whether the server is verified because it is on another machine, and the file does not say otherwise."""
+        return self.sslmode is None and is_remote(self.host.split(","))
+
     def connect(self, pipeline: str, **more: Any) -> psycopg.Connection[Any]:
         """Return a connection in autocommit mode."""
+        sslmode = self.sslmode or ("verify-full" if self.sslrootcert or self.implies_tls else "prefer")
+        authorities = self.sslrootcert or (default_authorities() if sslmode == "verify-full" else None)
         return psycopg.connect(
             host=self.host,
             port=self.port,
             dbname=self.database,
             user=self.user,
             password=self.password.reveal() if self.password else None,
-            sslmode=self.sslmode,
-            sslrootcert=str(self.sslrootcert) if self.sslrootcert else None,
+            sslmode=sslmode,
+            sslrootcert=str(authorities) if authorities else None,
             application_name=f"rafka {pipeline}",
             client_encoding="UTF8",
             target_session_attrs="primary" if "," in self.host else None,
@@ -106,6 +116,8 @@ def sorted_error(error: psycopg.Error) -> RetriableError | FatalError:
         return UnexplainedError(text)
     if state.startswith(TEMPORARY_STATES):
         return RetriableError(text)
+    if not state and is_unverified(text):
+        return UnexplainedError(f"{text}; {SSLMODE_ADVICE}")
     is_lost = not state and isinstance(error, psycopg.OperationalError | psycopg.InterfaceError)
     if is_lost and not any(phrase in text for phrase in REFUSED_LOGIN):
         return ConnectionBroken(text)

@@ -75,17 +75,18 @@ class RabbitLink:
         self.connection: AbstractConnection | None = None
 
     def connect(self) -> None:
-        self.run(self._connect())
+        with self._server.connecting():
+            self.run(self._connect())
 
     async def _connect(self) -> None:
         server = self._server
         self.connection = await aio_pika.connect(
             host=server.host,
-            port=server.port or (5671 if server.tls else 5672),
+            port=server.port or (5671 if server.uses_tls else 5672),
             login=server.user or "guest",
             password=server.plain_password() or "guest",
             virtualhost=server.virtual_host,
-            ssl=server.tls,
+            ssl=server.uses_tls,
             ssl_context=server.client_tls(),
             timeout=TIMEOUT_S,
         )
