@@ -1,4 +1,4 @@
-# Three nodes, each a broker and a controller. docs/operate/deployment.md makes the ConfigMap "rafka" that they need.
+# Three nodes without logins, each a broker and a controller. They need CLUSTER_ID in the ConfigMap "rafka".
 apiVersion: v1
 kind: Service
 metadata:
@@ -83,9 +83,7 @@ spec:
               trap 'exit 143' TERM  # the kernel drops a signal for process 1 that has no handler
               export KAFKA_NODE_ID="${POD##*-}"
               config="--config /etc/rafka/image.properties --config env:"
-              voters=--no-initial-controllers
-              [ -z "$FIRST_VOTERS" ] || voters="--initial-controllers=$FIRST_VOTERS"
-              rafka format $config --ignore-formatted "$voters"
+              [ "$KAFKA_NODE_ID" -lt 3 ] || rafka format $config --ignore-formatted --no-initial-controllers
               exec rafka run $config
           envFrom:
             - configMapRef: {name: rafka}
@@ -100,6 +98,8 @@ spec:
             - {name: KAFKA_CONTROLLER_LISTENER_NAMES, value: CONTROLLER}
             - name: KAFKA_CONTROLLER_QUORUM_BOOTSTRAP_SERVERS
               value: rafka-0.rafka:9093,rafka-1.rafka:9093,rafka-2.rafka:9093
+            - name: KAFKA_INITIAL_CONTROLLERS  # they form a cluster only if all of them are empty
+              value: 0@rafka-0.rafka:9093:-,1@rafka-1.rafka:9093:-,2@rafka-2.rafka:9093:-
             - {name: KAFKA_DEFAULT_REPLICATION_FACTOR, value: "3"}
             - {name: KAFKA_OFFSETS_TOPIC_REPLICATION_FACTOR, value: "3"}
             - {name: KAFKA_MIN_INSYNC_REPLICAS, value: "2"}

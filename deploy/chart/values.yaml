@@ -4,9 +4,9 @@ image:
   digest: ""                          # sha256:…; it wins over the tag
   pullSecrets: []
 
-# The operator for the release's namespace, which is recommended in place of a plain cluster: see docs/operate/operator.md.
+# The operator for the release's namespace: see docs/operate/operator.md.
 operator:
-  enabled: false
+  enabled: true
   resources:
     requests: {cpu: 50m, memory: 96Mi}
   nodeSelector: {}
@@ -17,12 +17,15 @@ operator:
 monitoring:
   enabled: false
   labels: {}  # the labels by which your Prometheus selects them
+  loginSecret: ""  # a Secret with the keys username and password, for clusters that have metrics.password
 
 # The web console, the schema registry and the service level probe. Each reaches its cluster with the Secret of a
 # RafkaUser (userSecret), or without a login at an address (bootstrap). args are further options of its command.
 # The release's namespace and the NetworkPolicy peers in allowFrom reach its port.
+# With logins, the console and the registry need a certificate (tlsSecret), or args: [--tls-proxy] behind an ingress.
 console:
   enabled: false
+  tlsSecret: ""
   userSecret: ""
   bootstrap: ""
   args: []
@@ -33,6 +36,7 @@ console:
   podTemplate: {}
 registry:
   enabled: false
+  tlsSecret: ""
   userSecret: ""
   bootstrap: ""
   args: []
@@ -52,11 +56,11 @@ probe:
     requests: {cpu: 50m, memory: 64Mi}
   podTemplate: {}
 
-# A plain cluster: one StatefulSet, which you restart and scale yourself.
+# A plain cluster: one StatefulSet without logins or TLS, which you restart and scale yourself.
 cluster:
-  enabled: true
+  enabled: false  # it also needs operator.enabled=false
   id: ""        # required, and never changed: the output of `rafka random-uuid`
-  isNew: true   # set it to false once all pods have been ready
+  isNew: true   # with false, the voters form no cluster even if all their volumes are empty
   nodes: 3
   drainedTo: 0  # to remove nodes: the new number, once the others have no replicas
   voters: 3     # the first nodes are controllers too: 1, 3 or 5; never changed

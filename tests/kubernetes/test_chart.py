@@ -9,6 +9,7 @@ from tests.connect.services import MARKS, wait_until
 pytestmark = MARKS
 CHART = ROOT / "deploy/chart"
 ID = "--set=cluster.id=q1Sh-9_ISia_zwGINzRvyQ"
+PLAIN = "--set=operator.enabled=false,cluster.enabled=true"
 
 
 def admitted_pods(control_plane, namespace, count):
@@ -45,8 +46,10 @@ def test_a_release_keeps_its_identity_its_pods_and_its_claims(control_plane, nam
         return control_plane.helm("upgrade", "shop", CHART, "-n", namespace, "--reuse-values", *words)
 
     with pytest.raises(AssertionError, match=r"cluster\.id is required"):
-        control_plane.helm("install", "shop", CHART, "-n", namespace)
-    assert control_plane.helm("install", "shop", CHART, "-n", namespace, ID).stderr == ""
+        control_plane.helm("install", "shop", CHART, "-n", namespace, PLAIN)
+    with pytest.raises(AssertionError, match=PLAIN.removeprefix("--set=")):
+        control_plane.helm("install", "shop", CHART, "-n", namespace, ID)
+    assert control_plane.helm("install", "shop", CHART, "-n", namespace, ID, PLAIN).stderr == ""
     before = [one["metadata"]["uid"] for one in admitted_pods(control_plane, namespace, 3)]
     peers = '--set-json=cluster.allowFrom=[{"namespaceSelector": {}}]'
     secrets = "--set=cluster.envFromSecrets={logins},image.pullSecrets={registry}"
@@ -77,13 +80,30 @@ def test_a_release_keeps_its_identity_its_pods_and_its_claims(control_plane, nam
 
 def test_the_monitoring_objects_carry_the_operators_alerts(control_plane):
     options = "--set=operator.enabled=true,monitoring.enabled=true,monitoring.labels.release=prometheus"
+    options += ",monitoring.loginSecret=scraper"
     rendered = yaml.safe_load_all(control_plane.helm("template", "shop", CHART, options).stdout)
     *monitors, rule = [manifest for manifest in rendered if manifest["apiVersion"].startswith("monitoring.")]
     assert [monitor["kind"] for monitor in monitors] == ["PodMonitor"] * 2
+    assert monitors[1]["spec"]["podMetricsEndpoints"][0]["basicAuth"]["password"]["name"] == "scraper"
     assert rule["spec"] == yaml.safe_load((CHART / "files/operator-alerts.yaml").read_text())
     assert rule["metadata"]["labels"]["release"] == "prometheus"
     with pytest.raises(AssertionError, match="console needs a cluster"):
         control_plane.helm("template", "shop", CHART, options, "--set=console.enabled=true")
+
+
+def test_the_default_is_the_operator_and_no_open_cluster(control_plane):
+    kinds = {
+        manifest["kind"]
+        for manifest in yaml.safe_load_all(control_plane.helm("template", "shop", CHART).stdout)
+    }
+    assert kinds == {"ServiceAccount", "Role", "RoleBinding", "Deployment"}
+
+
+def test_a_console_with_logins_needs_a_certificate_or_a_proxy(control_plane):
+    words = ["template", "shop", CHART, "--set=console.enabled=true,console.userSecret=admin"]
+    with pytest.raises(AssertionError, match=r"set console\.tlsSecret .* console\.args=\{--tls-proxy\}"):
+        control_plane.helm(*words)
+    assert "--tls-proxy" in control_plane.helm(*words, "--set=console.args={--tls-proxy}").stdout
 
 
 def test_the_released_operators_image_gets_no_option_that_it_lacks(control_plane):

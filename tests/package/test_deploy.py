@@ -146,6 +146,16 @@ def pod_variables(specification, number):
     return variables
 
 
+def assert_returns_without_a_vote(pod, witness, command, stack):
+    """Restart a voter on an empty volume, with the variables of its first start."""
+    pod.stop()
+    shutil.rmtree(pod.root / "var/lib/rafka/data")
+    stack.enter_context(pod.running(command))
+    pod.wait_for()
+    quorum = json.loads(witness.execute("rafka", "quorum", "describe", "--json", "-b", "rafka:9092"))
+    assert "observer" in [replica["part"] for replica in quorum["replicas"]]
+
+
 @pytest.mark.long
 def test_the_pods_form_a_cluster_that_survives_a_lost_volume(image, ports, tmp_path):
     run(sys.executable, "-m", "kubernetes_validate", "--strict", "kubernetes.yaml", cwd=DEPLOY)
@@ -165,11 +175,7 @@ def test_the_pods_form_a_cluster_that_survives_a_lost_volume(image, ports, tmp_p
             for probe in ("livenessProbe", "readinessProbe"):
                 pod.wait_for(**specification[probe]["httpGet"])
         first.execute("rafka", "produce", "t", "kept", "-b", "rafka:9092")
-        last.stop()
-        shutil.rmtree(last.root / "var/lib/rafka/data")
-        last.variables["FIRST_VOTERS"] = ""
-        stack.enter_context(last.running(specification["command"]))
-        last.wait_for()
+        assert_returns_without_a_vote(last, first, specification["command"], stack)
         for words in ("quorum remove 2", "quorum add 2", "health --wait 60"):
             first.execute("rafka", *words.split(), "-b", "rafka:9092")
         first.stop()
@@ -177,25 +183,37 @@ def test_the_pods_form_a_cluster_that_survives_a_lost_volume(image, ports, tmp_p
 
 
 @pytest.mark.long
-def test_the_charts_pods_form_a_cluster_with_their_settings(image, ports, tmp_path):
+@pytest.mark.parametrize(("nodes", "voters"), [(2, 1), (3, 3)])
+def test_the_charts_pods_form_a_cluster_with_their_settings(image, ports, tmp_path, nodes, voters):
     settings = {"log.retention.ms": 259_200_000, "num.partitions": 2, "min.insync.replicas": 1}
-    values = {"id": "q1Sh-9_ISia_zwGINzRvyQ", "nodes": 2, "voters": 1, "settings": settings}
-    (tmp_path / "values.json").write_text(json.dumps({"cluster": values}))
+    values = {
+        "id": "q1Sh-9_ISia_zwGINzRvyQ",
+        "enabled": True,
+        "nodes": nodes,
+        "voters": voters,
+        "settings": settings,
+    }
+    (tmp_path / "values.json").write_text(json.dumps({"cluster": values, "operator": {"enabled": False}}))
     helm = install("helm", "kubernetes-helm") / "bin/helm"
     words = ["template", "rafka", DEPLOY / "chart", "--namespace", "test", "--values", "values.json"]
     text = run(helm, *words, cwd=tmp_path, KUBECONFIG=os.devnull)
     found = {(one["kind"], one["metadata"]["name"]): one for one in yaml.safe_load_all(text)}
     (specification,) = found["StatefulSet", "rafka"]["spec"]["template"]["spec"]["containers"]
     with ExitStack() as stack:
-        for number in range(2):
+        pods = []
+        for number in range(nodes):
             variables = found["ConfigMap", "rafka"]["data"] | pod_variables(specification, number)
             pod = Container(image, tmp_path / str(number), ports, variables, number)
             (pod.root / "etc/rafka/settings").mkdir()
             for name, content in found["ConfigMap", "rafka-settings"]["data"].items():
                 (pod.root / "etc/rafka/settings" / name).write_text(pod.local(content))
             stack.enter_context(pod.running(specification["command"]))
+            pods.append(pod)
+        for pod in pods:
             pod.wait_for(**specification["readinessProbe"]["httpGet"])
         pod.execute("rafka", "topic", "create", "t", "-r", "2", "-b", "rafka:9092")
         pod.execute("rafka", "produce", "t", "kept", "-b", "rafka:9092")
         assert pod.read("rafka:9092") == "kept\n"
         assert "259200000" in pod.execute("rafka", "topic", "config", "t", "-b", "rafka:9092")
+        if voters > 1:
+            assert_returns_without_a_vote(pod, pods[0], specification["command"], stack)

@@ -2,7 +2,9 @@
 # managed-csi-premium is the class of Premium SSDs.
 image:
   repository: myregistry.azurecr.io/rafka
+operator: {enabled: false}
 cluster:
+  enabled: true  # a plain cluster, without logins or TLS
   storage: {size: 128Gi, className: managed-csi-premium}
   resources:
     requests: {cpu: "1", memory: 4Gi}

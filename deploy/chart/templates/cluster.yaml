@@ -1,6 +1,9 @@
 {{- $before := (lookup "v1" "ConfigMap" .Release.Namespace .Release.Name).data | default dict }}
 {{- if and .Release.IsUpgrade $before.VOTERS .Values.operator.enabled }}
-{{- fail "this release is a plain cluster, which the operator would replace: give the operator a release of its own" }}
+{{- fail "this release is a plain cluster, which the operator would replace: set operator.enabled=false,cluster.enabled=true, and give the operator a release of its own" }}
+{{- end }}
+{{- if and .Values.cluster.id (or .Values.operator.enabled (not .Values.cluster.enabled)) }}
+{{- fail "cluster.id is for a plain cluster, which has neither logins nor TLS: to have one, set operator.enabled=false,cluster.enabled=true" }}
 {{- end }}
 {{- if and .Values.cluster.enabled (not .Values.operator.enabled) }}
 {{- $name := .Release.Name }}
@@ -21,7 +24,7 @@
 {{- fail (printf "cluster.id and cluster.voters cannot change: they are %s and %s" $before.CLUSTER_ID $before.VOTERS) }}
 {{- end }}
 {{- if and $before.VOTERS .isNew (not $before.FIRST_VOTERS) }}
-{{- fail "this cluster is not new: set cluster.isNew=false, or a node that has lost its volume would vote again" }}
+{{- fail "this cluster is not new: set cluster.isNew=false, or voters that have all lost their volumes would form another" }}
 {{- end }}
 # Install this cluster only with `helm install` and `helm upgrade`. Under `helm template`, as Argo CD and Kustomize run
 # it, the chart cannot see the running cluster, and does not refuse a change that loses data. Use the operator there.
@@ -152,7 +155,12 @@ spec:
                 [ -z "$FIRST_VOTERS" ] || voters="--initial-controllers=$FIRST_VOTERS"
               fi
               config="--config /etc/rafka/image.properties --config /etc/rafka/settings/server.properties --config env:"
-              rafka format $config --ignore-formatted $voters
+              if [ -n "$voters" ] && [ -n "$FIRST_VOTERS" ] && [ "$VOTERS" -gt 1 ]; then
+                # The voters form a cluster only if all of them are empty. After a lost volume, one joins without a vote.
+                export KAFKA_INITIAL_CONTROLLERS="$FIRST_VOTERS"
+              else
+                rafka format $config --ignore-formatted $voters
+              fi
               exec rafka run $config
           envFrom:
             - configMapRef: {name: {{ $name }}}

@@ -25,6 +25,13 @@
 {{- if $values.userSecret }}
 {{- $command = append $command "--command-config=/etc/rafka/client/client.properties" }}
 {{- end }}
+{{- if and $isProbe $values.tlsSecret }}
+{{- fail "probe.tlsSecret: the probe serves no HTTPS; leave it out" }}
+{{- else if $values.tlsSecret }}
+{{- $command = concat $command (list "--tls-cert=/etc/rafka/tls/tls.crt" "--tls-key=/etc/rafka/tls/tls.key") }}
+{{- else if and $values.userSecret (not $isProbe) (not (regexMatch "--(tls-proxy|tls-cert|anonymous)" (toJson $values.args))) }}
+{{- fail (printf "passwords would cross the pod network unencrypted: set %s.tlsSecret to a Secret with tls.crt and tls.key, or %s.args={--tls-proxy} if an ingress ends TLS" $component $component) }}
+{{- end }}
 {{- with $values.bootstrap }}
 {{- $command = append $command (printf "--bootstrap=%s" .) }}
 {{- end }}
@@ -39,6 +46,10 @@
 {{- with $values.userSecret }}
 {{- $volumes = append $volumes (dict "name" "client" "secret" (dict "secretName" .)) }}
 {{- $mounts = append $mounts (dict "name" "client" "mountPath" "/etc/rafka/client" "readOnly" true) }}
+{{- end }}
+{{- with $values.tlsSecret }}
+{{- $volumes = append $volumes (dict "name" "tls" "secret" (dict "secretName" .)) }}
+{{- $mounts = append $mounts (dict "name" "tls" "mountPath" "/etc/rafka/tls" "readOnly" true) }}
 {{- end }}
 {{- $_ = set $container "volumeMounts" $mounts }}
 ---

@@ -26,6 +26,11 @@ spec:
     matchExpressions: [{key: rafka.io/cluster, operator: Exists}]
   podMetricsEndpoints:
     - port: metrics
+      {{- with .Values.monitoring.loginSecret }}
+      basicAuth:
+        username: {name: {{ quote . }}, key: username}
+        password: {name: {{ quote . }}, key: password}
+      {{- end }}
       relabelings:  # one job for each cluster, because the brokers' alerts aggregate by job
         - {sourceLabels: [__meta_kubernetes_pod_label_rafka_io_cluster], targetLabel: job}
 ---
