@@ -18,7 +18,7 @@ SUITE_TARGETS := $(addprefix test-,quick-node quick-rest slow sim peers sdks win
 help:
 	@echo "Every day:"
 	@echo "make run           make .venv with what running needs, and start a broker with its data in ./data"
-	@echo "                   ARGS='--listen 0.0.0.0:9092' and the like are passed on to 'rafka run'"
+	@echo "                   ARGS='--listen 127.0.0.1:19092' and the like are passed on to 'rafka run'"
 	@echo "make test          in three minutes: lint, types, the core, short simulations, and real clients and brokers"
 	@echo "make check         lint, and the tests nearest to the files that differ from HEAD (or from SINCE=commit)"
 	@echo "make docs          build the manual as a site with search, in build/site"

@@ -5,7 +5,7 @@ services:
     build:
       context: ..
       dockerfile: deploy/Dockerfile
-    command: "run --config /etc/rafka/image.properties --config env: --console 0.0.0.0:9080 --console-options=--anonymous"
+    command: "run --config /etc/rafka/image.properties --config env: --console 0.0.0.0:9080 --anonymous"
     ports:
       - 127.0.0.1:9092:9092
       - 127.0.0.1:9080:9080

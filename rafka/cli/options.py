@@ -1,5 +1,6 @@
 """The options that commands share, and checks for options that would have no effect."""
 
+import os
 from collections.abc import Callable, Container, Iterable, Iterator
 from functools import partial
 from typing import Any, TypeVar
@@ -10,7 +11,7 @@ from click.core import ParameterSource
 from rafka.cli.encodings import with_client_encoding
 from rafka.cli.imports import load
 from rafka.core.errors import RafkaError
-from rafka.formats.address import full_address, split_address
+from rafka.formats.address import full_address, is_loopback_host, split_address
 
 DEFAULT_BOOTSTRAP = "127.0.0.1:9092"
 
@@ -211,9 +212,43 @@ def _address(_ctx: click.Context, _param: click.Parameter, text: str | None) -> 
         raise click.BadParameter(str(error)) from error
 
 
-with_metrics = click.option(
-    "--metrics-listen", metavar="HOST:PORT", callback=_address, help="Serve /metrics here."
-)
+def _protected_address(
+    ctx: click.Context, param: click.Parameter, text: str | None
+) -> tuple[str, int] | None:
+    address = _address(ctx, param, text)
+    if address is None or is_loopback_host(address[0]) or ctx.meta[_ANONYMOUS]:
+        return address
+    from rafka.net.http import LOGIN_VARIABLE
+
+    if not os.environ.get(LOGIN_VARIABLE):
+        raise click.BadParameter(
+            "everybody on the network could read the names of your programs and topics: "
+            f"set {LOGIN_VARIABLE}=user:password, or allow that with --anonymous"
+        )
+    return address
+
+
+def _note_anonymous(ctx: click.Context, _param: click.Parameter, is_given: bool) -> None:
+    ctx.meta[_ANONYMOUS] = is_given
+
+
+_ANONYMOUS = "rafka.anonymous_metrics"
+_metrics_option = partial(click.option, "--metrics-listen", metavar="HOST:PORT", help="Serve /metrics here.")
+with_public_metrics = _metrics_option(callback=_address)
+"""For a command whose metrics name none of the user's topics or programs."""
+
+
+def with_metrics(command: F) -> F:
+    """Give a command --metrics-listen, which needs a login or --anonymous beyond loopback."""
+    anonymous = click.option(
+        "--anonymous",
+        is_flag=True,
+        is_eager=True,
+        expose_value=False,
+        callback=_note_anonymous,
+        help="Serve the metrics beyond loopback without a login.",
+    )
+    return _metrics_option(callback=_protected_address)(anonymous(command))
 
 
 def refuse_idle(ctx: click.Context, names: Container[str], wanted: str) -> None:

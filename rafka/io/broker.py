@@ -65,7 +65,6 @@ DEFAULT_LISTEN = "127.0.0.1:9092"
 DEFAULT_DATA_DIR = "./data"
 FREED_S = 2.0
 """How long a killed broker may still hold its address: the kernel tears down its io_uring after the process."""
-UNAUTHENTICATED = "anyone who can reach this listener can read, write and delete all data"
 JWT_MODULE = "rafka.core.security.sasl.jwt"
 """A module that `import_all` skips: it needs large libraries, and a node that uses it imports it at the start."""
 CODECS = ("cramjam", "zstandard")
@@ -212,14 +211,6 @@ def _saved_clock(data_dir: str) -> bytes:
 
 def _prepare(directory: DataDir, settings: Settings, notes: LogOutput) -> None:
     """Do the work between locking the data directory and the node's first turn."""
-    for listener in settings.listeners:
-        client_auth = settings.of_listener(listener.name, "ssl.client.auth") or ""
-        is_unauthenticated = listener.protocol == "PLAINTEXT" or (
-            listener.protocol == "SSL" and client_auth.lower() != "required"
-        )
-        is_loopback = listener.host in ("localhost", "::1") or listener.host.startswith("127.")
-        if is_unauthenticated and not is_loopback:
-            notes(Note("warning", "no authentication", {"listener": listener.name, "why": UNAUTHENTICATED}))
     # Reserve disk space that can be released when the disk is full.
     set_aside(directory.path)
     if is_full(directory.path):

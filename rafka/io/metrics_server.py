@@ -146,6 +146,8 @@ class MetricsServer:
         if isinstance(event, Listening) and event.token == LISTEN_TOKEN:
             self._port = event.port
             self._note("info", "pages served", host=event.host, port=event.port)
+            if self._pages.refusal:
+                self._note("warning", "metrics refused", why=self._pages.refusal)
             return True
         if isinstance(event, Failed) and event.token == LISTEN_TOKEN:
             self._note("error", "pages not served", address=event.file, reason=event.text)
@@ -164,7 +166,7 @@ class MetricsServer:
             client.since = now.mono
         session.receive(event.data)
         request = session.next_request()
-        if request is not None and self._login is not None and not proves(request.authorization, self._login):
+        if request is not None and not self._admits(request):
             session.answer(self._answer_stranger(request, client.peer, now))
             client.since = now.mono
         elif request is not None and request.path == "/metrics":
@@ -174,12 +176,19 @@ class MetricsServer:
             client.since = now.mono
         self._send(event.conn, client)
 
+    def _admits(self, request: HttpRequest) -> bool:
+        if self._login is None:
+            return not self._pages.refusal
+        return proves(request.authorization, self._login)
+
     def _answer_stranger(self, request: HttpRequest, peer: str, now: Now) -> HttpResponse:
         """Answer a request that lacks the login. Health probes get their status, but no text that could name a
         topic.
         """
         if request.authorization:
             self._effects += self._warnings.of(peer, "metrics login failed", now.mono)
+        if request.path == "/metrics" and self._pages.refusal:
+            return HttpResponse(403, f"{self._pages.refusal}\n".encode())
         if request.path == "/metrics":
             return HttpResponse(401, b"log in with metrics.username and metrics.password\n")
         answer = finish(self._answer(request, now))

@@ -10,6 +10,7 @@ from rafka.core.node.services import services_of
 from rafka.core.record.stream import CpuSteps
 from rafka.core.time_units import SECOND
 from rafka.core.types import Now
+from rafka.formats.settings.exposure import why_metrics_are_withheld
 from rafka.net.http import HttpRequest, HttpResponse
 from rafka.net.kafka.session import KafkaProtocol
 from rafka.net.server import Server
@@ -86,6 +87,8 @@ class Pages:
         """The "user:password" that a request needs to see anything that names a topic; None if no login is
         required.
         """
+        self.refusal = why_metrics_are_withheld(node.settings.given)
+        """Why no request may see anything that names a topic, or ""."""
 
     def answer(self, request: HttpRequest, now: Now, process: Process) -> CpuSteps[HttpResponse]:
         """Render the requested page. The caller finishes or drops one page before it begins the next."""

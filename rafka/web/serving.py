@@ -51,6 +51,8 @@ class WebSite:
     tls: ssl.SSLContext | None = None
     body_bytes_max: int = BODY_BYTES_MAX
     """A route may set its own limit with `max_body_size`."""
+    has_tls_proxy: bool = False
+    """Whether the user says that a proxy in front of the site ends TLS."""
 
     @property
     def url(self) -> str:

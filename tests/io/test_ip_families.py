@@ -5,6 +5,7 @@ import socket
 import pytest
 
 from tests.cli.process import running
+from tests.process.network_namespaces import own_network
 
 
 def has_ipv6():
@@ -16,10 +17,10 @@ def has_ipv6():
 
 
 @pytest.mark.skipif(not has_ipv6(), reason="this machine has no IPv6")
-def test_a_listener_without_a_host_serves_both_families_and_warns(tmp_path):
+def test_a_listener_without_a_host_serves_both_families(tmp_path):
     from confluent_kafka import Producer
 
-    with running(tmp_path / "data", listen=":0") as broker:
+    with own_network(), running(tmp_path / "data", "--anonymous", listen=":0") as broker:
         port = broker.bootstrap.rpartition(":")[2]
         for host in ("127.0.0.1", "[::1]"):
             producer, errors = Producer({"bootstrap.servers": f"{host}:{port}"}), []
@@ -27,4 +28,3 @@ def test_a_listener_without_a_host_serves_both_families_and_warns(tmp_path):
             producer.produce("t", b"v", on_delivery=lambda error, _, errors=errors: errors.append(error))
             assert (producer.flush(20), errors) == (0, [None])
         assert broker.stop() == 0
-    assert "no authentication" in broker.err

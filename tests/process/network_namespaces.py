@@ -10,6 +10,7 @@ test itself goes into the namespace where both come together, so that all its cl
 
 import ctypes
 import os
+import shutil
 import subprocess
 import sys
 from collections.abc import Iterator
@@ -103,6 +104,25 @@ def wires() -> Iterator[Wires]:
             libc.setns(home, CLONE_NEWNET)
         os.close(home)
         made.end()
+
+
+@contextmanager
+def own_network() -> Iterator[None]:
+    """Be in a network that has only loopback until the block ends, so that a server may listen on all addresses."""
+    home = os.open("/proc/thread-self/ns/net", os.O_RDONLY) if sys.platform == "linux" else None
+    if home is None:
+        pytest.skip("needs a network namespace")
+    libc = ctypes.CDLL(None, use_errno=True)
+    try:
+        with root_privileges():
+            if not shutil.which("ip") or libc.unshare(CLONE_NEWNET):
+                pytest.skip("needs `ip`, and the permission to make a network namespace")
+        ip("link", "set", "lo", "up")
+        yield
+    finally:
+        with root_privileges():
+            libc.setns(home, CLONE_NEWNET)
+        os.close(home)
 
 
 class Wired(Asked):

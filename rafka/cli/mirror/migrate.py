@@ -22,6 +22,7 @@ from rafka.client.mirrors.migration import (
 from rafka.client.mirrors.procedure import MirrorSide
 from rafka.core.config.from_kafka import differing_defaults
 from rafka.core.errors import RafkaError, StorageError
+from rafka.formats.settings.idle_protections import idle_protections
 from rafka.formats.units import counted
 
 DAMAGE_REMEDY = (
@@ -84,6 +85,7 @@ def _configuration_findings(node: str, settings: Mapping[str, str]) -> list[Move
     from rafka.io.broker import DEFAULT_DATA_DIR, DEFAULT_LISTEN, settings_of, tls_of
 
     findings = [*setting_findings(node, settings), *difference_findings(node, differing_defaults(settings))]
+    findings += difference_findings(node, map(str, idle_protections(settings)))
     if all(finding.outcome is not FAILS for finding in findings):
         try:
             tls_of(settings_of(settings, DEFAULT_DATA_DIR, DEFAULT_LISTEN, None, None))

@@ -14,13 +14,15 @@ from rafka.cli.command import Command
 from rafka.cli.encodings import named_encoding
 from rafka.cli.imports import load
 from rafka.cli.options import DEFAULT_BOOTSTRAP, read_pairs, refuse_idle, with_data_dir, with_settings
-from rafka.cli.settings.sources import ENVIRONMENT, read_settings, with_config
+from rafka.cli.settings.sources import ENVIRONMENT, merge_sources, with_config
 from rafka.cli.web.run_options import console_of, with_console
 from rafka.core.config.security.sasl import INITIAL_USERS
+from rafka.core.config.security.tls import METRICS_PROTOCOL
 from rafka.core.errors import ConfigError, RafkaError
 from rafka.formats.address import split_address
+from rafka.formats.settings.exposure import METRICS_LISTEN, OPEN_TO_ALL, open_listeners, spelled_listeners
+from rafka.formats.settings.idle_protections import check_protections
 
-METRICS_LISTEN = "metrics.listen"
 RECORD_BYTES_MIN = 100_000_000
 """A recording's segment begins with a snapshot of the machine, and needs nine times its size.
 
@@ -79,7 +81,7 @@ def with_add_scram(purpose: str) -> Callable[[Callable[..., None]], Callable[...
         "rafka run --native 7993",
         "rafka run --testing --listen 127.0.0.1:0",
         "rafka run --data-dir /var/lib/rafka --set num.partitions=3",
-        "rafka run --listen :9092 --advertise broker.example.com:9092",
+        "rafka run --secure --listen :9092 --advertise broker.example.com:9092",
         "rafka run --config server.properties",
         "rafka run --config env:",
     ],
@@ -93,7 +95,7 @@ def with_add_scram(purpose: str) -> Callable[[Callable[..., None]], Callable[...
     show_default=True,
     metavar="[HOST]:PORT",
     help="The address to accept clients at; :9092 is all IPv4 and IPv6 addresses, port 0 any free port. "
-    "Without --secure, anyone who can reach it can read and delete all data.",
+    "An address beyond loopback needs --secure or --anonymous.",
 )
 @click.option(
     "--advertise",
@@ -114,6 +116,11 @@ def with_add_scram(purpose: str) -> Callable[[Callable[..., None]], Callable[...
     "--secure",
     is_flag=True,
     help="Turn TLS, SCRAM and ACLs on, create an administrator, and print client settings.",
+)
+@click.option(
+    "--anonymous",
+    is_flag=True,
+    help="Serve beyond loopback without logins. Anyone who can connect can then read and delete all data.",
 )
 @click.option(
     "--secure-dir",
@@ -227,6 +234,7 @@ def run(  # noqa: PLR0913 – one parameter for each option
     record_bytes: int,
     add_scram: tuple[str, ...],
     secure: bool,
+    anonymous: bool,
     secure_dir: str | None,
     **_other_options: object,
 ) -> None:
@@ -238,12 +246,20 @@ def run(  # noqa: PLR0913 – one parameter for each option
         refuse_idle(ctx, ("record_bytes",), "--record")
     _check_addresses(listen, advertise)
     launcher = _launcher(ctx, workers)
-    settings = read_settings(sources, read_pairs(pairs, "--set"), partial(_warn, log_level, log_format))
+    settings, has_image_listeners = merge_sources(
+        sources, read_pairs(pairs, "--set"), partial(_warn, log_level, log_format)
+    )
+    spelled = spelled_listeners((settings | {"listeners": ""}) if has_image_listeners else settings)
     _add_options(settings, metrics_listen, add_scram)
+    if anonymous and METRICS_LISTEN in settings:
+        settings.setdefault(METRICS_PROTOCOL, "PLAINTEXT")
     on_ready = None
     if secure:
         from rafka.cli.node.secure import SecureStart
 
+        refuse_idle(ctx, ("anonymous",), "a broker without --secure")
+        if has_image_listeners:
+            settings["listeners"] = settings["listeners"].replace("PLAINTEXT:", "SASL_SSL:")
         start = SecureStart(settings, secure_dir, _data_dir(settings, data_dir), listen, advertise)
         settings = start.settings
         # The two options are part of the listener settings now, so they go back to their defaults.
@@ -257,6 +273,10 @@ def run(  # noqa: PLR0913 – one parameter for each option
     if options["native"] is not None or options["websocket"] is not None:
         settings = load("rafka.cli.node.native").native_settings(settings, options)
         options |= {"listen": DEFAULT_BOOTSTRAP, "advertise": None}
+    effective = {"listeners": f"PLAINTEXT://{options['listen']}"} | settings
+    check_protections(effective)
+    if not (anonymous or options["testing_sasl"]):
+        _refuse_open_listeners(effective, spelled, is_image=has_image_listeners)
     if ENVIRONMENT in sources and workers == 1 and not options["testing"]:
         _format_container(settings, options)
     with _format_advised(settings, options), _make_advised():
@@ -276,6 +296,15 @@ def run(  # noqa: PLR0913 – one parameter for each option
             **_callbacks(settings, options, on_ready),
         )
     ctx.exit(code)
+
+
+def _refuse_open_listeners(settings: Mapping[str, str], spelled: set[str], *, is_image: bool) -> None:
+    """Raise RafkaError if there are open listeners, and the user has spelled none of them out."""
+    exposed = open_listeners(settings)
+    if exposed and spelled.isdisjoint(exposed):
+        consent = f"KAFKA_LISTENERS={settings['listeners']}" if is_image else "--anonymous"
+        address = next(iter(exposed.values())).partition("://")[2]
+        raise RafkaError(f"at {address}, {OPEN_TO_ALL}: add --secure, or allow that with {consent}")
 
 
 def _format_container(settings: Mapping[str, str], options: Mapping[str, Any]) -> None:

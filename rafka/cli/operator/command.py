@@ -6,7 +6,7 @@ from pathlib import Path
 import click
 
 from rafka.cli.command import Command
-from rafka.cli.options import with_metrics
+from rafka.cli.options import with_public_metrics
 from rafka.cli.terminal.output import show_json
 from rafka.core.errors import RafkaError
 
@@ -29,7 +29,7 @@ SERVICE_ACCOUNT = "/var/run/secrets/kubernetes.io/serviceaccount"
     metavar="DIR",
     help="The directory with the files token, ca.crt and namespace. [default: the pod's service account]",
 )
-@with_metrics
+@with_public_metrics
 def operator(
     *, is_printing: bool, server: str | None, account: Path, metrics_listen: tuple[str, int] | None
 ) -> None:

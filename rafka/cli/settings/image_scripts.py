@@ -14,14 +14,16 @@ from collections.abc import Callable, Collection, Mapping, Sequence
 from rafka.core.config.from_kafka import listener_names, listener_protocols
 from rafka.core.config.quorum import BOOTSTRAP, CONTROLLER, ROLES, VOTERS, static_voters
 from rafka.core.config.security.listeners import override_name
+from rafka.core.config.security.secret import HIDDEN
 from rafka.core.config.setting import entries
-from rafka.core.errors import ConfigError
+from rafka.core.errors import ConfigError, RafkaError
 from rafka.formats.settings.environment import (
     BITNAMI,
     file_text,
     read_environment,
     with_file_variables,
 )
+from rafka.formats.settings.exposure import PROTOCOL_MAP
 from rafka.io.storage.datadir import HARMLESS, META
 
 ROOT = ""
@@ -53,7 +55,7 @@ def with_image_settings(
     if "KAFKA_ADVERTISED_LISTENERS" in variables and "listeners" not in explicit:
         settings |= _derived_listeners(settings)
     if settings.get("log.dirs") == f"{ROOT}/{OWN_DATA}" and "log.dirs" not in explicit:
-        settings["log.dirs"] = _data_directory(warn)
+        settings["log.dirs"] = _data_directory()
     protocols = listener_protocols(settings)
     tls_listeners = [name for name, protocol in protocols.items() if protocol.endswith("SSL")]
     for name, demand in _client_auth(settings, variables, tls_listeners, warn).items():
@@ -62,21 +64,23 @@ def with_image_settings(
         else:
             settings[name] = demand
     if tls_listeners:
-        settings = _with_stores(settings, variables, warn)
+        settings = _with_stores(settings, variables)
     if sasl_listeners := [name for name, protocol in protocols.items() if protocol.startswith("SASL")]:
         from rafka.cli.settings.image_logins import login_settings
 
         return login_settings(settings, variables, sasl_listeners, warn) | settings
-    if "KAFKA_CLIENT_USERS" in variables:
-        warn("KAFKA_CLIENT_USERS protects nothing: no listener has SASL")
+    for variable in ("KAFKA_CLIENT_USERS", "KAFKA_CLIENT_PASSWORDS"):
+        if variable in variables and settings.get(ROLES) != CONTROLLER:  # which serves no clients
+            hint = f"map the clients' listener to SASL_SSL or SASL_PLAINTEXT in {PROTOCOL_MAP}, or unset it"
+            raise ConfigError(variable, HIDDEN, "no listener has SASL, so no client needs a password", hint)
     return settings
 
 
-def warn_of_unread_files(sources: Sequence[str], warn: Warn) -> None:
-    """Name a mounted configuration file that the other images read by themselves."""
+def refuse_unread_files(sources: Sequence[str]) -> None:
+    """Raise RafkaError for a mounted configuration file that the other images read by themselves."""
     for path in (f"{ROOT}/{name}" for name in MOUNTED_CONFIGURATIONS):
-        if os.path.exists(path) and path not in sources:
-            warn(f"{path} is not read, nor are any security settings in it: add --config {path}")
+        if os.path.exists(path) and os.path.realpath(path) not in map(os.path.realpath, sources):
+            raise RafkaError(f"{path} may have security settings, and would not be read: add --config {path}")
 
 
 def first_voters(settings: Mapping[str, str], environment: Mapping[str, str]) -> dict[str, str]:
@@ -101,8 +105,11 @@ def _derived_listeners(settings: Mapping[str, str]) -> dict[str, str]:
     return {"listeners": re.sub(r"://[^,]*:", "://0.0.0.0:", advertised)}
 
 
-def _data_directory(warn: Warn) -> str:
-    """Choose a volume that is mounted for another image, unless Rafka's own directory has data already."""
+def _data_directory() -> str:
+    """Choose a volume that is mounted for another image, if there is one. Raises RafkaError if it cannot be used.
+
+    Data in Rafka's own directory may be deleted with the container, while the user relies on that volume.
+    """
     own_directory = f"{ROOT}/{OWN_DATA}"
     for volume_name, data_name in VOLUMES.items():
         volume, data = f"{ROOT}/{volume_name}", f"{ROOT}/{data_name}"
@@ -111,14 +118,22 @@ def _data_directory(warn: Warn) -> str:
             continue
         is_writable = os.access(data, os.W_OK) or os.access(volume, os.W_OK)
         has_own_data = os.path.isdir(own_directory) and not HARMLESS.issuperset(os.listdir(own_directory))
-        if not has_own_data and (has_data or is_writable):
-            return data
-        warn(f"the volume {volume} is not used: make it writable, and set KAFKA_LOG_DIRS={data}")
+        if has_own_data:
+            raise RafkaError(
+                f"the volume {volume} is mounted, but the data is in {own_directory}: "
+                f"to go on with that data, set KAFKA_LOG_DIRS={own_directory}"
+            )
+        if not (has_data or is_writable):
+            raise RafkaError(f"the volume {volume} is not writable: run the container as its owner")
+        return data
     return own_directory
 
 
-def _with_stores(settings: dict[str, str], variables: Mapping[str, str], warn: Warn) -> dict[str, str]:
+def _with_stores(settings: dict[str, str], variables: Mapping[str, str]) -> dict[str, str]:
     """Add the key store and the trust store of the scripts, as far as the settings lack them."""
+    # Bitnami's image requires client certificates by default, also with stores that the user has named.
+    if any(variable.startswith(f"{BITNAMI}SSL_") for variable in variables):
+        settings = {CLIENT_AUTH: "required"} | settings
     needs_key = not any(name.endswith(KEY_SETTINGS) for name in settings)
     checks_clients = any(name.endswith(CLIENT_AUTH) and _strictness(text) for name, text in settings.items())
     derived = {}
@@ -128,11 +143,6 @@ def _with_stores(settings: dict[str, str], variables: Mapping[str, str], warn: W
         derived |= _apache_store("truststore", variables)
         if "KAFKA_TLS_TRUSTSTORE_FILE" in variables:
             derived["ssl.truststore.location"] = variables["KAFKA_TLS_TRUSTSTORE_FILE"]
-    is_bitnami = any(variable.startswith(f"{BITNAMI}SSL_") for variable in variables)
-    if is_bitnami and CLIENT_AUTH not in derived | settings:
-        warn(
-            "unlike in Bitnami's image, clients need no certificate: set KAFKA_TLS_CLIENT_AUTH to required or none"
-        )
     return derived | settings
 
 
@@ -179,7 +189,11 @@ def _client_auth(
             continue
         listener, demand = match[1], text.strip().lower()
         if not tls_listeners or listener not in (None, *tls_listeners):
-            warn(f"{variable} protects nothing: there is no such listener with TLS")
+            # The nodes of a cluster often share their variables, though not all of their listeners.
+            is_elsewhere = listener in _other_nodes_listeners(settings)
+            if demand == "required" and not is_elsewhere:
+                hint = f"map the listener to SSL in {PROTOCOL_MAP}, or unset this variable"
+                raise ConfigError(variable, text, "there is no such listener with TLS", hint)
             continue
         name = CLIENT_AUTH if listener is None else override_name(CLIENT_AUTH, listener)
         configured = settings.get(name, settings.get(CLIENT_AUTH))
@@ -191,6 +205,11 @@ def _client_auth(
         elif configured is None or _strictness(demand) > _strictness(configured):
             derived[name] = demand
     return derived
+
+
+def _other_nodes_listeners(settings: Mapping[str, str]) -> set[str]:
+    mapped = {entry.partition(":")[0] for entry in entries(settings.get(PROTOCOL_MAP, "").upper())}
+    return mapped.difference(listener_names(settings.get("listeners", "")))
 
 
 def _strictness(client_auth: str) -> int:

@@ -3,6 +3,7 @@
 import os
 import re
 from collections.abc import Callable, Iterable, Sequence
+from typing import NamedTuple
 
 import click
 
@@ -11,6 +12,8 @@ from rafka.cli.options import F
 from rafka.cli.settings.files import read_config, warn_of_references
 
 ENVIRONMENT = "env:"
+IMAGE_DEFAULTS = "etc/rafka/image.properties"
+"""The file that is built into the container image."""
 FREE_TEXT = ("log.dirs", "log.dir", "metadata.log.dir", "broker.rack")
 """Settings that accept any text, so that validation finds no mistake in them."""
 MISTAKES = {
@@ -32,6 +35,14 @@ _config = click.option(
 )
 
 
+class MergedSettings(NamedTuple):
+    """The settings of all sources."""
+
+    settings: dict[str, str]
+    has_image_listeners: bool
+    """Whether `listeners` is the image's default, which the user has not chosen."""
+
+
 def with_config(command: F) -> F:
     """Give a command `--config`, as `sources`, and `--encoding`."""
     return _config(with_encoding("the given files")(command))
@@ -40,6 +51,13 @@ def with_config(command: F) -> F:
 def read_settings(
     sources: Sequence[str], pairs: Iterable[tuple[str, str]], warn: Callable[[str], None]
 ) -> dict[str, str]:
+    """Return the settings of `merge_sources`. Raises ConfigError."""
+    return merge_sources(sources, pairs, warn).settings
+
+
+def merge_sources(
+    sources: Sequence[str], pairs: Iterable[tuple[str, str]], warn: Callable[[str], None]
+) -> MergedSettings:
     """Merge all sources and resolve references. Raises ConfigError.
 
     A later source replaces a setting even if it uses another alias of the setting's name.
@@ -49,7 +67,10 @@ def read_settings(
 
     overrides = dict(pairs)
     merged: dict[str, str] = {}
-    for layer in [*(_read(source, warn) for source in sources), overrides]:
+    has_image_listeners = False
+    for source, layer in [*((source, _read(source, warn)) for source in sources), ("", overrides)]:
+        if "listeners" in layer:
+            has_image_listeners = source.endswith(IMAGE_DEFAULTS)
         named = {ALIASES.get(name, name) for name in layer}
         merged = {name: text for name, text in merged.items() if ALIASES.get(name, name) not in named} | layer
     resolved = with_references_resolved(merged)
@@ -66,16 +87,17 @@ def read_settings(
         text = merged[name].strip()
         if advice := next((why for sign, why in MISTAKES.items() if re.search(sign, text)), None):
             warn(f"{name} is read as {text!r}: {advice}")
+    settings = resolved
     if ENVIRONMENT in sources:
-        from rafka.cli.settings.image_scripts import warn_of_unread_files, with_image_settings
+        from rafka.cli.settings.image_scripts import refuse_unread_files, with_image_settings
 
-        warn_of_unread_files(sources, warn)
-        return with_image_settings(resolved, overrides, os.environ, warn)
-    if sources and (kafka_opts := os.environ.get("KAFKA_OPTS")):
+        refuse_unread_files(sources)
+        settings = with_image_settings(resolved, overrides, os.environ, warn)
+    elif sources and (kafka_opts := os.environ.get("KAFKA_OPTS")):
         from rafka.cli.settings.image_logins import with_jaas_file
 
-        return with_jaas_file(resolved, kafka_opts, warn)
-    return resolved
+        settings = with_jaas_file(resolved, kafka_opts, warn)
+    return MergedSettings(settings, has_image_listeners and settings["listeners"] == resolved["listeners"])
 
 
 def _read(source: str, warn: Callable[[str], None]) -> dict[str, str]:

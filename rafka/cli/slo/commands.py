@@ -10,7 +10,7 @@ import click
 
 from rafka.cli.command import CommandGroup
 from rafka.cli.encodings import with_encoding
-from rafka.cli.options import with_bootstrap, with_broker, with_metrics
+from rafka.cli.options import with_bootstrap, with_broker, with_public_metrics
 from rafka.cli.slo.period import TopicHistory, period_of, second_text, with_period
 from rafka.cli.timestamps import read_duration
 from rafka.core.config.security.tenants import wrong_with_tenant
@@ -81,7 +81,7 @@ def slo() -> None:
 )
 @with_objectives
 @with_encoding("--objectives")
-@with_metrics
+@with_public_metrics
 @with_bootstrap
 def probe(
     *,

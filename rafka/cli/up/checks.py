@@ -8,14 +8,19 @@ from typing import Any
 from rafka.cli.up.contents import check_contents
 from rafka.cli.up.file import ProjectFile, TopologyTable
 from rafka.cli.up.transforms import checked_transform
+from rafka.cli.web.options import listen_address
 from rafka.core.config.security.authorization import AUTHORIZER, STANDARD_AUTHORIZER
 from rafka.core.config.settings import Settings
 from rafka.core.errors import ConfigError, RafkaError
+from rafka.formats.address import is_loopback_host
+from rafka.formats.settings.exposure import OPEN_TO_ALL, PROTOCOL_MAP
 
 
 def check_project(project: ProjectFile, *, is_local: bool) -> None:
     """Raise RafkaError, which names the line. `is_local` says that the project starts its own broker."""
     tables = project.tables
+    if is_local:
+        _check_broker_addresses(project)
     check_contents(project, _checked_broker_settings(project) if is_local else None)
     if tables.views:
         with project.locating("views"):
@@ -26,6 +31,34 @@ def check_project(project: ProjectFile, *, is_local: bool) -> None:
     _check_pipelines(project)
     for name, table in tables.topologies.items():
         _check_topology(project, name, table)
+
+
+def _check_broker_addresses(project: ProjectFile) -> None:
+    """Refuse what `rafka run` would, in the words of the project's file."""
+    table = project.tables.broker
+    if table.secure and table.anonymous:
+        raise RafkaError(f"{project.place('broker', 'anonymous')}: it does not go with secure")
+    for key, text in {"listen": table.listen, "console": table.console, "registry": table.registry}.items():
+        with project.locating("broker", key):
+            if not text or text == "none" or is_loopback_host(listen_address(text)[0]):
+                continue
+        place = project.place("broker", key)
+        if not (table.secure or table.anonymous or (key == "listen" and _spells_protocol(project))):
+            raise RafkaError(
+                f"{place}: {OPEN_TO_ALL}: set secure = true, or allow that with anonymous = true"
+            )
+        if table.secure and table.registry and key != "listen":
+            raise RafkaError(
+                f"{place}: the registry would need HTTPS, but the project's programs use it over HTTP: "
+                "keep this address on loopback, and run `rafka console` or `rafka registry` for other machines"
+            )
+
+
+def _spells_protocol(project: ProjectFile) -> bool:
+    """Whether the broker's settings choose a listener's protocol, which `rafka run` then judges."""
+    return (
+        not project.broker_settings().keys().isdisjoint(("listeners", "advertised.listeners", PROTOCOL_MAP))
+    )
 
 
 def _checked_broker_settings(project: ProjectFile) -> dict[str, str]:

@@ -42,6 +42,8 @@ class BrokerTable:
     registry: str | None = None
     """The address at which the broker serves a schema registry."""
     secure: bool = False
+    anonymous: bool = False
+    """Allows addresses beyond loopback without `secure`."""
     verbose: bool = False
     settings: dict[str, Any] = attrs.Factory(dict)
 

@@ -139,6 +139,8 @@ class LaunchPlan:
             listen, address = self._claim_address(table.registry, "broker", "registry")
             arguments += ["--registry-listen", listen]
             self.environment["RAFKA_REGISTRY"] = f"http://{address}"
+        if table.anonymous:
+            arguments.append("--anonymous")
         if table.secure:
             arguments.append("--secure")
             self.admin_file = self.state_dir / "data-secure" / "admin.properties"

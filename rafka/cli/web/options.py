@@ -1,7 +1,6 @@
 """The options of the commands that serve HTTP."""
 
 import os
-import sys
 from collections.abc import Callable
 from functools import lru_cache, wraps
 from typing import TYPE_CHECKING, Any, NamedTuple
@@ -23,6 +22,7 @@ if TYPE_CHECKING:
 
 CommandFunction = Callable[..., None]
 CONSOLE, REGISTRY, HTTP_API = "console", "schema registry", "HTTP API"
+UNENCRYPTED = "passwords and records would cross the network unencrypted"
 _FILE = click.Path(exists=True, dir_okay=False)
 
 
@@ -35,6 +35,7 @@ class HttpListener(NamedTuple):
     key: str | None = None
     client_authority: str | None = None
     revocation_lists: str | None = None
+    has_tls_proxy: bool = False
     log_format: str = "text"
 
     def site(self, app: "Starlette", sock: "socket.socket | None" = None) -> "WebSite":
@@ -42,7 +43,8 @@ class HttpListener(NamedTuple):
         from rafka.web.serving import WebSite, listen
 
         tls = _https_of(self) if self.certificate else None
-        return WebSite(app, sock or listen(*self.address), (self.address[0].strip("*"), *self.hosts), tls)
+        hosts = (self.address[0].strip("*"), *self.hosts)
+        return WebSite(app, sock or listen(*self.address), hosts, tls, has_tls_proxy=self.has_tls_proxy)
 
     def own_registry(self, site: "WebSite") -> "RegistryClient":
         """Return a client for this process's registry. It trusts only our certificate, whatever names that has."""
@@ -118,6 +120,9 @@ def with_listener(default: str) -> Callable[[CommandFunction], CommandFunction]:
         )
         @click.option("--tls-client-ca", type=_FILE, help="Serve only clients with a certificate of this CA.")
         @click.option("--tls-crl", type=_FILE, help="The revocation lists for client certificates.")
+        @click.option(
+            "--tls-proxy", is_flag=True, help="Take passwords over HTTP, since a proxy in front ends TLS."
+        )
         @wraps(command)
         def with_value(
             *args: Any,
@@ -127,6 +132,7 @@ def with_listener(default: str) -> Callable[[CommandFunction], CommandFunction]:
             tls_key: str | None,
             tls_client_ca: str | None,
             tls_crl: str | None,
+            tls_proxy: bool,
             **others: Any,
         ) -> None:
             if tls_key and not tls_cert:
@@ -135,7 +141,7 @@ def with_listener(default: str) -> Callable[[CommandFunction], CommandFunction]:
                 raise click.UsageError("--tls-client-ca goes with --tls-cert")
             if tls_crl and not tls_client_ca:
                 raise click.UsageError("--tls-crl goes with --tls-client-ca")
-            listener = HttpListener(listen, allow_host, tls_cert, tls_key, tls_client_ca, tls_crl)
+            listener = HttpListener(listen, allow_host, tls_cert, tls_key, tls_client_ca, tls_crl, tls_proxy)
             command(*args, listener=listener, **others)
 
         return with_value
@@ -205,13 +211,14 @@ def cluster_access(bootstrap: str) -> "ClusterAccess":
 
 
 def check_exposure(site: "WebSite", access: "ClusterAccess", *, anonymous: bool) -> None:
-    """Refuse an API that would lend this process's access to others, unless that was asked for."""
+    """Refuse a site that would expose passwords, or lend this process's access to others, unless that was asked for."""
     from rafka.web.serving import is_loopback
 
     is_local = is_loopback(site.sock)
     if access.security.mechanism:
-        if not is_local and site.tls is None:
-            print("warning: without --tls-cert, passwords cross the network unencrypted", file=sys.stderr)
+        if not (is_local or site.tls or site.has_tls_proxy):
+            site.sock.close()
+            raise click.UsageError(f"{UNENCRYPTED}: add --tls-cert FILE, or --tls-proxy if a proxy ends TLS")
     elif not anonymous and (access.security.uses_tls or not is_local):
         site.sock.close()
         raise click.UsageError(

@@ -1,7 +1,8 @@
 """Finds where Rafka would not behave as Kafka does with the same settings, although it accepts each of them.
 
 Some defaults differ, and Kafka can change more settings at run time than Rafka can. `rafka migrate check` fails for
-what these functions find, and a starting node warns of it. `pairs` are the settings of a node's file, as text.
+what these functions find, and a starting node warns of it, or refuses it. `pairs` are the settings of a
+node's file, as text.
 """
 
 from collections.abc import Iterator, Mapping
@@ -20,6 +21,19 @@ from rafka.core.errors import ConfigError
 PROVIDERS: Final = "config.providers"
 """The prefix of the settings that declare config providers. They only resolve the values of other settings."""
 _DELETE: Final = "delete it with kafka-configs.sh"
+_ADMISSION: Final = (
+    "listener.security.protocol.map",
+    "ssl.client.auth",
+    "ssl.truststore.location",
+    "ssl.truststore.certificates",
+    "ssl.principal.mapping.rules",
+    "ssl.enabled.protocols",
+    "ssl.cipher.suites",
+    "sasl.enabled.mechanisms",
+    "sasl.jaas.config",
+    "sasl.kerberos.principal.to.local.rules",
+)
+"""The settings that decide who may connect, and as whom. Each may have a listener's prefix."""
 
 
 def listener_names(listeners: str) -> list[str]:
@@ -72,6 +86,19 @@ def unapplied_changes(changes: Mapping[str, str | None], pairs: Mapping[str, str
     for name, text in sorted(changes.items()):
         if remedy := _remedy_of_change(name, text, pairs):
             yield f"{name} was set at run time, where Rafka does not obey it ({remedy})"
+
+
+def unapplied_protections(changes: Mapping[str, str], pairs: Mapping[str, str]) -> Iterator[str]:
+    """Yield those sentences of `unapplied_changes` without whose remedy a client that Kafka refuses may get in.
+
+    A reference to a config provider is left out, since `pairs` has only resolved values and could never match it.
+    """
+    protections = {
+        name: text
+        for name, text in changes.items()
+        if name.endswith(_ADMISSION) and text != "none" and "${" not in text and setting_of(name)
+    }
+    return unapplied_changes(protections, pairs)
 
 
 def _remedy_of_change(name: str, text: str | None, pairs: Mapping[str, str]) -> str:

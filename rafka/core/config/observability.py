@@ -91,9 +91,8 @@ def login_warnings(given: Mapping[str, str]) -> Iterator[str]:
     host = given.get("metrics.listen", "").rpartition(":")[0]
     is_local = host in ("localhost", "[::1]") or host.startswith("127.")
     if METRICS_PASSWORD not in given:
-        if METRICS_USER in given:
-            yield f"{METRICS_USER} does nothing: {METRICS_PASSWORD} is not set"
-    elif "metrics.listen" not in given:
+        return
+    if "metrics.listen" not in given:
         yield f"{METRICS_PASSWORD} does nothing: metrics.listen is not set"
     elif not is_local and given.get(METRICS_PROTOCOL) != "SSL":
         yield f"{METRICS_PASSWORD} crosses the network unencrypted: set {METRICS_PROTOCOL}=SSL"

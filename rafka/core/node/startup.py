@@ -29,6 +29,7 @@ from enum import Enum
 from typing import TYPE_CHECKING
 
 from rafka.core.config.cordoned import CORDONED
+from rafka.core.config.from_kafka import unapplied_protections
 from rafka.core.config.log import UNPACK_LIMIT
 from rafka.core.config.native import native_listeners
 from rafka.core.config.security.encryption import ALLOW_MISSING, KEY_FILE
@@ -52,6 +53,7 @@ from rafka.core.log.journal.postponed import PostponedReplay
 from rafka.core.log.journal.replay import SegmentWrites, replay_journal
 from rafka.core.machine import Outbox
 from rafka.core.metadata.configs.encryption import missing_keys
+from rafka.core.metadata.configs.stored_settings import stored_settings
 from rafka.core.metadata.configs.unused_protections import unused_protections
 from rafka.core.metadata.image import NO_LEADER, TopicImage
 from rafka.core.node.coordinators.table import Coordinators
@@ -385,6 +387,10 @@ class Startup:
         return _is_needless(directory, topic) and (topic is None or not is_forced_since)
 
     def _load(self, now: Now) -> None:
+        stored = stored_settings(self.control.image)
+        if reasons := "; ".join(unapplied_protections(stored, self.settings.revealed())):
+            self.give_up(reasons)
+            return
         self.stage = Stage.LOADING
         self.ends.begin(now)
         if self._postponed is not None:

@@ -17,7 +17,6 @@ from rafka.core.errors import ConfigError, RafkaError
 from rafka.formats.address import join_address
 from rafka.hosting.http_server import HttpServer
 from rafka.hosting.ports import HOST, steady_port
-from rafka.io.broker import UNAUTHENTICATED
 from rafka.io.log_output import LogOutput
 from rafka.io.signals import handled_signals
 from rafka.platforms import watch_parent
@@ -102,11 +101,6 @@ class ServedBroker(ServedDeployment, Broker):
                 pairs[name] = re.sub(r"^PLAINTEXT:", "SASL_PLAINTEXT:", pairs[name])
         super().__init__({}, pairs, 0, data_dir, driver, **options)
         self._output = output
-        for listener in Settings.from_pairs(self._settings).listeners:
-            if listener.host not in LOCAL and listener.protocol == "PLAINTEXT":
-                output(
-                    Note("warning", "no authentication", {"listener": listener.name, "why": UNAUTHENTICATED})
-                )
 
 
 class ServedCluster(ServedDeployment, Cluster):

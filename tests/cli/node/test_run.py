@@ -117,7 +117,7 @@ def test_an_address_that_is_not_host_and_port_is_a_usage_error(start, option, te
 
 @pytest.mark.parametrize("text", [":9092", "0.0.0.0:0", "localhost:65535", "[::1]:9092"])
 def test_addresses_with_names_numbers_and_brackets_are_fine(start, text):
-    answer, broker = start("--listen", text)
+    answer, broker = start("--listen", text, "--anonymous")
     assert answer.exit_code == 0
     assert broker.told["listen"] == text
 

@@ -14,7 +14,7 @@ import pytest
 from rafka.cli.settings import image_scripts
 from rafka.cli.settings.sources import read_settings
 from rafka.core.config.settings import Settings
-from rafka.core.errors import ConfigError
+from rafka.core.errors import ConfigError, RafkaError
 from rafka.core.security.sasl.jaas import parse_jaas_file
 from rafka.core.security.sasl.settings import LOGIN_MODULES, sasl_listeners
 from rafka.io.broker import tls_of
@@ -73,8 +73,58 @@ def test_a_volume_of_kafka_is_used_unless_rafka_has_its_own_data(settings_from, 
     own = tmp_path / "var/lib/rafka/data"
     assert settings_from(LOG_DIRS=own).log_dirs == settings_from(("log.dirs", str(own))).log_dirs == str(own)
     put(own / "1/meta.properties")  # with --workers, each node has a folder
-    assert settings_from().log_dirs == str(own)
-    assert "is not used" in settings_from.warnings[0]
+    with pytest.raises(RafkaError, match=f"set KAFKA_LOG_DIRS={own}$"):
+        settings_from()
+    assert settings_from(LOG_DIRS=own).log_dirs == str(own)
+
+
+def test_a_volume_that_cannot_be_written_is_refused(settings_from, tmp_path, monkeypatch):
+    volume = tmp_path / "var/lib/kafka/data"
+    volume.mkdir(0o555, parents=True)
+    monkeypatch.setattr(os.path, "ismount", lambda path: path == str(volume))
+    with pytest.raises(RafkaError, match="run the container as its owner"):
+        settings_from()
+    volume.chmod(0o755)
+    assert settings_from().log_dirs == str(volume)
+
+
+def test_a_mounted_configuration_must_be_read(settings_from, tmp_path):
+    mounted = put(tmp_path / "mnt/shared/config/server.properties", "num.partitions=7")
+    with pytest.raises(RafkaError, match=f"add --config {mounted}$"):
+        settings_from()
+    assert read_settings(["env:", str(mounted)], (), pytest.fail)["num.partitions"] == "7"
+
+
+@pytest.mark.parametrize(
+    ("variables", "protocol"),
+    [
+        ({"CLIENT_USERS": "shop", "CLIENT_PASSWORDS": "planted"}, "SASL_PLAINTEXT"),
+        ({"CLIENT_PASSWORDS": "planted"}, "SASL_PLAINTEXT"),
+        ({"TLS_CLIENT_AUTH": "required"}, "SSL"),
+        ({"TLS_PLAINTEXT_CLIENT_AUTH": "required"}, "SSL"),
+    ],
+)
+def test_a_variable_that_would_protect_nothing_is_refused(settings_from, variables, protocol):
+    with pytest.raises(
+        ConfigError, match=f"^KAFKA_{next(iter(variables))}=.* {protocol} in listener"
+    ) as refusal:
+        settings_from(**variables)
+    assert "planted" not in str(refusal.value)
+    settings = settings_from(**variables, LISTENER_SECURITY_PROTOCOL_MAP=f"PLAINTEXT:{protocol}")
+    assert (
+        settings.has_sasl("PLAINTEXT") or settings.of_listener("PLAINTEXT", "ssl.client.auth") == "required"
+    )
+
+
+def test_a_controller_may_share_the_brokers_variables(settings_from):
+    shared = {"CLIENT_USERS": "shop", "TLS_CLIENTS_CLIENT_AUTH": "required"}
+    assert settings_from(**VOTER, **shared, LISTENER_SECURITY_PROTOCOL_MAP="C:PLAINTEXT,CLIENTS:SASL_SSL")
+
+
+def test_bitnamis_own_stores_require_client_certificates_too(settings_from):
+    variables = {"CFG_LISTENERS": "SSL://:1", "CFG_SSL_KEYSTORE_LOCATION": "own.pem"}
+    assert settings_from(**variables).of_listener("SSL", "ssl.client.auth") == "required"
+    assert settings_from(**variables, TLS_CLIENT_AUTH="none").of_listener("SSL", "ssl.client.auth") == "none"
 
 
 def test_apaches_stores_and_password_files(settings_from, tmp_path):

@@ -74,15 +74,9 @@ def authorization_settings(given: Mapping[str, str]) -> AuthorizationSettings:
 
 
 def authorization_warnings(given: Mapping[str, str]) -> tuple[str, ...]:
-    """Warn of settings that suggest a protection that is off."""
-    if given.get(AUTHORIZER):
-        return tuple(
-            f"{principal} in {SUPER_USERS} stands for nobody: only a principal that begins with User: counts there"
-            for principal in _principals(given.get(SUPER_USERS, ""))
-            if not principal.startswith("User:")
-        )
+    """Warn of super users that match no client."""
     return tuple(
-        f"{name} does nothing: without {AUTHORIZER} every client may do everything"
-        for name in (SUPER_USERS, ALLOW_EVERYONE)
-        if given.get(name)
+        f"{principal} in {SUPER_USERS} stands for nobody: only a principal that begins with User: counts there"
+        for principal in _principals(given.get(SUPER_USERS, ""))
+        if not principal.startswith("User:")
     )

@@ -12,12 +12,12 @@ from rafka.core.config.resolve import broker_number
 from rafka.core.config.settings import Settings
 from rafka.core.effects import Limit
 from rafka.core.machine import Outbox
-from rafka.core.metadata.image import BROKER, Image
+from rafka.core.metadata.configs.stored_settings import stored_settings
+from rafka.core.metadata.image import Image
 from rafka.core.node.datapath.fetch import FetchHandler
 from rafka.core.node.log_manager import LogManager
 from rafka.core.node.replicas.manager import ReplicaManager
 from rafka.core.node.startup import Startup
-from rafka.core.stored.config_record import ConfigRecord
 from rafka.core.types import Now
 
 if TYPE_CHECKING:
@@ -62,16 +62,7 @@ class DynamicConfig:
 
     def warn_of_unapplied(self, image: Image, out: Outbox) -> None:
         """Name the settings of this broker that Kafka has stored in the metadata, and that Rafka does not obey."""
-        changes: dict[str, str] = {}
-        for resource in ("", str(image.node_id)):  # the broker's own settings override those of all brokers
-            changes |= image.broker_configs.get(resource, {})
-            changes |= {
-                record.name: record.value or ""
-                for record in image.carried.values()
-                if isinstance(record, ConfigRecord)
-                and (record.resource_type, record.resource_name) == (BROKER, resource)
-            }
-        for sentence in unapplied_changes(changes, self._settings.revealed()):
+        for sentence in unapplied_changes(stored_settings(image), self._settings.revealed()):
             out.note("warning", "setting", what=sentence)
 
     def _controller_ports(self) -> tuple[int, ...]:
