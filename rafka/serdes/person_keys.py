@@ -22,6 +22,7 @@ import time
 from binascii import a2b_base64, b2a_base64
 from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
 from contextlib import ExitStack, contextmanager, suppress
+from functools import partial
 from pathlib import Path
 from random import Random
 from typing import TYPE_CHECKING, Any, Final, Self, Unpack
@@ -30,8 +31,11 @@ from cryptography.exceptions import InvalidTag
 from cryptography.hazmat.primitives.ciphers.aead import AESGCM
 
 from rafka.client.blocking import Admin, Consumer, Producer
+from rafka.client.capabilities import ask_is_rafka
+from rafka.client.erasure import erase_keys, is_known_to_leaders
 from rafka.client.errors import BrokerError, ClientError, NotThere, TimedOut
 from rafka.client.offsets import TopicPartition
+from rafka.client.script import Sleep, Steps, persist
 from rafka.client.settings import ClientOptions
 from rafka.core.config.security.encryption import KEY_BYTES
 from rafka.core.errors import ErrorCode
@@ -39,6 +43,7 @@ from rafka.io.encryption_keys import read_key_file
 from rafka.serdes.errors import KeysUnavailable, PersonKeysError, Unreadable
 
 if TYPE_CHECKING:
+    from rafka.client.network.network_client import NetworkClient
     from rafka.serdes.serde import Serde
 
 KEYS_TOPIC: Final = "rafka-person-keys"
@@ -49,6 +54,7 @@ STALE_S: Final = 600.0
 """After a pause of this length the topic is read from the start, because tombstones may have been compacted away."""
 PATIENCE_S: Final = 60.0
 """How long a read of the topic may get no records before it fails."""
+_ERASURE_POLL_MS: Final = 50
 _ID_BYTES: Final = 12
 _NONCE_BYTES: Final = 12
 _MARKED_PREFIX: Final = b"\x9d\x4b\xe2\x01"
@@ -119,6 +125,21 @@ class _KeysTopic:
             elif time.monotonic() > deadline:
                 raise TimedOut(f"the topic {self.place.topic} gives no records")
             yield from ((record.key or b"", record.value) for record in records)
+
+    def erase(self, names: list[bytes]) -> None:
+        """Erase the present records of some record keys, and return once a new record would be left alone."""
+        topic = self.place.topic
+
+        def script(cluster: "NetworkClient") -> Steps[None]:
+            if not (yield from persist(ask_is_rafka)):
+                return  # Apache Kafka leaves them to compaction
+            accepted = yield from persist(partial(erase_keys, cluster.topology, topic, names))
+            while not (
+                yield from persist(partial(is_known_to_leaders, cluster.topology, topic, accepted.count))
+            ):
+                yield Sleep(ms=_ERASURE_POLL_MS)
+
+        self.admin.perform(script, f"erasing keys from {topic}")
 
     def close(self) -> None:
         with suppress(ClientError):  # every write has been waited for
@@ -234,7 +255,8 @@ class PersonKeys:
     def forget(self, person: str | int) -> list[str]:
         """Delete a person's keys, and return their record keys in the topic, which are none for an unknown person.
 
-        Running readers stop decrypting within a second.
+        Running readers stop decrypting within a second. Rafka's brokers also erase the keys, so that no restore
+        brings them back, which needs Delete on the topic.
         """
         name = str(person).encode(errors="surrogatepass")
         with self._lock:
@@ -330,6 +352,21 @@ class PersonKeys:
         self._marked.update(key_ids)
         for key_id in key_ids:
             self._drop(key_id)
+        if not key_ids or self._connect is None:
+            return
+        names = [key_id.hex() for key_id in key_ids]
+        try:
+            with self._connected() as log:
+                log.erase([name.encode() for name in names])
+            # The erasure has removed the tombstones too. A running program that has not read them yet would keep the
+            # keys in its memory.
+            self._write(dict.fromkeys(key_ids))
+        except KeysUnavailable as error:
+            options = " ".join(f"--id {name}" for name in names)
+            raise KeysUnavailable(
+                f"{error}. The keys are forgotten, but a restore could bring them back until "
+                f"`rafka key forget {options}` succeeds"
+            ) from error
 
     def _keep(self, key_id: bytes, entry: bytes) -> None:
         self._keys[key_id] = entry

@@ -188,7 +188,7 @@ def test_the_command_forgets_and_destroys_a_key(broker, tmp_path):
 
     with PersonKeys(broker.bootstrap, MASTER) as keys:
         texts = [keys.encrypt(person, b"1") for person in ("ada", "bo")]
-        result = forget("ada nobody --destroy --json", 1)
+        result = forget("ada nobody --json", 1)
         (key_id,) = json.loads(result.stdout)["ids"]
         assert json.loads(result.stdout) == {"ids": [key_id], "found": [True, False], "destroyed": True}
         assert "has no key for 'nobody'" in result.stderr
@@ -197,12 +197,11 @@ def test_the_command_forgets_and_destroys_a_key(broker, tmp_path):
         lost = PersonKeys.in_memory().encrypt("cy", b"1")
         with pytest.raises(KeysUnavailable) as missing:
             keys.decrypt(lost)
-        result = forget(str(missing.value).partition("rafka key forget")[2].strip("` ") + " --destroy")
+        result = forget(str(missing.value).partition("rafka key forget")[2].strip("` "))
         assert (result.stdout, "has no trace of the key" in result.stderr) == ("", True)
         assert keys.decrypt(lost) is None
 
-        (key_id,) = json.loads(forget("bo --json").stdout)["ids"]
-        assert json.loads(forget("bo --destroy --json").stdout)["destroyed"]
+        (key_id,) = keys.forget("bo")
         assert [value for key, value in broker.records(KEYS_TOPIC) if key == key_id.encode()] == [None]
     assert "24 hexadecimal digits" in forget("--id 12", 2).output
     assert "missing" in forget("ada --topic missing", 1).output
