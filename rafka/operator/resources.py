@@ -53,6 +53,7 @@ class ClusterRestoreSpec:
     source: str
     at: str | None = None
     store: str | None = None
+    expired: Literal["keep", "drop"] | None = None
 
 
 @attrs.frozen(kw_only=True)

@@ -266,11 +266,11 @@ def test_a_restore_names_the_settings_that_were_tightened_after_its_point():
     site.admin("alter_configs", "", {"topic.floors": "retention.ms:1000"}, kind=BROKER)
     site.admin("alter_configs", "trial", {"ttl.ms": "7200000"}, kind=TENANT)
     changes = later_protections(old, backed_up_image(), allows_everyone=False)
-    assert {change.text: change.prevents_loss for change in changes} == {
-        "the cluster got topic.floors=retention.ms:1000": False,
-        "the lifetime of the tenant trial was extended": True,
-        "the topic people got confluent.key.schema.validation=true": False,
-        "the topic people got retention.ms=-1": False,
+    assert {change.text for change in changes} == {
+        "the cluster got topic.floors=retention.ms:1000",
+        "the lifetime of the tenant trial was extended",
+        "the topic people got confluent.key.schema.validation=true",
+        "the topic people got retention.ms=-1",
     }
     assert suspend_tenant_expiry(old) == ["trial"]
     assert not expired_tenants(old, inf)

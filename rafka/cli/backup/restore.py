@@ -19,6 +19,7 @@ from rafka.cli.network.admin import admin_of
 from rafka.cli.network.scripts import explained_errors
 from rafka.cli.node.storage import DEFAULT_DATA_DIR, add_options, first_voters
 from rafka.cli.options import directories, read_pairs, refuse_idle, with_broker
+from rafka.cli.records.options import at_most_one
 from rafka.cli.terminal.output import show_json
 from rafka.cli.terminal.progress import ProgressLine
 from rafka.cli.terminal.text import printable
@@ -132,11 +133,9 @@ def _read_brokers(_ctx: click.Context, _param: click.Parameter, text: str | None
     help="Give every topic retention.ms=-1 and every tenant an unlimited lifetime; the same on each node.",
 )
 @click.option(
-    "--apply-withdrawals",
-    "applies_withdrawals",
+    "--allow-loss",
     is_flag=True,
-    help="Apply the later deletions of users, changes of passwords and withdrawals of permissions, and keep "
-    "later encryption keys; the same on each node.",
+    help="Let the nodes delete the records and tenants that have expired since the restore point.",
 )
 @with_erasures
 @with_broker
@@ -160,7 +159,7 @@ def restore(  # noqa: PLR0913 – one parameter for each option
     download: bool,
     as_tiered: tuple[str, ...],
     keep_expired: bool,
-    applies_withdrawals: bool,
+    allow_loss: bool,
     saved: list[SavedErasures],
     bootstrap: str,
     as_json: bool,
@@ -178,7 +177,7 @@ def restore(  # noqa: PLR0913 – one parameter for each option
         refuse_idle(ctx, ("skipped_groups",), "--keep-offsets")
     if topics:
         of_nodes = "data_dir", "node_id", "brokers", "initial_controllers", "joins", "keep_expired"
-        refuse_idle(ctx, (*of_nodes, "as_tiered", "applies_withdrawals"), "a restore without --topic")
+        refuse_idle(ctx, (*of_nodes, "as_tiered", "allow_loss"), "a restore without --topic")
         names = dict(read_pairs(topics, "--topic"))
         if len(set(names.values())) < len(topics):
             raise click.UsageError("--topic names an old or a new topic twice")
@@ -186,6 +185,7 @@ def restore(  # noqa: PLR0913 – one parameter for each option
         _restore_topics(bootstrap, BackupReader(configured), source, at_ms, options, as_json=as_json)
         return
     refuse_idle(ctx, ("bootstrap", "keeps_offsets"), "--topic")
+    at_most_one({"--keep-expired": keep_expired, "--allow-loss": allow_loss})
     cluster_id = add_options(configured, data_dir, node_id, None)
     node = _new_node(configured, brokers, initial_controllers, joins=joins)
     path = Path(node.settings.log_dirs or DEFAULT_DATA_DIR)
@@ -200,7 +200,7 @@ def restore(  # noqa: PLR0913 – one parameter for each option
     point = point_at(catalogue, at_ms)
     if not cluster_id and brokers is None:  # no other node has to arrive at the same id
         cluster_id = uuid_text(random_uuid())
-    choices = RestoreChoices(cluster_id, borrows, as_tiered, keep_expired, applies_withdrawals, saved)
+    choices = RestoreChoices(cluster_id, borrows, as_tiered, keep_expired, allow_loss, saved)
     with advising_earlier_point(reader, catalogue, point):
         plan = plan_node(reader, catalogue, point, node, choices, time.time_ns() // 1_000_000)
         for warning in plan.warnings:
@@ -209,24 +209,14 @@ def restore(  # noqa: PLR0913 – one parameter for each option
     _report(path, plan, logs, as_json=as_json)
 
 
-def _protection_notes(protections: dict[str, bool]) -> list[str]:
-    """Describe each protection from after the restore point, such as a legal hold, and whether it was applied."""
-    notes = [
-        f"{'kept' if is_applied else 'UNDONE'}: after the restore point, {text}"
-        for text, is_applied in protections.items()
-    ]
-    if not all(protections.values()):
-        notes.append("repeat the undone changes before clients connect, or restore with --apply-withdrawals")
-    return list(map(printable, notes))
-
-
 def _report(path: Path, plan: NodeRestore, logs: RestoredLogs, *, as_json: bool) -> None:
     restoration = plan.restoration
     cluster_id = plan.cluster_id
     settings = plan.node.settings
-    notes = [*plan.switched_off, *_protection_notes(plan.later_protections), *plan.notes]
+    kept = [printable(f"kept: after the restore point, {text}") for text in plan.later_protections]
+    notes = [*plan.switched_off, *kept, *plan.notes]
     point = restoration.point
-    expired = restoration.expired_topics(logs, settings.given, time.time_ns() // 1_000_000)
+    expired = restoration.expired_topics(logs.first_segment_ms, settings.given, time.time_ns() // 1_000_000)
     if as_json:
         summary = {"time": iso(point.time_ms), "data_dir": str(path), "cluster_id": cluster_id}
         counts = {"partitions": logs.partitions, "bytes": logs.size_bytes, "abort_markers": logs.aborted}
@@ -237,10 +227,7 @@ def _report(path: Path, plan: NodeRestore, logs: RestoredLogs, *, as_json: bool)
                 "borrowing_partitions": len(restoration.borrowing),
                 "made_tiered": restoration.made_tiered,
                 "switched_off": plan.switched_off,
-                "later_protections": [
-                    {"change": text, "applied": is_applied}
-                    for text, is_applied in plan.later_protections.items()
-                ],
+                "later_protections": [{"change": text, "applied": True} for text in plan.later_protections],
                 "notes": plan.notes,
                 "expired_topics": expired,
             }
@@ -257,10 +244,7 @@ def _report(path: Path, plan: NodeRestore, logs: RestoredLogs, *, as_json: bool)
             "copied them"
         )
     if expired:
-        notes.append(
-            f"with these settings, retention deletes old records of {', '.join(expired)} right after the start: "
-            "to keep them, restore with --keep-expired"
-        )
+        notes.append(f"retention deletes old records of {', '.join(expired)} right after the start")
     if restoration.image.erasures:
         notes.append("its files have erased records until the node has run: see `rafka erase --status`")
     for note in (*notes, "the new cluster has no backup until `rafka backup enable`"):

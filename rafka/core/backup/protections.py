@@ -46,9 +46,7 @@ class LaterProtection(NamedTuple):
 
     text: str
     records: Sequence[Message]
-    """The metadata records that make the change in the restored cluster. Empty if it cannot be made there."""
-    prevents_loss: bool = False
-    """Whether it keeps data from being deleted. A restore always makes such a change."""
+    """The metadata records that make the change in the restored cluster."""
 
 
 def newest_image(catalogue: Catalogue) -> Script[Image]:
@@ -114,7 +112,7 @@ def _of_topics(old: Image, new: Image) -> Iterator[LaterProtection]:
                 current_id = entries(new.own_config(topic.name)[KEY_IDS])[0]
                 ids = dict.fromkeys([current_id, *entries(old.own_config(topic.name).get(KEY_IDS, ""))])
                 records.append(_setting(TOPIC, topic.name, KEY_IDS, ",".join(ids)))
-            yield LaterProtection(change, records, prevents_loss=name == LEGAL_HOLD)
+            yield LaterProtection(change, records)
 
 
 def _of_users(old: Image, new: Image) -> Iterator[LaterProtection]:
@@ -186,9 +184,7 @@ def _of_tenants(old: Image, new: Image) -> Iterator[LaterProtection]:
             after = {}  # so it has lost all its members, even if a new tenant has its name
         elif EXPIRY in before and float(after.get(EXPIRY, "inf")) > int(before[EXPIRY]):
             expiry = _setting(TENANT, tenant, EXPIRY, after.get(EXPIRY))
-            yield LaterProtection(
-                f"the lifetime of the tenant {tenant} was extended", [expiry], prevents_loss=True
-            )
+            yield LaterProtection(f"the lifetime of the tenant {tenant} was extended", [expiry])
         if (key := after.get(ENCRYPTION_KEY)) and key != before.get(ENCRYPTION_KEY):
             yield LaterProtection(
                 f"the tenant {tenant} got {ENCRYPTION_KEY}={key}",

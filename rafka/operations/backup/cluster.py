@@ -10,7 +10,8 @@ the restore applies those of `--erasures` in addition to the backup's own.
 
 import os
 import shutil
-from collections.abc import Iterator, Sequence
+import time
+from collections.abc import Iterator, Mapping, Sequence
 from fnmatch import fnmatchcase
 from functools import partial
 from hashlib import blake2b
@@ -30,6 +31,7 @@ from rafka.core.backup.protections import (
     suspend_tenant_expiry,
 )
 from rafka.core.backup.relatives import related_erasures
+from rafka.core.backup.rows import LogKey
 from rafka.core.config.remote.tiering import IS_TIERED, check_tiering, is_tiered
 from rafka.core.config.resolve import Layers, effective
 from rafka.core.config.settings import Settings
@@ -54,6 +56,7 @@ UNFINISHED: Final = "unfinished-restore"
 """The folder of a data directory in which a restore works. No broker starts on such a directory."""
 _MOVED: Final = "moved-entries"
 """The file in that folder which lists the entries that the restore is moving up into the data directory."""
+_EXPIRY_ADVICE: Final = "restore every node with --keep-expired to keep them, or with --allow-loss"
 
 
 @value
@@ -79,8 +82,8 @@ class RestoreChoices:
     """Name patterns of the topics that the restore makes tiered."""
     keeps_expired: bool
     """Whether retention and the lifetimes of tenants are switched off."""
-    applies_withdrawals: bool
-    """Whether access that was withdrawn after the restore point is withdrawn in the new cluster too."""
+    allows_loss: bool
+    """Whether the nodes may delete the records and tenants that have expired."""
     saved: Sequence[SavedErasures]
     """The erasures of `--erasures`."""
 
@@ -94,8 +97,9 @@ class NodeRestore:
     cluster_id: str
     switched_off: list[str]
     """A sentence for each feature of the old cluster that the new one does not continue."""
-    later_protections: dict[str, bool]
-    """Each protection that was tightened after the restore point, and whether the new cluster has it."""
+    later_protections: list[str]
+    """The protections that were tightened after the restore point. The new cluster has them too."""
+    allows_loss: bool
     warnings: list[str]
     """What may make the user stop before the download."""
     notes: list[str]
@@ -129,22 +133,21 @@ def plan_node(
         *gap_notes(reader, point, restoration.state.cuts, image),
         *related.notes,
     ]
-    protections = _apply_later_protections(restoration, reader.run(newest_image(catalogue)), node, choices)
+    protections = _apply_later_protections(restoration, reader.run(newest_image(catalogue)), node)
     notes = []
     if choices.keeps_expired:
         suspend_retention(image)
         if tenants := suspend_tenant_expiry(image):
             notes.append(f"these tenants no longer have a lifetime: {', '.join(tenants)}")
     elif tenants := expired_tenants(image, wall_ms):
-        notes.append(
-            f"these tenants have expired, and are deleted with their topics after the start: {', '.join(tenants)}; "
-            "to keep them, restore with --keep-expired"
-        )
+        loss = f"these tenants have expired, and are deleted with their topics after the start: {', '.join(tenants)}"
+        if not choices.allows_loss:
+            raise RafkaError(f"{loss}; {_EXPIRY_ADVICE}")
+        notes.append(loss)
     newest_ms = max(other.time_ms for other in catalogue.points)
     notes.append(f"the backup knows of no erasure, hold or withdrawn permission after {iso(newest_ms)}")
-    applied = [text for text, is_applied in protections.items() if is_applied]
     cluster_id = choices.cluster_id or _shared_id(
-        restoration, node.brokers, applied, keep_expired=choices.keeps_expired
+        restoration, node.brokers, protections, keep_expired=choices.keeps_expired
     )
     if not choices.cluster_id:
         notes.append(
@@ -152,25 +155,33 @@ def plan_node(
             "each its own with --set cluster.id=ID on all its nodes"
         )
     ended = _ended_features(restoration, node.settings, keep_expired=choices.keeps_expired)
-    return NodeRestore(restoration, node, cluster_id, ended, protections, warnings, notes)
+    plan = NodeRestore(
+        restoration, node, cluster_id, ended, protections, choices.allows_loss, warnings, notes
+    )
+    # The records' own times are known only after the download. If the point itself has expired, refuse before that.
+    filled = [cut.key for cut in restoration.state.cuts if cut.start_offset < cut.end_offset]
+    _refuse_expiry(plan, dict.fromkeys(filled, point.time_ms), wall_ms)
+    return plan
 
 
-def _apply_later_protections(
-    restoration: Restoration, newest: Image, node: NewNode, choices: RestoreChoices
-) -> dict[str, bool]:
-    """Apply protections that were tightened between the restore point and the backup's newest metadata.
+def _refuse_expiry(plan: NodeRestore, first_segment_ms: Mapping[LogKey, int], wall_ms: int) -> None:
+    """Raise RafkaError if retention would delete restored records at once, and the user has not accepted that."""
+    topics = plan.restoration.expired_topics(first_segment_ms, plan.node.settings.given, wall_ms)
+    if topics and not plan.allows_loss:
+        raise RafkaError(
+            f"retention would delete records of {', '.join(topics)} right after the start: {_EXPIRY_ADVICE}"
+        )
 
-    Return the description of each, and whether it was applied.
-    """
+
+def _apply_later_protections(restoration: Restoration, newest: Image, node: NewNode) -> list[str]:
+    """Apply and describe the protections that were tightened between the restore point and the newest one."""
     skip_tenant_ids(restoration.image, newest)
-    applied = {}
     old = image_of(restoration.state.metadata)
-    for change in later_protections(old, newest, allows_everyone=node.settings.authorization.allows_everyone):
-        records = change.records if change.prevents_loss or choices.applies_withdrawals else ()
-        for record in records:
+    changes = later_protections(old, newest, allows_everyone=node.settings.authorization.allows_everyone)
+    for change in changes:
+        for record in change.records:
             restoration.image.apply(record)
-        applied[change.text] = bool(records)
-    return applied
+    return list(dict.fromkeys(change.text for change in changes))
 
 
 def _ended_features(restoration: Restoration, settings: Settings, *, keep_expired: bool) -> list[str]:
@@ -179,8 +190,8 @@ def _ended_features(restoration: Restoration, settings: Settings, *, keep_expire
     notes = switched_off(old)
     if unused_protections(old, settings):
         notes.append(
-            f"the old cluster had {' and '.join(stored_protections(old))}, which protect nothing with these "
-            "settings: start the node with its old listeners and authorizer, or with --secure if it ran so. "
+            f"the old cluster had {' and '.join(stored_protections(old))}, which these settings "
+            "do not enforce: start the node with its old listeners and authorizer, or with --secure if it ran so. "
             "For --secure, give the old node's folder of keys and passwords (such as data-secure) as --secure-dir, "
             "because the passwords in a new folder do not log in"
         )
@@ -311,6 +322,7 @@ def _fill(path: Path, reader: BackupReader, plan: NodeRestore, progress_of: Prog
                 node_id, lambda done, total: progress.tell(f"{size_text(done)} of {size_text(total)}")
             )
             logs = reader.run(script)
+        _refuse_expiry(plan, logs.first_segment_ms, time.time_ns() // 1_000_000)
     except BaseException:
         shutil.rmtree(work, ignore_errors=True)
         raise

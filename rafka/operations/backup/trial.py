@@ -27,6 +27,7 @@ from rafka.core.backup.protections import suspend_tenant_expiry
 from rafka.core.backup.rows import Cut
 from rafka.core.config.remote.store import STORE_URL
 from rafka.core.config.restoring import RESTORE_MARK
+from rafka.core.config.security.authorization import AUTHORIZER
 from rafka.core.config.security.encryption import KEY_FILE, KEY_PROVIDER, KEYS
 from rafka.core.config.setting import INT32_MAX
 from rafka.core.config.settings import Settings
@@ -177,6 +178,7 @@ def _broker_settings(folder: Path, password: str) -> dict[str, str]:
     (store := folder / "store").mkdir()
     return {
         "listeners": "SASL_PLAINTEXT://127.0.0.1:0",
+        AUTHORIZER: "",  # its only user must read everything, whatever the restored ACLs say
         "sasl.enabled.mechanisms": "PLAIN",
         "listener.name.sasl_plaintext.plain.sasl.jaas.config": f'PlainLoginModule required user_{_USER}="{password}";',
         "offsets.retention.minutes": str(INT32_MAX),

@@ -111,7 +111,9 @@ class Restoration:
             times.update({key: extents.at(0).max_timestamp for key, extents in lists.items()})
         return RestoredLogs(len(logs), plan.size_bytes, sum(log_files.aborted for log_files in used), times)
 
-    def expired_topics(self, logs: RestoredLogs, static: Mapping[str, str], wall_ms: int) -> list[str]:
+    def expired_topics(
+        self, first_segment_ms: Mapping[LogKey, int], static: Mapping[str, str], wall_ms: int
+    ) -> list[str]:
         """Return the topics of which a node that starts with these settings deletes records at once, for their age."""
         image = self.image
         expired = set()
@@ -119,7 +121,7 @@ class Restoration:
         configs = {
             topic.topic_id: log_config(image.own_config(name), layers) for name, topic in image.topics.items()
         }
-        for (topic_id, _), time_ms in logs.first_segment_ms.items():
+        for (topic_id, _), time_ms in first_segment_ms.items():
             config = whole_log_config(configs[topic_id])
             if config.cleanup_delete and time_ms >= 0 and 0 <= config.retention_ms < wall_ms - time_ms:
                 expired.add(image.topics_by_id[topic_id].name)

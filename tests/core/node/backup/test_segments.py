@@ -71,15 +71,15 @@ def test_a_restore_names_the_topics_that_have_expired_since_and_can_keep_them(bo
     )
     logs = perform(origin.store, restoration.write_logs(1, lambda *_: None), SimDisk())
     now_ms, later_ms = time_of(0), origin.now.wall + 8 * 86_400_000
-    assert restoration.expired_topics(logs, {}, later_ms) == []
+    assert restoration.expired_topics(logs.first_segment_ms, {}, later_ms) == []
     restoration.image.apply(
         ConfigRecord(resource_type=TOPIC, resource_name="jobs", name=RETENTION, value=None)
     )
-    assert restoration.expired_topics(logs, {}, now_ms) == []
-    assert restoration.expired_topics(logs, {}, later_ms) == ["jobs"]
-    assert restoration.expired_topics(logs, {"log.retention.ms": "-1"}, later_ms) == []
+    assert restoration.expired_topics(logs.first_segment_ms, {}, now_ms) == []
+    assert restoration.expired_topics(logs.first_segment_ms, {}, later_ms) == ["jobs"]
+    assert restoration.expired_topics(logs.first_segment_ms, {"log.retention.ms": "-1"}, later_ms) == []
     suspend_retention(restoration.image)
-    assert restoration.expired_topics(logs, {}, later_ms) == []
+    assert restoration.expired_topics(logs.first_segment_ms, {}, later_ms) == []
 
 
 def test_two_brokers_from_one_point_have_homes_and_pins_of_their_own():
