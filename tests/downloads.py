@@ -17,6 +17,7 @@ from tests.matrix.support import HERE, js_program, make
 from tests.sdk.javascript import package
 from tests.sdk.support import ROOT
 from tests.security.kdc import PACKAGES as KERBEROS
+from tests.web.console.keycloak import distribution as keycloak
 
 SERVICES = [
     ("postgresql", "postgresql"),
@@ -34,7 +35,8 @@ STEPS = {
     "mvn": [
         partial(jars, kind)
         for kind in ("server", "tools", "applications", "junit", "schemas/schemas", *JUDGES)
-    ],
+    ]
+    + [keycloak],
     "cargo": [partial(make, ["cargo", "fetch", "--locked"], ROOT / "sdk/rust")],
     "go": [partial(make, ["go", "list", "-mod=readonly", "-deps", "."], HERE / "go")],
     "npm": [js_program, partial(js_program, "registry/js"), package],

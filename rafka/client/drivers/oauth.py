@@ -72,6 +72,9 @@ class TokenEndpoint:
         basic = b64encode(
             f"{encode(properties[names.CLIENT_ID])}:{encode(properties[names.CLIENT_SECRET])}".encode()
         )
+        self._advice = "check its URL, the client id, secret and scope"
+        if encode is str and re.search("[+%]", properties[names.CLIENT_ID] + properties[names.CLIENT_SECRET]):
+            self._advice += f". Providers that decode a + or % in them need {names.URLENCODE}=true"
         form = {"grant_type": "client_credentials"} | (
             {"scope": properties[names.SCOPE]} if names.SCOPE in properties else {}
         )
@@ -117,9 +120,7 @@ class TokenEndpoint:
         token, life_s = fields.get("access_token"), str(fields.get("expires_in"))
         if status >= 300 or not isinstance(token, str):
             code = f", {fields['error']!r:.60}" if "error" in fields else ""
-            raise AuthenticationFailed(
-                f"{self._name} gave no token (status {status}{code}): check its URL, the client id, secret and scope"
-            )
+            raise AuthenticationFailed(f"{self._name} gave no token (status {status}{code}): {self._advice}")
         return token, int(life_s) * 1000 if re.fullmatch(r"\d{1,9}", life_s) else 0
 
 

@@ -7,6 +7,8 @@ from rafka.tls.https import default_context_for
 from rafka.web.console.page import PageError
 
 TIMEOUT_S = 30
+TEMPORARY_STATUSES = (408, 425, 429)
+"""Request Timeout, Too Early and Too Many Requests: the same request may succeed later."""
 
 
 async def request_json(
@@ -50,6 +52,7 @@ async def request_json(
         fields = body if isinstance(body, dict) else {}
         why = fields.get("message") or fields.get("error") or response.reason_phrase
         why = f"{why}: {fields['error_description']}" if fields.get("error_description") else why
-        status = 404 if response.status_code == 404 else 503 if response.is_server_error else 400
+        may_pass = response.is_server_error or response.status_code in TEMPORARY_STATUSES
+        status = 404 if response.status_code == 404 else 503 if may_pass else 400
         raise PageError(f"{service} refuses: {why}", status)
     return body

@@ -159,7 +159,9 @@ class SessionStore:
                 if session.check_at <= time.monotonic() and cookie in self._sessions:
                     await self._check(session)
             if session.grant.expires_at <= time.monotonic():
-                await self.close(session)
+                if session.grant.renew is None:
+                    await self.close(session)
+                return None  # a provider that has not answered may renew the token at the next request
         return self._sessions.get(cookie)
 
     async def close(self, session: ConsoleSession) -> None:
