@@ -59,6 +59,8 @@ class CredentialEdit:
     """The new password; None removes the credential."""
     salt: bytes = b""
     """The salt to use; if it is empty, a random one is drawn."""
+    ends_sessions: bool = False
+    """Whether the sessions and tokens of the password that is replaced must end."""
 
 
 @value

@@ -99,7 +99,7 @@ def observe_contents(
     return ObservedContents(
         brokers=tuple(sorted(broker.node_id for broker in metadata.brokers)),
         cluster=(yield from read("cluster", wanted.cluster, _cluster(), {})),
-        tenants=(yield from read("tenant", wanted.tenants, _tenants(), {})),
+        tenants=(yield from read("tenant", wanted.tenants or wanted.acls, _tenants(), {})),
         topics=(
             yield from read("topic", wanted.topics, _topics(cluster.topology, metadata, wanted, is_whole), {})
         ),

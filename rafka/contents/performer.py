@@ -24,8 +24,9 @@ from rafka.client.mirrors.status import alter_mirror, describe_mirrors
 from rafka.client.network.network_client import NetworkClient
 from rafka.client.reports.durability import min_in_sync
 from rafka.client.reports.quotas import alter_quotas
+from rafka.client.safety import danger_of_changing_login
 from rafka.client.script import Steps, call, persist
-from rafka.client.security import acls, users
+from rafka.client.security import acls, logins, users
 from rafka.contents.actions import (
     AclAddition,
     AclRemoval,
@@ -40,7 +41,6 @@ from rafka.contents.actions import (
     TopicDeletion,
 )
 from rafka.contents.observer import BATCH
-from rafka.core.api.alter_user_scram_credentials_response import AlterUserScramCredentialsResponse
 from rafka.core.api.create_acls_response import CreateAclsResponse
 from rafka.core.api.create_partitions_response import CreatePartitionsResponse
 from rafka.core.api.create_topics_response import CreateTopicsResponse
@@ -59,8 +59,8 @@ RETRY_MS: Final = 20_000
 _RESOURCES: Final = {"cluster": BROKER, "tenant": TENANT, "topic": TOPIC, "group": GROUP}
 _BATCHED: Final = (TopicCreation, TopicDeletion, PartitionGrowth, SettingsEdit, AclAddition, ReplicaChange)
 """The edits of which several fit in one request."""
-_VALIDATED: Final = (TopicCreation, PartitionGrowth, SettingsEdit, QuotaEdit, MirrorEdit)
-"""The edits that a broker can validate without applying them."""
+_VALIDATED: Final = (TopicCreation, PartitionGrowth, SettingsEdit, QuotaEdit, MirrorEdit, CredentialEdit)
+"""The edits that can be validated without applying them."""
 _DONE_ALREADY: Final = {
     "create": (ErrorCode.TOPIC_ALREADY_EXISTS, ErrorCode.DUPLICATE_RESOURCE),
     "delete": (ErrorCode.UNKNOWN_TOPIC_ID, ErrorCode.RESOURCE_NOT_FOUND),
@@ -166,14 +166,8 @@ def _send(cluster: NetworkClient, batch: _Batch, entropy: Entropy, validate_only
             results = (yield from call(request, CreateAclsResponse)).results
             pairs = zip(batch, results, strict=True)
             return [_outcome(action, result.error_code, result.error_message) for action, result in pairs]
-        case CredentialEdit(mechanism=mechanism, password=password, salt=salt):
-            change = (
-                users.deletion(first.name, mechanism)
-                if password is None
-                else users.upsertion(first.name, mechanism, password.reveal(), entropy, salt=salt)
-            )
-            (result,) = (yield from call(change, AlterUserScramCredentialsResponse)).results
-            return [_outcome(first, result.error_code, result.error_message)]
+        case CredentialEdit():
+            yield from _alter_credential(cluster, first, entropy, validate_only)
         case AclRemoval(acl=acl):
             yield from acls.delete_acls([acl])
         case QuotaEdit(entity=entity, changes=changes):
@@ -183,6 +177,28 @@ def _send(cluster: NetworkClient, batch: _Batch, entropy: Entropy, validate_only
         case _:
             raise ClientError("a schema is changed at its registry")
     return [None]
+
+
+def _alter_credential(
+    cluster: NetworkClient, action: ContentsAction, entropy: Entropy, validate_only: bool
+) -> Steps[None]:
+    edit, name = action.edit, action.name
+    assert isinstance(edit, CredentialEdit)
+    if action.verb != "create" and (danger := danger_of_changing_login(name)):
+        raise ClientError(f"{danger}: list it in `ignore`")
+    if action.verb == "delete" and (
+        danger := (yield from logins.danger_of_deleting_users(cluster.topology, [name]))
+    ):
+        raise ClientError(danger)
+    if validate_only:
+        return
+    if edit.password is None:
+        yield from logins.alter_credential(users.deletion(name, edit.mechanism))
+    elif edit.ends_sessions:
+        yield from logins.replace_password(name, edit.mechanism, edit.password.reveal(), entropy, edit.salt)
+    else:
+        request = users.upsertion(name, edit.mechanism, edit.password.reveal(), entropy, salt=edit.salt)
+        yield from logins.alter_credential(request)
 
 
 def _create_topics(batch: _Batch, validate_only: bool) -> _Outcomes:

@@ -11,6 +11,7 @@ from functools import partial
 from typing import Final, TypeAlias, TypeVar
 
 from rafka.balance.throttle import LISTS, RATES
+from rafka.client.reports.tenants import outside_of_tenant
 from rafka.contents.actions import (
     AclAddition,
     AclRemoval,
@@ -51,8 +52,11 @@ from rafka.core.metadata.mirrors.model import PAUSED, MirrorAction
 from rafka.core.metadata.tenants.settings import NEW_ID
 from rafka.core.metadata.topics.creation import SAFE_MIN_ISR
 from rafka.core.quota.entity import USER, QuotaEntity, entity_text
+from rafka.core.security.acl.matching import why_ineffective, why_no_client
 from rafka.core.security.acl.model import Acl
+from rafka.core.security.acl.names import user_name_of, why_no_user
 from rafka.core.security.sasl.scram import SCRAM_MECHANISMS
+from rafka.core.tenant.image import principals_in
 from rafka.formats.units import counted
 
 V = TypeVar("V", str, float)
@@ -189,7 +193,10 @@ def _cluster(wanted: WantedContents, observed: ObservedContents) -> Differences:
 
 def _tenants(wanted: WantedContents, observed: ObservedContents) -> Differences:
     for name, settings in sorted(wanted.tenants.items()):
-        if name in observed.tenants:
+        new_members = _members(settings) - _members(observed.tenants.get(name, {}))
+        if why := next(filter(None, map(why_no_user, sorted(new_members))), None):
+            yield ContentsProblem("tenant", name, f"a member would be nobody: {why}")
+        elif name in observed.tenants:
             # These are never pruned. Without `users` a tenant would admit everybody, and without its key it would
             # store records unencrypted. `expires.at.ms` is set by the option --ttl.
             spared = ("id", "users", "encryption.key", "expires.at.ms")
@@ -200,6 +207,13 @@ def _tenants(wanted: WantedContents, observed: ObservedContents) -> Differences:
     for name in _undeclared(wanted, "tenant", observed.tenants, wanted.tenants):
         reason = "it is not declared; all its topics go with it"
         yield ContentsAction("delete", "tenant", name, reason, SettingsEdit({"id": None}))
+
+
+def _members(tenant: OwnSettings) -> set[str]:
+    """Return the names of a tenant's users and administrators."""
+    return {
+        user_name_of(member) for role in ("users", "admins") for member in principals_in(tenant.get(role, ""))
+    }
 
 
 def _groups(wanted: WantedContents, observed: ObservedContents) -> Differences:
@@ -331,10 +345,19 @@ def _credentials_to_set(wanted: WantedContents, observed: ObservedContents) -> D
             or name in observed.stale_passwords
             or user.salt not in (b"", observed.salts.get((name, mechanism)))
         ]
-        if user.password is not None:
+        if (
+            name in observed.stale_passwords
+        ):  # the old password must not go on working with an undeclared mechanism
+            to_set += [mechanism for mechanism in current if mechanisms and mechanism not in mechanisms]
+        if name == observed.login and name in observed.stale_passwords and current:
+            advice = f"change it with `rafka user password {name} --output FILE`"
+            yield ContentsProblem("user", name, f"this command logs in with its old password: {advice}")
+        elif user.password is not None:
             for mechanism in to_set:
                 reason = f"the password for {mechanism}"
-                edit = CredentialEdit(mechanism, user.password, user.salt)
+                edit = CredentialEdit(
+                    mechanism, user.password, user.salt, mechanism in current and not wanted.keeps_sessions
+                )
                 yield ContentsAction(
                     "change" if mechanism in current else "create", "user", name, reason, edit
                 )
@@ -367,8 +390,18 @@ def is_own_acl(wanted: WantedContents, acl: Acl) -> bool:
 
 
 def _acls(wanted: WantedContents, observed: ObservedContents) -> Differences:
+    """Yield the missing and the undeclared ACLs. One without effect may stay, since exports have such ACLs."""
+    tenants = {
+        user: name
+        for name, settings in {**observed.tenants, **wanted.tenants}.items()
+        for user in principals_in(settings.get("users", ""))
+    }
     for acl in sorted(wanted.acls - observed.acls):
-        yield ContentsAction("create", "acl", acl.principal, str(acl), AclAddition(acl))
+        tenant = tenants.get(acl.principal)
+        if why := why_ineffective(acl) or (tenant and outside_of_tenant(acl.principal, tenant)):
+            yield ContentsProblem("acl", acl.principal, f"{acl}: it would have no effect: {why}")
+        else:
+            yield ContentsAction("create", "acl", acl.principal, str(acl), AclAddition(acl))
     for acl in sorted(observed.acls - wanted.acls):
         if is_own_acl(wanted, acl) and acl.principal != f"User:{observed.login}":
             yield ContentsAction("delete", "acl", acl.principal, f"{acl} is not declared", AclRemoval(acl))
@@ -394,7 +427,10 @@ def _quotas(wanted: WantedContents, observed: ObservedContents) -> Differences:
 
     owned = (entity for entity in observed.quotas if is_own_quota(wanted, entity))
     for entity in sorted({*wanted.quotas, *owned}, key=entity_text):
-        yield from differences(entity)
+        if entity not in observed.quotas and (why := why_no_client(entity)):
+            yield ContentsProblem("quota", entity_text(entity), f"it would have no effect: {why}")
+        else:
+            yield from differences(entity)
 
 
 # ---- mirrors -------------------------------------------------------------------------------------

@@ -97,6 +97,8 @@ class WantedContents:
     """Shell patterns for names that no prefix covers."""
     groups: Mapping[str, OwnSettings] = field(factory=dict)
     """The settings of groups. No prefix covers a group, because a cluster cannot list the groups with settings."""
+    keeps_sessions: bool = False
+    """Whether the sessions and tokens of a replaced password may go on."""
 
     def covers(self, kind: ContentKind, name: str) -> bool:
         """Whether a name is covered by a prefix, and so may be pruned.

@@ -24,7 +24,7 @@ from rafka.client.mirrors.status import MirrorStatus, describe_mirrors
 from rafka.client.network.network_client import NetworkClient
 from rafka.client.script import Steps
 from rafka.client.settings import ClientSettings
-from rafka.contents.actions import ContentsAction
+from rafka.contents.actions import AclAddition, ContentsAction
 from rafka.contents.checks import with_unit_advice
 from rafka.contents.observer import observe_contents
 from rafka.contents.performer import perform_actions
@@ -32,6 +32,7 @@ from rafka.contents.planner import plan_contents
 from rafka.contents.state import ContentKind, WantedContents
 from rafka.core.config.topic import MIRRORING
 from rafka.core.machine import Entropy
+from rafka.core.security.acl.matching import why_ineffective
 from rafka.core.security.acl.names import principal_of
 from rafka.core.shape import evolve, value
 from rafka.core.tenant.image import Tenant
@@ -388,6 +389,12 @@ def converge(
         troubles |= dict.fromkeys(
             affected, ("Waiting" if problem.is_temporary else "Refused", problem.reason)
         )
+    for action in list(in_tenants):
+        if isinstance(action.edit, AclAddition) and (
+            why := why_ineffective(acl := action.edit.acl.seen_by(tenants[action.name].prefix))
+        ):
+            troubles[owners["acl", action.name]] = "Refused", f"{acl}: it would have no effect: {why}"
+            in_tenants.remove(action)
     for declaration in declared:
         topic = observed.topics.get(declaration.name)
         if is_marked(declaration.resource, DELETE) and topic and topic.is_mirrored:

@@ -11,6 +11,7 @@ from rafka.client.mirrors.procedure import MirrorSide
 from rafka.client.mirrors.reversal import reversal_findings
 from rafka.client.reports.lineage.graph import LineageEdge, LineageGraph, LineageNode, topic_node_id
 from rafka.client.script import call
+from rafka.client.security.revocations import describe_user
 from rafka.client.security.users import deletion, upsertion
 from rafka.client.share.offsets import alter_start_offsets
 from rafka.core.api.alter_user_scram_credentials_response import AlterUserScramCredentialsResponse
@@ -162,6 +163,20 @@ def test_users_and_quotas_follow_on_request_and_what_changes_after_a_failover_fo
     kept = {key: at_east[key] for key in ("user:root", "user:twice")}
     assert entities(east) == kept | {"user:ann": entities(west)["user:ann"]}
     assert entities(east)["user:ann"] != at_east["user:ann"]
+
+
+def test_a_copied_password_ends_the_sessions_of_the_one_that_it_replaces():
+    def revoked_at_ms():
+        return west.script(lambda _: describe_user("User:ann")).revoked_at_ms
+
+    east, west = sites(1, 1, **AUTHORIZED)
+    set_password(east, "ann", "first")
+    west.follow(east)
+    act(west, MirrorAction.ALTER, users_include=".*")
+    assert "user:ann" in entities(west)
+    assert revoked_at_ms() == 0
+    set_password(east, "ann", "second")
+    west.until(revoked_at_ms)
 
 
 @pytest.mark.parametrize("has_authorizer", [True, False])

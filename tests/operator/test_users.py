@@ -1,10 +1,16 @@
 """Users that lose their resource, and tenants with their users."""
 
+from base64 import b64encode
+
 import pytest
 
+from rafka.client.admin_requests import describe_user_scram_credentials_request
+from rafka.client.script import call
 from rafka.client.security.acls import AclFilter, describe_acls
+from rafka.client.security.revocations import describe_user
 from rafka.contents.actions import AclAddition, ContentsAction, CredentialEdit
 from rafka.contents.performer import perform_actions
+from rafka.core.api.describe_user_scram_credentials_response import DescribeUserScramCredentialsResponse
 from rafka.core.config.security.secret import Secret
 from rafka.core.security.acl.model import Acl, AclOperation, ResourceType
 from rafka.operator.manifests import MANAGED_BY
@@ -70,6 +76,48 @@ def test_a_user_goes_with_its_resource_also_while_no_operator_runs(site):
     )
     assert (list(site.contents().users), acls(site), site.contents().quotas) == (["leaver-2"], [], {})
     assert not site.can_log_in("leaver", password)
+
+
+def test_only_a_new_password_in_the_secret_ends_a_users_sessions(site):
+    def revoked_at_ms():
+        return site.perform(lambda _: describe_user("User:app")).revoked_at_ms
+
+    def salt():
+        request = describe_user_scram_credentials_request("app", with_salts=True)
+        (result,) = site.perform(lambda _: call(request, DescribeUserScramCredentialsResponse)).results
+        return bytes(result.credential_infos[0].salt)
+
+    site.create("RafkaUser", "app", spec=LOGIN)
+    site.reaches("RafkaUser", "app")
+    first_salt = salt()
+    site.edit("Secret", "app", metadata={"labels": {"team": "shop"}})
+    site.until(lambda: salt() != first_salt, "the operator has set the password again")
+    assert revoked_at_ms() == 0
+    site.edit("Secret", "app", data={"password": b64encode(b"another").decode()})
+    site.until(revoked_at_ms, "the revocation")
+    assert site.can_log_in("app", "another")
+
+
+def test_the_last_super_user_outlasts_its_resource_until_there_is_another():
+    site = SimSite(1)
+    site.create_cluster(nodes=1, superUsers=["boss", "deputy"])
+    site.settles()
+    site.create("RafkaUser", "boss", spec=LOGIN)
+    site.reaches("RafkaUser", "boss")
+    password = texts_of(site.get("Secret", "boss"))["password"]
+    delete_user_resource(site, "boss")
+    assert site.can_log_in("boss", password)
+    site.create("RafkaUser", "deputy", spec=LOGIN)
+    site.until(lambda: list(site.contents().users) == ["deputy"], "the removal")
+
+
+@pytest.mark.parametrize("members", [[], ["app"]])
+def test_an_acl_that_can_match_nothing_is_refused(site, members):
+    site.create("RafkaTenant", "acme", spec={"users": members})
+    site.reaches("RafkaTenant", "acme")
+    site.create("RafkaUser", "app", spec=user_spec("ClusterAction"))
+    site.reaches("RafkaUser", "app", "Refused")
+    assert acls(site) == []
 
 
 def test_a_cluster_of_the_released_operator_keeps_and_names_such_a_user(site):

@@ -271,14 +271,18 @@ def test_a_command_without_the_right_says_so(site, line):
     assert "asking again" not in said
 
 
-def test_the_life_of_a_user(site, tmp_path):
+def test_the_life_of_a_user(site, tmp_path, request):
     file = tmp_path / "carol.properties"
     site.run("user create c=a,rol --iterations 5000 -o", file)
     assert file.stat().st_mode & 0o777 == 0o600
     until(lambda: logs_in(site, read_config(str(file))), "the change applies")
     assert site.json("topic list", config=file) == []
     assert "already" in site.run("user create c=a,rol --generate", code=1).stderr
-    site.run("user password c=a,rol --password-file - --encoding utf-16", input="pä\\ßⅨ\r\n".encode("utf-16"))
+    change = "user password c=a,rol --password-file - --encoding utf-16"
+    if request.node.callspec.params["site"] == "kafka":
+        assert "--keep-sessions" in site.run(change, code=1).stderr
+        change += " --keep-sessions"
+    site.run(change, input="pä\\ßⅨ\r\n".encode("utf-16"))
     for mechanism in MECHANISMS[1:3]:
         until(partial(logs_in, site, site.login(mechanism, "c=a,rol", "pä\\ßⅨ")), "the new password works")
     site.run("topic list", config=file, code=1)

@@ -11,9 +11,9 @@ from typing import Final
 import click
 
 from rafka.core.config.setting import nearest
-from rafka.core.metadata.topics.names import wrong_with
 from rafka.core.record.schema_id import SCHEMAS_TOPIC
 from rafka.core.security.acl.authorizer import network_of
+from rafka.core.security.acl.matching import registry_of, why_ineffective, word_of
 from rafka.core.security.acl.model import (
     CLUSTER_NAME,
     OPERATIONS,
@@ -23,12 +23,7 @@ from rafka.core.security.acl.model import (
     PatternType,
     ResourceType,
 )
-from rafka.core.security.acl.names import has_other_type, principal_of, subject_resource, why_unmatched
-
-
-def word_of(code: AclOperation | ResourceType) -> str:
-    """Return an operation or a type as commands spell it."""
-    return code.name.lower().replace("_", "-")
+from rafka.core.security.acl.names import has_other_type, principal_of, subject_resource
 
 
 def _folded(word: str) -> str:
@@ -44,12 +39,6 @@ _KINDS: Final = {_folded(resource_type.name): resource_type for resource_type in
 """The resource types by their normalized names."""
 _SUBJECTS: Final = subject_resource(SCHEMAS_TOPIC, "")
 """The prefix of the topic resource name under which the ACLs of every subject are stored."""
-_SUBJECT_OPERATIONS: Final = (
-    AclOperation.READ,
-    AclOperation.WRITE,
-    AclOperation.DELETE,
-    AclOperation.ALTER_CONFIGS,
-)
 
 
 def principal_in(text: str) -> str:
@@ -111,12 +100,6 @@ def pattern_of(acl: Acl, *, is_prefix: bool) -> PatternType:
     return PatternType.PREFIXED if is_prefixed else PatternType.LITERAL
 
 
-def registry_of(acl: Acl) -> str | None:
-    """Return the registry's topic if an ACL is for a subject."""
-    topic, colon, _ = acl.name.partition(":")
-    return topic if colon and acl.resource_type is ResourceType.TOPIC else None
-
-
 def with_registries(acls: list[Acl]) -> list[Acl]:
     """Add Describe on the registry's topic for every subject ACL. The registry needs it to find the user's tenant."""
     needed = (
@@ -127,37 +110,10 @@ def with_registries(acls: list[Acl]) -> list[Acl]:
     return list(dict.fromkeys([*acls, *needed]))
 
 
-def operations_of(acl: Acl) -> Sequence[AclOperation]:
-    """Return the operations that exist on the resource of an ACL."""
-    return OPERATIONS[acl.resource_type] if registry_of(acl) is None else _SUBJECT_OPERATIONS
-
-
-def check_effective(acl: Acl, *, is_prefix: bool = False) -> None:
+def check_effective(acl: Acl) -> None:
     """Refuse an ACL that a broker would accept, but that no request could match. Raises a usage error."""
-    resource_type, name = acl.resource_type, acl.name
-    registry = registry_of(acl)
-    names_a_user = resource_type is ResourceType.USER and name != WILDCARD
-    for principal in (acl.principal, name) if names_a_user else (acl.principal,):
-        if why := why_unmatched(principal):
-            raise click.UsageError(why)
-    deletes_any_topic = (acl.operation, resource_type) == (AclOperation.DELETE, ResourceType.CLUSTER)
-    if acl.operation not in (AclOperation.ALL, *operations_of(acl)) and not deletes_any_topic:
-        what = "subject" if registry else word_of(resource_type)
-        supported = ", ".join(map(word_of, operations_of(acl)))
-        raise click.UsageError(
-            f"a {what} has no operation {word_of(acl.operation)}, only {supported} and all"
-        )
-    if name.endswith(WILDCARD) and (is_prefix or name != WILDCARD):
-        raise click.UsageError(
-            f"{name!r} is not a pattern: give '*' alone for all names, or their start and --prefix"
-        )
-    if (
-        resource_type is ResourceType.TOPIC
-        and name != WILDCARD
-        and not is_prefix
-        and (problem := wrong_with(registry or name))
-    ):
-        raise click.UsageError(problem)
+    if why := why_ineffective(acl):
+        raise click.UsageError(why.replace("as a prefix", "and --prefix"))
 
 
 def resource_text(acl: Acl) -> str:

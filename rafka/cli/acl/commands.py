@@ -14,13 +14,11 @@ from rafka.cli.acl.arguments import (
     acls_of,
     check_effective,
     host_of,
-    operations_of,
     pattern_of,
     principal_in,
     resource_of,
     resource_text,
     with_registries,
-    word_of,
 )
 from rafka.cli.acl.explanation import broker_settings, check_principal, doubts_about, explain_right
 from rafka.cli.acl.scope import acl_scope, acl_scopes
@@ -32,6 +30,7 @@ from rafka.cli.terminal.output import show_json, show_listing
 from rafka.cli.terminal.text import printable
 from rafka.cli.timestamps import read_moment
 from rafka.core.errors import RafkaError
+from rafka.core.security.acl.matching import operations_of, word_of
 from rafka.core.security.acl.model import (
     USER_GROUP,
     WILDCARD,
@@ -148,7 +147,7 @@ def add(
     for user in users:
         acls = _scoped(acls_of(user, **words), list(map(host_of, hosts)), prefix=prefix, deny=deny)
         for new_acl in acls:
-            check_effective(new_acl, is_prefix=prefix)
+            check_effective(new_acl)
         # A right to a subject works only together with Describe on the schema registry's topic.
         wanted[principal_in(user)] = acls if deny else with_registries(acls)
     with acl_scopes(bootstrap, tenant, wanted) as scopes:

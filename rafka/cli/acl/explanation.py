@@ -13,7 +13,7 @@ from functools import partial
 
 import click
 
-from rafka.cli.acl.arguments import command_for, operations_of, registry_of, resource_text, word_of
+from rafka.cli.acl.arguments import command_for, resource_text
 from rafka.cli.acl.scope import AclScope
 from rafka.cli.terminal.text import printable
 from rafka.client.admin import BROKER
@@ -29,6 +29,7 @@ from rafka.core.errors import RafkaError
 from rafka.core.security.acl.authorizer import Authorizer, governs, host_matches, network_of
 from rafka.core.security.acl.decision import DefaultRule
 from rafka.core.security.acl.index import AclIndex
+from rafka.core.security.acl.matching import operations_of, registry_of, word_of
 from rafka.core.security.acl.model import (
     CLUSTER_NAME,
     EVERY_USER,
@@ -89,8 +90,6 @@ def check_principal(scope: AclScope, principal: str) -> None:
 def doubts_about(scope: AclScope, added: list[Acl]) -> Iterator[str]:
     """Yield a warning for each way in which the new ACLs of one principal may not have the intended effect."""
     principal = added[0].principal
-    if "," in principal and "=" not in principal:
-        yield f"{principal} is one name: for several, repeat --for"
     # Whatever overrides a deny rule, such as being a super user, does so for all resource names of that type. It is
     # therefore enough to test one deny rule for each resource type and operation.
     denials = {

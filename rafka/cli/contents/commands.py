@@ -12,10 +12,11 @@ import click
 
 from rafka.cli.command import Command
 from rafka.cli.encodings import with_encoding
-from rafka.cli.options import with_broker
+from rafka.cli.options import refuse_idle, with_broker
 from rafka.cli.terminal.output import show_json
 from rafka.cli.terminal.text import printable, styled
 from rafka.cli.web.options import CommandFunction, with_registry
+from rafka.core.shape import evolve
 from rafka.formats.units import counted
 
 if TYPE_CHECKING:
@@ -36,6 +37,7 @@ class ContentsOptions(TypedDict):
     prune: bool
     prefixes: tuple[str, ...]
     set_passwords: bool
+    keep_sessions: bool
     registry_url: str | None
     registry_ca: str | None
     bootstrap: str
@@ -68,6 +70,11 @@ def _with_files(command: CommandFunction) -> CommandFunction:
         ),
         click.option(
             "--set-passwords", is_flag=True, help="Also set the secrets of existing users and mirrors."
+        ),
+        click.option(
+            "--keep-sessions",
+            is_flag=True,
+            help="With --set-passwords, let old passwords' connections and tokens go on.",
         ),
     ]
     command = with_registry(with_broker(command))
@@ -201,7 +208,9 @@ def _opened(
     from rafka.cli.network.admin import admin_of
 
     declared = read_files(options["paths"])
-    wanted = declared.wanted(options["prefixes"])
+    if not options["set_passwords"]:
+        refuse_idle(click.get_current_context(), ("keep_sessions",), "--set-passwords")
+    wanted = evolve(declared.wanted(options["prefixes"]), keeps_sessions=options["keep_sessions"])
     subjects = subjects_at(options["registry_url"], options["registry_ca"], wanted)
     # A stored password cannot be read, so those of existing users and mirrors are set only with --set-passwords.
     with_password = {name for name, user in wanted.users.items() if user.password is not None}

@@ -5,7 +5,6 @@ import re
 from collections import defaultdict
 from collections.abc import Iterator, Mapping
 
-from rafka.cli.acl.arguments import word_of
 from rafka.cli.contents.toml_file import DEFAULT_ENTITY, ENTITY_KEYS
 from rafka.contents.checks import TENANT_KEYS
 from rafka.contents.planner import RECORDED_STATE, is_own_acl, is_own_quota
@@ -13,6 +12,7 @@ from rafka.contents.state import ObservedContents, OwnSettings, SubjectSchema, W
 from rafka.core.config.security.secret import HIDDEN
 from rafka.core.metadata.mirrors.model import PAUSED
 from rafka.core.quota.entity import entity_text
+from rafka.core.security.acl.matching import word_of
 from rafka.core.security.acl.model import WILDCARD, AclPermission, PatternType, ResourceType
 from rafka.core.tenant.image import principals_in
 

@@ -18,7 +18,7 @@ from rafka.client.drivers.system import ClientEntropy
 from rafka.client.errors import ClientError, NotAuthorized
 from rafka.client.network.network_client import NetworkClient
 from rafka.client.script import Steps
-from rafka.client.security.properties import USERNAME
+from rafka.client.security.properties import PASSWORD, USERNAME
 from rafka.contents.actions import ContentsAction, ContentsPlan, ContentsProblem, TopicDeletion
 from rafka.contents.checks import with_unit_advice
 from rafka.contents.observer import at_broker, observe_contents
@@ -71,12 +71,17 @@ class ContentsSession:
         if self.subjects is None:
             observed = evolve(observed, unreadable={**observed.unreadable, "schema": NO_REGISTRY})
         security = credentials.current()
+        login = security.properties.get(USERNAME) if security else None
+        own = self.wanted.users.get(login or "")
+        is_own_current = (
+            security and own and own.password and own.password.reveal() == security.properties.get(PASSWORD)
+        )
         return evolve(
             observed,
             schemas={} if self.subjects is None else self.subjects.observe(),
-            stale_passwords=self.new_passwords,
+            stale_passwords=self.new_passwords - {login} if is_own_current else self.new_passwords,
             stale_mirrors=self.new_secrets,
-            login=security.properties.get(USERNAME) if security else None,
+            login=login,
         )
 
     def checked(self, plan: ContentsPlan) -> ContentsPlan:

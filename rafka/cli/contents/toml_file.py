@@ -38,7 +38,8 @@ from rafka.core.config.setting import nearest
 from rafka.core.config.settings import setting_of
 from rafka.core.errors import RafkaError
 from rafka.core.quota import entity
-from rafka.core.security.acl.model import WILDCARD, Acl, AclPermission, PatternType
+from rafka.core.security.acl.model import WILDCARD, Acl, AclPermission
+from rafka.core.security.acl.names import user_name_of
 from rafka.formats.settings.errors import TOO_DEEP, MalformedFile, SettingError
 from rafka.formats.settings.reader import UNKNOWN, SettingsReader, suggestion
 from rafka.formats.settings.toml import line_of, read_toml
@@ -151,13 +152,7 @@ def add_toml(declared: Declarations, file: Path, text: str) -> None:
 
 
 def add_acl(declared: Declarations, acl: Acl, place: FilePlace) -> None:
-    """Declare an ACL. One that can never match gets only a warning, since real clusters and their exports have such
-    ACLs.
-    """
-    try:
-        arguments.check_effective(acl, is_prefix=acl.pattern_type is PatternType.PREFIXED)
-    except click.UsageError as error:
-        warn(place, f"an ACL has no effect: {error.message.replace('--prefix', 'make it a prefix')}")
+    """Declare an ACL."""
     declared.add("acl", acl, acl.principal, None, place)
     declared.add_part("acl", acl.principal, str(acl), place)
 
@@ -388,7 +383,7 @@ class _TomlFile:
             if not isinstance(name := table.get(key, ""), str):
                 raise SettingError(key, "expected text in quotes")
             if key in table:
-                name = name.removeprefix("User:") if key == "user" else name
+                name = user_name_of(name) if key == "user" else name
                 name = (entity.canonical_address(name) or name) if key == "ip" else name
                 names[kind] = None if name == DEFAULT_ENTITY else name
         quota_entity = entity.entity_of(names.items())

@@ -26,7 +26,8 @@ from rafka.core.quota.entity import (
     stored_entity,
     wrong_quota,
 )
-from rafka.core.security.acl.names import why_no_user
+from rafka.core.security.acl.matching import why_no_client
+from rafka.core.security.acl.names import user_name_of
 from rafka.formats.units import without_unit
 
 F = TypeVar("F", bound=Callable[..., None])
@@ -90,6 +91,10 @@ def set_(
     connection_creation_rate  new connections per second; only for addresses
     """  # noqa: D301
     entity = _entity(options)
+    # `--user User:NAME` is taken at its word, for a user whose name looks like a mistake.
+    is_exact = str(options["user"]).startswith("User:")
+    if why := why_no_client(entity_of(pair for pair in entity.items() if pair[0] != USER or not is_exact)):
+        raise click.UsageError(why)
     changes: dict[str, float] = {}
     for pair in pairs:
         key, number = _parsed(pair, keys_of(entity_of(entity.items())))
@@ -136,7 +141,7 @@ def explain(*, user: str, client_id: str, tenant: str | None, bootstrap: str, as
 
     A client of a tenant can have three quotas of each kind, and all three apply.
     """
-    names = {USER: user.removeprefix("User:"), CLIENT_ID: client_id}
+    names = {USER: user_name_of(user), CLIENT_ID: client_id}
     client_tenant = chosen_tenant(bootstrap, tenant, f"User:{names[USER]}")
     with ConnectionPool(bootstrap, []) as cluster:
         quotas = perform(cluster, lambda _: list_quotas({}))
@@ -168,9 +173,7 @@ def _entity(options: Mapping[str, str | bool | None], *, is_required: bool = Tru
         if is_default or name == "<default>":
             entity[entity_type] = None
         elif isinstance(name, str):
-            if entity_type == USER and (why := why_no_user(name)):
-                click.echo(f"warning: {why}", err=True)
-            entity[entity_type] = name.removeprefix("User:") if entity_type == USER else name
+            entity[entity_type] = user_name_of(name) if entity_type == USER else name
     if IP in entity and len(entity) > 1:
         raise click.UsageError("an address cannot be combined with a user or a client id")
     if is_required and not entity:

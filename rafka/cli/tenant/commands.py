@@ -52,7 +52,7 @@ def _read_ttl(ctx: click.Context, param: click.Parameter, text: str | None) -> c
 
 def _read_users(_ctx: click.Context, _param: click.Parameter, names: Iterable[str]) -> list[str]:
     for why in filter(None, map(why_no_user, names)):
-        click.echo(f"warning: {why}", err=True)
+        raise click.BadParameter(f"{why}; if a user has exactly this name, put User: before it")
     return list(map(principal_of, names))
 
 

@@ -2,12 +2,10 @@
 
 import click
 
-from rafka.cli.network.errors import Unavailable
 from rafka.cli.network.pool import ConnectionPool
 from rafka.cli.network.scripts import perform
 from rafka.cli.terminal.text import printable
-from rafka.client.reports.tenants import tenant_settings
-from rafka.core.errors import RafkaError
+from rafka.client.reports.tenants import tenant_of, tenant_settings
 from rafka.core.tenant.image import Tenant
 
 with_tenant = click.option(
@@ -22,13 +20,7 @@ def chosen_tenant(bootstrap: str, name: str | None, principal: str | None) -> Te
     with ConnectionPool(bootstrap, []) as cluster:
         if name:
             return perform(cluster, lambda _: tenant_settings([name]))[0]
-        try:
-            tenants = perform(cluster, lambda _: tenant_settings(None))
-        except Unavailable:
-            raise
-        except RafkaError:
-            return None  # Apache Kafka, or a client that may not see tenants
-    home = next((tenant for tenant in tenants if principal in (tenant.users or ())), None)
+        home = perform(cluster, lambda _: tenant_of(principal or ""))
     if home is not None:
         click.echo(printable(f"inside tenant {home.name}, to which {principal} belongs"), err=True)
     return home

@@ -1,8 +1,8 @@
 """`rafka user`: the users that log in with SCRAM."""
 
-from collections.abc import Callable, Mapping
+import shlex
+from collections.abc import Callable, Collection, Mapping
 from contextlib import ExitStack
-from functools import partial
 from typing import BinaryIO, TypedDict, Unpack
 
 import click
@@ -12,19 +12,28 @@ from rafka.cli.lazy import LazyGroup
 from rafka.cli.network import credentials
 from rafka.cli.network.errors import check
 from rafka.cli.network.pool import ConnectionPool
+from rafka.cli.network.scripts import perform
 from rafka.cli.options import F, refuse_idle, with_broker
 from rafka.cli.records.options import at_most_one
 from rafka.cli.terminal.output import show_json, show_listing
 from rafka.cli.terminal.text import printable
 from rafka.cli.user.passwords import FORMATS, choose_password, private_file, settings_text
+from rafka.cli.user.revoke import apply_revocation
 from rafka.client.admin_requests import describe_user_scram_credentials_request
 from rafka.client.drivers.system import ClientEntropy
 from rafka.client.safety import danger_of_changing_login, refuse
 from rafka.client.security import users
+from rafka.client.security.logins import (
+    alter_credential,
+    danger_of_deleting_users,
+    danger_of_new_password,
+    why_sessions_would_stay,
+)
 from rafka.client.security.properties import MECHANISM, PASSWORD, USERNAME
-from rafka.core.api.alter_user_scram_credentials_response import AlterUserScramCredentialsResponse
+from rafka.client.security.revocations import describe_user
+from rafka.client.security.settings import ClientSecurity
 from rafka.core.api.describe_user_scram_credentials_response import DescribeUserScramCredentialsResponse
-from rafka.core.errors import ErrorCode, RafkaError
+from rafka.core.errors import RafkaError
 from rafka.core.message import Message
 from rafka.core.security.sasl.scram import ITERATIONS_MAX, ITERATIONS_MIN, SCRAM_MECHANISMS
 
@@ -124,7 +133,9 @@ def create(name: str, **options: Unpack[PasswordOptions]) -> None:
         _await_brokers(cluster, name, set(wanted))
 
 
-_with_force = click.option("--force", is_flag=True, help="Allow it for the user as whom the nodes log in.")
+_with_force = click.option(
+    "--force", is_flag=True, help="Allow it although the nodes or the administrators may be locked out."
+)
 
 
 @user.command(
@@ -134,10 +145,11 @@ _with_force = click.option("--force", is_flag=True, help="Allow it for the user 
 @click.argument("name")
 @with_password
 @with_mechanisms("all that the user has")
+@click.option("--keep-sessions", is_flag=True, help="Let the old password's connections and tokens go on.")
 @_with_force
 @with_broker
-def password(name: str, *, force: bool, **options: Unpack[PasswordOptions]) -> None:
-    """Change the password of the user NAME. Open connections last until `rafka user revoke`."""
+def password(name: str, *, keep_sessions: bool, force: bool, **options: Unpack[PasswordOptions]) -> None:
+    """Change the password of the user NAME, close its connections, and remove its delegation tokens."""
     with ConnectionPool(options["bootstrap"], []) as cluster:
         current = _existing(cluster, name)
         _check_login_change(name, force=force)
@@ -145,7 +157,42 @@ def password(name: str, *, force: bool, **options: Unpack[PasswordOptions]) -> N
             mechanism: current.get(mechanism, ITERATIONS_MIN)
             for mechanism in options["mechanisms"] or current
         }
-        _set_password(cluster, name, wanted, options, f"changed the password of {printable(name)}")
+        is_replaced = not wanted.keys().isdisjoint(current)
+        if (
+            is_replaced
+            and not keep_sessions
+            and (why := perform(cluster, lambda _: why_sessions_would_stay()))
+        ):
+            refuse([why], "To change only the password, add --keep-sessions")
+        if (
+            is_replaced
+            and not (force or options["output"])
+            and (danger := perform(cluster, danger_of_new_password, name))
+        ):
+            refuse([printable(danger)], "If no file has the password, add --force")
+        done = f"changed the password of {printable(name)}"
+        if kept := current.keys() - wanted.keys():
+            done += f" for {' and '.join(wanted)}, but not for {' and '.join(kept)}"
+        secret = _set_password(cluster, name, wanted, options, done)
+        if is_replaced and not keep_sessions:
+            _end_sessions(cluster, name, secret, wanted)
+
+
+def _end_sessions(cluster: ConnectionPool, name: str, secret: str, mechanisms: Collection[str]) -> None:
+    principal, security = f"User:{name}", credentials.current()
+    if security and security.properties.get(USERNAME) == name and security.mechanism in mechanisms:
+        security = ClientSecurity(
+            security, {USERNAME: name, PASSWORD: secret}
+        )  # the revocation closes our connections
+    try:
+        with credentials.using(security, credentials.client_id()):
+            previous_ms = perform(cluster, lambda _: describe_user(principal)).revoked_at_ms
+            apply_revocation(cluster, principal, previous_ms)
+    except RafkaError as error:
+        command = shlex.join(["rafka", "user", "revoke", principal])
+        raise RafkaError(
+            printable(f"the old password's sessions may go on until `{command}`: {error}")
+        ) from error
 
 
 @user.command(name="list", short_help="List the users.", examples=["rafka user list"])
@@ -180,13 +227,14 @@ def delete(
                 and security.mechanism in (mechanisms or stored)
             ):
                 raise RafkaError(f"this command logs in as {name}: delete that user as another administrator")
+        gone = [name for name, stored in by_user.items() if stored == set(mechanisms or stored)]
+        if gone and not force and (danger := perform(cluster, danger_of_deleting_users, gone)):
+            refuse([printable(danger)], "If an administrator can log in another way, add --force")
         for name, stored in by_user.items():
             for mechanism in mechanisms or stored:
-                cluster.persist(partial(_alter, cluster, users.deletion(name, mechanism)))
+                _alter(cluster, users.deletion(name, mechanism))
             _await_brokers(cluster, name, stored - set(mechanisms or stored))
-        _warn_of_survivors(
-            cluster, [name for name, stored in by_user.items() if stored == set(mechanisms or stored)]
-        )
+        _warn_of_survivors(cluster, gone)
     if as_json:
         show_json({"deleted": list(by_user)})
     else:
@@ -214,8 +262,8 @@ def _warn_of_survivors(cluster: ConnectionPool, deleted: list[str]) -> None:
 
 def _set_password(
     cluster: ConnectionPool, name: str, wanted: Mapping[str, int], options: PasswordOptions, done: str
-) -> None:
-    """Set a user's password, and print it or write it to a file as the options ask.
+) -> str:
+    """Set and return a user's password, and print it or write it to a file as the options ask.
 
     `wanted` has the mechanisms with their default iterations, and `done` is the message to print afterwards.
     """
@@ -237,20 +285,19 @@ def _set_password(
         for mechanism in sorted(wanted, key=preferred.__eq__):
             iterations = options["iterations"] or wanted[mechanism]
             request = users.upsertion(name, mechanism, secret, ClientEntropy(), iterations)
-            cluster.persist(partial(_alter, cluster, request))
+            _alter(cluster, request)
     shown = secret if options["generate"] else None
     if options["as_json"]:
         show_json({"user": name, "mechanisms": sorted(wanted), "password": shown, "file": output})
-        return
+        return secret
     click.echo(done if output is None else f"{done}; client settings are in {output}", err=shown is not None)
     if shown is not None:
         click.echo(shown)
+    return secret
 
 
 def _alter(cluster: ConnectionPool, request: Message) -> None:
-    for result in cluster.any.call(request, AlterUserScramCredentialsResponse).results:
-        if result.error_code != ErrorCode.RESOURCE_NOT_FOUND:  # a retry finds the credential deleted
-            check(result.error_code, f"user {printable(result.user)}", result.error_message)
+    perform(cluster, lambda _: alter_credential(request))
 
 
 def _describe(

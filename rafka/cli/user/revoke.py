@@ -37,7 +37,7 @@ def revoke(*, name: str, forget: bool, bootstrap: str, as_json: bool) -> None:
     """Close all connections of the user NAME, remove its delegation tokens, and refuse its present bearer tokens.
 
     This works for every SASL mechanism and for certificates. The user can authenticate again with credentials that
-    are still valid, so change or delete them first.
+    are still valid. For a leaked password, use `rafka user password`, which also revokes.
     """
     try:
         principal = user_principal(name, forget=forget)
@@ -49,10 +49,7 @@ def revoke(*, name: str, forget: bool, bootstrap: str, as_json: bool) -> None:
         is_known = (
             forget or description.credentials or description.tokens or _has_sessions(cluster, principal)
         )
-        attempt = revocation(principal, previous_revocation_ms, forget=forget)
-        cluster.persist(lambda: _run(cluster.any, attempt()))
-        for node in () if forget else _unconfirmed(cluster, principal, previous_revocation_ms):
-            click.echo(f"warning: broker {node} has not confirmed it, and may still serve the user", err=True)
+        apply_revocation(cluster, principal, previous_revocation_ms, forget=forget)
     if forget and not previous_revocation_ms:
         click.echo(f"warning: {printable(principal)} had no revocation: check the name", err=True)
     elif not is_known:
@@ -62,6 +59,16 @@ def revoke(*, name: str, forget: bool, bootstrap: str, as_json: bool) -> None:
         show_json({"user": name, "revoked": not forget})
     else:
         click.echo(f"{'forgot the revocation of' if forget else 'revoked'} {printable(name)}")
+
+
+def apply_revocation(
+    cluster: ConnectionPool, principal: str, previous_ms: int, *, forget: bool = False
+) -> None:
+    """Revoke a user whose last revocation was at `previous_ms`, and wait for the brokers. Raises RafkaError."""
+    attempt = revocation(principal, previous_ms, forget=forget)
+    cluster.persist(lambda: _run(cluster.any, attempt()))
+    for node in () if forget else _unconfirmed(cluster, principal, previous_ms):
+        click.echo(f"warning: broker {node} has not confirmed it, and may still serve the user", err=True)
 
 
 def _run(connection: BrokerConnection, script: Steps[T]) -> T:

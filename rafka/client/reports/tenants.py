@@ -4,7 +4,7 @@ from collections import Counter
 from collections.abc import Sequence
 
 from rafka.client.configs import config_values
-from rafka.client.errors import Unsupported, check
+from rafka.client.errors import ClientError, Unsupported, check, is_retriable
 from rafka.client.network.topology import Topology
 from rafka.client.script import PROBE_MS, RequestStep, Steps, call
 from rafka.core.api.describe_configs_response import DescribeConfigsResponse
@@ -37,6 +37,25 @@ def tenant_settings(names: Sequence[str] | None) -> Steps[list[Tenant]]:
     wanted = (yield from tenant_names()) if names is None else names
     settings = yield from config_values(TENANT, wanted, on_refusal=skip_if_deleted_since_listing)
     return [parse_tenant(name, values) for name, values in settings.items()]
+
+
+def tenant_of(principal: str) -> Steps[Tenant | None]:
+    """Return the tenant that lists a user. Apache Kafka has none, and a client that may not see tenants finds none."""
+    try:
+        tenants = yield from tenant_settings(None)
+    except ClientError as error:
+        if is_retriable(error):
+            raise
+        return None
+    return next((tenant for tenant in tenants if principal in (tenant.users or ())), None)
+
+
+def outside_of_tenant(principal: str, tenant: str) -> str:
+    """Return why an ACL of the whole cluster does not apply to a tenant's user."""
+    return (
+        f"{principal} belongs to the tenant {tenant}, where only the tenant's own ACLs apply: add the rule as an "
+        f"admin of that tenant, or with `rafka acl add --tenant {tenant}`"
+    )
 
 
 def describe_tenants(

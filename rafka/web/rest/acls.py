@@ -7,9 +7,7 @@ from urllib.parse import urlencode
 
 from starlette.responses import Response
 
-from rafka.core.security.acl.authorizer import network_of
 from rafka.core.security.acl.model import (
-    WILDCARD,
     Acl,
     AclFilter,
     AclOperation,
@@ -17,9 +15,9 @@ from rafka.core.security.acl.model import (
     PatternType,
     ResourceType,
 )
-from rafka.core.security.acl.names import why_unmatched
 from rafka.formats.http_error import HttpError
 from rafka.formats.json_fields import JsonObject, required
+from rafka.web.acls import why_refused
 from rafka.web.json_api import json_body, short
 from rafka.web.rest.call import RestCall
 from rafka.web.rest.shapes import ACL_FIELDS
@@ -42,11 +40,9 @@ async def create_acl(call: RestCall) -> Response:
         raise HttpError(
             422, "The principal, the resource_name and the host must not be empty; * matches any."
         )
-    if why := why_unmatched(principal):
-        raise HttpError(422, f"The ACL would apply to nobody: {why}.")
-    if host != WILDCARD and network_of(host) is None:
-        raise HttpError(422, "The host must be an IP address, a range such as 10.0.0.0/8, or *.")
     acl = Acl(principal, operation, resource_type, name, pattern_type, host, permission)
+    if why := await why_refused(call.caller.admin, acl):
+        raise HttpError(422, f"The ACL would have no effect: {why}.")
     await call.caller.admin.create_acls([acl])
     return Response(status_code=201, headers={"location": _shown(call, acl)["metadata"]["self"]})
 

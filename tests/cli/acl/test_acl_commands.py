@@ -102,15 +102,17 @@ def test_each_of_several_users_gets_and_loses_the_acl(cli):
     assert cli.json(f"acl remove {words}") == added
     cli("acl add --for fay --for svc-* consume minutes", 2)
     assert cli.json("acl list minutes") == []
-    assert "repeat --for" in cli("acl add --for fay,gus consume minutes --deny").stderr
-    assert "no ACL for User:fay" in cli("acl remove --for fay --for fay,gus --all", 1).stderr
+    assert "each name by itself" in cli("acl add --for fay,gus consume minutes --deny", 2).stderr
+    cli("acl add --for gus consume minutes --deny")
+    assert "no ACL for User:fay" in cli("acl remove --for fay --for gus --all", 1).stderr
     assert cli.json("acl list minutes") == []
 
 
 @pytest.mark.parametrize("name", ["Group:temps", "svc-*"])
-def test_a_group_or_a_pattern_is_pointed_out_where_one_user_is_meant(cli, name):
+def test_a_group_or_a_pattern_is_refused_where_one_user_is_meant(cli, name):
     assert "one user's name" in cli(f"user revoke {name}", 2).stderr
-    assert "one user's name" in cli(f"quota set --user {name} producer_byte_rate=1000").stderr
+    assert "one user's name" in cli(f"quota set --user {name} producer_byte_rate=1000", 2).stderr
+    cli(f"quota set --user User:{name} producer_byte_rate=1000")
     cli(f"user revoke User:{name}")
     cli(f"user revoke {name} --forget")
 

@@ -70,6 +70,10 @@ def test_a_read_only_console_offers_no_change_and_refuses_all(broker, topic):
         assert all("is read-only" in console.client.post(path).text for path in paths(CHANGES, topic))
 
 
+BUSY = []
+"""The statuses with which the provider answers its next refreshes."""
+
+
 def provider_app(issuer):
     """An OpenID provider at which admin is logged in. A code is its challenge, and a login is renewed twice."""
 
@@ -88,6 +92,8 @@ def provider_app(issuer):
     async def token(request):
         form = await request.form()
         if form["grant_type"] == "refresh_token":
+            if BUSY:
+                return JSONResponse({"error": "slow_down"}, BUSY.pop())
             if form["refresh_token"] == "rrr":
                 return JSONResponse({"error": "invalid_grant"}, 400)
             renewal = {"expires_in": "3600", "refresh_token": form["refresh_token"] + "r"}
@@ -262,6 +268,15 @@ def test_a_session_outlasts_its_first_token_and_ends_when_the_provider_refuses(l
     assert page.go("/topics").url.path == "/login"
 
 
+@pytest.mark.parametrize("status", [408, 429, 503])
+def test_a_session_outlasts_a_busy_provider(login, an_hour_passes, status):
+    page = login.go("/topics/closed").click("Single sign-on")
+    an_hour_passes()
+    BUSY.extend([status] * 2)
+    assert page.go("/topics/closed").url.path == "/login"  # the expired token is not used
+    assert page.go("/topics/closed").values == ["in closed"]
+
+
 def test_a_new_token_does_not_undo_a_revocation(login, an_hour_passes, monkeypatch):
     page = login.go("/topics/closed").click("Single sign-on")
     an_hour_passes()
@@ -283,7 +298,6 @@ def test_a_changed_password_ends_a_session(login, admin, an_hour_passes):
     change = fields | {"name": "bea", "password": "second", "replace": "on"}
     cookie = "; ".join(map("=".join, cookies.items()))
     assert login.client.post(action, data=change, headers={"cookie": cookie}).status_code == 303
-    an_hour_passes()
     until(lambda: page.go("/topics").url.path == "/login", "the session has ended")
 
 

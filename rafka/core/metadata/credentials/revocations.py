@@ -35,12 +35,17 @@ def _records(request: RevokeUserRequest, context: ControllerContext) -> list[Mes
     principal = request.principal
     if problem := _wrong_with(principal):
         return Refusal(ErrorCode.INVALID_REQUEST, problem)
+    if not request.forget:
+        return capability_refusal(REVOCATIONS, context) or revocation_records(principal, context)
     record = ConfigRecord(resource_type=USER, resource_name=principal, name=REVOKED_AT, value=None)
-    before = revoked_at_ms(context.image, principal)
-    if request.forget:
-        return [record] if before else []
-    record.value = str(max(context.wall_ms, before + 1))  # nodes act on an increase
-    return capability_refusal(REVOCATIONS, context) or [record, *token_removals(context.image, {principal})]
+    return [record] if revoked_at_ms(context.image, principal) else []
+
+
+def revocation_records(principal: str, context: ControllerContext) -> list[Message]:
+    """Return the records that revoke a user. The cluster must have the capability REVOCATIONS."""
+    time_ms = max(context.wall_ms, revoked_at_ms(context.image, principal) + 1)  # nodes act on an increase
+    record = ConfigRecord(resource_type=USER, resource_name=principal, name=REVOKED_AT, value=str(time_ms))
+    return [record, *token_removals(context.image, {principal})]
 
 
 def _wrong_with(principal: str) -> str | None:

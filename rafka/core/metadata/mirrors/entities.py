@@ -15,9 +15,11 @@ from enum import StrEnum
 from typing import Final
 
 from rafka.core.message import Message
+from rafka.core.metadata.capabilities import REVOCATIONS, capability_refusal
 from rafka.core.metadata.configs.group_configs import group_checked
 from rafka.core.metadata.configs.records import config_changes
 from rafka.core.metadata.credentials.lookup import scram_credentials, token_removals
+from rafka.core.metadata.credentials.revocations import revocation_records
 from rafka.core.metadata.decision import ControllerContext, Refusal
 from rafka.core.metadata.image import GROUP, Image
 from rafka.core.metadata.mirrors.model import Mirror
@@ -178,6 +180,9 @@ def _user_changes(
             return "its credential is not valid here"
         if text != before.get(mechanism):
             records.append(credential)
+    is_replaced = any(before.get(mechanism, text) != text for mechanism, text in after.items())
+    if is_replaced and capability_refusal(REVOCATIONS, context) is None:  # the old password may have leaked
+        return records + revocation_records(principal, context)
     return records if after else records + token_removals(context.image, {principal})
 
 

@@ -39,6 +39,8 @@ def why_unmatched(principal: str) -> str | None:
         return "the name is empty; '*' stands for every user"
     if name != name.strip():
         return f"the name {name!r} begins or ends with a space"
+    if "," in name and "=" not in name:  # only the subject of a certificate has commas
+        return f"{name!r} is taken for one name: give each name by itself"
     if principal != EVERY_USER and WILDCARD in _WILDCARD_HOST.sub("", name):
         return f"{principal!r} is not a pattern: give a whole name, or '*' alone for every user"
     if (
@@ -57,6 +59,11 @@ def why_no_user(text: str) -> str | None:
     if (principal := principal_of(text)).startswith(USER_GROUP) or WILDCARD in _WILDCARD_HOST.sub("", text):
         return f"{text!r} is taken for one user's name: groups and patterns do not count here"
     return why_unmatched(principal)
+
+
+def user_name_of(text: str) -> str:
+    """Return a user's name without the `User:` that may be typed before it."""
+    return principal_of(text).removeprefix("User:")
 
 
 def subject_resource(topic: str, subject: str) -> str:

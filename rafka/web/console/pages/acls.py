@@ -5,10 +5,11 @@ from collections.abc import Mapping
 from starlette.responses import Response
 
 from rafka.client.errors import BrokerError
+from rafka.client.reports.tenants import tenant_of
 from rafka.core.errors import ErrorCode
-from rafka.core.security.acl.authorizer import network_of
 from rafka.core.security.acl.model import (
     CLUSTER_NAME,
+    EVERY_USER,
     OPERATIONS,
     WILDCARD,
     Acl,
@@ -17,7 +18,9 @@ from rafka.core.security.acl.model import (
     PatternType,
     ResourceType,
 )
-from rafka.core.security.acl.names import has_other_type, principal_of, why_unmatched
+from rafka.core.security.acl.names import has_other_type, principal_of
+from rafka.core.tenant.names import stored_principal
+from rafka.web.acls import why_refused
 from rafka.web.console.page import PageError, PageRequest, SortKeys
 from rafka.web.console.rendering import url
 
@@ -41,9 +44,15 @@ ORDERS: SortKeys[Acl] = {
 
 
 async def listing(page: PageRequest) -> Response:
-    """Show the ACLs by principal."""
+    """Show the ACLs by principal: all, or those that apply to one user."""
     try:
-        acls = page.listed(sorted(await page.admin.describe_acls()), orders=ORDERS)
+        stored = await page.admin.describe_acls()
+        if user := page.text("user"):
+            tenant = await page.admin.perform(lambda _: tenant_of(f"User:{user}"))
+            prefix = "" if tenant is None else tenant.prefix
+            principals = [stored_principal(prefix, principal) for principal in (f"User:{user}", EVERY_USER)]
+            stored = [acl for acl in stored if acl.principal in principals]
+        acls = page.listed(sorted(stored), orders=ORDERS)
     except BrokerError as error:
         if error.code != ErrorCode.SECURITY_DISABLED:
             raise
@@ -54,27 +63,13 @@ async def listing(page: PageRequest) -> Response:
 async def create(page: PageRequest) -> Response:
     """Add an ACL. A principal without a type is a user."""
     acl = _acl(page)
-    if has_other_type(typed := acl.principal.strip()):
-        raise PageError(
-            f"No principal has the type {typed.partition(':')[0]}: for a user, write User:{typed}."
-        )
-    if why := why_unmatched(principal_of(typed)):
-        raise PageError(f"The rule would apply to nobody: {why}.")
+    typed = acl.principal.strip()
     acl = acl._replace(
-        principal=principal_of(typed),
+        principal=typed if has_other_type(typed) else principal_of(typed),
         name=CLUSTER_NAME if acl.resource_type == ResourceType.CLUSTER else acl.name.strip(),
     )
-    if acl.operation not in (AclOperation.ALL, *OPERATIONS[acl.resource_type]):
-        labels = ", ".join(operation.label for operation in OPERATIONS[acl.resource_type])
-        raise PageError(f"The operations on a {acl.resource_type.label} are {labels} and All.")
-    if not acl.name or (
-        WILDCARD in acl.name and (acl.name, acl.pattern_type) != (WILDCARD, PatternType.LITERAL)
-    ):
-        raise PageError(
-            "Give a name, a literal * for all resources, or the beginning of names with Prefixed."
-        )
-    if acl.host != WILDCARD and network_of(acl.host) is None:
-        raise PageError("The host must be an IP address, a range such as 10.0.0.0/8, or *.")
+    if why := await why_refused(page.admin, acl):
+        raise PageError(f"The rule would have no effect: {why}.")
     if not page.is_confirmed:
         return page.confirm("Add ACL", f"This rule applies at once: {acl}.", url("/acls"))
     await page.admin.create_acls([acl])

@@ -5,6 +5,7 @@ import re
 import attrs
 from starlette.responses import RedirectResponse, Response
 
+from rafka.client.errors import AuthenticationFailed
 from rafka.client.security import properties
 from rafka.client.security.settings import MECHANISMS, OAUTHBEARER, ClientSecurity
 from rafka.core.errors import RafkaError
@@ -20,7 +21,7 @@ PASSWORD_MECHANISMS = [name for name in reversed(MECHANISMS) if name != OAUTHBEA
 
 async def form(page: PageRequest, problem: PageError | None = None) -> Response:
     """Show the form, unless no login is needed."""
-    if page.login is not None:
+    if page.login is not None and not (problem and page.settings.needs_login):
         return RedirectResponse(local_path(page.text("next")), 303)
     security = page.settings.access.security
     chosen = page.text("mechanism") or (
@@ -35,15 +36,20 @@ async def form(page: PageRequest, problem: PageError | None = None) -> Response:
 async def log_in(page: PageRequest) -> Response:
     """Start a session if a broker accepts the password."""
     login = Login(page.text("user"), page.text("password"))
-    if page.login is not None or not (login.user and login.password):
+    if not page.settings.needs_login or not (login.user and login.password):
         return await form(page, PageError("Enter a user and a password."))
+    access = page.settings.access
     try:
-        access = page.settings.access.as_user(login)
+        access = access.as_user(login)
         mechanism = {properties.MECHANISM: page.choice("mechanism", PASSWORD_MECHANISMS)}
         access = attrs.evolve(access, security=ClientSecurity(access.security, mechanism))
         session = await page.state.sessions.open(SessionGrant(access, login))
     except RafkaError as error:
-        return await form(page, explained(error))
+        # Other refusals, such as that of a mechanism, come with advice of their own.
+        is_wrong = isinstance(error, AuthenticationFailed) and access.security.advice in str(error)
+        return await form(page, PageError("Wrong user or password.", 403) if is_wrong else explained(error))
+    if page.login is not None:  # another tab has logged in since this form was loaded
+        await page.state.sessions.close(page.login)
     return entered(page, session, page.text("next"))
 
 

@@ -6,6 +6,8 @@ from operator import itemgetter
 from starlette.responses import Response
 
 from rafka.core.quota import entity as quota
+from rafka.core.security.acl.matching import why_no_client
+from rafka.core.security.acl.names import user_name_of
 from rafka.web.console.page import PageError, PageRequest, SortKeys
 from rafka.web.console.rendering import url
 
@@ -39,7 +41,13 @@ async def alter(page: PageRequest) -> Response:
     """Set one quota."""
     if not re.fullmatch(r"[0-9]{1,19}(\.[0-9]+)?", limit := page.text("limit").strip()):
         raise PageError("The limit must be a positive number, without a unit or separators.")
-    entity, key = _entity(page), page.choice("key", KEYS)
+    names = {kind: page.text(kind).strip() for kind in quota.ENTITY_TYPES}
+    names[quota.USER] = user_name_of(names[quota.USER])
+    entity, key = _entity(names), page.choice("key", KEYS)
+    if why := why_no_client(entity):
+        raise PageError(f"The quota would have no effect: {why}.")
+    if problem := quota.wrong_entity(entity) or quota.wrong_quota(key, float(limit), quota.keys_of(entity)):
+        raise PageError(problem)
     if not page.is_confirmed:
         effect = (
             f"This sets {key} of {quota.entity_text(entity)} to {limit}. Clients above it are slowed down."
@@ -51,7 +59,7 @@ async def alter(page: PageRequest) -> Response:
 
 async def delete(page: PageRequest) -> Response:
     """Remove one quota."""
-    entity, key = _entity(page), page.text("key")
+    entity, key = _entity({kind: page.text(kind) for kind in quota.ENTITY_TYPES}), page.text("key")
     if not page.is_confirmed:
         effect = (
             f"This removes {key} of {quota.entity_text(entity)}. A more general quota, if any, then applies."
@@ -61,8 +69,8 @@ async def delete(page: PageRequest) -> Response:
     return page.done(f"Removed {key} of {quota.entity_text(entity)}.", url("/quotas"))
 
 
-def _entity(page: PageRequest) -> quota.QuotaEntity:
-    names = {kind: page.text(kind) for kind in quota.ENTITY_TYPES if page.text(kind)}
+def _entity(fields: dict[str, str]) -> quota.QuotaEntity:
+    names = {kind: name for kind, name in fields.items() if name}
     if not names:
         raise PageError(
             f"Name a user, a client id or an address; {DEFAULT_NAME} stands for each without its own."

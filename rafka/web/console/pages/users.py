@@ -1,13 +1,19 @@
 """The cluster's SCRAM users. A password is never written into a page, so its form asks before it is sent."""
 
+import shlex
+
 from starlette.responses import Response
 
-from rafka.client.admin_requests import describe_user_scram_credentials_request
-from rafka.client.errors import check
 from rafka.client.safety import danger_of_changing_login
-from rafka.client.security.users import deletion, iterations_by_user, upsertion
-from rafka.core.api.alter_user_scram_credentials_response import AlterUserScramCredentialsResponse
-from rafka.core.api.describe_user_scram_credentials_response import DescribeUserScramCredentialsResponse
+from rafka.client.security.logins import (
+    alter_credential,
+    danger_of_deleting_users,
+    danger_of_new_password,
+    stored_users,
+    why_sessions_would_stay,
+)
+from rafka.client.security.revocations import revoke_user
+from rafka.client.security.users import deletion, upsertion
 from rafka.core.message import Message
 from rafka.core.security.sasl.scram import ITERATIONS_MIN, SCRAM_MECHANISMS
 from rafka.io.entropy import SystemEntropy
@@ -29,15 +35,31 @@ async def set_password(page: PageRequest) -> Response:
     if not (name and password):
         raise PageError("Enter a name and a password.")
     existing = (await _users(page)).get(name)
-    if existing and (danger := danger_of_changing_login(name)):
-        raise PageError(f"{danger}.", 409)
-    if existing and not page.text("replace"):
-        raise PageError(f"{name} exists. To change the password, tick “Replace an existing password”.", 409)
+    if existing:
+        await _check_replacement(page, name)
+    elif page.text("replace"):
+        raise PageError(
+            f"There is no user {name}. To create one, leave “Replace an existing password” off.", 404
+        )
     for mechanism, iterations in (existing or dict.fromkeys(SCRAM_MECHANISMS, ITERATIONS_MIN)).items():
         await _alter(page, upsertion(name, mechanism, password, SystemEntropy(), iterations))
-    return page.done(
-        f"Changed the password of {name}." if existing else f"Created the user {name}.", url("/users")
-    )
+    if not existing:
+        return page.done(f"Created the user {name}.", url("/users"))
+    # For a user's own password, this ends the console's session too, and the next page is the login.
+    await page.admin.perform(lambda _: revoke_user(f"User:{name}", forget=False))
+    return page.done(f"Changed the password of {name}, and ended its sessions and tokens.", url("/users"))
+
+
+async def _check_replacement(page: PageRequest, name: str) -> None:
+    if danger := danger_of_changing_login(name):
+        raise PageError(f"{danger}.", 409)
+    if not page.text("replace"):
+        raise PageError(f"{name} exists. To change the password, tick “Replace an existing password”.", 409)
+    if why := await page.admin.perform(lambda _: why_sessions_would_stay()):
+        command = shlex.join(["rafka", "user", "password", name, "--keep-sessions"])
+        raise PageError(f"Nothing was changed: {why}. `{command}` changes only the password.", 409)
+    if danger := await page.admin.perform(danger_of_new_password, name):
+        raise PageError(f"Nothing was changed: {danger}.", 409)
 
 
 async def delete(page: PageRequest) -> Response:
@@ -47,10 +69,12 @@ async def delete(page: PageRequest) -> Response:
         raise PageError(
             f"{danger}. If no node logs in with it any more, run `rafka user delete {name} --force`.", 409
         )
+    if danger := await page.admin.perform(danger_of_deleting_users, [name]):
+        raise PageError(f"Nothing was changed: {danger}.", 409)
+    if name == page.session.user:
+        raise PageError("This is your own user: delete it as another administrator.", 409)
     if not page.is_confirmed:
         effect = f"{name} can no longer log in. Its connections and tokens end. ACLs stay."
-        if name == page.session.user:
-            effect += " This is your own user."
         return page.confirm("Delete user", effect, url("/users"))
     mechanisms = (await _users(page)).get(name)
     if not mechanisms:
@@ -61,13 +85,8 @@ async def delete(page: PageRequest) -> Response:
 
 
 async def _users(page: PageRequest) -> dict[str, dict[str, int]]:
-    response = await page.admin.call(
-        describe_user_scram_credentials_request(None), DescribeUserScramCredentialsResponse
-    )
-    check(response.error_code, "users", response.error_message)
-    return iterations_by_user(response)
+    return await page.admin.perform(lambda _: stored_users())
 
 
 async def _alter(page: PageRequest, request: Message) -> None:
-    for result in (await page.admin.call(request, AlterUserScramCredentialsResponse)).results:
-        check(result.error_code, result.user, result.error_message)
+    await page.admin.perform(lambda _: alter_credential(request))
