@@ -1,21 +1,21 @@
 """Tells a closing consumer which records of its last poll the application has finished.
 
-A record is finished once the application has gone on to the next one, or to the end of the poll. In doubt a record is
-not finished: that only causes another delivery, whereas the opposite mistake loses it.
+A record is finished once the application has gone on to the next one, past the end of the poll, or out of the
+consumer's `with` block. A call of `close` proves nothing, since a signal handler, a thread or a task may make it in the
+middle of a record. In doubt a record is not finished: that only causes another delivery, whereas the opposite mistake
+loses it.
 """
 
 import sys
-import weakref
 from collections.abc import Iterator
-from itertools import islice, repeat
+from itertools import islice
 from operator import index, length_hint
 from typing import Any, Final, Self, SupportsIndex, TypeVar
 
 T = TypeVar("T")
-L = TypeVar("L", bound=Iterator[Any])
 HELD_BACK: Final = (
-    "the group gets records of the last poll again, because they were not all read, or an exception was being "
-    "handled at the close. If they are finished, call {}() before closing."
+    "the group gets records of the last poll again, because the program may not have finished them. "
+    "If it has, call {}() before closing."
 )
 """The warning for unfinished records. It takes the name of the method that commits."""
 
@@ -24,19 +24,21 @@ class PollProgress:
     """What a consumer knows about the application's work on the last poll."""
 
     def __init__(self) -> None:
+        self.may_be_interrupted = False
+        """Set by `close`, whose caller may have interrupted the work on the last record that was taken."""
         self._is_polling = False
         """Whether a poll has begun and not returned. A signal handler can close the consumer meanwhile."""
+        self._is_iterating = False
+        """Whether the application takes the last poll's records one by one from the consumer."""
         self._records: list[Any] = []
         """The records of the last poll. The application gets a copy, which it may change."""
         self._copy: _PolledRecords[Any] | None = None
-        self._loop: weakref.ref[Any] | None = None
-        """The iterator of the latest loop over the consumer itself. Python frees it when the loop ends."""
         self._earlier_errors = _current_errors()
         """The exceptions from before the poll. A consumer may do all its work inside an `except` clause."""
 
     def begin_poll(self) -> None:
         """Note the start of a poll, which counts all earlier records as processed."""
-        self._is_polling = True
+        self._is_polling, self._is_iterating = True, False
         self._earlier_errors = _current_errors()
         if (previous := self._copy) is not None:
             # Break the reference cycle with the iterator, so that the records are freed promptly.
@@ -53,41 +55,28 @@ class PollProgress:
         return records
 
     def hand_over(self, record: T) -> T:
-        """Note the end of a poll whose only record the application takes directly, and return the record."""
-        self._is_polling = False
+        """Note the end of a poll whose first record the application takes directly, and return the record."""
+        self._is_iterating, self._is_polling = True, False
         return record
-
-    def watch_loop(self, iterator: L) -> L:
-        """Note the iterator of a loop over the consumer, whose current record is unfinished until the loop ends."""
-        self._loop = weakref.ref(iterator)
-        return iterator
 
     def finished_part(self) -> list[Any] | None:
         """Return the finished records of the last poll, or None if all are finished."""
         errors = zip(_current_errors(), self._earlier_errors, strict=True)
         has_failed = any(error is not None and error is not earlier for error, earlier in errors)
-        is_in_loop = self._loop is not None and self._loop() is not None
-        if has_failed or is_in_loop or self._is_polling:
+        if has_failed or self._is_polling or (self._is_iterating and self.may_be_interrupted):
             return []
         copy = self._copy
-        if copy is None or not copy or copy.is_taken_whole or copy.is_exhausted:
+        if copy is None or copy.is_taken_whole or copy.is_exhausted:
+            return None
+        if not copy and not self.may_be_interrupted:
             return None
         if copy != self._records:  # its indexes are no longer those of the poll
             return []
-        if len(copy) in (copy.indexed_count, len(copy.picked_indexes)):
+        if len(copy) in (copy.indexed_count, len(copy.picked_indexes)) and not self.may_be_interrupted:
             return None
         iterated_count = 0 if copy.iterator is None else len(copy) - length_hint(copy.iterator)
         taken_count = max(iterated_count, copy.indexed_count)
         return list(islice(self._records, max(taken_count - 1, 0)))
-
-
-class ConsumerLoop(map):  # type: ignore[type-arg]  # Python 3.11 cannot subscript it
-    """An iterator over a consumer. Unlike a generator it survives an exception, and unlike `map` it can be watched."""
-
-    @classmethod
-    def over(cls, consumer: Iterator[T]) -> Iterator[T]:
-        """Return an iterator that calls the consumer's `__next__`."""
-        return cls(next, repeat(consumer))
 
 
 class _PolledRecords(list[T]):

@@ -106,8 +106,7 @@ class ConsumerSettings:
     auto_offset_reset: str | None = None
     """Where to start in a partition without an offset: `"earliest"`, `"latest"`, or `"none"` to raise `NoOffset`.
     By default a group starts at the beginning, and a consumer without a group at the end. If unread records were
-    deleted, reading goes on at the first stored one: by default after raising `RecordsDeleted`, and with `"earliest"`
-    or `"latest"` after a warning."""
+    deleted, a poll raises `RecordsDeleted`, and the next one goes on at the first stored record."""
     enable_auto_commit: bool = True
     """Commit the offsets of processed records in the background."""
     auto_commit_interval_ms: int = 5_000

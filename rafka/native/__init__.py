@@ -5,7 +5,14 @@ Each wraps the state machine in `machine`, which has no I/O and is run by the dr
 Role: clients.
 """
 
-from rafka.client.errors import AuthenticationFailed, ClientError, Closed, TimedOut, Unanswered
+from rafka.client.errors import (
+    AuthenticationFailed,
+    ClientError,
+    Closed,
+    RecordsDeleted,
+    TimedOut,
+    Unanswered,
+)
 from rafka.client.receipts import (
     InvalidProof,
     parse_document,
@@ -55,6 +62,7 @@ __all__ = [
     "PartitionsLost",
     "Position",
     "Record",
+    "RecordsDeleted",
     "Refused",
     "ShareMember",
     "Subscription",

@@ -289,13 +289,11 @@ class Reader(Generic[R]):
         except Closed:
             raise StopAsyncIteration from None
 
-    @property
-    def missed(self) -> int:
-        """The number of offsets that were deleted before this reader came to them."""
-        return self._reader.inbox.missed
-
     async def poll(self, timeout_s: float | None = None, *, limit: int = POLL_RECORDS) -> list[Record]:
-        """Return up to `limit` records as soon as there are any; none if the time runs out."""
+        """Return up to `limit` records as soon as there are any; none if the time runs out.
+
+        Raises RecordsDeleted if unread records were deleted. The next poll goes on after them.
+        """
         if limit < 1:
             raise ValueError(f"limit is {limit}, but must be at least 1")
         self._progress.begin_poll()
@@ -305,11 +303,12 @@ class Reader(Generic[R]):
         return self._progress.watch(records)
 
     async def close(self) -> None:
-        """Stop reading, like leaving the `with` block. A second call does nothing.
+        """Stop reading. A second call does nothing.
 
-        A partly read poll counts as processed up to the record before the last one taken. While an exception is being
-        handled, none of the last poll counts.
+        The last record that was taken counts as processed only if a loop has gone past the end of its poll. While an
+        exception is being handled, none of the last poll counts.
         """
+        self._progress.may_be_interrupted = True
         await self._close(is_clean=True)
 
     async def _close(self, *, is_clean: bool) -> None:
@@ -346,7 +345,7 @@ class Subscription(Reader[TopicSubscriber]):
 
 
 class Member(Reader[GroupConsumer]):
-    """A member of a consumer group. A record counts as processed at the next `poll`, `store` or clean close."""
+    """A member of a consumer group. A record counts as processed at the next `poll` or `store`."""
 
     async def store(self) -> None:
         """Store the positions after all records taken. Raises PartitionsLost if some will be delivered again."""

@@ -305,20 +305,19 @@ class Reader(Generic[R]):
             self._close(is_clean=error is None)
 
     def __iter__(self) -> Iterator[Record]:
-        return self._progress.watch_loop(self._records())
+        return self
 
-    def _records(self) -> Iterator[Record]:
-        with suppress(Closed):
-            while True:
-                yield self.poll(limit=1)[0]
-
-    @property
-    def missed(self) -> int:
-        """The number of offsets that were deleted before this reader came to them."""
-        return self._reader.inbox.missed
+    def __next__(self) -> Record:
+        try:
+            return self.poll(limit=1)[0]
+        except Closed:
+            raise StopIteration from None
 
     def poll(self, timeout_s: float | None = None, *, limit: int = POLL_RECORDS) -> list[Record]:
-        """Return up to `limit` records as soon as there are any; none if the time runs out."""
+        """Return up to `limit` records as soon as there are any; none if the time runs out.
+
+        Raises RecordsDeleted if unread records were deleted. The next poll goes on after them.
+        """
         if limit < 1:
             raise ValueError(f"limit is {limit}, but must be at least 1")
         self._progress.begin_poll()
@@ -326,11 +325,12 @@ class Reader(Generic[R]):
         return self._progress.watch(records)
 
     def close(self) -> None:
-        """Stop reading, like leaving the `with` block. A second call does nothing.
+        """Stop reading. A second call does nothing.
 
-        A partly read poll counts as processed up to the record before the last one taken. While an exception is being
-        handled, none of the last poll counts.
+        The last record that was taken counts as processed only if a loop has gone past the end of its poll. While an
+        exception is being handled, none of the last poll counts.
         """
+        self._progress.may_be_interrupted = True
         self._close(is_clean=True)
 
     def _close(self, *, is_clean: bool) -> None:
@@ -357,7 +357,7 @@ class Subscription(Reader[TopicSubscriber]):
 
 
 class Member(Reader[GroupConsumer]):
-    """A member of a consumer group. A record counts as processed at the next `poll`, `store` or clean close."""
+    """A member of a consumer group. A record counts as processed at the next `poll` or `store`."""
 
     def store(self) -> None:
         """Store the positions after all records taken. Raises PartitionsLost if some will be delivered again."""

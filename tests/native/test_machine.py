@@ -4,7 +4,7 @@ import json
 
 import pytest
 
-from rafka.client.errors import Closed, TimedOut
+from rafka.client.errors import Closed, RecordsDeleted, TimedOut
 from rafka.native import Conflict, MaybeStored, NewRecord, PartitionMap, Refused, Unproven, WrongHash
 from sdk.conformance.notary import Notary
 from sdk.conformance.records import numbered, stored
@@ -118,7 +118,17 @@ def test_credit_goes_back_only_for_records_that_are_taken():
     assert play.credits == [8]
     assert [record.offset for record in reader.take(3)] == [3, 4, 5]
     play.turn()
-    assert (play.credits, reader.inbox.missed) == ([8, 4], 3)
+    assert play.credits == [8, 4]
+
+
+def test_deleted_offsets_are_reported_between_the_records_around_them():
+    play = Play()
+    reader = play.machine.subscribe("t", 0, 0, 8)
+    play.data("IDLE t/0 0", "READY 0", record_line(0), "VANISHED 1 2 DELETED", record_line(3))
+    assert [record.offset for record in reader.take(9)] == [0]
+    with pytest.raises(RecordsDeleted, match="t-0 offsets 1 to 2"):
+        reader.take(9)
+    assert [record.offset for record in reader.take(9)] == [3]
 
 
 def test_a_partition_is_given_up_only_after_its_taken_records_are_processed_and_stored():

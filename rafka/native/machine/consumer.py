@@ -13,7 +13,7 @@ until it is woken.
 from collections.abc import Sequence
 from typing import Final
 
-from rafka.client.errors import Closed
+from rafka.client.errors import Closed, RecordsDeleted
 from rafka.client.offsets import TopicPartition
 from rafka.client.outputs import Pending
 from rafka.native.errors import PartitionsLost, code_in
@@ -72,7 +72,16 @@ class GroupConsumer:
     def take(self, limit: int) -> list[Record]:
         """Count the records taken so far as processed, and return up to `limit` more."""
         self._process_taken()
-        records = self.inbox.take(limit, self._taken)
+        try:
+            records = self.inbox.take(limit, self._taken)
+        except RecordsDeleted as error:
+            # This passes no stored record, and a program that the error ends must be able to restart.
+            self._due |= {
+                place: position for place, position in self._taken.items() if place in error.offsets
+            }
+            self._process_taken()
+            self._keeper.wake()
+            raise
         if not records:
             # Positions may have moved past offsets without records, which need no processing.
             self._process_taken()

@@ -15,7 +15,7 @@ from typing import Any, Final
 
 import attrs
 
-from rafka.client.errors import ClientError, Closed, TimedOut
+from rafka.client.errors import ClientError, Closed, RecordsDeleted, TimedOut
 from rafka.client.offsets import TopicPartition
 from rafka.client.outputs import Pending
 from rafka.native.errors import BrokenProtocol, WrongHash
@@ -110,8 +110,11 @@ class IdleFeed:
     None in a share group, and for a feed that starts at the end of the log until the broker's READY names that
     offset.
     """
-    pushed: deque[tuple[Record | None, Position, int]] = attrs.field(factory=deque)
-    """Each pushed record (None for offsets that have vanished), with the position after it and its cost in credit."""
+    pushed: deque[tuple[Record | range | None, Position, int]] = attrs.field(factory=deque)
+    """Each pushed line, with the position after it and its cost in credit.
+
+    A line is a record, a range of offsets that were deleted unread, or None for other offsets without a record.
+    """
     call: NativeCall | None = None
     task: ProcedureTask[None] | None = None
     is_ready: bool = False
@@ -128,8 +131,6 @@ class RecordInbox:
             raise ValueError(f"credit is {credit!r}, but must be from 1 to {CREDIT_MAX}")
         self.signal = ReaderSignal(router.scheduler, router.context.settings.operation_timeout_ms)
         self.feeds: dict[TopicPartition, IdleFeed] = {}
-        self.missed = 0
-        """The number of offsets that were deleted before they could be read."""
         self.on_ready: Callable[[IdleFeed], None] = lambda _: None
         """Called when a broker first serves a feed."""
         self._router = router
@@ -176,22 +177,35 @@ class RecordInbox:
                 del self._filled[feed]
 
     def take(self, limit: int, positions: dict[TopicPartition, Position]) -> list[Record]:
-        """Return up to `limit` records, and advance their partitions' positions. Raises the reader's error."""
+        """Return up to `limit` records, and advance their partitions' positions.
+
+        Raises the reader's error, or RecordsDeleted once the records before the deleted ones have been taken.
+        """
         records: list[Record] = []
+        deleted: dict[tuple[str, int], range] = {}
         while self._filled and len(records) < limit:
             feed = next(iter(self._filled))
             del self._filled[feed]
             pushed, cost = feed.pushed, 0
             while pushed and len(records) < limit:
-                record, positions[feed.place], record_cost = pushed.popleft()
-                cost += record_cost
-                if record is not None:
-                    records.append(record)
+                line, position, line_cost = pushed[0]
+                if isinstance(line, range):
+                    limit = 0
+                    if records:
+                        break
+                    deleted[feed.place] = line
+                elif line is not None:
+                    records.append(line)
+                pushed.popleft()
+                positions[feed.place] = position
+                cost += line_cost
             feed.attempts.connection.repay(cost)
             if pushed:
                 self._filled[feed] = None
             elif feed.task is not None and feed.call is not None and feed.call.is_done:
                 feed.task.wake()
+        if deleted:
+            raise RecordsDeleted(deleted)
         if not records:
             self.signal.clear()
         return records
@@ -245,7 +259,7 @@ class RecordInbox:
             self.on_ready(feed)
 
     def _on_pushed(self, feed: IdleFeed, response: BrokerResponse) -> None:
-        record: Record | None
+        record: Record | range | None
         if feed.share_group is not None:
             record = decode_record(response, feed.place, is_shared=True)
             position = record.next
@@ -254,8 +268,9 @@ class RecordInbox:
         else:
             position, record = advance(feed.position, response, feed.place)
             # A VANISHED line has the first and the last offset without a record, and the reason.
-            if record is None and text_in(leading(response, 3)[2]).upper() == "DELETED":
-                self.missed += position.offset - feed.position.offset
+            is_deleted = record is None and text_in(leading(response, 3)[2]).upper() == "DELETED"
+            if is_deleted and feed.position.offset > 0:  # offset 0 stands for the beginning of the log
+                record = range(feed.position.offset, position.offset)
             feed.position = position
         feed.pushed.append((record, position, cost_of(response)))
         self._filled[feed] = None

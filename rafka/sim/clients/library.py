@@ -26,7 +26,7 @@ from rafka.client.admin import AdminMachine
 from rafka.client.consumer.callbacks import Assigned, Lost, Revoked
 from rafka.client.consumer.machine import ConsumerMachine
 from rafka.client.consumer.partition import ConsumerRecord
-from rafka.client.errors import BufferFull, ClientError, CommitFailed, NotThere
+from rafka.client.errors import BufferFull, ClientError, CommitFailed, NotThere, RecordsDeleted
 from rafka.client.offsets import TopicPartition
 from rafka.client.outputs import Pending
 from rafka.client.producer.batches import BatchQueue, Delivery
@@ -351,6 +351,8 @@ class LibraryReader:
                 self._iterate(records)
             else:
                 records = self.machine.poll(self.client.now)
+        except RecordsDeleted:
+            pass  # the ledger judges the gap before the next record
         except ClientError as error:
             ledger = self.shared.ledger
             ledger.count(f"library: poll raises {type(error).__name__}")

@@ -9,6 +9,7 @@ from typing import TypeVar
 
 import attrs
 
+from rafka.client.errors import RecordsDeleted
 from rafka.client.outputs import Pending
 from rafka.client.security.settings import ClientSecurity
 from rafka.core.types import Now
@@ -63,6 +64,7 @@ class NativeActor:
         self.chance = chance
         self.is_patient = timeout_ms == DELIVERY_MS
         """Whether its timeout outlasts every fault, so that no call may time out."""
+        self.is_told_of_deletion = False
         self.is_last = shared.is_over
         """Whether it was started after the faults, to finish its group's work."""
         mechanism = chance.one_of(None, None, *MECHANISMS)
@@ -104,7 +106,11 @@ class NativeActor:
         """Return some records of a reader, or none after a while."""
         limit = 500 if self.shared.is_over else self.chance.one_of(1, 5, 500)
         self.wake()
-        records = reader.take(limit)
+        try:
+            records = reader.take(limit)
+        except RecordsDeleted:
+            self.is_told_of_deletion = True
+            return []
         if not records:
             yield TimedWait(reader.inbox.signal.news(), POLL_MS)
         return records

@@ -15,6 +15,7 @@ from starlette.types import ASGIApp, Receive, Scope, Send
 
 from rafka.client.aio import Consumer
 from rafka.client.consumer.partition import ConsumerRecord
+from rafka.client.errors import RecordsDeleted
 from rafka.client.offsets import TopicPartition
 from rafka.client.reports.descriptions import offline_partitions
 from rafka.core.errors import RafkaError
@@ -55,6 +56,8 @@ class _Reader:
     """The end offsets when the request began, for the partitions that had a leader."""
     has_bare_unions: bool
     """Whether the values of Avro unions never name their branches."""
+    deleted: list[JsonObject] = attrs.Factory(list)
+    """The ranges that were deleted before they were read, and that the client has yet to be told of."""
 
     def assign(self) -> None:
         """Assign the partitions, in an order that varies with the cursor, so that a busy one cannot fill every
@@ -66,6 +69,16 @@ class _Reader:
         self.consumer.assign(partitions[first:] + partitions[:first])
         for partition, offset in self.offsets.items():
             self.consumer.seek(partition, offset)
+
+    async def poll(self, timeout_s: float, limit: int) -> list[ConsumerRecord]:
+        """Return the next records, or none after moving past deleted ones."""
+        try:
+            return await self.consumer.poll(timeout_s, limit)
+        except RecordsDeleted as error:
+            for (topic, index), lost in sorted(error.offsets.items()):
+                self.offsets[TopicPartition(topic, index)] = lost.stop
+                self.deleted.append({"partition_id": index, "first_offset": lost[0], "last_offset": lost[-1]})
+            return []
 
     async def has_reached_ends(self) -> bool:
         for partition, end in self.ends.items():
@@ -144,7 +157,7 @@ async def read_records(call: RestCall) -> Response:
         while has_room() and not call.request.app.state.stopping.done():
             if (lines or time.monotonic() >= wait_until) and await reader.has_reached_ends():
                 break
-            records = await reader.consumer.poll(POLL_S, min(POLL_RECORDS, limit - len(lines)))
+            records = await reader.poll(POLL_S, min(POLL_RECORDS, limit - len(lines)))
             decoded = await reader.decode(records)
             for record in records:
                 if has_room() or not lines:
@@ -157,6 +170,8 @@ async def read_records(call: RestCall) -> Response:
     head: JsonObject = {"cursor": cursor_text(reader.offsets)}
     if offline := [partition.partition for partition in reader.offsets if partition not in reader.ends]:
         head["offline_partitions"] = offline
+    if reader.deleted:
+        head["deleted"] = reader.deleted
     page = b'%b,"data":[\n%b\n]}\n' % (dump_json(head)[:-1], b",\n".join(lines))
     return Response(page, media_type="application/json")
 
@@ -185,7 +200,10 @@ async def _events(reader: _Reader) -> AsyncGenerator[bytes, None]:
             yield event_id() + b"\n"
             due = time.monotonic() + HEARTBEAT_S
             while (left_s := due - time.monotonic()) > 0:
-                records = await reader.consumer.poll(left_s, POLL_RECORDS)
+                records = await reader.poll(left_s, POLL_RECORDS)
+                if reader.deleted:
+                    yield b"event: deleted\n%bdata: %b\n\n" % (event_id(), dump_json(reader.deleted))
+                    reader.deleted.clear()
                 events = bytearray()
                 decoded = await reader.decode(records)
                 for record in records:

@@ -220,8 +220,21 @@ SHAPES: dict[str, JsonObject] = {
     "Batch": _object("entries", entries=_array(shape("BatchEntry"))),
     "BatchReport": _object(successes=_array(shape("Report")), failures=_array(shape("Report"))),
     "Record": _object(*_NEW_RECORD, "offset", **_RECORD, offset=_LONG, key=_READ, value=_READ),
+    "Deleted": _object(
+        "partition_id",
+        "first_offset",
+        "last_offset",
+        partition_id=_INT,
+        first_offset=_LONG,
+        last_offset=_LONG,
+    ),
     "Page": _object(
-        "cursor", "data", cursor=_TEXT, offline_partitions=_array(_INT), data=_array(shape("Record"))
+        "cursor",
+        "data",
+        cursor=_TEXT,
+        offline_partitions=_array(_INT),
+        deleted=_array(shape("Deleted")),
+        data=_array(shape("Record")),
     ),
     "Cursor": _object("cursor", cursor=_TEXT),
     "Head": _document(

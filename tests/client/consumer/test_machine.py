@@ -8,7 +8,7 @@ from hypothesis import HealthCheck, given, settings
 from hypothesis import strategies as st
 
 from rafka.client.consumer import partition
-from rafka.client.errors import BrokerError, ClientError, NoOffset
+from rafka.client.errors import BrokerError, ClientError, NoOffset, RecordsDeleted
 from rafka.client.offsets import TopicPartition
 from rafka.client.settings import EARLIEST, LATEST
 from rafka.core.errors import ConfigError, ErrorCode
@@ -127,6 +127,8 @@ def test_an_offset_out_of_range_is_reset_and_not_to_what_was_committed():
     cluster.committed["g", "t", 0] = 1
     machine, net = reading(cluster, group_id="g")
     machine.assign([T0])
+    with pytest.raises(RecordsDeleted):
+        poll(net, 1)
     assert [r.offset for r in poll(net, 1)] == [2]
     strict, net = reading(cluster, group_id="g", auto_offset_reset="none")
     strict.assign([T0])
@@ -153,6 +155,9 @@ def test_a_reset_does_not_go_back_to_what_a_new_leader_has_not_deleted_yet(start
     machine, net = reading(cluster)
     machine.assign([T0])
     machine.seek(T0, 1)
+    if start:
+        with pytest.raises(RecordsDeleted, match="offsets 1 to 1"):
+            poll(net, 1)
     assert [r.offset for r in poll(net, len(expected))] == expected
 
 
@@ -169,7 +174,8 @@ def test_what_was_fetched_is_read_before_an_offset_out_of_range_is_reset():
     net.run(50)
     assert [r.value for r in poll(net, 3)] == [b"a", b"b", b"c"]
     assert net.result(machine.position(T0, net.now)) == 3
-    net.run(2_000)
+    with pytest.raises(RecordsDeleted, match="offsets 3 to 4"):
+        poll(net, 1)
     assert net.result(machine.position(T0, net.now)) == 5
 
 

@@ -48,12 +48,13 @@ def test_a_program_that_the_loss_ends_goes_on_after_its_restart(
     assert sorted(values) == [b"d", b"e", b"e"]
 
 
-def test_no_commit_passes_deleted_records_before_a_poll_has_reported_them():
+@pytest.mark.parametrize("policy", [None, "earliest", "latest"])
+def test_no_commit_passes_deleted_records_before_a_poll_has_reported_them(policy):
     cluster = ClusterModel({"t": 2})
     write(cluster, T0, b"a", b"b", b"c")
     cluster.logs[T0].start = 2
     cluster.committed["g", "t", 0] = 1
-    machine, net = reading(cluster, group_id="g", auto_offset_reset=None, auto_commit_interval_ms=100)
+    machine, net = reading(cluster, group_id="g", auto_offset_reset=policy, auto_commit_interval_ms=100)
     machine.assign([T0, T1])
     net.run(2_000)
     assert cluster.committed["g", "t", 0] == 1

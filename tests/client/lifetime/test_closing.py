@@ -10,7 +10,16 @@ import pytest
 import trio
 
 from rafka import native
-from rafka.client import GROUP, ClientError, Closed, Consumer, Producer, ShareConsumer, TopicPartition
+from rafka.client import (
+    GROUP,
+    ClientError,
+    Closed,
+    Consumer,
+    Producer,
+    RecordsDeleted,
+    ShareConsumer,
+    TopicPartition,
+)
 from rafka.native import aio, on_trio
 from tests.client.interfaces import take, until
 
@@ -109,6 +118,19 @@ def gets_a_signal_in_a_loop_over_the_consumer(consumer):
                 break
 
 
+def gets_a_signal_after_next(consumer):
+    with handling(lambda *_: consumer.close()), consumer:
+        for _ in range(5):
+            next(consumer)
+        signal.raise_signal(signal.SIGUSR2)
+
+
+def leaves_the_block_after_next(consumer):
+    with consumer:
+        for _ in range(10):
+            next(consumer)
+
+
 def fails_after_collecting(consumer):
     with suppress(ConnectionError):
         try:
@@ -185,6 +207,8 @@ PROGRAMS = pytest.mark.parametrize(
         (breaks_out_of_the_consumer, 10),
         (breaks_at_the_last_record, 9),
         (gets_a_signal_in_a_loop_over_the_consumer, 4),
+        (gets_a_signal_after_next, 4),
+        (leaves_the_block_after_next, 10),
         (catches_an_error_inside_the_block, 2),
         (never_reads_its_poll, 0),
         (exits, 0),
@@ -329,6 +353,33 @@ def test_an_asynchronous_native_member_stores_the_finished_part_of_a_poll(live, 
     assert committed(live, jobs) == 2
 
 
+@pytest.mark.parametrize("auto_store", [True, False])
+def test_a_native_member_that_the_loss_ends_goes_on_after_its_restart(live, live_admin, own, auto_store):
+    live.produce(own, *"abcde", partition=0)
+    live_admin.delete_records({(own, 0): 3})
+    with native.Client(live.native) as client:
+        client.store(own, own, 0, 1)
+        with (
+            pytest.raises(RecordsDeleted, match=f"{own}-0 offsets 1 to 2"),
+            client.join(own, own, auto_store=auto_store) as member,
+        ):
+            next(member)
+        with client.join(own, own, auto_store=auto_store) as member:
+            assert next(member).value == b"d"
+
+
+def test_another_task_that_closes_a_native_member_stores_no_running_record(live, jobs):
+    async def work():
+        async with aio.Client(live.native) as client, client.join(jobs, jobs) as member:
+            async for record in member:
+                if record.offset == 2:
+                    await asyncio.create_task(member.close())
+                    return
+
+    asyncio.run(work())
+    assert committed(live, jobs) == 2
+
+
 def test_an_exit_handler_commits_nothing_after_an_uncaught_exception(live, jobs, run_app):
     program = """
         import atexit
@@ -387,8 +438,7 @@ def test_signals_at_random_moments_lose_no_record_and_never_deadlock(live, own, 
         client.Producer(KAFKA).send_batch(TOPIC, ["x"] * 50_000, partition=0)
         for _ in range(50):
             consumer = client.Consumer(KAFKA, TOPIC, group_id=TOPIC, auto_offset_reset="earliest")
-            loop = iter(consumer)
-            until_signal(consumer, lambda: offsets.add(next(loop).offset))
+            until_signal(consumer, lambda: offsets.add(next(consumer).offset))
         assert offsets == set(range(len(offsets)))
         print(len(offsets))
     """

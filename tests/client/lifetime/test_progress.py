@@ -7,7 +7,7 @@ from itertools import islice
 
 import pytest
 
-from rafka.client.poll_progress import ConsumerLoop, PollProgress
+from rafka.client.poll_progress import PollProgress
 
 ALL = None
 
@@ -78,12 +78,20 @@ def test_nothing_is_finished_before_a_poll_has_returned():
     assert progress.finished_part() == []
 
 
-def test_a_loop_over_the_consumer_holds_its_record_until_it_ends():
+@pytest.mark.parametrize(
+    ("read", "finished"),
+    [
+        (list, ALL),
+        (lambda records: [records[index] for index in range(4)], [1, 2, 3]),
+        (lambda records: [records[index] for index in (3, 2, 1, 0)], []),
+        (lambda records: [records.pop(0) for _ in range(4)], []),
+    ],
+)
+def test_an_interruption_finishes_the_last_record_only_if_a_loop_has_passed_it(read, finished):
     progress = PollProgress()
-    for _ in progress.watch_loop(ConsumerLoop.over(iter([1, 2]))):
-        assert progress.finished_part() == []
-        break
-    assert progress.finished_part() is ALL
+    read(progress.watch([1, 2, 3, 4]))
+    progress.may_be_interrupted = True
+    assert progress.finished_part() == finished
 
 
 def test_a_copy_of_a_poll_is_a_plain_list():

@@ -6,6 +6,7 @@ import re
 import socket
 from concurrent.futures import ThreadPoolExecutor
 from http.client import HTTPResponse
+from itertools import islice
 from unittest.mock import Mock
 from uuid import UUID
 
@@ -19,7 +20,7 @@ from jsonschema import Draft202012Validator
 from openapi_spec_validator import validate
 
 import rafka.testing
-from rafka.client import Consumer, Producer
+from rafka.client import Admin, Consumer, Producer
 from rafka.client.network.topology import Topology
 from rafka.client.receipts import trusted_keys, verify_consistency, verify_receipt
 from rafka.core.api.metadata_response import MetadataResponsePartition
@@ -287,6 +288,20 @@ def test_pages_show_each_record_once_and_a_group_keeps_the_place(http, broker, t
     assert ok(http.get("consumer-groups"))["data"] == [ok(http.get("consumer-groups/g%2F1"))]
     ok(http.delete("consumer-groups/g%2F1"))
     assert code(http.get("consumer-groups/g%2F1")) == 404
+
+
+def test_a_reader_is_told_of_the_records_that_were_deleted_at_its_cursor(http, broker, topic):
+    broker.produce(topic, *"abcd", partition=0)
+    with Admin(broker.bootstrap) as admin:
+        admin.delete_records({(topic, 0): 3})
+    lost = [{"partition_id": 0, "first_offset": 1, "last_offset": 2}]
+    page = ok(http.get(f"topics/{topic}/records?cursor=0:1,1:0"))
+    assert (page["deleted"], page["cursor"], len(page["data"])) == (lost, "0:4,1:0", 1)
+    assert "deleted" not in ok(http.get(f"topics/{topic}/records"))
+    with http.stream("GET", f"topics/{topic}/records:stream?cursor=0:1,1:0") as stream:
+        event = list(islice(stream.iter_lines(), 2, 5))
+    assert event[:2] == ["event: deleted", "id: 0:3,1:0"]
+    assert json.loads(event[2].removeprefix("data: ")) == lost
 
 
 def test_a_busy_partition_does_not_fill_every_page(http, broker, topic):

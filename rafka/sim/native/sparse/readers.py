@@ -42,7 +42,7 @@ def follow(topic: str, oracle: SparseOracle, actor: NativeActor) -> User:
             position = reader.positions.get(partition, position)
             passage.end = max(passage.end, position.offset)
             yield actor.rest(0.2)
-        if reader.inbox.missed:
+        if actor.is_told_of_deletion:
             raise Violation("NP7", f"{topic}: {actor.name} is told of deleted records")
         actor.wake()
         yield reader.close(is_clean=True)
