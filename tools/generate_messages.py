@@ -175,6 +175,11 @@ OURS: dict[str, list[Json]] = {
         {"name": "LogEndOffset", "type": "int64", "tag": 10_000, "default": "-1"},
         {"name": "EpochStarts", "type": "[]EpochStart", "tag": 10_001, "fields": EPOCH_START},
     ],
+    "ShareFetchRequest": [
+        {"name": "WantsAllCommitted", "type": "bool", "tag": 10_000},
+        {"name": "KeepsFailed", "type": "bool", "tag": 10_001},
+    ],
+    "ShareFetchResponse": [{"name": "KeptFromDelivery", "type": "int32", "tag": 10_000}],
     "ShareGroupHeartbeatRequest": [
         {"name": "IsWaiting", "type": "bool", "tag": 10_000},
         {"name": "KnownTopics", "type": "[]KnownTopic", "tag": 10_001, "fields": KNOWN_TOPIC},

@@ -469,9 +469,6 @@ def _with_security(options: Mapping[str, object]) -> Mapping[str, object]:
 def _suggestion(name: str, names: list[str]) -> str:
     """Name the setting that was probably meant, or else all of them."""
     if name in ("auto_offset_reset", "share_auto_offset_reset") and "share_acquire_mode" in names:
-        return (
-            "set the group's share.auto.offset.reset with `rafka group config`, "
-            "or use a Worker, which starts at the beginning"
-        )
+        return "set the group's share.auto.offset.reset with `rafka group config`"
     dotted = [known.replace("_", ".") for known in names]
     return nearest(name, dotted).replace(".", "_") or "the settings are " + ", ".join(names)

@@ -78,7 +78,7 @@ class Worker:
         """Process records until `stop`, or in the main thread until SIGTERM or Ctrl-C. Running jobs are finished.
 
         An `async def` handler gets a new event loop of asyncio.
-        Raises ClientError if the group cannot be read, or would skip or discard jobs.
+        Raises ClientError if the group cannot be read, or would skip or discard a job.
         """
         with listening_for_stop(self._on_signal, tells_application=False):
             if self._spec.is_async:

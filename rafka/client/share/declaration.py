@@ -19,15 +19,15 @@ from rafka.client.protections import need_encrypted_outputs
 from rafka.client.script import PROBE_MS, Sleep, Steps, call
 from rafka.core.api.api_versions_response import ApiVersionsResponse
 from rafka.core.config import resolve
-from rafka.core.config.group import OFFSET_RESET, RETRY_BACKOFF
+from rafka.core.config.group import ISOLATION_LEVEL, OFFSET_RESET, RETRY_BACKOFF
 from rafka.core.errors import ErrorCode
 from rafka.core.metadata.features import SHARE_FEATURE, versions_request
 from rafka.core.metadata.image import BROKER, GROUP, TOPIC
 from rafka.core.tenant.names import visible_name
 
-ISOLATION_LEVEL: Final = "share.isolation.level"
+COPIES_RECORDS: Final = "errors.deadletterqueue.copy.record.enable"
 READER_SETTINGS: Final = {OFFSET_RESET: "earliest", ISOLATION_LEVEL: "read_committed"}
-QUEUE_SETTINGS: Final = {**READER_SETTINGS, "errors.deadletterqueue.copy.record.enable": "true"}
+QUEUE_SETTINGS: Final = {**READER_SETTINGS, COPIES_RECORDS: "true"}
 _DEAD_LETTERS_LEVEL: Final = 2
 FIRST_PAUSE_MS: Final = 1000
 _POLL_MS: Final = 20
@@ -91,7 +91,12 @@ def add_group_settings(
 
 def dead_letter_topic(topology: Topology, group: str) -> Steps[str]:
     """Return the name for a group's dead letters, which begins with the prefix that the brokers require."""
-    return ((yield from _required_prefix(topology)) or "dlq.") + re.sub(r"[^A-Za-z0-9._-]", "_", group)
+    return dead_letter_name(group, (yield from _required_prefix(topology)))
+
+
+def dead_letter_name(group: str, prefix: str = "") -> str:
+    """Return the name for a group's dead letters, by default with the brokers' default prefix."""
+    return (prefix or "dlq.") + re.sub(r"[^A-Za-z0-9._-]", "_", group)
 
 
 def prepare_dead_letters(topology: Topology, name: str, origins: Sequence[str]) -> Steps[list[str]]:

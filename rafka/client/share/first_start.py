@@ -2,7 +2,8 @@
 
 With the broker's defaults, a share group starts at the end of its topics, gets aborted records, and discards a record
 that it gives up on. A *new* group, which has no offsets in these topics, is refused while it would lose records in
-that way. An existing group goes on with the permissions that it has.
+that way. An existing group goes on with the permissions that it has: a worker's fetches ask a Rafka broker for
+committed records, and to keep a job that cannot become a dead letter. Other brokers ignore that.
 
 A group may choose to start at the end. Its workers must still get the jobs that are sent while they wait, so their
 heartbeats tell the coordinator which topics existed when they began, and where those ended
@@ -15,6 +16,7 @@ from functools import partial
 from shlex import quote
 from typing import NamedTuple
 
+from rafka.client.capabilities import ask_is_rafka
 from rafka.client.dead_letters.letters import QUEUE_SETTING
 from rafka.client.errors import BrokerError, ClientError, NotAuthorized, is_retriable
 from rafka.client.group.requests import find_coordinator
@@ -23,17 +25,19 @@ from rafka.client.network.topology import Topology
 from rafka.client.reports.topic_scan import offset_ranges
 from rafka.client.script import PROBE_MS, Steps, persist
 from rafka.client.share.declaration import (
-    ISOLATION_LEVEL,
+    COPIES_RECORDS,
     QUEUE_SETTINGS,
     READER_SETTINGS,
     add_group_settings,
+    dead_letter_name,
     dead_letter_topic,
     declare_queue,
     has_dead_letters,
     own_settings,
 )
 from rafka.client.share.offsets import started_topics
-from rafka.core.config.group import OFFSET_RESET
+from rafka.client.share.records import ShareRecord
+from rafka.core.config.group import ISOLATION_LEVEL, OFFSET_RESET
 from rafka.core.errors import ErrorCode
 from rafka.core.types import Uuid
 
@@ -80,7 +84,11 @@ def prepare_worker(
     if would_skip or would_discard:
         harm = "skip earlier jobs" if would_skip else "discard failed jobs"
         raise _refused(group, harm, missing, refusal, is_visible=own is not None)
-    if own is not None and missing.keys() & {QUEUE_SETTING, ISOLATION_LEVEL}:
+    if (
+        own is not None
+        and missing.keys() & {QUEUE_SETTING, ISOLATION_LEVEL}
+        and not (yield from ask_is_rafka())
+    ):
         harm = "discards failed jobs" if QUEUE_SETTING in missing else "gets the jobs of aborted transactions"
         warnings.append(f"share group {group} {harm}: run {_command(group, missing)}")
 
@@ -104,6 +112,15 @@ def prepare_reader(topology: Topology, group: str, topics: Sequence[str]) -> Ste
         missing = {name: text for name, text in READER_SETTINGS.items() if name not in (own or {})}
         harm = "skip earlier records" if OFFSET_RESET in missing else "get aborted records"
         raise _refused(group, harm, missing, error, is_visible=own is not None) from None
+
+
+def no_dead_letters(group: str, job: ShareRecord) -> ClientError:
+    """Return the error that stops a worker whose group would have discarded a job."""
+    command = _command(group, {QUEUE_SETTING: dead_letter_name(group), COPIES_RECORDS: "true"})
+    return ClientError(
+        f"{job.topic}-{job.partition} at offset {job.offset} has failed, and stays in the queue because share group"
+        f" {group} has no dead-letter topic. Run {command}, or set an empty name to discard such jobs"
+    )
 
 
 def _refused(

@@ -32,6 +32,8 @@ NOT_LOCKED = "its lock has expired, the connection was lost, or it was acknowled
 class ShareConsumerMachine(ClientMachine):
     """A share consumer as a state machine without I/O."""
 
+    _keeps_failed = False
+
     def __init__(
         self, settings: ClientSettings, sharing: ShareConsumerSettings, entropy: Entropy, codecs: Codecs
     ) -> None:
@@ -336,7 +338,13 @@ class ShareConsumerMachine(ClientMachine):
         for node in by_node:
             if node not in self._sessions:
                 self._sessions[node] = ShareSessionClient(
-                    node, self._member.own_id, self.cluster, self.sharing, self._codecs, self._inbox
+                    node,
+                    self._member.own_id,
+                    self.cluster,
+                    self.sharing,
+                    self._codecs,
+                    self._inbox,
+                    self._keeps_failed,
                 )
         if len(by_node) > 1 and self.sharing.share_acquire_mode == "record_limit":
             self._fetch_in_turn(by_node, now)

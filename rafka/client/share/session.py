@@ -114,6 +114,10 @@ class ShareSessionClient:
     sharing: ShareConsumerSettings
     codecs: Codecs
     inbox: ShareInbox
+    keeps_failed: bool
+    """Whether the broker is asked not to discard failed records while the group has no dead-letter topic."""
+    kept_from_delivery: int = 0
+    """The group's delivery limit, if the broker does so. Otherwise 0."""
     incarnation: int = 0
     """The number of sessions with this broker that have ended. The locks of an earlier session are lost."""
     retry_at: MonoNs = MonoNs(0)
@@ -193,6 +197,8 @@ class ShareSessionClient:
             max_records=count,
             batch_size=count,
             share_acquire_mode=ACQUIRE_MODES.index(self.sharing.share_acquire_mode),
+            wants_all_committed=self._epoch == OPEN,
+            keeps_failed=self._epoch == OPEN and self.keeps_failed,
             topics=[
                 FetchTopic(
                     topic_id=key, partitions=[_fetch_partition(n, batches.get((key, n), ())) for n in indexes]
@@ -298,6 +304,7 @@ class ShareSessionClient:
             )
 
     def _fetched(self, answer: ShareFetchResponse, expires: MonoNs, now: Now) -> None:
+        self.kept_from_delivery = answer.kept_from_delivery
         errors: list[ClientError] = []
         for topic in answer.responses:
             for data in topic.partitions:

@@ -21,7 +21,7 @@ from rafka.client.outputs import Pending
 from rafka.client.script import PROBE_MS, Steps, persist
 from rafka.client.settings import ClientSettings, ShareConsumerSettings
 from rafka.client.share.failures import JobFailureReporter
-from rafka.client.share.first_start import prepare_worker
+from rafka.client.share.first_start import no_dead_letters, prepare_worker
 from rafka.client.share.machine import ShareConsumerMachine, record_key
 from rafka.client.share.records import AcknowledgeKind, ShareRecord
 from rafka.client.share.session import LockedRecord
@@ -68,6 +68,8 @@ class WorkerMachine(ShareConsumerMachine):
 
     It calls `on_startable`, which must not block, whenever `start_job` has a job to give.
     """
+
+    _keeps_failed = True
 
     def __init__(
         self,
@@ -119,8 +121,18 @@ class WorkerMachine(ShareConsumerMachine):
         self._needs_tick = needs_tick or self._is_hungry
 
     def fail_job(self, job: ShareRecord, exception: JobException, now: Now, *, is_rejected: bool) -> None:
-        """Release or reject a job, after an attempt to store its exception."""
+        """Release or reject a job, after an attempt to store its exception.
+
+        If the group would discard the job for lack of a dead-letter topic, release it instead, and stop.
+        """
         if self.is_closed:
+            return
+        locked = self._given.get(record_key(job))
+        limit = 0 if locked is None else locked.session.kept_from_delivery
+        if limit and (is_rejected or job.delivery_count >= limit):
+            self.error = self.error or no_dead_letters(self.sharing.group_id, job)
+            self.stop(now)
+            self._end_job(job, AcknowledgeKind.RELEASE, now)
             return
         steps = self._reporter.report(job, exception, now, is_rejected=is_rejected)
         script = self.scripts.run(steps, now, "reporting a failed job", PROBE_MS)

@@ -106,6 +106,8 @@ class ShareFetchRequest(Message):
         "is_renew_ack",
         "topics",
         "forgotten_topics_data",
+        "wants_all_committed",
+        "keeps_failed",
     )
     API_KEY: ClassVar[int] = 78
     VERSIONS = range(1, 3)
@@ -123,6 +125,8 @@ class ShareFetchRequest(Message):
         ("is_renew_ack", "bool", None, "2+", "", "", False, False),
         ("topics", "[]struct", FetchTopic, "0+", "", "", (), False),
         ("forgotten_topics_data", "[]struct", ForgottenTopic, "0+", "", "", (), False),
+        ("wants_all_committed", "bool", None, "0+", "", "10000:0+", False, False),
+        ("keeps_failed", "bool", None, "0+", "", "10001:0+", False, False),
     )
 
     def __init__(
@@ -140,6 +144,8 @@ class ShareFetchRequest(Message):
         is_renew_ack: bool = False,
         topics: list[FetchTopic] | None = None,
         forgotten_topics_data: list[ForgottenTopic] | None = None,
+        wants_all_committed: bool = False,
+        keeps_failed: bool = False,
     ) -> None:
         self.group_id: str | None = group_id
         self.member_id: str | None = member_id
@@ -155,3 +161,5 @@ class ShareFetchRequest(Message):
         self.forgotten_topics_data: list[ForgottenTopic] = (
             [] if forgotten_topics_data is None else forgotten_topics_data
         )
+        self.wants_all_committed: bool = wants_all_committed
+        self.keeps_failed: bool = keeps_failed

@@ -151,6 +151,7 @@ class ShareFetchResponse(Message):
         "acquisition_lock_timeout_ms",
         "responses",
         "node_endpoints",
+        "kept_from_delivery",
     )
     API_KEY: ClassVar[int] = 78
     VERSIONS = range(1, 3)
@@ -162,6 +163,7 @@ class ShareFetchResponse(Message):
         ("acquisition_lock_timeout_ms", "int32", None, "1+", "", "", 0, False),
         ("responses", "[]struct", ShareFetchableTopicResponse, "0+", "", "", (), False),
         ("node_endpoints", "[]struct", NodeEndpoint, "0+", "", "", (), False),
+        ("kept_from_delivery", "int32", None, "0+", "", "10000:0+", 0, False),
     )
 
     def __init__(
@@ -173,6 +175,7 @@ class ShareFetchResponse(Message):
         acquisition_lock_timeout_ms: int = 0,
         responses: list[ShareFetchableTopicResponse] | None = None,
         node_endpoints: list[NodeEndpoint] | None = None,
+        kept_from_delivery: int = 0,
     ) -> None:
         self.throttle_time_ms: int = throttle_time_ms
         self.error_code: int = error_code
@@ -180,3 +183,4 @@ class ShareFetchResponse(Message):
         self.acquisition_lock_timeout_ms: int = acquisition_lock_timeout_ms
         self.responses: list[ShareFetchableTopicResponse] = [] if responses is None else responses
         self.node_endpoints: list[NodeEndpoint] = [] if node_endpoints is None else node_endpoints
+        self.kept_from_delivery: int = kept_from_delivery

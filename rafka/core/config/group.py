@@ -23,6 +23,8 @@ from rafka.core.errors import ConfigError
 from rafka.core.shape import value
 
 OFFSET_RESET: Final = "share.auto.offset.reset"
+ISOLATION_LEVEL: Final = "share.isolation.level"
+DEAD_LETTER_TOPIC: Final = "errors.deadletterqueue.topic.name"
 RETRY_BACKOFF: Final = "share.retry.backoff.ms"
 RETRY_BACKOFF_MAX: Final = "share.retry.backoff.max.ms"
 _BY_DURATION: Final = (
@@ -96,7 +98,7 @@ GROUP_SETTINGS: Final = table(
         check=_offset_reset,
     ),
     Setting(
-        "share.isolation.level",
+        ISOLATION_LEVEL,
         ConfigType.STRING,
         "read_uncommitted",
         "Whether the records of open and aborted transactions are delivered.",
@@ -128,7 +130,7 @@ GROUP_SETTINGS: Final = table(
         synonyms=("group.streams.assignors",),
     ),
     Setting(
-        "errors.deadletterqueue.topic.name",
+        DEAD_LETTER_TOPIC,
         ConfigType.STRING,
         "",
         "The dead-letter topic for records that a share group gives up on. If empty, there is none.",

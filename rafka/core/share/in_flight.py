@@ -29,6 +29,8 @@ class InFlightRange:
     """The number of records that were first delivered together with these."""
     is_rejected: bool = False
     """Whether a consumer has rejected the records."""
+    is_kept: bool = False
+    """Whether the lock's holder has asked that the records are not discarded after their last delivery."""
     released_at: int = 0
     """The time from which the pause before the next delivery is counted."""
     retry_at: int = 0

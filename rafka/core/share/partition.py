@@ -86,6 +86,8 @@ class FetchBudget:
     """The size from which an acquired range ends with the next batch."""
     is_record_limit: bool
     """Whether `records` is strict. Otherwise the last batch is acquired whole."""
+    keeps_failed: bool = False
+    """Whether the records stay available after their last delivery, unless they can become dead letters."""
     is_untouched: bool = True
     """Whether nothing is acquired yet. The first batch may exceed `size_bytes`."""
 
@@ -227,7 +229,7 @@ class SharePartition:
         # The split shortens `span` in place, so that it ends at `last`.
         self.in_flight.isolate(first, last)
         self.in_flight.set_state(span, ACQUIRED)
-        span.member_id = budget.member_id
+        span.member_id, span.is_kept = budget.member_id, budget.keeps_failed
         span.delivery_count += 1
         self._note(span, HistoryKind.DELIVERED)
         span.first_size = span.first_size or span.size
@@ -319,9 +321,12 @@ class SharePartition:
 
     def _release(self, span: InFlightRange, cause: HistoryKind, now: int) -> None:
         self._note(span, cause)
-        if span.delivery_count >= self.rules.delivery_count_limit:
+        is_last = span.delivery_count >= self.rules.delivery_count_limit
+        if is_last and (self.rules.has_dead_letter_queue or not span.is_kept):
             self._give_up(span)
         else:
+            if is_last:  # the last delivery is repeated until the group has a dead-letter topic
+                span.delivery_count -= 1
             self._change(span, AVAILABLE)
             span.released_at = now
             self._update_pause(span, now)

@@ -24,6 +24,10 @@ class ShareSession:
     group_id: str
     member_id: str
     conn: ConnId
+    wants_all_committed: bool = False
+    """Whether the member asks for `earliest` and `read_committed`, where the group has no settings of its own."""
+    keeps_failed: bool = False
+    """Whether the member asks that its records are not discarded for lack of a dead-letter topic."""
     epoch: int = 1
     """The epoch that the member's next request must have."""
     first_partition: int = -1
@@ -39,6 +43,7 @@ class ShareSessions:
     _by_group: dict[str, dict[str, ShareSession]] = field(factory=dict)
     _by_conn: dict[ConnId, dict[ShareSession, None]] = field(factory=dict)
     _by_tenant: Counter[str] = field(factory=Counter)
+    _wanting_all: Counter[str] = field(factory=Counter)
     count: int = 0
 
     def find(self, group_id: str, member_id: str) -> ShareSession | None:
@@ -49,24 +54,30 @@ class ShareSessions:
         """Return whether any member of a group has a session."""
         return group_id in self._by_group
 
+    def wants_all_committed(self, group_id: str) -> bool:
+        """Return whether any member of a group asks for that. All members share one view of a partition."""
+        return group_id in self._wanting_all
+
     def of_connection(self, conn: ConnId) -> list[ShareSession]:
         """Return the sessions that a connection opened."""
         return list(self._by_conn.get(conn, ()))
 
-    def open(self, group_id: str, member_id: str, conn: ConnId, limit: int) -> ShareSession | ErrorCode:
+    def open(self, session: ShareSession, limit: int) -> ShareSession | ErrorCode:
         """Open a session, in place of the member's previous one.
 
         `limit` is the maximum number of sessions for each tenant. All clients without a tenant count as one more
         tenant.
         """
-        previous = self.find(group_id, member_id)
+        group_id = session.group_id
+        previous = self.find(group_id, session.member_id)
         if previous is not None:
             self.close(previous)
         elif self._by_tenant[prefix_of(group_id)] >= limit:
             return ErrorCode.SHARE_SESSION_LIMIT_REACHED
-        session = ShareSession(group_id, member_id, conn)
-        self._by_group.setdefault(group_id, {})[member_id] = session
-        self._by_conn.setdefault(conn, {})[session] = None
+        self._by_group.setdefault(group_id, {})[session.member_id] = session
+        self._by_conn.setdefault(session.conn, {})[session] = None
+        if session.wants_all_committed:
+            self._wanting_all[group_id] += 1
         self._by_tenant[prefix_of(group_id)] += 1
         self.count += 1
         return session
@@ -87,6 +98,10 @@ class ShareSessions:
         """Remove an open session."""
         self.count -= 1
         self._by_tenant -= Counter([prefix_of(session.group_id)])
+        if session.wants_all_committed:
+            self._wanting_all[session.group_id] -= 1
+            if not self._wanting_all[session.group_id]:
+                del self._wanting_all[session.group_id]
         del self._by_group[session.group_id][session.member_id], self._by_conn[session.conn][session]
         if not self._by_group[session.group_id]:
             del self._by_group[session.group_id]

@@ -16,6 +16,8 @@ from rafka.core.types import Buffer, Piece
 if TYPE_CHECKING:
     from rafka.core.api.share_fetch_response import ShareFetchResponse
 
+_KEPT_FROM_DELIVERY_TAG = 10_000
+
 
 def encode_response(version: int, response: "ShareFetchResponse") -> list[Piece]:
     """Encode a response, with the partitions' records uncopied among the pieces."""
@@ -43,6 +45,10 @@ def encode_response(version: int, response: "ShareFetchResponse") -> list[Piece]
             _put_last_array(out, version, partition.acquired_records)
         out.append(0)
     _put_last_array(out, version, response.node_endpoints)
+    if response.kept_from_delivery:
+        out[-1] = 1  # the number of tagged fields
+        put_uvarint(out, _KEPT_FROM_DELIVERY_TAG)
+        out += pack(">Bi", 4, response.kept_from_delivery)
     return [*pieces, out]
 
 

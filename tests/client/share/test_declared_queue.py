@@ -22,7 +22,7 @@ from rafka.client import (
 from rafka.client.dead_letters import tracebacks
 from rafka.testing import WaitTimeout
 from tests.cli.command import CommandLine
-from tests.client.interfaces import QUICK_GROUPS, until
+from tests.client.interfaces import QUICK_GROUPS, take, until
 from tests.web.console.support import MARKUP, console_of
 
 
@@ -94,6 +94,60 @@ def test_the_command_in_a_refusal_makes_a_group_that_loses_no_job(live, own):
     with worker_of(live, own, **options):
         live.wait_for_jobs(own, own, skip_pauses=True)
     assert sorted(value for _, value in live.records(f"dlq.{own}")) == [b"first", b"last"]
+
+
+def test_a_share_consumer_reads_the_committed_records_from_before_its_start(live, own):
+    send_with_an_aborted_job(live, own)
+    with ShareConsumer(live.bootstrap, own, group_id=own, fetch_max_wait_ms=20) as consumer:
+        assert [record.value for record in take(consumer, 2)] == [b"first", b"last"]
+
+
+def start_without_settings(live, live_admin, group):
+    """Give a group offsets in the topic of its name."""
+    with ShareConsumer(live.bootstrap, group, group_id=group, fetch_max_wait_ms=20) as consumer:
+        until(lambda: consumer.poll(0.02) or len(live_admin.group_offsets(group)) == 2)
+
+
+@pytest.mark.parametrize(
+    ("settings", "expected"),
+    [
+        ({}, [b"first", b"last"]),
+        ({"share.isolation.level": "read_uncommitted"}, [b"first", b"cancelled", b"last"]),
+    ],
+)
+def test_an_undeclared_group_runs_aborted_jobs_only_by_choice(live, live_admin, own, settings, expected):
+    start_without_settings(live, live_admin, own)
+    live_admin.alter_configs(own, settings, GROUP)
+    send_with_an_aborted_job(live, own)
+    done = []
+    with worker_of(live, own, group_id=own, declare=False, handler=lambda job: done.append(job.value)):
+        live.wait_for_jobs(own, own)
+    assert done == expected
+
+
+@pytest.mark.parametrize("key", ["ada", "bob"], ids=["rejected", "exhausted"])
+def test_a_job_that_an_undeclared_group_would_discard_stops_every_worker_until_the_remedy(
+    live, live_admin, own, key
+):
+    start_without_settings(live, live_admin, own)
+    live_admin.alter_configs(own, {"share.delivery.count.limit": "2"}, GROUP)
+    live.produce(own, "job", key=key, partition=0)
+    for _ in range(3):
+        with pytest.raises(ClientError, match=f"{own}-0 at offset 0 has failed") as stop:
+            worker_of(live, own, group_id=own, declare=False).run()
+    CommandLine(live.bootstrap)(re.findall("`rafka (.*?)`", str(stop.value))[0])
+    with worker_of(live, own, group_id=own, declare=False):
+        live.wait_for_jobs(own, own)
+    assert live.records(f"dlq.{own}") == [(key.encode(), b"job")]
+
+
+def test_a_group_may_choose_to_discard_failed_jobs(live, live_admin, own):
+    start_without_settings(live, live_admin, own)
+    live_admin.alter_configs(own, {"errors.deadletterqueue.topic.name": ""}, GROUP)
+    live.produce(own, "job", partition=0)
+    with worker_of(live, own, group_id=own, declare=False):
+        live.wait_for_jobs(own, own)
+    assert live_admin.group_offsets(own)[own, 0] == 1
 
 
 def test_a_cluster_without_dead_letters_refuses_a_new_worker_that_expects_them():

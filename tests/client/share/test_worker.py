@@ -111,7 +111,8 @@ def test_a_waiting_worker_gets_every_job_of_a_later_topic_and_a_plain_consumer_d
     live, live_admin, own
 ):
     later, done = f"{own}-later", []
-    live_admin.alter_configs(later, AT_THE_END, kind=GROUP)
+    for group in (later, own):
+        live_admin.alter_configs(group, AT_THE_END, kind=GROUP)
     with (
         worker_of(live, later, done.append, declare=False),
         ShareConsumer(live.bootstrap, later, group_id=own, fetch_max_wait_ms=20) as consumer,

@@ -12,6 +12,7 @@ from rafka.core.node.script_pool import ScriptPool
 from rafka.core.record.compression import Codecs
 from rafka.core.shape import field, mutable
 from rafka.core.share.in_flight import InFlightRange
+from rafka.core.share.session import ShareSessions
 from rafka.core.share.state import SharePartitionKey
 from rafka.core.time_units import MS
 from rafka.core.types import MonoNs, Now
@@ -43,6 +44,7 @@ class ShareContext:
     brokers: BrokerClient
     codecs: Codecs
     history: HistoryStore
+    sessions: ShareSessions = field(factory=ShareSessions)
     counters: ShareCounters = field(factory=ShareCounters)
     pauses: dict[SharePartitionKey, list[InFlightRange]] = field(factory=dict)
     """The released ranges of share partitions that were unloaded, oldest first.
@@ -58,6 +60,11 @@ class ShareContext:
             SCANS_AT_ONCE,
             self.out.scheduler.task("share groups' reads", self.out.scheduler.old_reads),
         )
+
+    def reads_all_committed(self, group_id: str, setting: str) -> bool:
+        """Return whether a member's `wants_all_committed` replaces the default of a group's setting."""
+        is_wanted = self.sessions.wants_all_committed(group_id)
+        return is_wanted and setting not in self.image.group_configs.get(group_id, {})
 
     def remember_pauses(self, key: SharePartitionKey, released: list[InFlightRange]) -> None:
         """Keep a share partition's released ranges for its next load."""

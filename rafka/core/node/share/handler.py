@@ -22,6 +22,7 @@ from rafka.core.api.share_acknowledge_response import ShareAcknowledgeResponse
 from rafka.core.api.share_fetch_request import ShareFetchRequest
 from rafka.core.api.share_fetch_response import ShareFetchResponse
 from rafka.core.client_identity import ClientIdentity
+from rafka.core.config.group import ISOLATION_LEVEL
 from rafka.core.effects import Reply
 from rafka.core.errors import ErrorCode
 from rafka.core.events import Requested
@@ -39,7 +40,7 @@ from rafka.core.node.requests.leader_hints import LeaderHints
 from rafka.core.node.share.context import ShareContext
 from rafka.core.node.share.leader import SharePartitionLeader
 from rafka.core.node.share.manager import NOT_LEADER, SharePartitionManager
-from rafka.core.node.share.persister import delivery_rules
+from rafka.core.node.share.persister import delivery_rules, discards_unasked
 from rafka.core.node.share.responses import (
     SUCCESS,
     ShareOutcome,
@@ -189,9 +190,10 @@ class ShareFetchHandler:
         if (reason := _malformed(request, previous)) is not None:
             return ShareError(ErrorCode.INVALID_REQUEST, reason)
         if isinstance(request, ShareFetchRequest) and request.share_session_epoch == OPENING_EPOCH:
-            session = sessions.open(
-                group_id, member_id, event.conn, group_config(image, group_id).share_max_share_sessions
+            opened = ShareSession(
+                group_id, member_id, event.conn, request.wants_all_committed, request.keeps_failed
             )
+            session = sessions.open(opened, group_config(image, group_id).share_max_share_sessions)
         else:
             session = sessions.resume(group_id, member_id, request.share_session_epoch)
         if isinstance(session, ErrorCode):
@@ -307,12 +309,16 @@ class ShareFetchHandler:
             self._response_bytes_max(fetch, (sources[key] for key in sizes)),
             fetch.batch_size,
             fetch.share_acquire_mode == RECORD_LIMIT,
+            self._keeps_failed(delayed.session),
         )
         for key in sizes:
             if budget.records > 0 and (acquisition := sources[key].acquire(budget, now)).ranges:
                 delayed.outcomes.setdefault(key, ShareOutcome()).acquisition = acquisition
         has_acquired = not budget.is_untouched
         return None if has_acquired or must_respond else until
+
+    def _keeps_failed(self, session: ShareSession) -> bool:
+        return session.keeps_failed and discards_unasked(self.context.image, session.group_id)
 
     def _response_bytes_max(self, fetch: ShareFetchRequest, leaders: Iterable[SharePartitionLeader]) -> int:
         """Return a response's size limit, which is lower if records must be decrypted in memory, or memory is short."""
@@ -337,6 +343,7 @@ class ShareFetchHandler:
         denied, image = self._denied(delayed, keys, now), self.context.image
         rules = delivery_rules(image, session.group_id)
         is_committed = group_config(image, session.group_id).share_isolation_level == "read_committed"
+        is_committed = is_committed or self.context.reads_all_committed(session.group_id, ISOLATION_LEVEL)
         for key in keys:
             error = None if earlier is None else earlier[key].persister.error
             leader = denied.get(key[0]) or error or self.manager.load(session.group_id, key)
@@ -419,8 +426,11 @@ class ShareFetchHandler:
         build = (
             share_fetch_response if isinstance(event.body, ShareFetchRequest) else share_acknowledge_response
         )
-        lock_ms = group_config(self.context.image, session.group_id).share_record_lock_duration_ms
-        reply = Reply(event.conn, event.correlation, build(outcomes, self.manager.hints, lock_ms))
+        config = group_config(self.context.image, session.group_id)
+        response = build(outcomes, self.manager.hints, config.share_record_lock_duration_ms)
+        if isinstance(response, ShareFetchResponse) and self._keeps_failed(session):
+            response.kept_from_delivery = config.share_delivery_count_limit
+        reply = Reply(event.conn, event.correlation, response)
         if reads := _prepare_slices(reply.body, delayed):
             self._loaded.send(reply, reads, is_native=delayed.is_native)
         else:

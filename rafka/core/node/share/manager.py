@@ -36,11 +36,15 @@ class SharePartitionManager:
     hints: LeaderHints
     wake: Callable[[Mapping[Ticket, None]], None]
     """Makes waiting requests try again. A ticket is a request's number in the node's purgatory."""
-    sessions: ShareSessions = field(factory=ShareSessions)
     _by_partition: dict[Partition, dict[str, SharePartitionLeader]] = field(factory=dict)
     _by_group: dict[str, dict[SharePartitionLeader, None]] = field(factory=dict)
     _unstarted: deque[SharePartitionLeader] = field(factory=deque)
     """The share partitions whose load has not started yet."""
+
+    @property
+    def sessions(self) -> ShareSessions:
+        """The share sessions."""
+        return self.context.sessions
 
     def leaders(self) -> list[SharePartitionLeader]:
         """Return all share partitions."""

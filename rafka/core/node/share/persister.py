@@ -12,6 +12,7 @@ from rafka.core.api import read_share_group_state_request, write_share_group_sta
 from rafka.core.api.list_offsets_request import ListOffsetsPartition, ListOffsetsRequest, ListOffsetsTopic
 from rafka.core.api.list_offsets_response import ListOffsetsResponse
 from rafka.core.api.read_share_group_state_response import PartitionResult
+from rafka.core.config.group import DEAD_LETTER_TOPIC, OFFSET_RESET
 from rafka.core.coordinator.share.messages import (
     READ_STATE,
     RETRIABLE_STATE_ERRORS,
@@ -59,6 +60,12 @@ def delivery_rules(image: Image, group_id: str) -> DeliveryRules:
         config.share_retry_backoff_ms,
         config.share_retry_backoff_max_ms,
     )
+
+
+def discards_unasked(image: Image, group_id: str) -> bool:
+    """Return whether a group could have dead letters, and nobody has decided on them. An empty name is a decision."""
+    is_possible = image.features.get(SHARE_FEATURE, 0) >= _DEAD_LETTERS_FROM
+    return is_possible and DEAD_LETTER_TOPIC not in image.group_configs.get(group_id, {})
 
 
 @mutable(repr=False)
@@ -174,7 +181,9 @@ class StatePersister:
 
     def _look_up_start(self, now: Now) -> None:
         config = group_config(self.context.image, self.key.group_id)
-        timestamp = _TIMESTAMPS.get("latest" if self._is_past_end else config.share_auto_offset_reset)
+        reads_all = self.context.reads_all_committed(self.key.group_id, OFFSET_RESET)
+        start = "earliest" if reads_all else config.share_auto_offset_reset
+        timestamp = _TIMESTAMPS.get("latest" if self._is_past_end else start)
         if timestamp is None:
             timestamp = max(now.wall - config.share_auto_offset_reset_duration_ms, 0)
         partition = ListOffsetsPartition(

@@ -167,6 +167,7 @@ class ShareSubscription:
             max_records=records_max,
             batch_size=ACQUIRED_MAX,
             share_acquire_mode=RECORD_LIMIT,
+            wants_all_committed=True,
             topics=[FetchTopic(topic_id=self._topic_id, partitions=[part])],
         )
         self._command.ask(request, bind(self._acquired_by, not records_max))

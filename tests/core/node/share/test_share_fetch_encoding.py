@@ -8,7 +8,8 @@ from rafka.net.kafka.share_fetch import encode_response
 
 
 @pytest.mark.parametrize("version", fetch.ShareFetchResponse.VERSIONS)
-def test_every_field_is_encoded(version):
+@pytest.mark.parametrize("kept_from_delivery", [0, 12])
+def test_every_field_is_encoded(version, kept_from_delivery):
     full = fetch.PartitionData(
         partition_index=1,
         error_code=2,
@@ -28,5 +29,6 @@ def test_every_field_is_encoded(version):
         acquisition_lock_timeout_ms=11,
         responses=[topic] * 2,
         node_endpoints=[fetch.NodeEndpoint(host="h")],
+        kept_from_delivery=kept_from_delivery,
     )
     assert b"".join(encode_response(version, response)) == encode(response, version)
