@@ -8,7 +8,13 @@ import pytest
 import rafka.testing
 from rafka.client import Admin, Consumer
 from rafka.client.errors import TimedOut
+from rafka.client.reports.lineage.record import PIPELINE, ProgramRecord, register_program
+from rafka.web.clients import ClusterAccess
+from rafka.web.rest.app import rest_app
 from tests.cli.command import in_process
+from tests.results.shop import Shop, SqliteFile
+from tests.security.rights.scenes import Login
+from tests.web.support import served
 
 RETIRED = "strict.mode.enable"
 
@@ -90,3 +96,48 @@ def test_the_topics_of_the_registry_and_the_catalogues_need_force(run, topic):
     run(f"topic create {topic}")
     assert f"{topic} holds the" in run(f"topic delete {topic}", code=1)
     run(f"topic delete {topic} --force")
+
+
+def test_the_http_api_deletes_neither_an_internal_topic_nor_a_programs_input(tmp_path):
+    with (
+        rafka.testing.broker(topics={"orders": 1}) as broker,
+        Shop(broker, tmp_path) as shop,
+        served(rest_app(ClusterAccess(broker.bootstrap))) as http,
+    ):
+        shop.pipeline("report", "orders", shop.report.access)
+        for query in ("", "?force=true"):
+            refusal = http.delete(f"/v3/clusters/-/topics/__consumer_offsets{query}")
+            assert refusal.status_code == 403
+        harm = http.delete("/v3/clusters/-/topics/orders")
+        assert (harm.status_code, "read by pipeline report" in harm.text) == (403, True)
+        assert {"orders", "__consumer_offsets"} <= set(shop.admin.list_topics(internal=True))
+        assert http.delete("/v3/clusters/-/topics/orders?force=true").status_code == 204
+        shop.command(*shlex.split(advice_in(refusal.text)))
+
+
+def test_a_rebuild_does_not_take_a_hidden_view_that_has_not_run_for_an_empty_topic(secure, run, tmp_path):
+    run("topic create sold --config cleanup.policy=compact")
+    run("""produce sold '{"id": 1}' --key 1""")
+    run("sql 'CREATE MATERIALIZED VIEW sum_sold AS SELECT id, count(*) AS n FROM latest(sold) GROUP BY id'")
+    report = SqliteFile(tmp_path / "report.db")
+    report.run(
+        "CREATE TABLE sum_sold (id INTEGER PRIMARY KEY, n INTEGER); INSERT INTO sum_sold VALUES (1, 1)"
+    )
+    file = tmp_path / "sums.toml"
+    file.write_text(
+        f'source = {{type = "topic", topic = "sum_sold"}}\n'
+        f'sink = {{type = "sqlite", path = "{tmp_path / "report.db"}", table = "sum_sold"}}'
+    )
+    record = ProgramRecord(kind=PIPELINE, state="stopped", inputs=("sum_sold",), sink="sqlite")
+    with Login(secure, "admin", tmp_path) as login:
+        admin = login.admin
+        admin.perform(
+            lambda cluster: register_program(cluster.topology, "connect-sums", record), "registering"
+        )
+    run("acl add --for ida read,describe-configs sum_sold")
+    run("acl add --for ida all group:connect-sums --prefix")
+    assert "cannot see whether it is a view" in run(f"rebuild {file}", user="ida", code=1)
+    assert report.rows("sum_sold") == [(1, 1)]
+    assert "the view sum_sold has not run yet" in run(f"rebuild {file}", code=1)
+    run(f"rebuild {file} --allow-loss", user="ida")
+    assert report.rows("sum_sold") == []

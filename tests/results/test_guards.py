@@ -196,7 +196,7 @@ def test_a_stopped_sink_is_not_emptied_because_its_topic_was_created_again(shop)
     run_sink(shop)
     recreate(shop)
     shop.pipeline("report", "items", shop.report.access)
-    assert "items was deleted and created again" in refusal(shop, "report")
+    assert "items may have been deleted and created again" in refusal(shop, "report")
 
 
 def test_accepting_a_recreated_topic_does_not_let_a_rebuild_delete_its_earlier_rows(shop):
@@ -209,7 +209,7 @@ def test_accepting_a_recreated_topic_does_not_let_a_rebuild_delete_its_earlier_r
     shop.write("items", {9: {"n": 1}})
     run()
     shop.command("lineage", "--accept", "report")
-    assert "items was deleted and created again" in refusal(shop, "report")
+    assert "items may have been deleted and created again" in refusal(shop, "report")
 
 
 @pytest.mark.parametrize(

@@ -1,7 +1,6 @@
 """Checks a backup's choice of topics against the programs that use them, and adds those programs' own topics."""
 
 from collections.abc import Mapping
-from contextlib import suppress
 
 from rafka.cli.broker.configs import ConfigTarget, describe
 from rafka.cli.lineage import known_lineage
@@ -16,11 +15,10 @@ from rafka.operations.results.harm import harm_of_partial_backup, state_patterns
 
 
 def stored_choice(bootstrap: str) -> dict[str, str]:
-    """Return the cluster's patterns by the names of their settings, or none if they cannot be read."""
-    with suppress(RafkaError), BrokerConnection(bootstrap) as connection:
+    """Return the cluster's patterns by the names of their settings."""
+    with BrokerConnection(bootstrap) as connection:
         settings = describe(connection, ConfigTarget(BROKER, ""), [BACKUP_INCLUDE, BACKUP_EXCLUDE])
-        return {setting.name: setting.value for setting in settings if setting.value}
-    return {}
+    return {setting.name: setting.value for setting in settings if setting.value}
 
 
 def harm_of_choice(bootstrap: str, settings: Mapping[str, str]) -> list[str]:
@@ -42,6 +40,6 @@ def topics_with_programs(bootstrap: str, settings: Mapping[str, str]) -> str:
     except PatternError:
         return chosen
     graph = known_lineage(bootstrap)
-    for subject, reason in graph.gaps.items():
-        raise RafkaError(f"--with-programs cannot find all programs ({subject}: {reason})")
+    if graph.caveats:
+        raise RafkaError(f"--with-programs cannot find all programs: {graph.caveats[0]}")
     return ",".join(dict.fromkeys([*entries(chosen), *state_patterns(graph, is_backed_up)]))

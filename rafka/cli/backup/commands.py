@@ -7,6 +7,7 @@ identified by its source id.
 """
 
 import time
+from contextlib import suppress
 from typing import Final
 
 import click
@@ -140,7 +141,7 @@ def enable(  # noqa: PLR0913
         if topics is not None or exclude_topics is not None:
             from rafka.cli.backup.choice import harm_of_choice, stored_choice, topics_with_programs
 
-            stored = stored_choice(bootstrap)
+            stored = stored_choice(bootstrap) if with_programs or not force else {}
             if with_programs:
                 changes[store.BACKUP_INCLUDE] = topics_with_programs(bootstrap, stored | changes)
             if not force:
@@ -199,8 +200,9 @@ def status(ctx: click.Context, *, wait_s: float, bootstrap: str, as_json: bool) 
             from rafka.cli.backup.choice import harm_of_choice, stored_choice
 
             # Programs may have been added since the topics were chosen.
-            for harm in harm_of_choice(bootstrap, stored_choice(bootstrap)):
-                click.echo(printable(f"warning: {harm}"), err=True)
+            with suppress(RafkaError):  # the user may not see the choice
+                for harm in harm_of_choice(bootstrap, stored_choice(bootstrap)):
+                    click.echo(printable(f"warning: {harm}"), err=True)
     is_current = response.is_enabled and response.point_ms >= 0 and not is_late(response)
     ctx.exit(0 if is_current and not response.store_problem and not response.gap_count else 1)
 

@@ -46,7 +46,7 @@ from rafka.core.types import REMOVAL_OFFSET
 from rafka.formats.units import counted
 from rafka.operations.erasure.programs import group_of
 from rafka.operations.progress import ProgressFactory
-from rafka.operations.results.inputs import note_inputs, replaced_inputs, unfilled_views
+from rafka.operations.results.inputs import note_inputs, replaced_inputs, unfilled_inputs
 from rafka.operations.results.model import (
     REJECTED,
     ComparisonOutcome,
@@ -159,7 +159,9 @@ class SinkResult:
             elif topic in trimmed and ("delete" in policy or not writers_of(self._graph, topic)):
                 losses.append(f"{topic} no longer has its oldest records, whose rows may be in the table")
             elif topic in replaced and not writers_of(self._graph, topic):
-                losses.append(f"{topic} was deleted and created again, so its earlier records are gone")
+                losses.append(
+                    f"{topic} may have been deleted and created again, so that its earlier records are gone"
+                )
             elif "compact" in policy and self._may_revive_rows(topic, ranges):
                 losses.append(moved_keys_text(topic))
         if self._reads.start == "latest":
@@ -167,11 +169,8 @@ class SinkResult:
                 'with start = "latest", the sink has left out the records from before its first start'
             )
         unchanged = [topic for topic in topics if topic not in rebuilt_topics]
-        losses += [
-            f"the view {view} has not run yet"
-            for view in unfilled_views(self._session, self._graph, unchanged)
-        ]
-        if self._has_run() and self._task.pipeline not in dict(self._database_writers()):
+        losses += unfilled_inputs(self._session, self._graph, unchanged)
+        if self._may_have_run() and self._task.pipeline not in dict(self._database_writers()):
             losses.append(
                 "the database has none of the sink's offsets, so the file may name another database"
             )
@@ -197,10 +196,10 @@ class SinkResult:
         ]
         return marked + replaced_inputs(self._session, self._graph, self._program, topics)
 
-    def _has_run(self) -> bool:
+    def _may_have_run(self) -> bool:
         with suppress(NotAuthorized):
             return any(self._session.admin.group_offsets(f"connect-{self._task.pipeline}").values())
-        return False
+        return True
 
     def _has_database(self) -> bool:
         return bool(self._task.instantiate(ConnectorContext(self._task.pipeline)).has_database())
@@ -453,7 +452,8 @@ class SinkResult:
         if self._task.definition and self._program.state in ENDED:
             self._session.perform(note_definition, group_of(self._program), self._task.definition)
         if self._replaced_inputs():
-            note_inputs(self._session, self._program, self._reads.topic)
+            with suppress(NotAuthorized):
+                note_inputs(self._session, self._program, self._reads.topic)
         if replay.rejections:
             remarks.append(self._rejection_text(replay))
         return "; ".join(remarks)

@@ -188,7 +188,9 @@ class QueryEraser:
     def _legal_hold(self) -> str:
         """Return a sentence about a hold on one of the query's own topics, or "" if none is held."""
         for topic in (self._graph.nodes[edge.target].name for edge in self._graph.outgoing(self._node.id)):
-            if self._catalog.settings(topic).get(LEGAL_HOLD) not in ("false", None):
+            if not (settings := self._catalog.settings(topic)):
+                return f"{topic} may be under a legal hold: get DescribeConfigs on it, and {AGAIN}"
+            if settings.get(LEGAL_HOLD) not in ("false", None):
                 return f"{topic} is under a legal hold: have the hold lifted, and {AGAIN}"
         return ""
 

@@ -1,7 +1,6 @@
 """Finds out whether a program's input topics still have all that its result was made from."""
 
 from collections.abc import Collection, Iterator, Mapping
-from contextlib import suppress
 
 import attrs
 
@@ -9,10 +8,9 @@ from rafka.client.errors import NotAuthorized
 from rafka.client.reports.lineage.divergence import ContinuityRecord, change_continuity, read_continuity
 from rafka.client.reports.lineage.graph import VIEW, LineageGraph, LineageNode
 from rafka.client.reports.lineage.record import look_up_tags
-from rafka.core.errors import RafkaError
 from rafka.operations.erasure.programs import group_of
 from rafka.operations.results.programs import writers_of
-from rafka.operations.results.reading import stored_ranges
+from rafka.operations.results.reading import committed_batches, stored_ranges
 from rafka.operations.session import ClusterSession
 
 
@@ -30,7 +28,7 @@ def replaced_inputs(
             lambda cluster: read_continuity(cluster.topology, group_of(program)), "the first inputs"
         )
     except NotAuthorized:
-        return []
+        return [topic for topic in sorted(inputs) if not writers_of(graph, topic)]
     first_inputs = record.whole_inputs
     names = session.perform(look_up_tags)
     if all(tag in names for tag in first_inputs):
@@ -51,11 +49,27 @@ def note_inputs(session: ClusterSession, program: LineageNode, inputs: Collectio
     session.perform(change_continuity, group_of(program), sorted(inputs), with_inputs)
 
 
-def unfilled_views(session: ClusterSession, graph: LineageGraph, inputs: Collection[str]) -> Iterator[str]:
-    """Yield the views among some topics that have processed none of their sources' records yet."""
+def unfilled_inputs(session: ClusterSession, graph: LineageGraph, inputs: Collection[str]) -> Iterator[str]:
+    """Yield a sentence for each input that a view has yet to fill, or of which the user cannot tell that."""
     for topic in inputs:
-        for view in (writer for writer in writers_of(graph, topic) if writer.kind == VIEW):
-            with suppress(RafkaError):  # the view's group and sources may be hidden from this user
-                has_input = any(stored_ranges(session, graph.input_topics(view.id)).values())
-                if has_input and not session.admin.group_offsets(group_of(view)):
-                    yield topic
+        writers = writers_of(graph, topic)
+        views = [writer for writer in writers if writer.kind == VIEW]
+        if any(_has_not_run(session, graph, view) for view in views):
+            yield f"the view {topic} has not run yet"
+        elif (views or not writers) and graph.caveats and _is_empty(session, topic):
+            # A view that has never run is only in its catalogue, and its sources may be hidden too.
+            yield f"{topic} is empty, and you cannot see whether it is a view that has not run yet"
+
+
+def _has_not_run(session: ClusterSession, graph: LineageGraph, view: LineageNode) -> bool:
+    """Whether a view is known to have processed none of its sources' records."""
+    try:
+        has_input = any(stored_ranges(session, graph.input_topics(view.id)).values())
+        return has_input and not session.admin.group_offsets(group_of(view))
+    except NotAuthorized:
+        return False
+
+
+def _is_empty(session: ClusterSession, topic: str) -> bool:
+    ranges = stored_ranges(session, [topic])
+    return not any(any(committed_batches(session, *stored)) for stored in ranges.items())

@@ -40,6 +40,7 @@ from rafka.operations.results.model import (
 )
 from rafka.operations.results.programs import (
     current_lineage,
+    failures_text,
     named_program,
     output_topics,
     with_dependents,
@@ -114,6 +115,8 @@ def rebuild_result(
     """Rebuild the result of the named program and its dependents. A RafkaError means that nothing was changed."""
     graph = current_lineage(session)
     first = named_program(graph, name)
+    if graph.failures and not choices.allows_loss:
+        raise MissingInput([f"{failures_text(graph)}, so try again"])
     checked, losses = _check(graph, with_dependents(graph, first), open_result)
     losses += _lost_inputs(graph, first)
     if losses and not choices.allows_loss:

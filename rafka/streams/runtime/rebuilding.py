@@ -35,7 +35,7 @@ from rafka.core.security.acl.model import AclOperation
 from rafka.formats.units import counted
 from rafka.operations.progress import OperationProgress, ProgressFactory
 from rafka.operations.results.difference import TopicDifference, switch_timeout_ms
-from rafka.operations.results.inputs import is_trimmed, note_inputs, replaced_inputs
+from rafka.operations.results.inputs import is_trimmed, note_inputs, replaced_inputs, unfilled_inputs
 from rafka.operations.results.model import ComparisonOutcome, UnsupportedResult
 from rafka.operations.results.moved_keys import has_moved_keys, moved_keys_text
 from rafka.operations.results.programs import output_topics, writers_of
@@ -143,6 +143,8 @@ class ApplicationResult:
             f"{topic} may have been deleted and created again, so that its earlier records are gone"
             for topic in replaced_inputs(self._session, self._graph, self._program, self._inputs)
         ]
+        unchanged = sorted(self._inputs.difference(self._outputs, rebuilt_topics))
+        losses += unfilled_inputs(self._session, self._graph, unchanged)
         for topic in self._outputs:
             if topic in self._staged:
                 others = [
