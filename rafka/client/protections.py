@@ -148,14 +148,21 @@ def need_own_access(topology: Topology, inputs: Sequence[str], outputs: Sequence
 def need_encrypted_outputs(topology: Topology, inputs: Sequence[str], outputs: Sequence[str]) -> Steps[None]:
     """Raise UnsafeChange if an existing output would store the data of an encrypted input in plain text."""
     protections = yield from look_up_protections(topology, [*inputs, *outputs])
+    refuse(plain_outputs(protections, inputs, outputs))
+
+
+def plain_outputs(
+    protections: Mapping[str, TopicProtections], inputs: Sequence[str], outputs: Sequence[str]
+) -> list[str]:
+    """Describe each existing output that would store the data of an encrypted input in plain text."""
     encrypted = [name for name in inputs if name in protections and protections[name].is_encrypted]
     plain = [name for name in outputs if name in protections and not protections[name].is_encrypted]
-    refuse([unencrypted_text(name, encrypted[0]) for name in plain if encrypted])
+    return [unencrypted_text(name, encrypted[0]) for name in dict.fromkeys(plain) if encrypted]
 
 
 def unencrypted_text(topic: str, origin: str) -> str:
     """Describe a topic that stores the data of an encrypted origin in plain text, and name the remedy."""
     return (
         f"{topic} is not encrypted, but gets data from the encrypted topic {origin}: run `rafka topic config {topic}"
-        f" --set encryption.key=KEY` with the key of {origin}"
+        f" --set encryption.key=KEY`"
     )

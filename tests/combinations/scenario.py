@@ -43,7 +43,7 @@ SETTINGS_OF = {
     TopicKind.DISKLESS: {"diskless.enable": "true"},
     TopicKind.ENCRYPTED: {"encryption.key": "first"},
     TopicKind.RECEIPTS: {"receipts": "on"},
-    TopicKind.HELD: {"legal.hold": "true"},
+    TopicKind.HELD: {"legal.hold": "no-erasure"},
 }
 NOT_IN_SETTINGS = {TopicKind.FORK, TopicKind.TENANT, TopicKind.BOUNDED}
 BOUNDS = {"topic.ceilings": "retention.ms:2592000000,max.message.bytes:2000000"}

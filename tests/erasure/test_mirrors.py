@@ -40,7 +40,7 @@ def test_a_legal_hold_at_the_mirror_keeps_its_records_and_is_reported():
     east.write("t", (b"ada", b"planted"))
     west.follow(east)
     west.has("t", 1)
-    west.admin("alter_configs", "t", {"legal.hold": "true"})
+    west.admin("alter_configs", "t", {"legal.hold": "no-erasure"})
     east.script(erase_keys, "t", [b"ada"])
     west.until(lambda: any("legal hold" in one for one in west.status().problems))
     assert west.values("t") == [b"planted"]

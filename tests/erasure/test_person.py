@@ -69,7 +69,7 @@ def test_a_held_topic_does_not_keep_the_other_topics_from_being_erased(erasing):
     for topic in ("held", "free"):
         fill(erasing, topic, [(b"k", b"v")])
     with Admin(erasing.broker.bootstrap) as admin:
-        admin.alter_configs("held", {"legal.hold": "true"})
+        admin.alter_configs("held", {"legal.hold": "no-erasure"})
     erasing.run("erase", "held", "--key", "k", code=1)
     assert "hold" in erasing.remaining("held", "free", "--key", "k", code=3)["topic held"]
     assert (erasing.values("held"), erasing.values("free")) == (["v"], [])

@@ -149,7 +149,7 @@ def test_no_related_cluster_erases_what_a_legal_hold_protects(tmp_path):
     store.restore_first_as("staging")
     with store.broker("first") as first:
         first.create_topic("other", 1)
-        run("topic", "config", "people", "--set", "legal.hold=true", "-b", first.bootstrap)
+        run("topic", "config", "people", "--set", "legal.hold=no-erasure", "-b", first.bootstrap)
         erase(first, "anyone", "other")  # it waits for a restore point
     with store.broker("staging") as staging:
         store.back_up(staging)

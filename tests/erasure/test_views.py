@@ -134,7 +134,7 @@ def test_a_view_is_not_rebuilt_while_one_of_its_sources_has_the_person(erasing):
         order(erasing, topic, "u7")
     query = "SELECT seats.buyer FROM latest(seats) AS seats JOIN latest(fares) AS fares ON seats.buyer = fares.buyer"
     erasing.run("sql", f"CREATE MATERIALIZED VIEW booked AS {query}")
-    erasing.run("topic", "config", "fares", "--set", "legal.hold=true")
+    erasing.run("topic", "config", "fares", "--set", "legal.hold=no-erasure")
     assert "after fares" in erasing.remaining("seats", "fares", "--key", "u7", code=3)["view booked"]
 
 

@@ -15,7 +15,7 @@ from tests.mirrors.released_site import Installation, ReleasedSite
 pytestmark = pytest.mark.simulator
 
 FIRST_KEY = "first=" + "a" * 64
-ENCRYPTED, HELD = {"encryption.key": "first"}, {"legal.hold": "true"}
+ENCRYPTED, HELD = {"encryption.key": "first"}, {"legal.hold": "no-erasure"}
 
 
 def source_and_target(topic_settings, target_settings):
@@ -61,7 +61,7 @@ def test_a_target_without_the_key_copies_nothing_until_the_operator_chooses():
     assert (west.status().problems, west.status().notices) == ([], [])
 
 
-def test_a_mirror_without_the_mark_still_copies_new_topics_without_the_key():
+def test_a_mirror_of_an_old_release_needs_the_key_too():
     (east,) = sites(1, encryption_keys=FIRST_KEY)
     installation = Installation(created_by=200)
     east.world.add_cluster(
@@ -74,13 +74,12 @@ def test_a_mirror_without_the_mark_still_copies_new_topics_without_the_key():
     west.follow(east)  # repeating the creation changes nothing
     east.admin("create_topic", "t", configs=ENCRYPTED)
     east.write("t", b"card number")
-    west.has("t", 1)
-    west.until(lambda: any("encryption.key of t stays behind" in notice for notice in west.status().notices))
-    assert not west.status().problems
+    west.until(lambda: any("To copy it unencrypted" in problem for problem in west.status().problems))
+    assert "t" not in west.admin("list_topics")
 
 
 @pytest.mark.parametrize("has_key", [True, False])
-def test_an_existing_copy_is_encrypted_or_reported_and_goes_on_either_way(has_key):
+def test_an_existing_copy_is_encrypted_or_stops_until_the_operator_chooses(has_key):
     east, west = source_and_target({}, {"encryption.keys": FIRST_KEY} if has_key else {})
     west.has("t", 1)
     east.admin("alter_configs", "t", ENCRYPTED | {"retention.bytes": "5000"})
@@ -88,9 +87,14 @@ def test_an_existing_copy_is_encrypted_or_reported_and_goes_on_either_way(has_ke
     west.world.pass_time(500)
     is_reported = any("encryption.key of t stays behind" in notice for notice in west.status().notices)
     assert ("encryption.key" in overrides(west), is_reported) == (has_key, not has_key)
-    east.write("t", b"later")
+    east.write("t", b"later secret")
+    west.world.pass_time(5000)
+    assert not any(inode and b"later secret" in inode.data for inode in west.hosts[0].disk.files.values())
+    if not has_key:
+        assert any("encrypted only at the source" in problem for problem in west.status().problems)
+        exclude(west, "encryption.key")
     west.drive(promote("m"), east)
-    assert west.values("t") == [b"card number", b"later"]
+    assert west.values("t") == [b"card number", b"later secret"]
 
 
 def test_a_hold_that_is_placed_just_before_a_promotion_protects_the_promoted_topic():
@@ -112,7 +116,7 @@ def test_the_source_lifts_its_own_hold_but_not_the_targets():
     east.script(erase_keys, "t", [b"ada"])
     west.until(lambda: "legal.hold" not in overrides(west) and west.values("t") == [])
     west.admin("alter_configs", "t", HELD)
-    for hold, retention in (("true", "5000"), ("false", "6000")):
+    for hold, retention in (("no-erasure", "5000"), ("false", "6000")):
         east.admin("alter_configs", "t", {"legal.hold": hold, "retention.bytes": retention})
         west.until(lambda retention=retention: overrides(west).get("retention.bytes") == retention)
         assert overrides(west)["legal.hold"] == "true"

@@ -24,7 +24,7 @@ def new_entries(metadata):
 
 
 def test_a_copy_gets_its_history_and_its_hold_without_finalize():
-    east, west = mirrored(configs={"legal.hold": "true"})
+    east, west = mirrored(configs={"legal.hold": "no-erasure"})
     north = unfinalized(east.world, 200)
     north.follow(west)
     north.has("t", 2)

@@ -59,7 +59,7 @@ def test_records_move_to_the_store_and_a_new_replica_copies_only_the_tail(tmp_pa
         assert read(cluster.bootstrap, len(committed)) == (committed, 50)
 
         assert len(objects()) >= 2
-        in_process("topic", "config", "t", "--set", "legal.hold=true", "-b", cluster.bootstrap)
+        in_process("topic", "config", "t", "--set", "legal.hold=no-erasure", "-b", cluster.bootstrap)
         forked = in_process("topic", "fork", "t", "f", "-r", "3", "-b", cluster.bootstrap)
         assert forked.stdout.startswith("forked t to f with 1 partition(s)"), forked.stderr
         assert "f does not get these settings of t: legal.hold" in forked.stderr

@@ -271,7 +271,7 @@ def test_a_topic_is_undeleted_with_its_offsets_and_groups(site):
                 "diskless.enable=true",
                 "receipts=on",
                 "cleanup.policy=compact",
-                "legal.hold=true",
+                "legal.hold=no-erasure",
             )
         ),
     ],

@@ -5,6 +5,7 @@ import click
 from rafka.cli.broker import configs
 from rafka.cli.command import Command
 from rafka.cli.options import suggested, with_broker
+from rafka.core.config.security.encryption import ENCRYPTION_KEY
 
 
 @click.command(
@@ -25,4 +26,12 @@ def config(
 
     All changes of one command are applied together or not at all.
     """
+    if key := configs.read_changes(pairs, keys).get(ENCRYPTION_KEY):
+        from rafka.cli.network.pool import ConnectionPool
+        from rafka.cli.network.scripts import perform
+        from rafka.client.reports.coverage import copies_left_plain
+        from rafka.client.safety import refuse
+
+        with ConnectionPool(bootstrap, []) as cluster:
+            refuse(perform(cluster, copies_left_plain, {name: key}))
     configs.show_or_change(bootstrap, configs.ConfigTarget(configs.TOPIC, name), pairs, keys, as_json=as_json)

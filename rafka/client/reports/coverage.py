@@ -1,11 +1,14 @@
 """Reports on the topics that a user may not see, and on derived topics that lack their origins' protections."""
 
-from collections.abc import Iterator
+from collections.abc import Iterator, Mapping
 
 from rafka.client.admin_requests import describe_log_dirs_request
 from rafka.client.network.discovery import fetch_metadata
 from rafka.client.network.topology import Topology
+from rafka.client.protections import look_up_protections
 from rafka.client.reports.lineage.graph import TOPIC, LineageGraph, reachable, topic_node_id
+from rafka.client.reports.lineage.report import describe_lineage
+from rafka.client.reports.lineage.survey import LineageDetail
 from rafka.client.reports.probes.prober import BrokerProber
 from rafka.client.script import Steps, call
 from rafka.core.api.describe_cluster_request import DescribeClusterRequest
@@ -13,6 +16,7 @@ from rafka.core.api.describe_cluster_response import DescribeClusterResponse
 from rafka.core.api.describe_log_dirs_response import DescribeLogDirsResponse
 from rafka.core.errors import ErrorCode
 from rafka.core.security.acl.model import AclOperation, is_allowed
+from rafka.net.compression import Compression
 
 
 def hidden_topics(topology: Topology, prefix: str) -> Steps[list[str]]:
@@ -46,6 +50,36 @@ def all_origins(topic: str, graph: LineageGraph) -> list[str]:
                 yield from graph.input_topics(writer.id)
 
     return reachable([topic], direct_origins)[1:]
+
+
+def copies_left_plain(topology: Topology, keys: Mapping[str, str]) -> Steps[list[str]]:
+    """Describe the copies that would stay in plain text if some topics got these keys, the farthest copy first.
+
+    The controller encrypts the derived topics. It does not know those that existed before their programs.
+    """
+    protections = yield from look_up_protections(topology, keys)
+    newly_encrypted = [name for name, protection in protections.items() if not protection.is_encrypted]
+    if not newly_encrypted:
+        return []
+    graph = yield from describe_lineage(topology, Compression(), 0, LineageDetail.EDGES)
+    # A copy that also feeds its origin could never be encrypted first.
+    upstream = {origin for name in newly_encrypted for origin in all_origins(name, graph)}
+    copies = []
+    for name, protection in graph.protections.items():
+        if (
+            protection.is_encrypted
+            or name in upstream
+            or not keys.keys().isdisjoint([name, *protection.origins])
+        ):
+            continue
+        origins = all_origins(name, graph)
+        if origin := min(set(origins).intersection(newly_encrypted), default=""):
+            copies.append((-len(origins), name, origin))
+    return [
+        f"{name} gets data from {origin}, and would stay unencrypted: first run `rafka topic config {name} --set"
+        f" encryption.key={keys[origin]}`"
+        for _, name, origin in sorted(copies)
+    ]
 
 
 def unencrypted_copies(graph: LineageGraph) -> dict[str, str]:

@@ -36,7 +36,12 @@ RECEIPTS = "receipts"
 READ_ONLY = "read.only"
 LEGAL_HOLD = "legal.hold"
 PRESERVE = "preserve"
-"""The value of LEGAL_HOLD that stops every deletion of records. The value true stops only erasures."""
+"""The value of LEGAL_HOLD that stops every deletion of records."""
+NO_ERASURE = "no-erasure"
+"""The value of LEGAL_HOLD that stops only erasures.
+
+It is stored and described as true, which the previous release's brokers and mirrors understand.
+"""
 MIRROR_NAME, MIRROR_STATE = "mirror.name", "mirror.state"
 MIRROR_SOURCE, MIRROR_ORIGINS = "mirror.source.topic.id", "mirror.origins"
 MIRROR_DRILL = "mirror.drill"
@@ -201,8 +206,9 @@ TOPIC_SETTINGS: dict[str, Setting] = table(
         ConfigType.BOOLEAN,
         "false",
         "With preserve, no record is deleted: retention and compaction stop, and `rafka erase`, trims and the "
-        "topic's deletion are refused. With true, only `rafka erase` is refused. Rafka only.",
-        choices=("false", "true", PRESERVE),
+        "topic's deletion are refused. With no-erasure, only `rafka erase` is refused. That kind is shown as true, "
+        "which cannot place a hold. Rafka only.",
+        choices=("false", "true", NO_ERASURE, PRESERVE),
     ),
     Setting(
         "local.retention.bytes",
@@ -457,7 +463,12 @@ def check_together(own: Mapping[str, str], effective: Mapping[str, str]) -> None
 
 def is_held(settings: Mapping[str, str]) -> bool:
     """Return whether a topic is under either kind of legal hold."""
-    return settings.get(LEGAL_HOLD) in ("true", PRESERVE)
+    return settings.get(LEGAL_HOLD) in ("true", NO_ERASURE, PRESERVE)
+
+
+def with_named_hold(settings: Mapping[str, str]) -> dict[str, str]:
+    """Return stored settings as a request must give them to place their legal hold on another topic."""
+    return {**settings, LEGAL_HOLD: NO_ERASURE} if settings.get(LEGAL_HOLD) == "true" else dict(settings)
 
 
 def is_preserved(settings: Mapping[str, str]) -> bool:

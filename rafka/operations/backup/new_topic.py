@@ -22,7 +22,7 @@ from rafka.core.config.log import DECOMPRESSED_BYTES_MAX, INT64_MAX
 from rafka.core.config.remote.tiering import DISKLESS, IS_TIERED, is_diskless, is_tiered
 from rafka.core.config.restoring import RESTORE_MARK, RestoreMark
 from rafka.core.config.setting import INT32_MAX, entries
-from rafka.core.config.topic import LEGAL_HOLD, RECEIPTS, SCHEMA_VALIDATION
+from rafka.core.config.topic import LEGAL_HOLD, RECEIPTS, SCHEMA_VALIDATION, with_named_hold
 from rafka.core.config.transfers import TRANSFERS, SettingFate
 from rafka.core.errors import ErrorCode, RafkaError
 from rafka.core.metadata.capabilities import CLOSED_RESTORES
@@ -230,7 +230,7 @@ class NewTopic:
         settings = {name: text for name, text in self.own.items() if name not in first_settings}
         if settings.pop(DISKLESS, "false") == "true":
             settings[IS_TIERED] = "true"
-        return settings
+        return with_named_hold(settings)
 
 
 def _refuses_mark(error: BrokerError) -> bool:

@@ -6,7 +6,9 @@ from rafka.client import configs
 from rafka.client.admin import BROKER, TOPIC
 from rafka.client.admin_requests import SettingStep
 from rafka.client.configs import DELETE, SET, check_as, describe_configs
+from rafka.client.reports.coverage import copies_left_plain
 from rafka.client.reports.descriptions import DEFAULT_SOURCE
+from rafka.core.config.security.encryption import ENCRYPTION_KEY
 from rafka.formats.http_error import HttpError
 from rafka.formats.json_fields import JsonObject, json_object, optional, required
 from rafka.formats.strict_json import dump_json
@@ -89,13 +91,19 @@ async def _alter(call: RestCall, changes: list[JsonObject], *, is_trial: bool = 
         if (operation := _OPERATIONS.get(optional(change, "operation", str) or "SET")) is None:
             raise HttpError(422, "The operation must be SET or DELETE.")
         steps.append(SettingStep(short(required(change, "name", str)), operation, setting_text(change)))
+    admin = call.caller.admin
+    key = next((step.value for step in steps if step.name == ENCRYPTION_KEY), None)
+    if key and owner.resource_type == TOPIC:
+        check_copies = copies_left_plain(admin.topology, {owner.name: key})
+        if copies := await admin.run(check_copies, "checking the topic's copies"):
+            raise HttpError(403, f"{'; '.join(copies)}.")
     script = configs.alter_configs(
         {(owner.resource_type, owner.name): steps},
         on_refusal=check_as(owner.name or "all brokers"),
         node=owner.node,
         validate_only=is_trial,
     )
-    await call.caller.admin.run(script, "altering the settings")
+    await admin.run(script, "altering the settings")
 
 
 async def _configs(call: RestCall, names: list[str] | None) -> list[JsonObject]:

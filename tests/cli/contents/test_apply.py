@@ -138,7 +138,7 @@ def test_pruning_leaves_what_others_have_put_on_a_topic_or_the_cluster(tmp_path)
             'prefixes = [""]\n[cluster]\n[topics.t.settings]\nmin.cleanable.dirty.ratio = "0.12345678901234567890"'
         )
         assert team.converge("--prune") == ["create topic t"]
-        team.run("topic", "config", "t", "--set", "legal.hold=true")
+        team.run("topic", "config", "t", "--set", "legal.hold=no-erasure")
         team.run("broker", "config", "--set", "min.insync.racks.limit=1")
         assert team("plan", "--prune") == {"actions": [], "kept": [], "problems": []}
         exported = team.run("export").stdout

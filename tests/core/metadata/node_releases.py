@@ -24,7 +24,7 @@ SWITCHES = {
     "schema checks": ("t", TOPIC, "confluent.key.schema.validation", "true"),
     "encryption": ("t", TOPIC, "encryption.key", "k"),
     "bounds": ("", BROKER, "topic.floors", "partitions:1"),
-    "legal holds": ("t", TOPIC, "legal.hold", "true"),
+    "legal holds": ("t", TOPIC, "legal.hold", "no-erasure"),
     "retry backoffs": ("workers", 32, "share.retry.backoff.ms", "1000"),
 }
 """The setting that switches a capability on."""

@@ -264,7 +264,8 @@ def write_mirror(node: Node, contents: Contents) -> None:
         upstream.command("mirror", "create", "origin", "--from", origin.bootstrap)
         await_topic(upstream, original, "mirrored")
         upstream.command("mirror", "promote", "origin", "--from", origin.bootstrap)
-        upstream.command("topic", "config", "mirrored", "--set", "legal.hold=true")
+        hold = "no-erasure" if contents.level > 500 else "true"
+        upstream.command("topic", "config", "mirrored", "--set", f"legal.hold={hold}")
         with producing(upstream.bootstrap) as producer:
             original.send(producer, [("mirrored", 0, "near", "after the promotion")])
         node.command("mirror", "create", "upstream", "--from", upstream.bootstrap)

@@ -6,8 +6,12 @@ from collections.abc import Mapping
 import attrs
 
 from rafka.client.blocking import Admin
+from rafka.client.capabilities import ask_is_rafka
+from rafka.client.protections import unencrypted_text
 from rafka.client.reports.descriptions import ConfigEntry, TopicDescription
 from rafka.connect.cluster import ensure_topic
+from rafka.connect.errors import FatalError
+from rafka.core.config.security.encryption import ENCRYPTION_KEY
 from rafka.core.config.topic import SCHEMA_VALIDATION
 
 SET_ON_TOPIC = 1
@@ -103,6 +107,14 @@ def _altered(admin: Admin, name: str, changes: dict[str, str]) -> dict[str, str]
 
 
 def create_copy(admin: Admin, name: str, original: MirroredTopic) -> TopicDescription:
-    """Return a copy's description, after creating it if need be. One that exists is not changed."""
+    """Return a copy's description, after creating it if need be. One that exists is not changed.
+
+    Raises FatalError if this cluster could encrypt the copy of an encrypted topic, and does not.
+    """
     ensure_topic(admin, name, len(original.description.partitions), {})
+    if ENCRYPTION_KEY in original.configs and original.configs[ENCRYPTION_KEY].value:
+        is_rafka = admin.perform(lambda _: ask_is_rafka(), "the brokers' versions")
+        own_key = admin.describe_configs(name).get(ENCRYPTION_KEY)
+        if is_rafka and not (own_key and own_key.value):
+            raise FatalError(unencrypted_text(name, original.description.name))
     return admin.describe_topic(name)

@@ -14,6 +14,7 @@ from rafka.client.dead_letters.topics import ensure_lasting_topic
 from rafka.client.errors import ClientError, NotAuthorized
 from rafka.client.offsets import LATEST, TopicPartition
 from rafka.client.producer.batches import BatchDelivery
+from rafka.client.protections import look_up_protections, plain_outputs
 from rafka.connect.cluster import ConnectCluster, ensure_topic
 from rafka.connect.errors import FatalError
 from rafka.connect.records import EncodedRecord
@@ -130,7 +131,16 @@ class TaskWriter:
             ensure_topic(self.admin, topic, task.writes.partitions or -1, configs, origins)
             if task.keeps_rows and not task.is_linked:
                 self._check_cleanup(topic)
+        if origins:
+            self._check_encryption(origins, topic)
         self._existing_topics.add(topic)
+
+    def _check_encryption(self, origins: Sequence[str], topic: str) -> None:
+        protections = self.admin.perform(
+            lambda cluster: look_up_protections(cluster.topology, [*origins, topic]), f"describing {topic}"
+        )
+        for danger in plain_outputs(protections, origins, [topic]):
+            raise FatalError(danger)
 
     def _check_cleanup(self, topic: str) -> None:
         """Refuse a topic in which the rows of a table would expire.

@@ -10,7 +10,7 @@ from math import inf
 from typing import Final
 
 from rafka.core.config.setting import ConfigType, Setting, entries, nearest
-from rafka.core.config.topic import LEGAL_HOLD, PRESERVE, TOPIC_SETTINGS
+from rafka.core.config.topic import LEGAL_HOLD, NO_ERASURE, PRESERVE, TOPIC_SETTINGS
 from rafka.core.errors import ConfigError
 from rafka.core.shape import value
 
@@ -127,7 +127,7 @@ def _limits(text: str) -> tuple[tuple[str, str], ...]:
             limits[name] = _BOUNDED[name].parse(limit)
         except ConfigError as error:
             raise ValueError(f"{entry}: {error.why}") from None
-        if limits[name] == PRESERVE:
+        if limits[name] in (PRESERVE, NO_ERASURE):
             raise ValueError(f"{entry}: a bound of {name} is false or true")
     return tuple(limits.items())
 

@@ -131,7 +131,7 @@ def incremental_alter_configs(
             )
         )
     answer = IncrementalAlterConfigsResponse(responses=results)
-    return ControllerResult(answer, [] if request.validate_only else records)
+    return ControllerResult(answer, [] if request.validate_only else _with_inherited_keys(records, context))
 
 
 def alter_configs(request: AlterConfigsRequest, context: ControllerContext) -> ControllerResult:
@@ -161,7 +161,14 @@ def alter_configs(request: AlterConfigsRequest, context: ControllerContext) -> C
                 error_code=code, error_message=message, resource_type=resource[0], resource_name=resource[1]
             )
         )
-    return ControllerResult(AlterConfigsResponse(responses=results), [] if request.validate_only else records)
+    answer = AlterConfigsResponse(responses=results)
+    return ControllerResult(answer, [] if request.validate_only else _with_inherited_keys(records, context))
+
+
+def _with_inherited_keys(records: list[Message], context: ControllerContext) -> list[Message]:
+    from rafka.core.metadata.topics.origins import inherited_key_records
+
+    return records + inherited_key_records(records, context.image)
 
 
 def _result_of(outcome: list[Message] | Refusal, records: list[Message]) -> tuple[ErrorCode, str | None]:

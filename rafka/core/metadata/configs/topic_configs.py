@@ -16,7 +16,7 @@ from rafka.core.metadata.configs.encryption import with_encryption
 from rafka.core.metadata.configs.receipts import refusal_of_receipts
 from rafka.core.metadata.configs.topic_bounds import bounded_configs
 from rafka.core.metadata.decision import ControllerContext, Refusal
-from rafka.core.metadata.topics.holds import refusal_of_tenant_hold
+from rafka.core.metadata.topics.holds import refusal_of_tenant_hold, with_stored_hold
 from rafka.core.metadata.topics.kinds import refusal_of_kinds
 
 
@@ -26,13 +26,14 @@ def checked(topic: str, given: Mapping[str, str], context: ControllerContext) ->
     from rafka.core.metadata.configs.tiering import refusal_of_tiering
     from rafka.core.metadata.topics.restores import refusal_of_restore
 
+    before = context.image.own_config(topic)
     overrides = parsed(given, TOPIC_SETTINGS, "topic")
+    overrides = overrides if isinstance(overrides, Refusal) else with_stored_hold(overrides, before)
     overrides = (
         overrides if isinstance(overrides, Refusal) else bounded_configs(topic, overrides, context.image)
     )
     if isinstance(overrides, Refusal):
         return overrides
-    before = context.image.own_config(topic)
     # These settings mark a topic as a mirror of another cluster's, and only the controller writes them. A request
     # that replaces all overrides may leave them out.
     for name in MIRROR_MARKS:

@@ -55,10 +55,7 @@ PAUSED: Final = "paused"
 STATE: Final = "state"
 REVISION: Final = "revision"
 NEEDS_KEY: Final = "needs.key"
-"""Marks a mirror that creates no unencrypted copy of an encrypted topic.
-
-Every new mirror gets the mark, but a stored one may lack it.
-"""
+"""Tells a controller of the previous release to create no unencrypted copy of an encrypted topic."""
 POINTS_SINCE: Final = "points.since.ms"
 """The time since which compaction waits for the mirror's consistent points (`points.py`)."""
 POINT_TIME: Final = "point.ms"

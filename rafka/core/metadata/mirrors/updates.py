@@ -33,6 +33,7 @@ from rafka.core.config.topic import (
     STOPPED,
     STOPPING,
     is_held,
+    with_named_hold,
 )
 from rafka.core.errors import ErrorCode
 from rafka.core.grouping import grouped
@@ -55,7 +56,6 @@ from rafka.core.metadata.mirrors.acls import acl_changes
 from rafka.core.metadata.mirrors.entities import entity_changes, local_entities
 from rafka.core.metadata.mirrors.model import (
     EPOCHS_AHEAD,
-    NEEDS_KEY,
     NOTICES,
     Mirror,
     MirrorFact,
@@ -249,7 +249,7 @@ def _with_protections(
 ) -> dict[str, str]:
     """Return an existing copy's overrides with those of the source's protections that this cluster can give it.
 
-    A missing key must not stop the copying of a topic that is already here. The broker reports what is left out.
+    The brokers report what is left out, and stop copying a topic that lacks its key (`node/mirrors/link.py`).
     """
     has_changed = protections.get(LEGAL_HOLD) != overrides.get(LEGAL_HOLD) and not mirror.excludes(LEGAL_HOLD)
     # While the capability is unavailable, `protections` has no hold even if the source still has one.
@@ -261,7 +261,7 @@ def _with_protections(
         overrides = {key: text for key, text in overrides.items() if key != LEGAL_HOLD}
     for key, text in protections.items():
         if overrides.get(key, "") in ("", "false"):
-            protected = checked(topic, overrides | {key: text}, context)
+            protected = checked(topic, overrides | with_named_hold({key: text}), context)
             if not isinstance(protected, Refusal):
                 overrides = protected
     return overrides
@@ -283,13 +283,10 @@ def _create(
     )
     protections = _protections(mirror, wanted, context)
     durability = {} if mirror.replication_factor else default_durability(name, similar_factor, context)
-    settings = durability | _followed(mirror, wanted) | protections
+    settings = durability | _followed(mirror, wanted) | with_named_hold(protections)
     if ENCRYPTION_KEY in protections:
         keyed = with_encryption(name, {ENCRYPTION_KEY: protections[ENCRYPTION_KEY]}, context)
-        # If this cluster cannot use the key, only a mirror without NEEDS_KEY goes on.
-        if isinstance(keyed, Refusal) and NEEDS_KEY not in mirror.given:
-            del settings[ENCRYPTION_KEY]  # the broker reports that the key stays behind
-        elif isinstance(keyed, Refusal):
+        if isinstance(keyed, Refusal):
             remedy = f"To copy it unencrypted, add {ENCRYPTION_KEY} to the mirror's topic.properties.exclude."
             return Refusal(keyed.code, f"It is encrypted at the source. {keyed.message} {remedy}")
     topic = CreatableTopic(

@@ -83,17 +83,14 @@ def plan_topic(wanted: CreatableTopic, context: ControllerContext) -> TopicPlan 
             ErrorCode.INVALID_CONFIG, f"Null value not supported for topic configs: {','.join(nulls)}"
         )
     requested = {config.name: config.value for config in wanted.configs if config.value is not None}
-    configs = checked(wanted.name, requested, context)
     marks: tuple[Message, ...] = ()
     # Origins are the topics that this topic's data is derived from. It inherits their encryption key.
     if wanted.origins:
         from rafka.core.metadata.topics.origins import inherited_settings, origin_records
 
         marks = tuple(origin_records(wanted, context.image))
-        protected = checked(wanted.name, {**inherited_settings(wanted, context.image), **requested}, context)
-        # A key that cannot be used now must not stop the program that needs the topic. `rafka health` reports it.
-        if not isinstance(protected, Refusal):
-            configs = protected
+        requested = {**inherited_settings(wanted, context.image), **requested}
+    configs = checked(wanted.name, requested, context)
     if isinstance(configs, Refusal):
         return configs
     assigned_counts = (len(assignment.broker_ids) for assignment in wanted.assignments)

@@ -6,7 +6,7 @@ The brokers enforce the rest of the hold themselves: they apply no retention and
 
 from collections.abc import Iterable, Mapping
 
-from rafka.core.config.topic import LEGAL_HOLD, PRESERVE, is_preserved
+from rafka.core.config.topic import LEGAL_HOLD, NO_ERASURE, PRESERVE, is_preserved
 from rafka.core.errors import ErrorCode
 from rafka.core.metadata.decision import ControllerContext, Refusal
 from rafka.core.metadata.image import Image
@@ -20,6 +20,17 @@ def preservation_refusal(topic: str) -> Refusal:
         f"The topic {visible_name(topic)} has {LEGAL_HOLD}={PRESERVE}, so its records cannot be deleted. "
         f"To lift the hold, an authorized user must set {LEGAL_HOLD}=false.",
     )
+
+
+def with_stored_hold(overrides: dict[str, str], before: Mapping[str, str]) -> dict[str, str] | Refusal:
+    """Return a request's overrides with their hold in its stored form. A new hold must name its kind."""
+    if overrides.get(LEGAL_HOLD) == "true" != before.get(LEGAL_HOLD):
+        return Refusal(
+            ErrorCode.INVALID_CONFIG,
+            f"{LEGAL_HOLD}=true would let retention delete records. Set {LEGAL_HOLD}={PRESERVE} to keep them all, "
+            f"or {LEGAL_HOLD}={NO_ERASURE} to refuse only erasures.",
+        )
+    return overrides | {LEGAL_HOLD: "true"} if overrides.get(LEGAL_HOLD) == NO_ERASURE else overrides
 
 
 def refusal_of_removal(topics: Iterable[str], image: Image) -> Refusal | None:

@@ -2,7 +2,8 @@
 
 A view, a changelog, a dead-letter topic and a restored copy are derived topics. Their *origins* are the topics that
 the data comes from, directly or through other derived topics. Whoever creates such a topic names its direct origins,
-and the controller does the rest, so the creator needs no access to the origins' settings.
+and the controller does the rest, so the creator needs no access to the origins' settings. A topic that is encrypted
+later passes its key on too.
 
 Origins are names without a tenant's prefix, and never leave their topic's tenant. They are names rather than ids,
 because the console's masks go by name, and must outlast the deletion of an origin.
@@ -12,13 +13,16 @@ from collections.abc import Iterable, Mapping
 from typing import Final
 
 from rafka.core.api.create_topics_request import CreatableTopic
-from rafka.core.config.security.encryption import ENCRYPTION_KEY
+from rafka.core.config.security.encryption import ENCRYPTION_KEY, KEY_IDS, key_name
+from rafka.core.config.setting import entries
+from rafka.core.message import Message
 from rafka.core.metadata.capabilities import TOPIC_ORIGINS, is_available
+from rafka.core.metadata.configs.records import config_changes
 from rafka.core.metadata.image import TOPIC, Image
 from rafka.core.metadata.opaque_records import ORIGINS, config_key
 from rafka.core.metadata.topics.fork_origins import fork_origin
 from rafka.core.metadata.topics.histories import earlier_ids
-from rafka.core.metadata.topics.names import wrong_with
+from rafka.core.metadata.topics.names import is_internal, wrong_with
 from rafka.core.stored.config_record import ConfigRecord
 from rafka.core.tenant.names import prefix_of, visible_name
 from rafka.core.types import Uuid
@@ -53,6 +57,24 @@ def inherited_settings(wanted: CreatableTopic, image: Image) -> Mapping[str, str
         if key := image.own_config(origin).get(ENCRYPTION_KEY):
             return {ENCRYPTION_KEY: key}
     return {}
+
+
+def inherited_key_records(changes: Iterable[Message], image: Image) -> list[Message]:
+    """Return the records that give the new keys among some changes to the unencrypted topics derived from theirs."""
+    key_ids = {
+        record.resource_name: record.value
+        for record in changes
+        if isinstance(record, ConfigRecord) and (record.resource_type, record.name) == (TOPIC, KEY_IDS)
+    }
+    records: list[Message] = []
+    for topic in image.topics if key_ids else ():
+        if topic in key_ids or is_internal(topic) or image.own_config(topic).get(ENCRYPTION_KEY):
+            continue
+        origins = stored_names(topic, origins_of(image, topic))
+        if ids := next(filter(None, map(key_ids.get, origins)), None):
+            current = entries(ids)[0]
+            records += config_changes(TOPIC, topic, {}, {ENCRYPTION_KEY: key_name(current), KEY_IDS: current})
+    return records
 
 
 def origin_records(wanted: CreatableTopic, image: Image) -> list[ConfigRecord]:

@@ -13,6 +13,7 @@ from typing import Final
 from zlib import crc32
 
 from rafka.core.config.log import POINT_HOLD
+from rafka.core.config.security.encryption import ENCRYPTION_KEY
 from rafka.core.config.setting import INT64_MAX
 from rafka.core.config.topic import MIRROR_STATE, MIRRORING, STOPPING
 from rafka.core.machine import Address
@@ -54,6 +55,10 @@ BATCHES_A_STEP: Final = 400
 """The most batches that a link appends in one step, so that other work is not delayed."""
 FETCHES_A_SECOND: Final = 8
 """With a bandwidth limit, one fetch may take at most one second's bytes divided by this number."""
+_LACKS_KEY: Final = (
+    f"it is encrypted only at the source: set its {ENCRYPTION_KEY} here, "
+    f"or add {ENCRYPTION_KEY} to the mirror's topic.properties.exclude to copy it unencrypted"
+)
 
 
 class MirrorLink:
@@ -274,6 +279,9 @@ class MirrorLink:
             return source.absence_of(
                 copier.partition.topic.removeprefix(source.mirror.prefix), copier.source.topic_id
             )
+        is_plain = not self.node.image.own_config(copier.partition.topic).get(ENCRYPTION_KEY)
+        if topic.is_encrypted and is_plain and not source.mirror.excludes(ENCRYPTION_KEY):
+            return _LACKS_KEY
         if index >= len(topic.partitions):
             return f"the source has no such partition{IF_RESTORED}"
         remote = topic.partitions[index]

@@ -28,6 +28,8 @@ from rafka.client.positions import (
     histories_in,
     look_up_resumptions,
 )
+from rafka.client.protections import create_derived_topic, plain_outputs, protections_in
+from rafka.client.safety import refuse
 from rafka.client.script import Steps, call
 from rafka.core.api.metadata_response import MetadataResponse
 from rafka.core.errors import ErrorCode
@@ -86,7 +88,7 @@ def look_up_task(
     """Look up a task's offsets and partitions, without retrying. Raises ClientError.
 
     It creates the missing topics of dead letters and tables. Other sinks are left to the broker, which may
-    create topics on demand.
+    create topics on demand, unless they need an input's encryption key.
     """
     cluster = group.cluster
     changelogs = [TopicPartition(store.changelog_topic, partition) for store in plan.stores]
@@ -97,6 +99,7 @@ def look_up_task(
     sinks = plan.sink_topics if is_active else ()
     if is_active:
         yield from _create_sinks(cluster, plan)
+        yield from _protect_outputs(plan)
     sink_histories = yield from _learn(cluster, sinks, may_create=True)
     cluster.track([*names, *sinks])
     # An answer from a broker that lags may remove a topic again at any `yield`, so all are read here at once.
@@ -156,6 +159,23 @@ def _create_sinks(cluster: NetworkClient, plan: SubtopologyPlan) -> Steps[None]:
     for name in plan.table_sinks:
         compacted = {"cleanup.policy": "compact"}
         yield from ensure_lasting_topic(cluster.topology, name, plan.origins, _BROKER_DEFAULT, compacted)
+
+
+def _protect_outputs(plan: SubtopologyPlan) -> Steps[None]:
+    """If an input is encrypted, create the missing sinks with its key. Raises UnsafeChange for an unencrypted one."""
+    outputs = [*plan.sink_topics, *plan.repartition_sinks, *(store.changelog_topic for store in plan.stores)]
+    request = metadata_request(dict.fromkeys([*plan.origins, *outputs]))
+    request.with_protections = True
+    protections = protections_in((yield from call(request, MetadataResponse)).topics)
+    refuse(plain_outputs(protections, plan.origins, outputs))
+    if any(protections[name].is_encrypted for name in plan.origins if name in protections):
+        for name in plan.sink_topics:
+            if name not in protections:
+                try:
+                    yield from create_derived_topic(name, plan.origins, _BROKER_DEFAULT, {})
+                except BrokerError as error:
+                    if error.code != ErrorCode.TOPIC_ALREADY_EXISTS:
+                        raise
 
 
 def look_up_topics(

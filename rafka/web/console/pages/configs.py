@@ -10,9 +10,11 @@ from starlette.responses import Response
 from rafka.client.admin import BROKER, GROUP, TOPIC
 from rafka.client.configs import describe_configs
 from rafka.client.errors import NotAuthorized, check_exists
+from rafka.client.reports.coverage import copies_left_plain
 from rafka.client.reports.descriptions import DEFAULT_SOURCE
 from rafka.client.reports.groups import SHARE
 from rafka.core.api.describe_configs_response import DescribeConfigsResourceResult
+from rafka.core.config.security.encryption import ENCRYPTION_KEY
 from rafka.core.config.topic import TOPIC_SETTINGS
 from rafka.web.console.page import PageError, PageRequest, SortKeys
 from rafka.web.console.records.content import MASK
@@ -95,6 +97,9 @@ async def _alter(page: PageRequest, kind: int, owner: str, back: str) -> Respons
     `kind` is Kafka's resource type, `owner` is the name of the topic or group, and `back` is the page to return to.
     """
     name, text = page.text("name"), None if page.text("reset") else page.text("value").strip()
+    keys = {owner: text} if text and (kind, name) == (TOPIC, ENCRYPTION_KEY) else {}
+    if keys and (copies := await page.admin.perform(copies_left_plain, keys)):
+        raise PageError(f"{'; '.join(copies)}.", 409)
     if page.is_confirmed:
         await page.admin.alter_configs(owner, {name: text}, kind)
         return page.done(f"{'Reset' if text is None else 'Changed'} {name}.", back)

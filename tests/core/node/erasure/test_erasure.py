@@ -159,7 +159,7 @@ def test_no_key_is_denied_after_a_restart_or_a_repeated_request(is_repeated):
 
 
 def test_a_legal_hold_refuses_it():
-    world = broker(legal_hold="true")
+    world = broker(legal_hold="no-erasure")
     write(world, ADA)
     replaced = AlterConfigsResource(resource_type=2, resource_name="t", configs=[])
     assert not world.connect().ask(AlterConfigsRequest(resources=[replaced])).responses[0].error_code

@@ -1,4 +1,4 @@
-"""What `legal.hold=preserve` keeps from being deleted, and that `legal.hold=true` keeps its narrower meaning."""
+"""What `legal.hold=preserve` keeps from being deleted, and that `legal.hold=no-erasure` keeps its narrower meaning."""
 
 import pytest
 
@@ -33,7 +33,7 @@ def test_retention_waits_until_the_hold_is_lifted(kind, limit):
     assert world.read() == VALUES
     if kind is not LOCAL:  # the disks still drop what the store has
         assert world.log.log_start_offset >= LOCAL_START
-    assert world.alter(legal_hold="true") is None
+    assert world.alter(legal_hold="no-erasure") is None
     world.wait(10 * CHECK_MS)
     assert world.listed(EARLIEST) >= LOCAL_START
 
@@ -62,13 +62,13 @@ def test_every_request_that_would_delete_records_is_refused(kind):
         assert "legal.hold=preserve" in refusal
     assert world.read() == VALUES
 
-    assert world.alter(legal_hold="True") is None
+    assert world.alter(legal_hold="No-Erasure") is None
     assert world.delete_before(5) == 5
     assert not deletion(world).error_code
 
 
 def test_an_unknown_kind_of_hold_is_refused():
-    assert "false, true, preserve" in Tiered().alter(legal_hold="all")
+    assert "no-erasure, preserve" in Tiered().alter(legal_hold="all")
 
 
 def test_a_tenant_with_a_preserved_topic_is_neither_deleted_nor_expires():
@@ -84,6 +84,26 @@ def test_a_tenant_with_a_preserved_topic_is_neither_deleted_nor_expires():
     assert ALPHA + "t" not in world.node.image.topics
 
 
+def test_a_new_hold_names_its_kind_and_a_stored_one_keeps_its_meaning():
+    world = TenantWorld("alpha")
+    client = world.connect()
+    create(client, "t")
+    request = creation("held", 1)
+    request.topics[0].configs = [CreatableTopicConfig(name="legal.hold", value=" TRUE")]
+    assert "legal.hold=preserve" in client.ask(request).topics[0].error_message
+    assert "legal.hold=no-erasure" in alter(client, "t", legal_hold="true")
+    assert "legal.hold" not in world.node.image.own_config("t")
+
+    assert alter(client, "t", legal_hold="no-erasure") is None
+    assert world.node.image.own_config("t")["legal.hold"] == "true"  # as every earlier release stores it
+    assert alter(client, "t", retention_ms="5") is None
+    assert alter(client, "t", legal_hold="true") is None  # tools write back what they have read
+    assert not world.node.image.log_config("t").is_preserved
+
+    assert alter(client, "t", legal_hold="preserve") is None
+    assert "legal.hold=no-erasure" in alter(client, "t", legal_hold="true")
+
+
 def test_only_the_provider_places_and_lifts_a_preserving_hold_in_a_tenant():
     world = TenantWorld("alpha")
     tenant = world.enter("alpha")
@@ -92,10 +112,10 @@ def test_only_the_provider_places_and_lifts_a_preserving_hold_in_a_tenant():
     assert tenant.ask(request).topics[0].error_code == ErrorCode.POLICY_VIOLATION
     create(tenant, "t")
     assert "operator" in alter(tenant, "t", legal_hold="preserve")
-    assert alter(tenant, "t", legal_hold="true") is None
+    assert alter(tenant, "t", legal_hold="no-erasure") is None
 
     assert alter(world.connect(), ALPHA + "t", legal_hold="preserve") is None
-    for lifted in ("false", "true", None):
+    for lifted in ("false", "no-erasure", None):
         assert "operator" in alter(tenant, "t", legal_hold=lifted)
     assert alter(tenant, "t", retention_ms="5") is None
     assert world.node.image.own_config(ALPHA + "t")["legal.hold"] == "preserve"

@@ -209,7 +209,7 @@ def test_an_erasure_reaches_what_forks_have_inherited_and_nothing_of_their_own()
     assert (fork(world, "third", "copy"), delete(world, "copy")) == (None, 0)
     send("third", b"early", b"late")
     assert shown("third") == [b"jobs late", b"jobs kept", b"third early", b"third late"]
-    assert alter(world.connect(), "third", legal_hold="true") is None
+    assert alter(world.connect(), "third", legal_hold="no-erasure") is None
     assert "fork third is under a legal hold" in erase(world, b"late", topic="jobs").error_message
     assert alter(world.connect(), "third", legal_hold="false") is None
     assert not erase(world, b"late", topic="jobs").error_code

@@ -50,7 +50,7 @@ SETTINGS = {
     "compacted": {"cleanup.policy": "compact", "segment.ms": "500"},
     "encrypted": {"encryption.key": "a"},
     "receipts": {"receipts": "on"},
-    "held": {"legal.hold": "true"},
+    "held": {"legal.hold": "no-erasure"},
     "tiered": {"remote.storage.enable": "true", "local.retention.bytes": "1", "segment.ms": "500"},
     "diskless": {"diskless.enable": "true"},
 }
