@@ -5,12 +5,15 @@ A *repair* is a sentence that names such a thing, and the command that deals wit
 
 import shlex
 from collections.abc import Iterator
+from itertools import starmap
 
 from rafka.client.configs import config_values, skip_refused
 from rafka.client.continuity.compaction import TopicCleanup, expiry_text, keeping_command, look_up_cleanup
 from rafka.client.dead_letters.letters import QUEUE_SETTING, TRACEBACKS_SUFFIX
 from rafka.client.network.topology import Topology
 from rafka.client.offsets import TopicPartition
+from rafka.client.protections import unencrypted_text
+from rafka.client.reports.coverage import unencrypted_copies
 from rafka.client.reports.lineage.graph import DEAD_LETTERS, GROUP, SHARE_GROUP, SYSTEM, TOPIC, LineageGraph
 from rafka.client.reports.lineage.record import APPLICATION, PIPELINE, SQL_CONNECTORS
 from rafka.client.reports.lineage.report import lineage_graph
@@ -21,6 +24,7 @@ from rafka.client.reports.topic_scan import offset_ranges
 from rafka.client.script import Steps
 from rafka.client.share.declaration import has_dead_letters
 from rafka.core.config.resolve import DYNAMIC_GROUP
+from rafka.core.config.security.encryption import ENCRYPTION_KEY
 from rafka.core.metadata.image import GROUP as GROUP_RESOURCE
 from rafka.core.record.compression import Codecs
 from rafka.operations.results.programs import output_topics
@@ -35,6 +39,13 @@ def cluster_repairs(topology: Topology, codecs: Codecs, now_ms: int) -> Steps[li
     repairs = [divergence_text(part) for part in graph.parts() if part.divergences]
     repairs += [*graph.warnings, *_expiring_tables(graph, cleanups), *_expiring_letters(graph, cleanups)]
     repairs += _expiring_results(graph, cleanups)
+    repairs += starmap(unencrypted_text, unencrypted_copies(graph).items())
+    repairs += (
+        f"mirror {mirror.name} stops copying a topic that it cannot encrypt: {notice}"
+        for mirror in survey.mirrors
+        for notice in mirror.notices
+        if f" {ENCRYPTION_KEY} " in notice
+    )
     repairs += yield from _discarding_groups(graph)
     ranges: dict[str, dict[TopicPartition, range]] = {}
     for part in graph.parts():

@@ -10,6 +10,7 @@ import pytest
 
 from tests.cli.command import in_process
 from tests.cli.process import rafka, running
+from tests.clients.support import until
 from tests.process.programs import command_of
 from tests.releases import PREVIOUS, source_of
 
@@ -124,3 +125,31 @@ def test_files_that_the_previous_release_accepts_are_refused_or_get_a_repair(rel
     assert re.search(r"pipeline export .* tombstones", sink_repair)
     assert re.search(r"pipeline undecided .* missing_fields", fields_repair)
     assert re.search(r"compose\.yaml:8: .* --no-strict", probe_repair)
+
+
+@pytest.mark.long
+def test_what_would_stop_for_lack_of_encryption_is_listed(released, tmp_path):
+    (tmp_path / "copy.toml").write_text(
+        'source = { type = "topic", topic = "cards" }\nsink = { type = "topic", topic = "plain" }'
+    )
+    key = f"encryption.keys=a={'a' * 64}"
+    with (
+        running(tmp_path / "east", "--set", key, cwd=released) as east,
+        running(tmp_path / "west", cwd=released) as west,
+    ):
+        for line in (
+            "topic create cards",
+            "topic create plain",
+            "produce cards 4111",
+            f"connect run {tmp_path / 'copy.toml'} --once",
+        ):
+            command_of(released, *shlex.split(line), "-b", east.bootstrap)
+        command_of(released, "mirror", "create", "east", "--from", east.bootstrap, "-b", west.bootstrap)
+        until(lambda: "cards" in in_process("topic", "list", "-b", west.bootstrap).stdout, "the copy exists")
+        command_of(released, "topic", "config", "cards", "--set", "encryption.key=a", "-b", east.bootstrap)
+
+        def report(broker):
+            return in_process("upgrade", "check", "-b", broker.bootstrap).stdout
+
+        assert "repair: plain is not encrypted" in report(east)
+        until(lambda: "repair: mirror east stops copying" in report(west), "the mirror has met the topic")
