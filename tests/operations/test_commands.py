@@ -39,8 +39,8 @@ def test_a_copy_has_the_masks_of_its_origin():
             for topic, is_shown in (("copy", False), ("other", True)):
                 broker.produce(topic, '{"email": "ada@example.com", "city": "Oslo"}')
                 text = console.go(f"/topics/{topic}").text
-                assert "Oslo" in text
-                assert ("ada@example.com" in text) == is_shown
+                # No program is known to write the copy, so any of its fields may have the address.
+                assert ("Oslo" in text, "ada@example.com" in text) == (is_shown, is_shown)
             result = console.client.get("/sql", params={"query": "FROM copy"}, headers={"x-fragment": "1"})
             assert "has masked fields" in result.text
 

@@ -67,7 +67,9 @@ def _serve(orders: dict[str, Any], lines: deque[str]) -> None:
         chosen = chosen._replace(
             listener=chosen.listener._replace(log_format=orders.get("log_format", "text"))
         )
-        serve(list(chosen.sites(access, sockets, lines.copy).values()), lambda: None)
+        login = orders.get("lineage_login")
+        own = ClusterAccess(access.bootstrap, ClientSecurity(orders["security"] | login)) if login else None
+        serve(list(chosen.sites(access, sockets, lines.copy, lineage_access=own).values()), lambda: None)
     except ModuleNotFoundError as error:
         from rafka.hosting.extras import missing_extra
 

@@ -80,11 +80,15 @@ class ConsoleOptions(NamedTuple):
         log_lines: Callable[[], Sequence[str]] | None,
         name: str = "",
         others: "Sequence[ConsoleSettings]" = (),
+        *,
+        lineage_access: "ClusterAccess | None" = None,
     ) -> "dict[str, WebSite]":
         """Return an application for each of the sockets, both by name. Raises RafkaError or a usage error.
 
         `name` is the name of this cluster, and `others` are the further clusters that the console shows.
         """
+        import attrs
+
         from rafka.web.console.app import console_app
 
         self.check(sockets, needs_login=self.needs_login(access))
@@ -126,6 +130,7 @@ class ConsoleOptions(NamedTuple):
                 os.environ.get("RAFKA_OIDC_CLIENT_SECRET"),
                 log_lines,
             )
+            settings = attrs.evolve(settings, lineage_access=lineage_access)
             sites[options.CONSOLE] = self.listener.site(console_app(settings, *others), sock)
         return sites
 

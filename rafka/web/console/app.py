@@ -125,8 +125,9 @@ def console_app(settings: ConsoleSettings, *others: ConsoleSettings) -> Starlett
                 stack.push_async_callback(sessions.close_all)
                 shared = None if cluster.needs_login else await sessions.open(SessionGrant(cluster.access))
                 state = app.state.consoles[root] = ConsoleState(cluster, sessions, shared, root, names)
-                if cluster.needs_login and cluster.has_topic_masks and cluster.access.has_login:
-                    state.own_admin = await sessions.connect(SessionGrant(cluster.access), stack)
+                own_access = cluster.lineage_access or cluster.access
+                if cluster.needs_login and cluster.masks and own_access.has_login:
+                    state.own_admin = await sessions.connect(SessionGrant(own_access), stack)
                 await stack.enter_async_context(cluster.registry or nullcontext())
             yield
 

@@ -4,9 +4,11 @@ The records and schemas are fetched here, with the user's own session. `sql/conf
 """
 
 import asyncio
+import hmac
 import json
 import os
 import pickle
+import secrets
 import sys
 from collections.abc import AsyncGenerator, Collection, Mapping
 from contextlib import AsyncExitStack, aclosing, suppress
@@ -30,6 +32,7 @@ from rafka.schemas.errors import RegistryError
 from rafka.schemas.source import SchemaSource
 from rafka.web.console.masks import inherit_masks
 from rafka.web.console.page import PageError, PageRequest
+from rafka.web.console.records.content import MASK, Hidden
 from rafka.web.console.records.query import RecordQuery
 from rafka.web.console.records.scan import CODECS, FETCH_BYTES, record_runs
 
@@ -41,6 +44,45 @@ MESSAGE_BYTES_MAX: Final = 16 << 20
 ADVICE: Final = "Read fewer records, or use the command `rafka sql`."
 INHERITED_VARIABLES: Final = ("LD_LIBRARY_PATH", "PYTHONHOME", "RAFKA_PURE")
 """The child gets no other variable of the console, since any other may be a secret."""
+
+
+class _MaskGuard:
+    """Keeps masked data from a query. It refuses a record with such a field, since the answer would be wrong."""
+
+    def __init__(self, browser: RecordQuery, *, is_view: bool) -> None:
+        self._browser = browser
+        self._is_view = is_view
+        self._salt = secrets.token_bytes()
+        self._visible_keys: set[bytes | None] = set()
+
+    async def checked(self, rows: list[RecordRow]) -> list[RecordRow]:
+        """Return the records as the query may have them. Raises PageError."""
+        await self._browser.prepare(rows)
+        return [await self._checked(row) for row in rows]
+
+    async def _checked(self, row: RecordRow) -> RecordRow:
+        decoder = self._browser.decoder(row)
+        if not decoder.masks:
+            return row
+        key, value, headers, timestamp, offset = row
+        record = await decoder.record(0, row)
+        is_refused = record.is_value_masked or decoder.hidden is Hidden.ALL
+        if self._is_view:  # its keys are no column, and only tell the rows apart
+            key = key and hmac.new(self._salt, key, "sha256").hexdigest().encode()
+        elif value is None:
+            # A tombstone with any other key deletes no row that the query has.
+            key = key if key in self._visible_keys else MASK.encode()
+        else:
+            is_refused |= record.is_key_masked
+            self._visible_keys.add(key)
+        if is_refused:
+            topic = self._browser.topic
+            raise PageError(f"The topic {topic} has masked fields, so it cannot be queried here.", 403)
+        shown_headers = tuple(
+            (name, content.text.encode(errors="replace") if MASK in content.text else data)
+            for (name, data), (_, content) in zip(headers, record.headers, strict=True)
+        )
+        return key, value, shown_headers, timestamp, offset
 
 
 class ConsoleQuery:
@@ -102,7 +144,7 @@ class ConsoleQuery:
                 case {"read": str(topic)}:
                     if topic not in self._readers:
                         is_view = topic in only_views(orders["queries"])
-                        records = self._records(topic, None if is_view else self._since_ms)
+                        records = self._records(topic, is_view=is_view)
                         self._readers[topic] = await stack.enter_async_context(aclosing(records))
                     reply = await anext(self._readers[topic], None)
                 case {"schema": [schema_id, str(subject)]}:
@@ -135,16 +177,13 @@ class ConsoleQuery:
         return attrs.evolve(self._page, request=Request(scope))
 
     async def _records(
-        self, topic: str, since_ms: int | None
+        self, topic: str, *, is_view: bool
     ) -> AsyncGenerator[tuple[int, list[RecordRow]], None]:
         """Yield runs of a topic's committed records, each with its partition."""
         admin = self._page.admin
         await inherit_masks(page := self._page_of(topic))
-        settings = page.settings
-        masked = PageError(f"The topic {topic} has masked fields, so it cannot be queried here.", 403)
-        if settings.masks_of(topic):
-            raise masked
-        browser = RecordQuery(page)
+        guard = _MaskGuard(RecordQuery(page), is_view=is_view) if page.settings.masks else None
+        since_ms = None if is_view else self._since_ms
         metadata = await self._page.topic(topic)
         partitions = [TopicPartition(topic, partition.partition_index) for partition in metadata.partitions]
         stable_ends = await admin.perform(stable_offsets, partitions)
@@ -171,10 +210,8 @@ class ConsoleQuery:
                         f"Records of {topic} have just been deleted. Run the query again.", 503
                     ) from None
                 for rows, _ in record_runs(batches, reader.offsets, 1):
-                    # Dead letters and the rows of views inherit the masks of the topics that they come from.
-                    if settings.masks and any(browser.decoder(row).masks for row in rows):
-                        raise masked
-                    yield partition.partition, [row for row in rows if since_ms is None or row[3] >= since_ms]
+                    wanted = [row for row in rows if since_ms is None or row[3] >= since_ms]
+                    yield partition.partition, await guard.checked(wanted) if guard else wanted
 
     async def _schema(self, topic: str, schema_id: int | str, subject: str) -> SchemaSource | None:
         if isinstance(schema_id, int) and schema_id >> 31:

@@ -247,17 +247,17 @@ PROGRAMS = [
 MASKS = [
     reads("GET /topics/@people", r"email", "read: @people", scenes.people),
     reads("GET /topics/@trial", r"email", "read: @trial", scenes.people),
-    reads("GET /topics/@copy", r"email", "read: @copy", scenes.people),
+    reads("GET /topics/@copy", r"•••••|u2022", "read: @copy", scenes.people),
     reads("GET /topics/@trial.dlq", r"email", "read: @trial.dlq", scenes.people),
     reads("GET /dead-letters/@trial.dlq", r"email", "read: @trial.dlq", scenes.people),
-    reads("GET /topics/@copy/0/0", r"email", "read: @copy", scenes.people),
-    reads("GET /topics/@copy/0/0/download", r"email", "read: @copy", scenes.people),
-    reads("GET /topics/@copy/download", r"email", "read: @copy", scenes.people),
-    reads("GET /topics/@copy/tail?seen=0.0-0", r"email", "read: @copy", scenes.people),
+    reads("GET /topics/@copy/0/0", r"•••••|u2022", "read: @copy", scenes.people),
+    reads("GET /topics/@copy/0/0/download", r"•••••|u2022", "read: @copy", scenes.people),
+    reads("GET /topics/@copy/download", r"•••••|u2022", "read: @copy", scenes.people),
+    reads("GET /topics/@copy/tail?seen=0.0-0", r"•••••|u2022", "read: @copy", scenes.people),
     reads(
         "GET /topics/@copy/produce?partition=0&offset=0", r"cannot be edited", "read: @copy", scenes.people
     ),
-    reads("GET /views/@copy", r"email", "read: @copy", scenes.people),
+    reads("GET /views/@copy", r"•••••|u2022", "read: @copy", scenes.people),
     *long(reads('GET /sql?query=FROM "@copy"', r"has masked fields", "read: @copy", scenes.people)),
 ]
 

@@ -86,7 +86,7 @@ def test_a_further_cluster_has_the_protections_of_the_first_and_none_of_its_secr
     first, prod = served_settings("--read-only", "--mask", "email", "--cluster", own, **variables)
     assert (first.needs_login, first.registry.has_login, first.masks) == (True, True, ("email",))
     assert (prod.name, prod.access.bootstrap, prod.is_read_only) == ("prod", "127.0.0.1:1", True)
-    assert (prod.masks_of("t"), prod.registry.url) == ({"card", "email"}, "http://127.0.0.1:4")
+    assert (prod.masks, prod.registry.url) == (("card", "email"), "http://127.0.0.1:4")
     assert (prod.access.security.properties, prod.registry.has_login, prod.connect_url) == ({}, False, None)
 
 

@@ -12,7 +12,7 @@ from hypothesis import strategies as st
 
 from rafka.core.errors import RafkaError
 from rafka.schemas.numbers import NUMBER_FORMATS, read_number, write_number
-from rafka.web.console.records.content import FORMATS, ContentDecoder, structured
+from rafka.web.console.records.content import FORMATS, ContentDecoder, RecordMasks, structured
 from rafka.web.console.records.filters import ChosenColumns, field_paths, parse_filter
 from rafka.web.console.records.spreadsheet import as_text
 from rafka.web.console.rendering import json_tokens
@@ -26,7 +26,9 @@ def shown(value, form="auto", masks=(), headers=()):
         raise RafkaError("no registry")
 
     row = b"alice", value, (("trace-id", b"x1"), ("trace-id", b"x2"), *headers), 1000, 7
-    return asyncio.run(ContentDecoder(without_registry, masks, "auto", form).record(2, row))
+    return asyncio.run(
+        ContentDecoder(without_registry, RecordMasks(frozenset(masks)), "auto", form).record(2, row)
+    )
 
 
 @pytest.mark.parametrize(
@@ -104,7 +106,8 @@ def test_indented_json_is_that_of_the_standard_library(data):
 )
 def test_a_masked_field_is_nowhere_in_a_shown_record(value, form):
     text = repr(shown(value, form, {"email", "trace-id"}, [("copy", value)]))
-    assert [one for one in ("secret", b"secret".hex(" "), "x1", "alice") if one in text] == ["alice"]
+    assert [one for one in ("secret", b"secret".hex(" "), "x1") if one in text] == []
+    assert "trace-id" in text
 
 
 @pytest.mark.parametrize(
@@ -169,7 +172,7 @@ def test_numbers_keep_their_digits_behind_a_mask_and_in_a_column():
     record = shown(EXACT, masks={"email"})
     assert '{"d":1234567890123456.78,"b":1.10,' in record.value.text
     assert [one.text for one in ChosenColumns("d, $.b, none, email, key, headers.trace-id")(record)] == [
-        *("1234567890123456.78", "1.10", "", "•••••", "alice", '["x1","x2"]')
+        *("1234567890123456.78", "1.10", "", "•••••", "•••••", '["x1","x2"]')
     ]
 
 

@@ -202,6 +202,7 @@ def test_a_record_past_a_workers_limits_is_neither_revealed_nor_skipped(broker, 
 def test_a_dead_letter_has_the_masks_of_its_origin(broker, topic):
     origin = {"topic": "payments", "partition": "0", "offset": "0", "exception.message": "bad: secret"}
     headers = {f"__connect.errors.{name}": text for name, text in origin.items()}
+    broker.create_topic("payments")
     broker.produce(topic, '{"card": "secret", "n": "public"}', headers=headers, partition=0)
     broker.produce(topic, b"\xff", partition=0)
     with console_of(broker, masks=["payments:card"]) as console:

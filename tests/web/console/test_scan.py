@@ -10,13 +10,13 @@ from rafka.client.reports.records import FetchedBatch
 from rafka.core.errors import CorruptRecord
 from rafka.core.record.batch import Header
 from rafka.core.record.builder import Record, build_batch
-from rafka.web.console.records.content import ContentDecoder
+from rafka.web.console.records.content import ContentDecoder, RecordMasks
 from rafka.web.console.records.scan import RecordScan, backward, forward
 
 BATCH = st.tuples(
     st.sampled_from([0, 0, 3, 5000]), st.lists(st.integers(0, 30), min_size=1, max_size=6), st.booleans()
 )
-DECODER = ContentDecoder(None, (), "auto", "auto")
+DECODER = ContentDecoder(None, RecordMasks(), "auto", "auto")
 
 
 def log_of(batches):

@@ -129,6 +129,8 @@ class LineageGraph:
     def __init__(self) -> None:
         self.nodes: dict[str, LineageNode] = {}
         self.protections: dict[str, TopicProtections] = {}
+        self.mirrored: set[str] = set()
+        """The topics that a mirror has copied from another cluster, also if they have failed over since."""
         self.warnings: list[str] = []
         """A sentence for each share group whose dead letters the brokers cannot write."""
         self.expiring_tables: list[str] = []

@@ -169,6 +169,7 @@ def lineage_graph(survey: LineageSurvey, now_ms: int) -> LineageGraph:
             _add_group(graph, group_id, group)
     for mirror in survey.mirrors:
         _add_mirror(graph, mirror)
+        graph.mirrored.update(topic.name for topic in mirror.topics)
     for fork, parent in survey.forks.items():
         graph.connect(LineageEdge(topic_node_id(parent), topic_node_id(fork), FORK))
     names = names_by_tag(survey.topics.values())

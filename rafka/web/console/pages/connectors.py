@@ -18,6 +18,7 @@ from rafka.core.security.acl.model import AclOperation
 from rafka.web.console.page import PageError, PageRequest, SortKeys
 from rafka.web.console.permissions import need_cluster_right
 from rafka.web.console.records.content import MASK, may_hold
+from rafka.web.console.records.origins import masked_fields
 from rafka.web.console.records.scan import CODECS
 from rafka.web.console.rendering import url
 from rafka.web.console.services import request_json
@@ -92,7 +93,7 @@ async def pipeline(page: PageRequest) -> Response:
 async def _statuses(page: PageRequest, now_ms: int) -> list[ConnectorStatus]:
     """Read the connectors' statuses. An error text is hidden if it may quote a masked field of a record."""
     statuses = await page.admin.perform(connector_statuses, CODECS)
-    masks = page.settings.masks_of(STATUS_TOPIC)
+    masks = masked_fields(page.settings.masks)
     for status in statuses:
         status.state = status.state_at(now_ms)
         if masks and may_hold(status.error, masks):
@@ -110,6 +111,10 @@ async def detail(page: PageRequest) -> Response:
         for name in config.keys() if "trace" in part else ():
             if shown[name] == MASK:
                 part["trace"] = part["trace"].replace(config[name], MASK)
+        if (
+            "trace" in part and page.settings.masks
+        ):  # or a record of any topic: keep only the exception's class
+            part["trace"] = f"{part['trace'].partition(':')[0]}: {MASK}"
     text = json.dumps(shown, indent=2, sort_keys=True, ensure_ascii=False)
     return page.render("services/connector.html", status=status, config=text)
 

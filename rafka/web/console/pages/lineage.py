@@ -28,12 +28,12 @@ from rafka.client.reports.lineage.record import PIPELINE, TRANSFORM
 from rafka.client.reports.lineage.report import describe_lineage
 from rafka.client.reports.lineage.survey import LineageDetail
 from rafka.client.reports.lineage.text import divergence_text
-from rafka.client.reports.pipelines import STATUS_TOPIC
 from rafka.core.grouping import grouped
 from rafka.formats.units import counted
 from rafka.web.console.layered_layout import LayeredLayout, lay_out
 from rafka.web.console.page import PageError, PageRequest
 from rafka.web.console.records.content import MASK, may_hold
+from rafka.web.console.records.origins import masked_fields
 from rafka.web.console.records.scan import CODECS
 from rafka.web.console.rendering import url
 
@@ -129,14 +129,11 @@ def troubled_parts(lineage: LineageGraph) -> list[LineageNode]:
 
 
 def mask_errors(page: PageRequest, lineage: LineageGraph) -> None:
-    """Hide the errors that may show a masked field of the topics that a part reads or writes."""
-    for part in lineage.parts():
-        neighbours = [edge.source for edge in lineage.incoming(part.id)]
-        neighbours += [edge.target for edge in lineage.outgoing(part.id)]
-        for topic in [STATUS_TOPIC, *(lineage.nodes[node_id].name for node_id in neighbours)]:
-            masks = page.settings.masks_of(topic)
-            if masks and may_hold(part.error, masks):
-                lineage.add(attrs.evolve(part, error=MASK))
+    """Hide the errors that name a masked field."""
+    fields = masked_fields(page.settings.masks)
+    for part in lineage.parts() if fields else ():
+        if may_hold(part.error, fields):
+            lineage.add(attrs.evolve(part, error=MASK))
 
 
 def _drawing(flow: LineageGraph, chosen: Collection[str]) -> LineageDrawing:

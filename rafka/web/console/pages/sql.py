@@ -31,7 +31,7 @@ async def editor(page: PageRequest) -> Response:
     return page.render(
         "sql.html",
         obstacle=_obstacle(),
-        topics=sorted(name for name in topics if not page.settings.masks_of(name))[:TOPICS_SHOWN],
+        topics=sorted(topics)[:TOPICS_SHOWN],
         periods=PERIODS,
         chars_max=NAME_CHARS_MAX,
         timeout_s=sql_process.TIMEOUT_S,

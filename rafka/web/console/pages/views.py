@@ -20,6 +20,7 @@ from rafka.client.views import (
 )
 from rafka.formats.strict_json import json_line
 from rafka.web.console.page import PageError, PageRequest
+from rafka.web.console.records.content import may_hold
 from rafka.web.console.records.query import RecordQuery
 from rafka.web.console.records.scan import CODECS, PREVIEW_CHARS, RUN_RECORDS
 
@@ -74,7 +75,7 @@ async def rows(page: PageRequest) -> Response:
     orders: dict[str, Callable[[_Row], object]] = {headings[name]: partial(_rank, name) for name in names}
     return page.render(
         "view.html",
-        view=view,
+        query=_shown_query(page, view) if view else "",
         divergence=(await page.admin.perform(diverged_topics, CODECS)).get(name),
         names=names,
         numbers=numbers,
@@ -90,6 +91,16 @@ async def _definition(page: PageRequest, name: str) -> ViewDefinition | None:
             (view for view in await page.admin.perform(read_definitions, CODECS) if view.name == name), None
         )
     return None
+
+
+def _shown_query(page: PageRequest, view: ViewDefinition) -> str:
+    """Return a view's query on one line, unless it may compare a masked field with a literal."""
+    origins = page.settings.origins
+    if origins and (fields := origins.fields_of(view.name)):
+        names = {*fields, "_key", "_value", "_headers"}
+        if may_hold(view.written_query, names) or not all(map(origins.is_original, view.source_topics)):
+            return "The query is hidden, since it may quote a masked field."
+    return " ".join(view.written_query.split())
 
 
 def _is_number(value: object) -> bool:

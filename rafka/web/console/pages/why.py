@@ -19,7 +19,8 @@ async def detail(page: PageRequest) -> Response:
     if isinstance(report, str):
         raise PageError(f"{report}.", 404)
     letters = [*report.dead_letters, *filter(None, [report.dead_letter_of])]
-    if any(map(page.settings.masks_of, [partition.topic, *(letter.topic for letter in letters)])):
+    origins = page.settings.origins
+    if origins and any(map(origins.fields_of, [partition.topic, *(letter.topic for letter in letters)])):
         # An exception's message often quotes the record.
         report.dead_letters = [attrs.evolve(letter, reason=MASK) for letter in report.dead_letters]
         if report.dead_letter_of:

@@ -10,9 +10,10 @@ import asyncio
 import html
 import json
 import re
-from collections.abc import Awaitable, Callable, Collection, Iterable, Sequence
+from collections.abc import Awaitable, Callable, Collection, Iterable, Iterator, Sequence
 from contextlib import suppress
 from decimal import Decimal
+from enum import Enum, auto
 from functools import partial
 from typing import NamedTuple
 from urllib.parse import unquote
@@ -68,6 +69,27 @@ LARGE_BYTES = 256 << 10
 """A larger record is decoded, masked and filtered in a worker."""
 
 
+class Hidden(Enum):
+    """How much of a record its masks hide."""
+
+    FIELDS = auto()
+    """The masked fields. Beside such a field or a tombstone, also a key that is not made of the visible fields."""
+    UNNAMED = auto()
+    """Any such key, and a value without field names, since the topic is known to have a masked field."""
+    KEY = auto()
+    """The masked fields and the key."""
+    ALL = auto()
+    """The key, the value and the values of all headers."""
+
+
+class RecordMasks(NamedTuple):
+    """What to hide in a record."""
+
+    fields: frozenset[str] = frozenset()
+    """The case-folded names of fields and headers. If there are none, nothing is hidden."""
+    hidden: Hidden = Hidden.FIELDS
+
+
 class RecordContent(NamedTuple):
     """A decoded key, value or header value."""
 
@@ -100,6 +122,9 @@ class ShownRecord(NamedTuple):
     """The fields that were chosen as columns."""
     transaction: str = ""
     """The state of the record's transaction, or "" if the record is committed or in no transaction."""
+    is_key_masked: bool = False
+    is_value_masked: bool = False
+    """Whether the value, or any part of it, is hidden."""
 
 
 SchemaDecoder = Callable[[bytes, Headers, str], Awaitable[RecordContent]]
@@ -124,35 +149,29 @@ _Part = RecordContent | _Encoded | None
 class _View(NamedTuple):
     """The masks, filter and columns to apply to a decoded record. It can be pickled for a worker process."""
 
-    masks: Collection[str] = ()
+    masks: RecordMasks = RecordMasks()
     wanted: RecordFilter | None = None
     columns: RecordCells | None = None
 
 
 class ContentDecoder:
-    """Decodes and masks the records of a topic.
-
-    `masks` are the case-folded names of the fields and headers to hide. `hidden` lists the sides, "key" or "value",
-    that are hidden entirely.
-    """
+    """Decodes and masks the records of a topic."""
 
     def __init__(
         self,
         by_schema: SchemaDecoder,
-        masks: Collection[str],
+        masks: RecordMasks,
         key_format: str,
         value_format: str,
         header_format: str = "auto",
         *,
         topic: str = "",
         columns: RecordCells | None = None,
-        hidden: Collection[str] = (),
     ) -> None:
-        self._hidden = hidden
-        self.masks = masks
+        self.masks, self.hidden = masks
         self._by_schema = by_schema
         # Other formats would show the bytes of a masked field without its name.
-        self._formats = ("auto", "auto", "auto") if masks else (key_format, value_format, header_format)
+        self._formats = ("auto", "auto", "auto") if self.masks else (key_format, value_format, header_format)
         self._topic = topic
         self._columns = columns
 
@@ -164,6 +183,8 @@ class ContentDecoder:
 
     async def key(self, row: RecordRow) -> RecordContent:
         """Decode only a record's key."""
+        if self.masks:  # the value decides whether the key is shown
+            return (await self.record(0, row)).key
         key, _, headers, _, _ = row
         schema_headers = tuple((name, data) for name, data in headers if name == ID_HEADERS["key"])
         record = await self.record(0, (key, None, schema_headers, 0, 0))
@@ -177,10 +198,11 @@ class ContentDecoder:
         for name, data in headers:
             # The exception in a dead letter's headers may quote a masked field.
             is_masked = self.masks and (name.casefold() in self.masks or EXCEPTION_TEXT.fullmatch(name))
+            is_masked = is_masked or self.hidden is Hidden.ALL
             parts.append(None if is_masked else NULL if data is None else _Encoded(data, header_format))
         size = sum(len(part.text if isinstance(part, RecordContent) else part.data) for part in parts if part)
         names = [name for name, _ in headers]
-        view = _View(self.masks, wanted, self._columns)
+        view = _View(RecordMasks(self.masks, self.hidden), wanted, self._columns)
         empty = ShownRecord(partition, offset, timestamp, NULL, NULL, [], len(key or "") + len(value or ""))
         if size <= LARGE_BYTES:
             if size > QUICK_BYTES:
@@ -204,7 +226,7 @@ class ContentDecoder:
         data = key if side == "key" else value
         if data is None:
             return NULL
-        if side in self._hidden:
+        if self.hidden is Hidden.ALL or (self.hidden is Hidden.KEY and side == "key"):
             return None
         try:
             if form == "auto" and self._topic in COORDINATOR_TOPICS and key:
@@ -232,8 +254,10 @@ def _shown(empty: ShownRecord, names: list[str], parts: list[_Part], view: _View
     `empty` has the record's position, time and size. `parts` are its key, value and headers, and `names` are the
     names of the headers.
     """
-    key, value, *headers = (_content(part, view.masks) for part in parts)
+    key, value, *headers = map(_content, parts)
     record = empty._replace(key=key, value=value, headers=list(zip(names, headers, strict=True)))
+    if view.masks.fields:
+        record = _masked_record(record, view.masks)
     if view.wanted is not None and not view.wanted(record):
         return None
     return record if view.columns is None else record._replace(cells=view.columns(record))
@@ -252,7 +276,7 @@ def _shown_as_text(
     return record._replace(key=key, value=value, headers=headers, cells=cells)
 
 
-def _content(part: _Part, masks: Collection[str]) -> RecordContent:
+def _content(part: _Part) -> RecordContent:
     if part is None:
         return MASKED
     if isinstance(part, _Encoded):
@@ -260,7 +284,7 @@ def _content(part: _Part, masks: Collection[str]) -> RecordContent:
             part = _DECODERS[part.form](part.data)
         except (ValueError, RecursionError) as error:
             part = _undecoded(part, str(error))
-    return _masked(part, masks) if masks and part.kind != NULL.kind else part
+    return part
 
 
 def _undecoded(part: _Part, problem: str) -> RecordContent:
@@ -379,6 +403,36 @@ _DECODERS: dict[str, Callable[[bytes], RecordContent]] = {
 }
 
 
+def _masked_record(record: ShownRecord, masks: RecordMasks) -> ShownRecord:
+    key, value = _masked(record.key, masks.fields), _masked(record.value, masks.fields)
+    rows = value.data if isinstance(value.data, list) else [value.data]
+    if masks.hidden is Hidden.UNNAMED and value != NULL and not all(isinstance(row, dict) for row in rows):
+        value = MASKED
+    is_value_masked = value == MASKED or value.data != record.value.data
+    # Records are often keyed by a personal field, or by something that is computed from it.
+    may_be_secret = is_value_masked or value == NULL or masks.hidden is Hidden.UNNAMED
+    if may_be_secret and not {*_texts_in(key.data)} <= {MASK, *_texts_in(value.data)}:
+        key = MASKED
+    return record._replace(
+        key=key,
+        value=value,
+        headers=[(name, _masked(content, masks.fields)) for name, content in record.headers],
+        is_key_masked=key == MASKED or key.data != record.key.data,
+        is_value_masked=is_value_masked,
+    )
+
+
+def _texts_in(data: object) -> Iterator[str]:
+    """Yield the strings and numbers in a JSON value, as text."""
+    pending = [data]
+    while pending:
+        item = pending.pop()
+        if isinstance(item, dict | list):
+            pending.extend(item.values() if isinstance(item, dict) else item)
+        elif item is not None:
+            yield str(item)
+
+
 def _masked(content: RecordContent, names: Collection[str]) -> RecordContent:
     """Replace masked fields. Bytes that cannot be decoded, and a text that names such a field, are hidden whole."""
 
@@ -389,6 +443,8 @@ def _masked(content: RecordContent, names: Collection[str]) -> RecordContent:
             return [walk(child) for child in data]
         return MASK if isinstance(data, str) and may_hold(data, names) else data
 
+    if content == NULL:
+        return content
     if content.is_json:
         with suppress(RecursionError):
             data = walk(content.data)

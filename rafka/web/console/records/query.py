@@ -10,13 +10,10 @@ from contextlib import suppress
 from typing import TYPE_CHECKING
 from uuid import UUID
 
-from rafka.client.dead_letters.letters import quoted_topic
 from rafka.client.errors import NotAuthorized
 from rafka.client.offsets import EARLIEST, LATEST, TopicPartition, ask_leaders
 from rafka.client.reports.records import FetchedBatch, fetch_batches, next_record
-from rafka.client.views import ANY_FIELD, APPLICATION_PREFIX, ViewLineage
 from rafka.core.record.reader import Headers, RecordRow
-from rafka.core.tenant.names import name_beside, visible_name
 from rafka.formats.http_error import HttpError
 from rafka.formats.strict_json import load_json
 from rafka.schemas.errors import RegistryCode
@@ -29,6 +26,7 @@ from rafka.web.console.records.content import (
     SCHEMA_KINDS,
     ContentDecoder,
     RecordContent,
+    RecordMasks,
     ShownRecord,
     structured,
 )
@@ -40,7 +38,6 @@ if TYPE_CHECKING:
     from rafka.schemas.client import DecodedRecord
 
 STARTS = {"newest": "Newest", "oldest": "Oldest", "offset": "Offset", "time": "Time"}
-SIDES = ("key", "value")
 FORMAT_FIELDS = {"key_format": FORMATS, "format": FORMATS, "header_format": HEADER_FORMATS}
 PAGE_RECORDS = 50
 SEARCH_S = 1.0
@@ -59,7 +56,7 @@ class RecordQuery:
         """The errors of the partitions that cannot be read now."""
         self.columns = ChosenColumns(text) if (text := page.text("columns").strip()) else None
         self._formats = [page.choice(name, choices) for name, choices in FORMAT_FIELDS.items()]
-        self._decoder = self._decoder_with(page.settings.masks_of(self.topic))
+        self._decoder = self._decoder_with(RecordMasks())
         self._decoded: Mapping[SchemaData, DecodedRecord] = {}
         self._page = page
         self._key = _WantedKey(text) if (text := page.text("key")) else None
@@ -123,24 +120,12 @@ class RecordQuery:
         return self._transactions.at(row[4])
 
     def decoder(self, row: RecordRow) -> ContentDecoder:
-        """Return a record's decoder. A dead letter and a row of a view also have the masks of their origins."""
+        """Return a record's decoder, which has the masks of that record."""
         settings = self._page.settings
         if not settings.masks:
             return self._decoder
-        if visible_name(self.topic).startswith(APPLICATION_PREFIX):
-            # The rows in this internal topic have no field names, so no mask could find its field: hide all.
-            return self._decoder_with(frozenset([ANY_FIELD]), hidden=SIDES)
-        headers = row[2]
-        # A row of a SQL view has a header with its source topics, and the fields from which each column derives.
-        if lineage := ViewLineage.of(headers):
-            sources = [name_beside(self.topic, source) for source in lineage.topics]
-            masks = frozenset().union(*map(settings.masks_of, [self.topic, *sources]))
-            derived_columns = lineage.made_of(masks)
-            return self._decoder_with(masks | derived_columns, hidden=("key",) if masks else ())
-        origin = quoted_topic(headers, self.topic) if headers else None
-        if not origin:
-            return self._decoder
-        return self._decoder_with(settings.masks_of(self.topic) | settings.masks_of(origin))
+        assert settings.origins is not None, "inherit_masks has run for this topic"
+        return self._decoder_with(settings.origins.masks_of(self.topic, row))
 
     async def prepare(self, rows: list[RecordRow]) -> None:
         """Decode the next records by their schemas together, because a call to a worker is slow."""
@@ -172,15 +157,8 @@ class RecordQuery:
             remark for criterion in (self._key, self._filter) if criterion for remark in criterion.remarks()
         ]
 
-    def _decoder_with(self, masks: frozenset[str], *, hidden: tuple[str, ...] = ()) -> ContentDecoder:
-        return ContentDecoder(
-            self._by_schema,
-            masks,
-            *self._formats,
-            topic=self.topic,
-            columns=self.columns,
-            hidden=hidden,
-        )
+    def _decoder_with(self, masks: RecordMasks) -> ContentDecoder:
+        return ContentDecoder(self._by_schema, masks, *self._formats, topic=self.topic, columns=self.columns)
 
     async def _offsets(self, indexes: list[int], timestamp: int) -> dict[int, int]:
         wanted = {TopicPartition(self.topic, index): timestamp for index in indexes}
