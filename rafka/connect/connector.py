@@ -129,6 +129,8 @@ class SourceConnector(ConnectorBase, ABC):
     """
     needs_dead_letters: ClassVar[bool] = False
     """Whether the pipeline must have a dead-letter topic, because any stray sender could stop it otherwise."""
+    keeps_input: ClassVar[bool] = False
+    """Whether a rejected record can be read again at its `place`, so that its dead letter needs no copy."""
 
     def marks_rows(self) -> bool:
         """Whether keyed records get a generation header, so that a batch's `swept_tables` can delete them later."""

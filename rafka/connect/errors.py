@@ -34,7 +34,19 @@ class FatalError(RafkaError):
 
 
 class RejectedRecord(RafkaError):
-    """A transform or a format cannot use one record. It becomes a dead letter, or stops a pipeline that has none."""
+    """A transform or a format cannot use one record. It becomes a dead letter, or stops a pipeline that has none.
+
+    `without_data` is the reason in words that quote nothing of the record, for a pipeline that hides fields.
+    """
+
+    def __init__(self, reason: str = "", *, without_data: str = "") -> None:
+        super().__init__(reason)
+        self.without_data = without_data
+
+    @classmethod
+    def plain(cls, reason: str) -> "RejectedRecord":
+        """Return the error for a reason that names only settings, and so quotes nothing of the record."""
+        return cls(reason, without_data=reason)
 
 
 def rebuild_advice(pipeline: str, *options: str) -> str:

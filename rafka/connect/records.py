@@ -55,6 +55,8 @@ class ConnectRecord:
     """In a tombstone that a filter has made for a SQL sink: the fields of the record that did not match."""
     refusal: str = attrs.field(default="", eq=False, repr=False, kw_only=True)
     """In such a tombstone: why the sink must stop if its table has a key, since the row may still match."""
+    place: str = attrs.field(default="", eq=False, repr=False, kw_only=True)
+    """Where a source has read it, such as a file and a line, for a dead letter that must not have the record itself."""
 
 
 def is_row_of_table(record: ConnectRecord) -> bool:
@@ -79,7 +81,7 @@ def untyped_records(
         record.value, record.key, record.origin = value, key, origin
         record.topic, record.headers, record.timestamp = origin.topic, origin.headers, origin.timestamp
         record.partition = record.value_schema = record.key_schema = record.dropped_row = None
-        record.is_new, record.refusal = False, ""
+        record.is_new, record.refusal, record.place = False, "", ""
         record.__class__ = ConnectRecord
         records.append(record)
     return records

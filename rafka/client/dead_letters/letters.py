@@ -26,6 +26,8 @@ REDRIVE_GROUP_PREFIX = "rafka-redrive."
 """With a dead-letter topic's name, it names the group whose offsets say which letters were redriven."""
 SHARE_PREFIX = "__dlq.errors."
 CONNECT_PREFIX = "__connect.errors."
+WITHHELD_NOTE = "withheld.timestamp"
+"""After CONNECT_PREFIX, the header of a letter that leaves out its record. It has the record's timestamp."""
 STREAMS_PREFIX = "__streams.errors."
 SPRING_PREFIX = "kafka_dlt-"
 TRACEBACK_PREFIX = "__worker.errors."
@@ -114,6 +116,8 @@ class DeadLetter(NamedTuple):
         if self.convention == SHARE_PREFIX and self.key is None and self.value is None:
             return LetterContent.TRUNCATED
         if self.convention == CONNECT_PREFIX and f"{CONNECT_PREFIX}truncated.from" in headers:
+            return LetterContent.TRUNCATED
+        if self.convention == CONNECT_PREFIX and CONNECT_PREFIX + WITHHELD_NOTE in headers:
             return LetterContent.TRUNCATED
         if self.convention == STREAMS_PREFIX:
             exception = headers.get(f"{STREAMS_PREFIX}exception")

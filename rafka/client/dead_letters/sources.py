@@ -1,8 +1,10 @@
 """Restores the failed record that a dead letter stands for, from the letter or from the source topic."""
 
 from rafka.client.dead_letters.letters import (
+    CONNECT_PREFIX,
     SHARE_PREFIX,
     VIEW_FORMAT,
+    WITHHELD_NOTE,
     DeadLetter,
     LetterContent,
     LetterOrigin,
@@ -116,6 +118,8 @@ def _is_newer_than_letter(record: Record, letter: DeadLetter) -> Steps[bool]:
 
 def _may_stand_for(letter: DeadLetter, original: Record) -> bool:
     """Whether a letter fits the record at its origin. If the topic was created again, another record is there."""
+    if timestamp := dict(letter.headers).get(CONNECT_PREFIX + WITHHELD_NOTE):
+        return timestamp == str(original.timestamp).encode()
     pairs = (original.key, letter.key), (original.value, letter.value)
     if letter.content is LetterContent.COPY:
         return all(whole == copy for whole, copy in pairs)

@@ -104,7 +104,8 @@ class EncryptFields(_WithKeys):
         for name in self.fields:
             content = all_opened(field_at(fields, name))
             if content is ABSENT and not self.optional:
-                raise RejectedRecord(f"it has no field {name} to encrypt; {suggestion(name, fields)}")
+                reason = f"it has no field {name} to encrypt"
+                raise RejectedRecord(f"{reason}; {suggestion(name, fields)}", without_data=reason)
             if content is not ABSENT and content is not None:
                 fields = with_field(fields, name, keys.encrypt(self._name(person), _json(content)))
         return fields
@@ -116,7 +117,7 @@ class EncryptFields(_WithKeys):
             or person == ""
             or isinstance(person, dict | list | bool | float)
         ):
-            raise RejectedRecord(
+            raise RejectedRecord.plain(
                 f"its field {self.person} names no person: it must be text or a whole number"
             )
         return person if isinstance(person, str) else to_json(person).strip('"')

@@ -135,4 +135,4 @@ def cast(name: str, content: Any, kind: str, decimal_mark: str) -> Any:
             if re.fullmatch(r"[-+\d ]*[.,][\d.,]+", str(content)) and kind != "int"
             else ""
         )
-        raise RejectedRecord(f"its field {name} cannot become {kind}{hint}") from None
+        raise RejectedRecord.plain(f"its field {name} cannot become {kind}{hint}") from None

@@ -28,7 +28,13 @@ from rafka.connect.pipeline.topics import (
     TopicSinkSettings,
     TopicSourceSettings,
 )
-from rafka.connect.pipeline.transforms import TRANSFORMS, may_merge_keys, may_merge_topics, read_transform
+from rafka.connect.pipeline.transforms import (
+    HIDING_TYPES,
+    TRANSFORMS,
+    may_merge_keys,
+    may_merge_topics,
+    read_transform,
+)
 from rafka.connect.settings import UNKNOWN, ByteSize, SettingsReader
 from rafka.connect.worker.task import ConnectTask, RecordTransform, captured_operations
 from rafka.core.errors import RafkaError
@@ -57,6 +63,7 @@ class _TopLevel:
     transform: tuple[dict[str, Any], ...] = ()
     name: str | None = None
     dead_letters: str | None = None
+    plain_letters: bool = False
     gaps: Literal["stop", "skip"] = "stop"
     memory: ByteSize = ByteSize(1 << 30)
     max_record: ByteSize | None = None
@@ -206,6 +213,21 @@ def _is_compactable(source: Mapping[str, Any], transforms: list[RecordTransform]
     return not (has_several_tables and shares_topics) and not any(map(may_merge_keys, transforms))
 
 
+def _hiding(top: _TopLevel, source: Mapping[str, Any]) -> dict[str, Any]:
+    """Return the ConnectTask arguments that keep hidden fields out of dead letters. Raises SettingError."""
+    types = [table["type"] for table in top.transform if table["type"] in HIDING_TYPES]
+    connector = source.get("connector")
+    if types and connector and not top.plain_letters:
+        has_letters = top.dead_letters is not None or connector.counts_deliveries
+        if has_letters and not (connector.keeps_input or _captures_rows(source, top)):
+            raise SettingError(
+                "source",
+                f"this source cannot read a rejected record again, so its dead letter would have it as it was before"
+                f" the transform {types[0]}: to allow that, set plain_letters = true at the top of the file",
+            )
+    return {"hides_data": bool(types), "plain_letters": top.plain_letters, "decrypts": "decrypt" in types}
+
+
 def _tasks(top: _TopLevel, name: str, reader: SettingsReader) -> tuple[ConnectTask, ...]:
     source = _end("source", top.source, reader)
     transforms: list[RecordTransform] = []
@@ -238,13 +260,13 @@ def _tasks(top: _TopLevel, name: str, reader: SettingsReader) -> tuple[ConnectTa
     shared["has_rows"] = _captures_rows(source, top)
     if "writes" in sink and ("reads" in source or shared["has_rows"]):
         shared["is_compactable"] = _is_compactable(source, transforms, sink["writes"].topic)
-    definition = _definition(top, reader)
+    first = {"transforms": transforms, "definition": _definition(top, reader), **_hiding(top, source)}
     if "reads" in source or "writes" in sink:
         if top.max_record is not None:
             raise SettingError(
                 "max_record", "here it is for the topic between two connectors; a topic has it in [sink]"
             )
-        return (ConnectTask(**shared, **source, **sink, transforms=transforms, definition=definition),)
+        return (ConnectTask(**shared, **source, **sink, **first),)
     link = f"connect-{name}-records"
     sink_task = ConnectTask(**shared, **sink, reads=TopicSourceSettings(topic=(link,)), is_linked=True)
     return (
@@ -255,8 +277,7 @@ def _tasks(top: _TopLevel, name: str, reader: SettingsReader) -> tuple[ConnectTa
             is_linked=True,
             links_types=sink["connector"].takes_types,
             links_table=sink_task.keeps_table,
-            transforms=transforms,
-            definition=definition,
+            **first,
         ),
         sink_task,
     )

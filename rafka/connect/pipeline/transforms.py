@@ -50,6 +50,8 @@ from rafka.formats.datatypes import DataType
 from rafka.formats.table_header import PARTIAL_HEADER
 from rafka.plugins import plugin_names
 
+HIDING_TYPES = frozenset({"mask", "select", "encrypt", "decrypt"})
+"""The transforms that keep data from a pipeline's output, or that reveal data which its input hides."""
 PLACE = re.compile(r"\{([^{}]+)\}")
 """Matches a placeholder such as {name} in a route's topic."""
 ENVELOPE_PART = re.compile(r"^(?:before|after)\.")
@@ -74,7 +76,7 @@ def _required(record: ConnectRecord, name: str) -> Any:
     fields = record.key if record.value is None else fields_of(record)
     content = field_at(fields, name)
     if content is ABSENT or opened(content) is None:
-        raise RejectedRecord(
+        raise RejectedRecord.plain(
             f"{'the key of a tombstone' if record.value is None else 'it'} has no field {name}"
         )
     return content
@@ -113,7 +115,7 @@ class FilterTransform:
         if self.old_rows != "delete":
             return []
         if record.key is None:
-            raise RejectedRecord(
+            raise RejectedRecord.plain(
                 "it has no key by which the filter could delete its row: put the transform key before the filter"
             )
         return [evolve(record, value=None, value_schema=None)]
@@ -168,7 +170,7 @@ class _Select:
             for name in self.fields
         }
         if len(selected) < len(set(self.fields)):
-            raise RejectedRecord("two selected fields would get the same name: rename one first")
+            raise RejectedRecord.plain("two selected fields would get the same name: rename one first")
         return {name: content for name, content in (selected or fields).items() if content is not ABSENT}
 
 
@@ -191,7 +193,7 @@ class _Rename:
     def _rename(self, fields: dict[str, Any]) -> dict[str, Any]:
         renamed = {self.fields.get(name, name): content for name, content in fields.items()}
         if len(renamed) < len(fields):
-            raise RejectedRecord("a rename gives two of its fields the same name")
+            raise RejectedRecord.plain("a rename gives two of its fields the same name")
         for old, new in self.fields.items():
             if "." in old and old not in fields and (content := field_at(renamed, old)) is not ABSENT:
                 renamed = with_field(with_field(renamed, old, ABSENT), new, content)
@@ -235,9 +237,8 @@ class _Mask:
         if record.value is not None and not self.optional:
             fields = fields_of(record)
             if missing := [name for name in self.fields if field_at(fields, name) is ABSENT]:
-                raise RejectedRecord(
-                    f"it has no field {missing[0]} to mask; {suggestion(missing[0], fields)}"
-                )
+                reason = f"it has no field {missing[0]} to mask"
+                raise RejectedRecord(f"{reason}; {suggestion(missing[0], fields)}", without_data=reason)
         # A masked field may also be the key, or a part of it. It is then hidden there too.
         key = _readable(record.key)
         names = list({ENVELOPE_PART.sub("", name): None for name in self.fields})
@@ -394,7 +395,7 @@ class _Unwrap:
         if envelope is None:
             return [evolve(record, key=key, value=None, key_schema=key_type, value_schema=None)]
         if not isinstance(envelope, dict) or "op" not in envelope:
-            raise RejectedRecord("it is no envelope: it has no field op")
+            raise RejectedRecord.plain("it is no envelope: it has no field op")
         # Debezium's truncate events and logical messages have no row.
         if envelope["op"] in ("t", "m"):
             return []

@@ -2,6 +2,7 @@
 
 from contextlib import suppress
 
+from rafka.client.dead_letters.letters import WITHHELD_NOTE
 from rafka.connect.records import RecordOrigin
 from rafka.connect.worker.task import ERROR_PREFIX, ConnectTask
 from rafka.core.errors import RafkaError
@@ -29,21 +30,24 @@ class SinkLetters:
                             self._add(notes, key, value)
 
     def _add(self, notes: dict[str, str], key: bytes | None, value: bytes | None) -> None:
-        # The value tells the record from one at the same offset of an earlier topic with the same name.
-        self._positions.add(hash((notes.get("topic"), notes.get("partition"), notes.get("offset"), value)))
-        self._contents.add(hash((notes.get("topic"), key, value)))
+        # The value, or else the timestamp, tells the record from one of an earlier topic with the same name.
+        position = notes.get("topic"), notes.get("partition"), notes.get("offset")
+        self._positions.add(hash((position, notes.get(WITHHELD_NOTE, value))))
+        if WITHHELD_NOTE not in notes:
+            self._contents.add(hash((notes.get("topic"), key, value)))
 
     def has(self, record: RecordOrigin) -> bool:
-        return (
-            hash((record.topic, str(record.partition), str(record.offset), record.value)) in self._positions
+        position = record.topic, str(record.partition), str(record.offset)
+        return any(
+            hash((position, mark)) in self._positions for mark in (record.value, str(record.timestamp))
         )
 
     def lettered(self, records: list[RecordOrigin]) -> set[int]:
         """Return the `id` of each record that equals a rejected one. A snapshot may have repeated the record."""
-        if not self._contents:
+        if not self._positions:
             return set()
         return {
             id(record)
             for record in records
-            if hash((record.topic, record.key, record.value)) in self._contents
+            if hash((record.topic, record.key, record.value)) in self._contents or self.has(record)
         }

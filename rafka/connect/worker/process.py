@@ -24,7 +24,7 @@ from rafka.connect.errors import FatalError
 from rafka.connect.pipeline.file import PipelineError, parse_pipeline
 from rafka.connect.worker.loops import TaskRun
 from rafka.connect.worker.runner import run_task
-from rafka.connect.worker.task import TaskProgress
+from rafka.connect.worker.task import WITHHELD, TaskProgress
 from rafka.hosting.python_process import descriptor_of, take_standard_input
 from rafka.io.limits import WORKER_GC, tuned_gc
 
@@ -88,6 +88,9 @@ def _work(orders: dict[str, Any], progress: TaskProgress, commands: BinaryIO) ->
     except FatalError as error:
         return "failed", task.scrub(str(error))
     except Exception as error:  # noqa: BLE001 – a connector's bug, after which a new process may do better
+        if task.hides_data:  # the message may quote a record
+            context.log("".join([*traceback.format_tb(error.__traceback__), type(error).__name__]))
+            return "restarting", f"{type(error).__name__}: {WITHHELD}"
         context.log(traceback.format_exc().rstrip())
         return "restarting", task.scrub(f"{type(error).__name__}: {error}")
     return "stopped" if context.stopping.is_set() else "finished", ""

@@ -24,7 +24,7 @@ from rafka.connect.wasm.step import lone_step
 from rafka.connect.worker.kafka.input import KafkaInput
 from rafka.connect.worker.kafka.output import KafkaOutput
 from rafka.connect.worker.loops import TaskRun, run_copy, run_sink, run_source
-from rafka.connect.worker.task import ConnectTask
+from rafka.connect.worker.task import WITHHELD, ConnectTask
 from rafka.core.errors import ErrorCode
 
 TEMPORARY_CODES = (
@@ -54,7 +54,8 @@ def _run_lives(run: TaskRun, instance: str) -> None:
             if (pause_s := run.attempt(lambda: _live(run, instance))) is None:
                 return
         except RejectedRecord as error:
-            raise FatalError(f"a record is rejected: {error}") from error
+            reason = (error.without_data or WITHHELD) if run.task.hides_data else error
+            raise FatalError(f"a record is rejected: {reason}") from error
         if not run.context.stopping.is_set():
             run.context.log(f"{run.progress.error}; trying again in {pause_s:g} s")
             run.context.stopping.wait(pause_s)

@@ -8,6 +8,7 @@ from typing import Any, Protocol, TypeAlias, runtime_checkable
 
 import attrs
 
+from rafka.client.dead_letters.letters import WITHHELD_NOTE
 from rafka.connect.cluster import ConnectCluster
 from rafka.connect.connector import ConnectorBase, ConnectorContext, SinkConnector
 from rafka.connect.errors import FatalError, RejectedRecord, RetriableError
@@ -28,6 +29,7 @@ ERROR_PREFIX = "__connect.errors."
 """That of the headers of Kafka Connect's dead letters (KIP-298)."""
 LETTER_BYTES_MAX = 1_000_000
 REASON_MAX = 1000
+WITHHELD = "the reason is withheld, since it may quote a hidden field: `rafka connect test` shows it"
 
 
 @runtime_checkable
@@ -75,7 +77,8 @@ def rejecting_on_error(name: str) -> Iterator[None]:
     except (ConnectionError, TimeoutError) as error:
         raise RetriableError(f"{name}: {error}") from error
     except Exception as error:
-        raise TransformCrashed(f"{name} raised {type(error).__name__}: {error}") from error
+        reason = f"{name} raised {type(error).__name__}"
+        raise TransformCrashed(f"{reason}: {error}", without_data=reason) from error
 
 
 @attrs.frozen
@@ -133,6 +136,12 @@ class ConnectTask:
     """A short hash of the settings that decide which rows the pipeline writes, and where. Its first task has it."""
     dead_letters: str | None = None
     """The dead-letter topic. Without one, a rejected record stops the task."""
+    hides_data: bool = False
+    """Whether a transform hides fields, so that errors and logs must not quote a record."""
+    plain_letters: bool = False
+    """Whether dead letters have their records and whole reasons even so."""
+    decrypts: bool = False
+    """Whether the transformed records have data that the input hides."""
     skips_gaps: bool = False
     """Whether the task goes on, without a mark, if its input was deleted before it was read."""
     scrub: Callable[[str], str] = str
@@ -235,22 +244,35 @@ class ConnectTask:
         records = [
             attrs.evolve(record, topic=self.pipeline) if self.transforms and not record.topic else record
         ]
-        if self._table_transforms:
-            records = self._table_transforms(records[0])
-        else:
-            for transform in self.transforms:
-                records = [result for current in records for result in transform(current)]
+        try:
+            if self._table_transforms:
+                records = self._table_transforms(records[0])
+            else:
+                for transform in self.transforms:
+                    records = [result for current in records for result in transform(current)]
+        except RetriableError as error:
+            if self.hides_data and isinstance(cause := error.__cause__, ConnectionError | TimeoutError):
+                raise RetriableError(f"a transform raised {type(cause).__name__}") from None
+            raise
         is_plain = (
             self.connector and issubclass(self.connector, SinkConnector) and not self.connector.takes_types
         )
         return list(map(without_wrappers, records)) if is_plain else records
 
-    def dead_letter(self, record: ConnectRecord | RecordOrigin, reason: str) -> EncodedRecord:
-        """Return the dead letter of a record, as it was before the transforms. Raises FatalError if there are none."""
+    def dead_letter(self, record: ConnectRecord | RecordOrigin, cause: str | RejectedRecord) -> EncodedRecord:
+        """Return the dead letter of a record, as it was before the transforms. Raises FatalError if there are none.
+
+        If the task hides data, the letter has only the record's position.
+        """
         origin = record.origin if isinstance(record, ConnectRecord) else record
-        reason = self.scrub(reason)[:REASON_MAX]
+        is_withheld = self.hides_data and not (self.plain_letters and self.dead_letters)
+        without_data = cause.without_data if isinstance(cause, RejectedRecord) else ""
+        reason = self.scrub((without_data or WITHHELD) if is_withheld else str(cause))[:REASON_MAX]
+        place = (record.place or record.topic) if isinstance(record, ConnectRecord) else ""
         if self.dead_letters is None:
-            where = f"offset {origin.offset} of {origin.topic}-{origin.partition}" if origin else "the source"
+            where = (place if is_withheld else "") or "the source"
+            if origin:
+                where = f"offset {origin.offset} of {origin.topic}-{origin.partition}"
             raise FatalError(
                 f"a record from {where} is rejected: {reason}; to set it aside, set dead_letters"
             )
@@ -259,6 +281,10 @@ class ConnectTask:
             record = origin
             notes |= {"topic": origin.topic, "partition": origin.partition, "offset": origin.offset}
         key, value, headers = _any_bytes(record.key), _any_bytes(record.value), record.headers
+        if is_withheld:
+            key, value, headers = None, None, ()
+            # The timestamp tells the record from one at the same offset of a later topic with the same name.
+            notes |= {WITHHELD_NOTE: origin.timestamp} if origin else {"place": place}
         # An upper bound: a character has at most 4 bytes in UTF-8, and each of a header's two lengths at most 5.
         size = (
             len(key or b"")

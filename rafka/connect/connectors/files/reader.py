@@ -107,6 +107,8 @@ class FileEntry(NamedTuple):
     value: bytes | None
     problem: str
     """Why the input is unreadable, with the file and the line; "" for a good record."""
+    place: str
+    """The file and the line."""
 
 
 def in_settings_words(message: object) -> str:
@@ -182,7 +184,7 @@ class FileRound:
         self.mark.after(file, size)
         self.mark.start = size
         problem = f"{self._name}: a whole file may have {WHOLE_BYTES_MAX:,} bytes, and it has {size:,}"
-        return FileEntry(None, content, problem if size > wanted else "")
+        return FileEntry(None, content, problem if size > wanted else "", self._name)
 
     def _round(self, file: BinaryIO, codec: str, end: int) -> Iterator[FileEntry]:
         """Yield the entries between the mark and the byte offset `end`. After the last one, begin the next round."""
@@ -210,7 +212,8 @@ class FileRound:
 
     def _entry(self, line: int, record: Record) -> FileEntry:
         reason = dict(record.headers).get(MISFIT) if record.headers else None
-        return FileEntry(record.key, record.value, self._located(line, reason.decode()) if reason else "")
+        problem = self._located(line, reason.decode()) if reason else ""
+        return FileEntry(record.key, record.value, problem, f"{self._name}:{line + self.mark.lines}")
 
     def _located(self, line: int, problem: object) -> str:
         """Prefix a problem with the file's name and line. `line` counts within this round."""

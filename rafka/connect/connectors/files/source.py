@@ -33,6 +33,7 @@ FILES_PER_POLL = 1000
 class FileSource(SourceConnector):
     """Reads files in the order of their names. Each name is a stream with a position of its own."""
 
+    keeps_input = True
     settings: FileSourceSettings
     _folder: FileFolder | None = None
     _due: deque[str]
@@ -128,8 +129,8 @@ class FileSource(SourceConnector):
         headers = (("file", first_name.encode(errors="replace")),)
         size = 0
         try:
-            for count, (key, value, problem) in enumerate(self._entries, 1):
-                record = ConnectRecord(value, key, headers=headers)
+            for count, (key, value, problem, place) in enumerate(self._entries, 1):
+                record = ConnectRecord(value, key, headers=headers, place=place)
                 if problem:
                     batch.reject(record, problem)
                 else:

@@ -100,6 +100,7 @@ class S3Source(SourceConnector):
     them.
     """
 
+    keeps_input = True
     settings: S3SourceSettings
 
     def __init__(self, settings: S3SourceSettings, context: ConnectorContext) -> None:
@@ -180,7 +181,7 @@ class S3Source(SourceConnector):
                     is_done = False
                     break
         except RejectedRecord as error:
-            batch.reject(ConnectRecord(path, headers=_headers(path)), f"{path}: {error}")
+            batch.reject(ConnectRecord(path, headers=_headers(path), place=path), f"{path}: {error}")
         if is_done:
             self._entries = None
             self._unread.popleft()
@@ -215,15 +216,16 @@ class S3Source(SourceConnector):
                 row.update(added)
                 problem = "" if key is None or key in row else f"{path}: there is no column {key}"
                 stored_key = None if key is None else to_bytes(row.get(key))
-                yield ConnectRecord(row, stored_key, headers=headers, value_schema=schema), problem, size
+                record = ConnectRecord(row, stored_key, headers=headers, value_schema=schema, place=path)
+                yield record, problem, size
 
     def _texts(
         self, path: str, file: BinaryIO, kind: FileFormat, columns: dict[str, str | None]
     ) -> Iterator[ObjectEntry]:
         headers = _headers(path)
         this_round = FileRound(path, self.settings.reading(kind), FileMark(), self.context.log)
-        for key, value, problem in this_round.entries(file):
-            record = ConnectRecord(value, key, headers=headers)
+        for key, value, problem, place in this_round.entries(file):
+            record = ConnectRecord(value, key, headers=headers, place=place)
             if columns and not problem and value and value.startswith(b"{"):
                 fields = fields_of(record)
                 record = attrs.evolve(
