@@ -28,7 +28,11 @@ _CALL: Final = re.compile(r"""[\s"\x00]*+(?:=.*?[(|]|[-+@](?:.*?\w\(|[^|]*+\|[^!
 ERROR_CHARS_MAX: Final = 1200
 _QUOTED: Final = re.compile(r"""(?<!\w)(b?)(['"]).*?(?:(?<!\\)\2(?!\w)|$)""")
 """Matches a quoted string or bytes literal in an error message, even if its closing quote is missing."""
-_REJECTION: Final = re.compile(r"(record .*?is rejected: ).*?(; to set it aside, set dead_letters)?$")
+_REJECTION: Final = re.compile(
+    r"(record .*?is rejected: |(?:The record at|A result, timer or punctuation of) .*? failed: )"
+    r".*?(; to set it aside, set dead_letters)?$"
+)
+"""Matches the error of a pipeline or an application about one record. The reason follows the first group."""
 _EXCEPTION_NAME: Final = re.compile(r"\b[A-Z][A-Za-z]*(?:Error|Exception): ")
 
 

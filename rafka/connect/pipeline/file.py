@@ -213,9 +213,23 @@ def _is_compactable(source: Mapping[str, Any], transforms: list[RecordTransform]
     return not (has_several_tables and shares_topics) and not any(map(may_merge_keys, transforms))
 
 
+def _check_envelope(table: Mapping[str, Any]) -> None:
+    """Refuse to hide a field of Debezium's new row alone, since an update has it in the old row too."""
+    setting = {"mask": "fields", "encrypt": "fields", "select": "without"}.get(table["type"], "")
+    names = [table[setting]] if isinstance(table.get(setting), str) else table.get(setting, [])
+    for name in names:
+        old_name = "before." + name.removeprefix("after.")
+        if name.startswith("after.") and not {old_name, "before"} & set(names):
+            advice = f"add {old_name}" + ", and set optional = true" * (setting == "fields")
+            raise SettingError(setting, f"an update would still show {name} in its old row: {advice}")
+
+
 def _hiding(top: _TopLevel, source: Mapping[str, Any]) -> dict[str, Any]:
     """Return the ConnectTask arguments that keep hidden fields out of dead letters. Raises SettingError."""
     types = [table["type"] for table in top.transform if table["type"] in HIDING_TYPES]
+    for index, table in enumerate(top.transform):
+        with _within("transform", index):
+            _check_envelope(table)
     connector = source.get("connector")
     if types and connector and not top.plain_letters:
         has_letters = top.dead_letters is not None or connector.counts_deliveries
