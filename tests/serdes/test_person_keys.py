@@ -230,7 +230,7 @@ def test_pipelines_and_the_serde_read_each_others_fields(broker, monkeypatch):
         producer.send_batch("in", [json.dumps(ADA), '{"id": "p3", "nmae": "x"}', None])
         drain(broker, encrypt)
         assert [one.value and serde.decode(one.value) for one in committed(broker, "safe")] == [ADA, None]
-        assert values(committed(broker, "letters")) == [{"id": "p3", "nmae": "x"}]
+        assert values(committed(broker, "letters")) == [None]  # the record has no encrypted field
         producer.send("safe", serde.encode(ADA | {"id": "p2"}))
         keys.forget("p1")
     drain(broker, decrypt)

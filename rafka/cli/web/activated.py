@@ -67,7 +67,7 @@ def _serve(orders: dict[str, Any], lines: deque[str]) -> None:
         chosen = chosen._replace(
             listener=chosen.listener._replace(log_format=orders.get("log_format", "text"))
         )
-        login = orders.get("lineage_login")
+        login = orders["lineage_login"]
         own = ClusterAccess(access.bootstrap, ClientSecurity(orders["security"] | login)) if login else None
         serve(list(chosen.sites(access, sockets, lines.copy, lineage_access=own).values()), lambda: None)
     except ModuleNotFoundError as error:

@@ -113,6 +113,8 @@ class ConsoleActivator:
         from rafka.hosting.python_process import PipeSelector, socket_ticket, start_python
 
         access, trust = _access(self._settings(), bootstrap, self._tls)
+        has_masks = any(word.startswith("--mask") for word in self._words)
+        access["lineage_login"] = _node_login(self._settings()) if has_masks else {}
         command = ["-c", "from rafka.cli.web.activated import begin; begin()"]
         sockets = self._sockets.values()
         with (
@@ -175,11 +177,29 @@ def _access(
         trust = BrokerTrust(settings, listener.name, split_address(bootstrap.split(",")[0])[0], served)
         security |= trust.properties
     if "SASL" in listener.protocol:
-        enabled = entries((settings.of_listener(listener.name, ENABLED_MECHANISMS) or "").upper())
         # Each login replaces the user and the password.
-        # `max` prefers SCRAM-SHA-512, then SCRAM-SHA-256, then PLAIN, which is their reverse alphabetical order.
-        security |= {"sasl.mechanism": max("PLAIN", *enabled), "sasl.username": "-", "sasl.password": "-"}
+        security |= {"sasl.mechanism": _mechanism(settings), "sasl.username": "-", "sasl.password": "-"}
     return {"bootstrap": bootstrap, "security": security, "trusted": trust and trust.news()}, trust
+
+
+def _mechanism(settings: Settings) -> str:
+    enabled = entries(
+        (settings.of_listener(client_listener(settings).name, ENABLED_MECHANISMS) or "").upper()
+    )
+    # `max` prefers SCRAM-SHA-512, then SCRAM-SHA-256, then PLAIN, which is their reverse alphabetical order.
+    return max("PLAIN", *enabled)
+
+
+def _node_login(settings: Settings) -> dict[str, str]:
+    """Return the node's user and password, if it has them. Masks need the whole lineage, whoever views a topic."""
+    from rafka.core.security.sasl.settings import MechanismScope
+
+    listener = client_listener(settings)
+    if "SASL" not in listener.protocol:
+        return {}
+    options = MechanismScope(settings, listener.name, _mechanism(settings)).jaas_options()
+    login = {f"sasl.{name}": options.get(name, "") for name in ("username", "password")}
+    return login if all(login.values()) else {}
 
 
 def _refuse(listening: socket.socket, problem: str) -> None:

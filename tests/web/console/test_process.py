@@ -15,8 +15,12 @@ from click.testing import CliRunner
 
 from rafka.cli.main import rafka
 from rafka.cli.web.activation import default_ports
+from rafka.client import Acl, AclOperation, Admin, ClientSecurity, Producer, ResourceType
+from rafka.core.config.properties import read_properties
 from rafka.hosting.extras import missing_extra
+from tests.cli.command import output_of
 from tests.cli.process import ENVIRONMENT, ROOT, Background, running, until
+from tests.connect.lineage_records import register
 from tests.web.console.support import Page
 
 
@@ -91,6 +95,26 @@ def test_the_console_of_a_secure_broker_asks_for_a_login_and_uses_its_registry(t
         page = visit(url_of(broker)).press("Log in", user="admin", password=password)
         assert "Status Healthy" in page.text
         assert "No subjects" in page.go("/schemas").text
+
+
+def test_the_masks_of_a_secure_broker_follow_a_pipeline_that_the_viewer_cannot_see(
+    tmp_path, visit, monkeypatch
+):
+    monkeypatch.setitem(ENVIRONMENT, "RAFKA_COMMAND_CONFIG", str(tmp_path / "data-secure/admin.properties"))
+    with running(tmp_path / "data", "--secure", "--console-options", "--mask people:email") as broker:
+        login = read_properties((tmp_path / "data-secure/admin.properties").read_text())
+        bootstrap, security = login.pop("bootstrap.servers"), ClientSecurity(login)
+        (tmp_path / "password").write_text("made-up password")
+        words = "user", "create", "al", "--password-file", tmp_path / "password"
+        output_of(*words, "--command-config", tmp_path / "data-secure/admin.properties")
+        with Admin(bootstrap, security=security) as admin, Producer(bootstrap, security=security) as producer:
+            for topic in ("people", "copy", "other"):
+                admin.create_topic(topic, 1)
+                admin.create_acls([Acl("User:al", AclOperation.READ, ResourceType.TOPIC, topic)])
+                producer.send(topic, '{"mail": "ada@example.com"}')
+            register(admin, "connect-renaming", kind="pipeline", inputs=("people",), outputs=("copy",))
+        page = visit(url_of(broker)).press("Log in", user="al", password="made-up password")
+        assert ["ada@" in page.go(f"/topics/{topic}").html for topic in ("copy", "other")] == [False, True]
 
 
 def test_only_the_console_of_a_broker_on_the_default_port_takes_a_fixed_one():
