@@ -135,7 +135,7 @@ def test_a_new_value_comes_after_the_restored_ones(site, monkeypatch):
     assert [record["value"] for record in site.records("prices")] == ["old", "new"]
 
 
-def test_other_writers_are_reported_where_a_topic_cannot_be_closed(site, monkeypatch):
+def test_other_writers_fail_the_restore_where_a_topic_cannot_be_closed(site, monkeypatch):
     site.admin.create_topic("open")
     site.produce("open", [b"old"])
     point = site.point()
@@ -146,7 +146,7 @@ def test_other_writers_are_reported_where_a_topic_cannot_be_closed(site, monkeyp
     monkeypatch.setattr(
         topics, "_fill", lambda *arguments: (site.produce("open", [b"new"]), fill(*arguments))
     )
-    assert "other producers have written 1 record to open" in site.restore("open", "--at", point)
+    assert "other producers have written 1 record to open" in site.restore("open", "--at", point, code=1)
 
 
 def test_an_unfinished_restore_at_new_offsets_stays_closed_until_it_is_repeated(site, monkeypatch):

@@ -234,7 +234,7 @@ def _write_topics(
             _restore_groups(logs, topics, admin, positions)
         else:
             _fill(logs, topics, session)
-            _notice_other_writers(topics.values(), admin)
+            _check_other_writers(topics.values(), admin)
         for topic in topics.values():
             topic.finish(admin, session.wall_ms())
             unfinished.remove(topic.name)
@@ -442,8 +442,8 @@ def _fill(logs: _BackedUpLogs, topics: Mapping[Uuid, NewTopic], session: Cluster
         logs.reader.run(replay(logs.plan, send))
 
 
-def _notice_other_writers(topics: Iterable[NewTopic], admin: Admin) -> None:
-    """Add a note to each open topic that has more records than the restore has written. Refuse such a closed topic."""
+def _check_other_writers(topics: Iterable[NewTopic], admin: Admin) -> None:
+    """Refuse a topic that has other records than those that the restore has written."""
     for topic in topics:
         partitions = [TopicPartition(topic.name, partition.index) for partition in topic.old.partitions]
         ends = admin.list_offsets(dict.fromkeys(partitions, LATEST))
@@ -451,9 +451,9 @@ def _notice_other_writers(topics: Iterable[NewTopic], admin: Admin) -> None:
         if foreign and topic.is_closed:
             raise RafkaError(f"another restore of {topic.name} has run at the same time")
         if foreign > 0:
-            topic.notes.append(
+            raise RafkaError(
                 f"other producers have written {counted(foreign, 'record')} to {topic.name} meanwhile, so old "
-                "records may follow new ones: stop the producers, delete the topic, and restore it again"
+                "records may follow new ones: stop those producers"
             )
 
 
