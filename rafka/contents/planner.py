@@ -47,7 +47,7 @@ from rafka.core.config.remote.tiering import FORK_OF, IS_TIERED
 from rafka.core.config.security.encryption import ENCRYPTION_KEY, KEY_IDS
 from rafka.core.config.security.secret import HIDDEN
 from rafka.core.config.setting import entries
-from rafka.core.config.topic import LEGAL_HOLD, MIRRORING, PRESERVE, READ_ONLY
+from rafka.core.config.topic import LEGAL_HOLD, MIRRORING, NO_ERASURE, PRESERVE, READ_ONLY
 from rafka.core.metadata.mirrors.model import PAUSED, MirrorAction
 from rafka.core.metadata.tenants.settings import NEW_ID
 from rafka.core.metadata.topics.creation import SAFE_MIN_ISR
@@ -125,6 +125,8 @@ def _meaning(key: str, content: str | float) -> object:
     text = str(content).strip()
     if key in ("users", "admins", "cleanup.policy"):
         return frozenset(entries(text))
+    if key == LEGAL_HOLD and text.lower() == NO_ERASURE:
+        return "true"
     try:
         number = Decimal(text)
     except InvalidOperation:

@@ -115,6 +115,31 @@ def test_the_http_api_deletes_neither_an_internal_topic_nor_a_programs_input(tmp
         shop.command(*shlex.split(advice_in(refusal.text)))
 
 
+def test_an_insert_needs_its_authors_own_permission(run):
+    run("topic create payouts team_orders")
+    run("""produce team_orders '{"pay": 91000}'""")
+    run("acl add --for ida all team_ payouts-failed _rafka_views --prefix --force")
+    run("acl add --for ida describe,describe-configs payouts")
+    insert = "sql 'INSERT INTO payouts SELECT pay FROM team_orders'"
+    refusal = run(insert, user="ida", code=1)
+    assert "payouts" not in run("sql 'SHOW VIEWS'")
+    run(advice_in(refusal).replace("USER", "ida"))
+    run(insert, user="ida")
+    run("sql 'DROP INSERT INTO payouts'")
+    run("topic delete _rafka_views --force")
+
+
+@pytest.mark.parametrize(
+    "grant", ["write _rafka_views", "produce rafka-transforms", "all _ --prefix", "write '*'"]
+)
+def test_write_on_a_shared_catalogue_needs_force(run, grant):
+    assert "RAFKA_CATALOG" in run(f"acl add --for bo {grant}", code=1)
+    assert "bo" not in run("acl list")
+    run(f"acl add --for cy {grant} --force")
+    run(f"acl add --for di {grant} --deny")
+    run("acl add --for sales write _rafka_views.sales")
+
+
 def test_a_rebuild_does_not_take_a_hidden_view_that_has_not_run_for_an_empty_topic(secure, run, tmp_path):
     run("topic create sold --config cleanup.policy=compact")
     run("""produce sold '{"id": 1}' --key 1""")

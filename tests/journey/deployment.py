@@ -135,7 +135,17 @@ class Site:
         prefixes = ("connect-", "_rafka_view-")
         resources = [kind + prefix for prefix in prefixes for kind in ("", "group:", "transactional-id:")]
         self.admin("acl", "add", "--for", "shop", "all", "shop.", "report_", *resources, "--prefix")
-        self.admin("acl", "add", "--for", "shop", "all", "_schemas", "_rafka_views", "rafka-connect-status")
+        self.admin(
+            "acl",
+            "add",
+            "--for",
+            "shop",
+            "all",
+            "_schemas",
+            "_rafka_views",
+            "rafka-connect-status",
+            "--force",
+        )
 
     def add_outsider(self):
         """Create a user who may see everything, and read every topic but the shop's tables and views."""

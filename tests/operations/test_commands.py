@@ -276,12 +276,12 @@ def test_sql_keeps_a_files_mode_and_reports_errors_as_plain_text(tmp_path):
 def test_forking_with_a_hold_warns_that_erasures_are_blocked(store):
     with testing.broker(settings={"remote.storage.url": str(store)}) as broker:
         output_of("topic", "create", "people", "-c", "remote.storage.enable=true", "-b", broker.bootstrap)
-        for hold in ("true", "false"):
+        for hold in ("no-erasure", "false"):
             result = in_process(
                 "topic", "fork", "people", f"fork-{hold}", "-c", f"legal.hold={hold}", "-b", broker.bootstrap
             )
             assert result.returncode == 0
-            assert ("blocks erasures in people" in result.stderr) == (hold == "true")
+            assert ("blocks erasures in people" in result.stderr) == (hold != "false")
 
 
 def test_an_erasure_whose_search_fails_is_not_done_and_does_not_call_the_key_absent(monkeypatch):

@@ -162,7 +162,7 @@ def test_a_view_of_a_forbidden_topic_is_refused():
 def test_a_hold_on_a_fork_is_named_to_the_user_whose_erasure_it_blocks(parent):
     fill(site := new_site(), "people", **{"remote.storage.enable": "true"})
     site.admin("create_topic", "middle", configs={"fork.of": "people"})
-    site.admin("create_topic", "created", configs={"fork.of": parent, "legal.hold": "true"})
+    site.admin("create_topic", "created", configs={"fork.of": parent, "legal.hold": "no-erasure"})
     site.admin("create_topic", "altered", configs={"fork.of": parent})
     site.admin("alter_configs", "altered", {"legal.hold": "preserve"})
     with SimulatedSession(site) as session:
@@ -178,7 +178,7 @@ def test_a_reader_cannot_block_erasures():
     fill(site := new_site(), "people", **{"remote.storage.enable": "true"})
     with denied(site, ResourceType.CLUSTER, "kafka-cluster", AclOperation.ALTER_CONFIGS):
         with pytest.raises(NotAuthorized, match="AlterConfigs"):
-            site.admin("create_topic", "fork", configs={"fork.of": "people", "legal.hold": "true"})
+            site.admin("create_topic", "fork", configs={"fork.of": "people", "legal.hold": "no-erasure"})
         site.admin("create_topic", "fork", configs={"fork.of": "people"})
         with pytest.raises(NotAuthorized, match="AlterConfigs"):
             site.admin("alter_configs", "fork", {"legal.hold": "preserve"})
@@ -219,7 +219,7 @@ def test_a_topic_is_exposed_by_a_log_that_has_further_readers(readers, exposed):
 
 
 def test_holds_are_reserved_for_the_administrators_of_the_cluster():
-    fill(site := new_site(), "people", **{"legal.hold": "true"})
+    fill(site := new_site(), "people", **{"legal.hold": "no-erasure"})
     with denied(site, ResourceType.CLUSTER, "kafka-cluster", AclOperation.ALTER_CONFIGS):
         site.admin("alter_configs", "people", {"retention.ms": "-1"})
         with pytest.raises(NotAuthorized):

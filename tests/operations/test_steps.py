@@ -128,10 +128,7 @@ def test_a_drop_names_a_single_hidden_state_topic():
         SimulatedSession(site) as session,
     ):
         case.run(session)
-    assert case.warnings == [
-        HIDDEN_PROGRAMS,
-        f"you may not see {changelog}, so any state of people-view remains there",
-    ]
+    assert case.warnings == [f"you may not see {changelog}, so any state of people-view remains there"]
 
 
 def test_a_legal_hold_refuses_a_drop_before_it_begins():

@@ -147,6 +147,9 @@ def test_a_topic_is_not_encrypted_before_the_older_topics_to_which_programs_copy
     with served(rest_app(ClusterAccess(shop.broker.bootstrap))) as http:
         answer = http.put("/v3/clusters/-/topics/cards/configs/encryption.key", json={"value": "main"})
         assert (answer.status_code, "copy gets data from cards" in answer.text) == (403, True)
+    (declared := shop.folder / "contents" / "topics.toml").parent.mkdir()
+    declared.write_text('[topics.cards]\nsettings."encryption.key" = "main"')
+    assert "copy gets data from cards" in shop.command("apply", declared, code=1).stderr
     words = ("topic", "config", "cards", "--set", "encryption.key=main")
     follow(shop, shop.command(*words, code=1).stderr)
     shop.command(*words)

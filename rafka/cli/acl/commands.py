@@ -29,6 +29,7 @@ from rafka.cli.tenant.membership import with_tenant
 from rafka.cli.terminal.output import show_json, show_listing
 from rafka.cli.terminal.text import printable
 from rafka.cli.timestamps import read_moment
+from rafka.client.safety import refuse
 from rafka.core.errors import RafkaError
 from rafka.core.security.acl.matching import operations_of, word_of
 from rafka.core.security.acl.model import (
@@ -121,6 +122,7 @@ def acl() -> None:
 @_for_users
 @_with_action(required=True)
 @_with_scope
+@click.option("--force", is_flag=True, help="Allow writing to a shared catalogue of views or transforms.")
 @with_tenant
 @with_broker
 def add(
@@ -129,6 +131,7 @@ def add(
     prefix: bool,
     hosts: Words,
     deny: bool,
+    force: bool,
     tenant: str | None,
     bootstrap: str,
     as_json: bool,
@@ -148,6 +151,8 @@ def add(
         acls = _scoped(acls_of(user, **words), list(map(host_of, hosts)), prefix=prefix, deny=deny)
         for new_acl in acls:
             check_effective(new_acl)
+            if not force:
+                _refuse_shared_catalogue(new_acl)
         # A right to a subject works only together with Describe on the schema registry's topic.
         wanted[principal_in(user)] = acls if deny else with_registries(acls)
     with acl_scopes(bootstrap, tenant, wanted) as scopes:
@@ -158,6 +163,26 @@ def add(
             for doubt in doubts_about(scope, wanted[principal]):
                 click.echo(printable(f"warning: {doubt}"), err=True)
     _show((new_acl for acls in wanted.values() for new_acl in acls), as_json=as_json)
+
+
+def _refuse_shared_catalogue(new_acl: Acl) -> None:
+    """Refuse Write on a shared catalogue, since any client can store a definition there that skips the checks."""
+    from rafka.client.reports.pipelines import TRANSFORMS_TOPIC
+    from rafka.client.views import VIEWS_TOPIC
+
+    if (new_acl.permission, new_acl.resource_type) != (AclPermission.ALLOW, ResourceType.TOPIC):
+        return
+    # Whoever may do everything with all topics has nothing to gain.
+    if new_acl.operation == AclOperation.WRITE or (
+        new_acl.operation == AclOperation.ALL and new_acl.name != WILDCARD
+    ):
+        refuse(
+            [
+                f"Write on the shared catalogue {catalogue} lets a user read and write all that its worker may"
+                for catalogue in filter(new_acl.covers, (VIEWS_TOPIC, TRANSFORMS_TOPIC))
+            ],
+            "Give the team a catalogue of its own with RAFKA_CATALOG, or add --force",
+        )
 
 
 @acl.command(

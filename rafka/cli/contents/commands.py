@@ -204,6 +204,7 @@ def _opened(
 ) -> Iterator[tuple["Declarations", "ContentsSession", "ObservedContents"]]:
     """Read the files, connect and observe the cluster. All files are read before the first request."""
     from rafka.cli.contents.files import read_files
+    from rafka.cli.contents.programs import check_new_keys
     from rafka.cli.contents.session import ContentsSession, subjects_at
     from rafka.cli.network.admin import admin_of
 
@@ -219,6 +220,7 @@ def _opened(
         renewed_mirrors = frozenset(wanted.mirrors if options["set_passwords"] else ())
         session = ContentsSession(admin, subjects, wanted, options["prune"], renewed_users, renewed_mirrors)
         observed = session.observe()
+        check_new_keys(session)
         mirrors_with_secrets = {
             name for name, mirror in wanted.mirrors.items() if any(mirror.secrets.values())
         }

@@ -10,6 +10,7 @@ from rafka.contents.checks import TENANT_KEYS
 from rafka.contents.planner import RECORDED_STATE, is_own_acl, is_own_quota
 from rafka.contents.state import ObservedContents, OwnSettings, SubjectSchema, WantedContents
 from rafka.core.config.security.secret import HIDDEN
+from rafka.core.config.topic import with_named_hold
 from rafka.core.metadata.mirrors.model import PAUSED
 from rafka.core.quota.entity import entity_text
 from rafka.core.security.acl.matching import word_of
@@ -103,7 +104,7 @@ def _named(scope: WantedContents, observed: ObservedContents) -> Iterator[str]:
             continue
         factor = min(topic.replica_counts) if len(topic.replica_counts) == 1 else None
         counts = {"partitions": topic.partitions, "replication_factor": factor}
-        yield _table(f"[topics.{_key(name)}]", {**counts, **_settings(topic.settings)})
+        yield _table(f"[topics.{_key(name)}]", {**counts, **_settings(with_named_hold(topic.settings))})
     for name, mechanisms in sorted(observed.users.items()):
         if scope.covers("user", name):
             hint = f'# password = {{ env = "{_variable("PASSWORD", name)}" }}\n'

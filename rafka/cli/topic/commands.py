@@ -239,7 +239,7 @@ def describe(*, names: tuple[str, ...], regex: bool, bootstrap: str, as_json: bo
         for_each(topics, describe_one)
 
 
-def _deletable(connection: BrokerConnection, topics: list[str]) -> list[str]:
+def _deletable(connection: BrokerConnection, topics: Sequence[str]) -> list[str]:
     """Leave out the topics that are missing or hidden, for which the broker's refusal says more."""
     described = connection.call(metadata_request(topics), MetadataResponse).topics if topics else []
     refused = (ErrorCode.UNKNOWN_TOPIC_OR_PARTITION, ErrorCode.TOPIC_AUTHORIZATION_FAILED)

@@ -6,12 +6,14 @@ from typing import Final
 from rafka.client.catalogs import team_topics
 from rafka.client.reports.lineage.graph import GROUP, SHARE_GROUP, LineageGraph, LineageNode
 from rafka.client.reports.lineage.text import usage_text
+from rafka.client.reports.pipelines import TRANSFORMS_TOPIC
 from rafka.client.safety import danger_of_deleting
+from rafka.client.views import VIEWS_TOPIC
 
 _OWN_CONTENTS: Final = {
     "_schemas": "the schemas, without which no record with a schema id can be decoded",
-    "_rafka_views": "the definitions of views",
-    "rafka-transforms": "the definitions of transforms",
+    VIEWS_TOPIC: "the definitions of views",
+    TRANSFORMS_TOPIC: "the definitions of transforms",
 }
 
 

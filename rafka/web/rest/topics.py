@@ -12,6 +12,7 @@ from rafka.client.admin_requests import TopicToCreate, create_topics_request, li
 from rafka.client.errors import check
 from rafka.client.network.topology import metadata_request
 from rafka.client.offsets import EARLIEST, LATEST, TopicPartition
+from rafka.client.protections import need_topic_permissions
 from rafka.client.reports.deletion import harm_of_deleting
 from rafka.client.reports.descriptions import (
     PartitionDescription,
@@ -26,6 +27,7 @@ from rafka.client.safety import danger_of_adding_partitions, danger_of_deleting
 from rafka.core.api.create_topics_response import CreateTopicsResponse
 from rafka.core.api.list_partition_reassignments_response import ListPartitionReassignmentsResponse
 from rafka.core.api.metadata_response import MetadataResponse
+from rafka.core.security.acl.model import AclOperation
 from rafka.formats.http_error import HttpError
 from rafka.formats.json_fields import JsonObject, json_object, optional, required
 from rafka.net.compression import Compression
@@ -98,10 +100,13 @@ async def delete_topic(call: RestCall) -> None:
     name = call.name("topic_name")
     if danger := danger_of_deleting(name):
         raise HttpError(403, f"{danger}. Only `rafka topic delete {name} --force` deletes it.")
-    if call.request.query_params.get("force") != "true" and (
-        harms := harm_of_deleting(await _lineage(call), [name])
-    ):
-        raise HttpError(403, f"{'; '.join(harms)}. To delete it all the same, add ?force=true.")
+    if call.request.query_params.get("force") != "true":
+        admin = call.caller.admin
+        await admin.run(
+            need_topic_permissions(admin.topology, [name], AclOperation.DELETE), "the permissions"
+        )
+        if harms := harm_of_deleting(await _lineage(call), [name]):
+            raise HttpError(403, f"{'; '.join(harms)}. To delete it all the same, add ?force=true.")
     await call.caller.admin.delete_topic(name)
 
 

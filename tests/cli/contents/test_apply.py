@@ -143,7 +143,10 @@ def test_pruning_leaves_what_others_have_put_on_a_topic_or_the_cluster(tmp_path)
         assert team("plan", "--prune") == {"actions": [], "kept": [], "problems": []}
         exported = team.run("export").stdout
         assert [word in exported for word in ("legal.hold", "key.ids", "racks.limit")] == [True, False, False]
-        team.edit("[topics.t.settings]", "[topics.t.settings]\nlegal.hold = false")
+        assert '"no-erasure"' in exported
+        team.edit("[topics.t.settings]", "[topics.t.settings]\nlegal.hold = 'no-erasure'")
+        assert team("plan")["actions"] == []
+        team.edit("'no-erasure'", "false")
         assert team.converge() == ["change topic t"]
         team.run("topic", "create", "evidence", "--config", "legal.hold=preserve")
         assert team("plan", "--prune")["actions"] == []

@@ -31,9 +31,6 @@ class Row(NamedTuple):
     scene: Callable = scenes.orders
     changes: bool = False
     scope: Scope = Scope.NAMESPACE
-    may_only_warn: bool = False
-    """Whether the team may make a change that the administrator is refused, with a warning. That holds only where
-    nothing that the team can read shows the harm, since a refusal would then stop all its changes of this kind."""
     runs_views: bool = False
     """Whether the view's worker runs meanwhile, with the same ACLs."""
     is_long: bool = False
@@ -94,7 +91,6 @@ TOPICS_AND_GROUPS = [
         r"is read by",
         "alter: @orders",
         scenes.used_orders,
-        may_only_warn=True,
     ),
     changes("topic delete @orders", r"is read by", "delete: @orders", scenes.used_orders),
     changes("topic delete @orders --force", r"deleted @orders", "delete: @orders", scenes.used_orders),
@@ -146,7 +142,6 @@ TOPICS_AND_GROUPS = [
         r"is read by",
         "alter describe_configs: @orders",
         scenes.used_orders,
-        may_only_warn=True,
     ),
     reads("export --prefix @", r"topics.*@orders", f"describe describe_configs: @orders; {SEE_ALL}"),
 ]
@@ -305,7 +300,6 @@ CONSOLE = [
             r"is read by|now has 2",
             "alter: @orders",
             scenes.used_orders,
-            may_only_warn=True,
         ),
         changes(
             "POST /topics/@orders/empty",

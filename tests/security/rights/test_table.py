@@ -228,8 +228,7 @@ def violations_in(row, who, outcome, reference):
     elif outcome.answer != reference.answer and not (is_told_of_hidden or outcome.is_refused):
         yield f"gets the answer {outcome.answer} instead of {reference.answer}"
     has_changed_nothing = outcome.is_refused and outcome.after == outcome.before
-    is_warned = row.may_only_warn and who == "the team" and is_told_of_hidden
-    if outcome.after != reference.after and not (has_changed_nothing or is_warned):
+    if outcome.after != reference.after and not has_changed_nothing:
         yield f"leaves {sorted(set(outcome.after) - set(reference.after))} instead of {sorted(set(reference.after) - set(outcome.after))}"
 
 

@@ -27,6 +27,7 @@ def test_an_input_that_is_denied_while_the_sinks_are_looked_up_is_a_retriable_er
     cluster = SimpleNamespace(topology=Topology(), track=lambda names: None)
     plan = SimpleNamespace(
         stores=[],
+        origins=["in"],
         input_topics=["in"],
         repartition_sinks=[],
         sink_topics=["out"],
@@ -36,6 +37,7 @@ def test_an_input_that_is_denied_while_the_sinks_are_looked_up_is_a_retriable_er
     script = look_up_task(SimpleNamespace(cluster=cluster), plan, 0, {}, is_active=True)
     next(script)
     script.send(metadata_of("in"))
+    script.send(metadata_of("in"))  # whether it is encrypted
 
     denial = MetadataResponseTopic(name="in", error_code=ErrorCode.UNKNOWN_TOPIC_OR_PARTITION)
     cluster.topology.learn(MetadataResponse(topics=[denial]))

@@ -21,6 +21,7 @@ CHOSEN = {
     "encryption.key.ids": [],  # the controller sets it from encryption.key
     "follower.replication.throttled.replicas": ["*"],
     "leader.replication.throttled.replicas": ["*"],
+    "legal.hold": ["no-erasure"],
     "max.message.bytes": ["150"],
     **{name: [] for name in MIRROR_MARKS},  # likewise; a mirrored topic is read-only
     "min.insync.replicas": ["2"],
