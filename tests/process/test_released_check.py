@@ -11,6 +11,7 @@ import pytest
 from tests.cli.command import in_process
 from tests.cli.process import rafka, running
 from tests.clients.support import until
+from tests.process.network_namespaces import own_network
 from tests.process.programs import command_of
 from tests.releases import PREVIOUS, source_of
 
@@ -153,3 +154,36 @@ def test_what_would_stop_for_lack_of_encryption_is_listed(released, tmp_path):
 
         assert "repair: plain is not encrypted" in report(east)
         until(lambda: "repair: mirror east stops copying" in report(west), "the mirror has met the topic")
+
+
+def repairs_of(broker, *files):
+    return json.loads(in_process("upgrade", "check", "--json", *files, "-b", broker.bootstrap).stdout)[
+        "repairs"
+    ]
+
+
+def test_a_node_that_would_not_start_is_named(released, tmp_path):
+    with own_network():
+        with running(
+            tmp_path / "data", "--set", "super.users=User:ann", listen=":9092", cwd=released
+        ) as broker:
+            idle, exposed = repairs_of(broker)
+        assert idle.startswith("node 1 will not start with super.users=User:ann: without an authorizer")
+        consent = re.search(r"or set (listeners=\S+)", exposed)[1]
+        with running(tmp_path / "data", "--set", consent, listen=":9092"):
+            pass
+
+
+def test_metrics_that_would_be_withheld_and_servers_that_need_tls_are_named(released, tmp_path):
+    (pipeline := tmp_path / "feed.toml").write_text(
+        'source = { type = "redis", host = "queue.test", streams = ["a"] }\nsink = { type = "topic", topic = "a" }'
+    )
+    with own_network():
+        with running(tmp_path / "data", "--metrics-listen", ":9644", cwd=released) as broker:
+            server, metrics = repairs_of(broker, pipeline)
+        assert server.endswith("trust the network with tls = false")
+        assert "set metrics.password" in metrics
+        pipeline.write_text(pipeline.read_text().replace("host", "tls = false, host"))
+        options = ("--metrics-listen", ":9644", "--set", "metrics.password=long-and-random")
+        with running(tmp_path / "data", *options, cwd=released) as broker:
+            assert repairs_of(broker, pipeline) == []

@@ -127,13 +127,17 @@ def _findings_in(paths: Sequence[Path], bootstrap: str) -> _Findings:
 
 def _cluster_repairs(bootstrap: str) -> list[str]:
     from rafka.operations.upgrade_repairs import cluster_repairs
+    from rafka.operations.upgrade_security import security_repairs
 
     now_ms = time.time_ns() // 1_000_000
+    repairs: list[str] = []
     try:
         with ConnectionPool(bootstrap, None) as cluster:
-            return run(cluster, lambda topology: cluster_repairs(topology, Compression(), now_ms))
+            repairs += run(cluster, security_repairs)
+            repairs += run(cluster, lambda topology: cluster_repairs(topology, Compression(), now_ms))
     except RafkaError as error:  # the next step matters most while a node is down
-        return [f"the topics, groups and programs could not be checked: {error}"]
+        repairs.append(f"the topics, groups and programs could not be checked: {error}")
+    return repairs
 
 
 @upgrade.command(

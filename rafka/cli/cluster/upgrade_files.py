@@ -75,6 +75,12 @@ def _pipeline_repairs(file: Path, bootstrap: str) -> Iterator[str]:
     pipeline = load_pipeline(file)
     condition = f"if pipeline {pipeline.name} carries the rows of a table"
     for task in pipeline.tasks:
+        if getattr(task.settings, "implies_tls", False):
+            consent = "tls = false" if hasattr(task.settings, "tls") else 'sslmode = "prefer"'
+            yield (
+                f"pipeline {pipeline.name} now verifies its {task.type_name} server with TLS:"
+                f" name the server's CA if it is a private one, or trust the network with {consent}"
+            )
         if task.type_name == "postgres" and task.reads is None:  # its catalogue decides what is refused
             check_connection(task, bootstrap, lambda _warning: None)
         if getattr(task.settings, "tombstones", "") == "reject" and not getattr(
