@@ -338,6 +338,12 @@ def test_a_call_behind_the_separator_of_another_locale_gets_an_apostrophe(tmp_pa
         assert list(csv.reader(file, delimiter=separator)) == [["text"], [written]]
 
 
+def test_a_header_with_an_escaped_call_still_fits_its_field(tmp_path):
+    for number in (1, 2):
+        SinkHarness(FileSink, {"path": str(tmp_path / "a.csv")}).write([{"a;=f(x)": number}])
+    assert (tmp_path / "a.csv").read_bytes() == b"a;'=f(x)\r\n1\r\n2\r\n"
+
+
 def test_a_header_with_an_apostrophe_still_fits_its_field(tmp_path):
     (tmp_path / "a.csv").write_bytes(b"'@timestamp\r\n1\r\n")
     SinkHarness(FileSink, {"path": str(tmp_path / "a.csv")}).write([{"@timestamp": 2}])

@@ -35,6 +35,7 @@ from rafka.platforms import lock_file
 from rafka.syncs import sync_directory, sync_file
 
 QUOTED_CHARACTER = re.compile('["\r\n]')
+ESCAPE = re.compile(rf"""(?<![^,;\r\n])'(?=[\s"\x00]*+[-=+@]|{FORMULA.pattern})""")
 HEADER_BYTES_MAX = 1 << 20
 NAME_MAX = 1000
 """The most characters in a field name that may become a column of the CSV header."""
@@ -85,8 +86,8 @@ class FileSinkSettings:
 
 
 def _column_name(cell: str) -> str:
-    """Return a name without the apostrophe that escapes it, so that a header fits its fields with or without one."""
-    return cell[1:] if cell.startswith("'") and FORMULA.match(cell, 1) else cell
+    """Return a name without the apostrophes that escape it, so that a header fits its fields with or without them."""
+    return ESCAPE.sub("", cell)
 
 
 class FileSink(SinkConnector):
