@@ -171,9 +171,12 @@ def export(
     from rafka.cli.network.admin import admin_of
     from rafka.contents.observer import observe_contents
     from rafka.contents.state import ContentKind, WantedContents
+    from rafka.core.errors import RafkaError
     from rafka.core.tenant.names import MARK
     from rafka.formats.settings.toml import read_toml
 
+    if any(prefix.startswith(MARK) for prefix in prefixes):
+        raise RafkaError("a tenant's contents are hidden from this export: run it as an admin of the tenant")
     scope = WantedContents(prefixes=dict.fromkeys(get_args(ContentKind), prefixes or ("",)))
     subjects = subjects_at(registry_url, registry_ca, scope)
     with admin_of(bootstrap) as admin:
@@ -185,11 +188,6 @@ def export(
         show_json(read_toml(text))
     else:
         click.echo(text.encode(), nl=False)
-    if any(prefix.startswith(MARK) for prefix in prefixes):
-        click.echo(
-            "warning: a tenant's contents are hidden from this export: run it as an admin of the tenant",
-            err=True,
-        )
     # A kind of content that the cluster does not support at all (`lacking`) is no error.
     denied = [kind for kind in observed.unreadable if kind not in observed.lacking]
     for kind in denied:

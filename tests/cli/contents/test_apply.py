@@ -94,6 +94,7 @@ def test_tenants_are_created_changed_exported_and_pruned(team):
     assert team.converge() == ["change tenant acme-2"]
     exported = team.run("export", "--prefix", "acme").stdout
     assert tomllib.loads(exported)["tenants"]["acme-2"] == {"users": ["User:eve"]}
+    assert "admin of the tenant" in team.run("export", "--prefix", "_tenant.acme.", code=1).stderr
     team.file.write_text(exported)
     assert team("plan", "--prune", "--prefix", "acme")["actions"] == []
     team.file.write_text("[tenants]")
