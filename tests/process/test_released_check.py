@@ -30,6 +30,12 @@ EXPORT = """
 source = { type = "topic", topic = "orders" }
 sink = { type = "file", path = "orders.jsonl" }
 """
+MASKED = """
+dead_letters = "rejected"
+source = { type = "topic", topic = "orders" }
+transform = [{ type = "select", fields = ["total"] }]
+sink = { type = "topic", topic = "totals", compact = false }
+"""
 COMPOSE = """
 one: {test: [CMD, rafka, health, --no-strict]}
 two:
@@ -96,6 +102,7 @@ def test_files_that_the_previous_release_accepts_are_refused_or_get_a_repair(rel
         project / "rafka.toml": '[topologies.minutes]\ntarget = "minutes.py:topology"\n',
         project / "minutes.py": WINDOWS,
         pipelines / "export.toml": EXPORT,
+        pipelines / "masked.toml": MASKED,
         pipelines / "undecided.toml": FILTER,
         pipelines / "decided.toml": FILTER.replace("5 }", '5, old_rows = "keep" }').replace(
             '.db"', '.db", missing_fields = "keep"'
@@ -119,11 +126,12 @@ def test_files_that_the_previous_release_accepts_are_refused_or_get_a_repair(rel
         )
     report = json.loads(done.stdout)
     (refusal,), repairs = report["refused_files"], report["repairs"]
-    sink_repair, filter_repair, fields_repair, probe_repair = repairs
+    sink_repair, letters_repair, filter_repair, fields_repair, probe_repair = repairs
     assert (done.returncode, report["next"]) == (1, "restart")
     assert re.search(r"project.rafka\.toml:2: .*grace", refusal, re.DOTALL)
     assert re.search(r"pipeline undecided .* filter on total .* old_rows", filter_repair)
     assert re.search(r"pipeline export .* tombstones", sink_repair)
+    assert "`rafka topic trim rejected --all`" in letters_repair
     assert re.search(r"pipeline undecided .* missing_fields", fields_repair)
     assert re.search(r"compose\.yaml:8: .* --no-strict", probe_repair)
 

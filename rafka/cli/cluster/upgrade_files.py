@@ -81,6 +81,11 @@ def _pipeline_repairs(file: Path, bootstrap: str) -> Iterator[str]:
                 f"pipeline {pipeline.name} now verifies its {task.type_name} server with TLS:"
                 f" name the server's CA if it is a private one, or trust the network with {consent}"
             )
+        if task is pipeline.tasks[0] and task.hides_data and task.dead_letters and not task.plain_letters:
+            yield (
+                f"the letters that pipeline {pipeline.name} has written so far have the fields that it hides:"
+                f" deal with them, and run `rafka topic trim {task.dead_letters} --all`"
+            )
         if task.type_name == "postgres" and task.reads is None:  # its catalogue decides what is refused
             check_connection(task, bootstrap, lambda _warning: None)
         if getattr(task.settings, "tombstones", "") == "reject" and not getattr(
