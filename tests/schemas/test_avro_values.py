@@ -2,7 +2,7 @@
 
 import json
 import struct
-from datetime import UTC, datetime, timedelta
+from datetime import UTC, datetime, time, timedelta
 from decimal import Decimal
 
 import pytest
@@ -157,6 +157,19 @@ def test_bytes_that_are_not_one_datum_are_refused(kind, data, problem):
 def test_a_float_comes_back(number):
     data = struct.pack("<f", number)
     assert written("float", shown("float", data)[0]) == data
+
+
+@pytest.mark.parametrize(
+    ("kind", "value"),
+    [
+        (logical("long", "timestamp-millis"), datetime(2026, 1, 1, 0, 0, 0, 1001, UTC)),
+        (["null", logical("int", "time-millis")], time(microsecond=1001)),
+        (DURATION, timedelta(microseconds=1001)),
+    ],
+)
+def test_a_time_of_python_is_refused_and_not_cut(kind, value):
+    with pytest.raises(RegistryError, match="more than 3 digits"):
+        operations.encode(source(kind), {"a": value})
 
 
 def test_pythons_values_and_a_readers_defaults():

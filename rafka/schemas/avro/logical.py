@@ -145,7 +145,7 @@ def _duration(raw: bytes) -> timedelta | str:
 
 def _duration_bytes(value: object) -> object:
     if isinstance(value, timedelta):
-        parts = 0, value.days, value.seconds * 1000 + value.microseconds // 1000
+        parts = 0, value.days, value.seconds * 1000 + _ticks(value.microseconds, 3)
     elif isinstance(value, str) and value.startswith("P") and value.isprintable():
         parts = temporal.duration_parts(value, 3)
     else:
@@ -176,17 +176,23 @@ def _time_ticks(digits: int, value: object) -> object:
 
 
 def _timestamp_ticks(epoch: datetime, digits: int, value: object) -> object:
-    """Convert a timestamp to units of 10**-digits seconds since the epoch.
-
-    Text must fit the precision. A datetime is truncated instead, because it has microseconds whatever its source.
-    """
+    """Convert a timestamp to units of 10**-digits seconds since the epoch."""
     if isinstance(value, datetime):
         moment = value.replace(tzinfo=epoch.tzinfo and (value.tzinfo or UTC))
-        return (moment - epoch) // timedelta(microseconds=1) * 10**digits // 10**6
+        return _ticks((moment - epoch) // timedelta(microseconds=1), digits)
     if not isinstance(value, str | date):
         return value
     text = _usual(datetime, str(value))
     return temporal.timestamp_ticks(text if epoch.tzinfo else _without_offset(text), digits)
+
+
+def _ticks(microseconds: int, digits: int) -> int:
+    ticks, rest = divmod(microseconds * 10**digits, 10**6)
+    if rest:
+        raise ValueError(
+            f"it has more than {digits} digits after the second, so round it or use a finer type"
+        )
+    return int(ticks)
 
 
 def _usual(kind: type[date | time], text: str) -> str:
