@@ -17,6 +17,7 @@ from rafka.client.security.settings import ClientSecurity
 from rafka.client.security.users import new_password
 from rafka.core.errors import RafkaError
 from rafka.formats.encoding import EncodingError
+from rafka.formats.suffixes import format_by_suffix, suffix_in
 
 PASSWORD_BYTES_MAX = 4096
 FORMATS = {"java": export.java_file, "librdkafka": export.librdkafka_file}
@@ -59,9 +60,11 @@ def settings_text(login: Mapping[str, object], servers: str, file_format: str) -
 
 @contextmanager
 def private_file(name: str) -> Iterator[Callable[[str], object]]:
-    """Yield a function that writes a file for its owner only. The file is replaced only if the block succeeds."""
+    """Yield a function that writes properties for their owner only. The file is replaced only if the block succeeds."""
     from tempfile import TemporaryDirectory
 
+    if format_by_suffix(name) or suffix_in(name) in (".toml", ".yaml", ".yml"):
+        raise RafkaError(f"{name} would hold properties: name it {Path(name).with_suffix('.properties')}")
     path = Path(name).resolve()
     if path.exists() and not path.is_file():
         raise RafkaError(f"{name} is not a regular file")
