@@ -58,6 +58,8 @@ class RegistryImage:
     """The topic's present leader epoch, or -1."""
     promotion_epoch: int = 0
     """The first leader epoch after the topic's move to this cluster, if that was a promotion; otherwise 0."""
+    start: int = 0
+    """The topic's first offset. Each of the deleted records before it may have given out an id."""
     subjects: dict[str, dict[int, SubjectVersion]] = attrs.Factory(dict)
     configs: dict[str | None, JsonObject] = attrs.Factory(dict)
     modes: dict[str | None, str] = attrs.Factory(dict)
@@ -152,7 +154,7 @@ class RegistryImage:
         leaps_since_last_id = _leaps_in(epochs_since_last_id)
         is_promotion = leaps_since_last_id == 1 and last_id_epoch < self.promotion_epoch
         may_have_lost_schemas = leaps_since_last_id > 0 and not is_promotion
-        consecutive_id = self.max_id(context) + 1
+        consecutive_id = max(self.max_id(context), self.start) + 1
         id_after_skip = consecutive_id + epochs_since_last_id
         leaves_enough_ids = id_after_skip <= INT32_MAX // 2
         return id_after_skip if may_have_lost_schemas and leaves_enough_ids else consecutive_id

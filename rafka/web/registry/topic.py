@@ -73,7 +73,7 @@ class SchemasTopic:
             if topic_id not in self._images:
                 yield from self._check_topic(topology)
                 start = yield from self._start(topology)
-                self._images.setdefault(topic_id, (RegistryImage(start), wall_ms))
+                self._images.setdefault(topic_id, (RegistryImage(end=start, start=start), wall_ms))
             image = self._images[topic_id][0]
             while True:
                 position = Position(image.end, image.last_epoch)
@@ -192,7 +192,9 @@ class SchemasTopic:
         if errors:
             raise errors[0]
         if start := offsets[partition].offset:
-            self.warn(f"the records of {self.name} before offset {start} are deleted: {_IDS_REUSED}")
+            self.warn(
+                f"the records of {self.name} before offset {start} are deleted: import the lost schemas again"
+            )
         return start
 
     def _fetch(

@@ -160,6 +160,19 @@ def test_an_instance_warns_that_the_oldest_records_were_deleted(monkeypatch):
     assert "before offset 1 are deleted" in one.warnings[0]
 
 
+def test_the_id_of_a_deleted_record_is_not_given_out_again(monkeypatch):
+    def starts_at_2(_, wanted):
+        yield Sleep(0)
+        return {place: SimpleNamespace(offset=2) for place in wanted}, []
+
+    world = World()
+    assert Instance(world).register("a", "b") == {"a": 1, "b": 2}
+    monkeypatch.setattr(topic, "ask_leaders", starts_at_2)
+    one = Instance(world)
+    _, image = completed(world, one.log.read(one.topology, WALL_MS))
+    assert (image.subjects, image.next_id(".")) == ({}, 3)
+
+
 def test_a_schema_under_another_spelling_of_its_key_stays_removed_after_compaction():
     image, one = RegistryImage(), SubjectVersion("s", 1, 9, SchemaContent("AVRO", '"int"'))
     stored = Record(b'{"subject":"s","version":1,"magic":0,"keytype":"SCHEMA"}', one.record().value)
