@@ -1,6 +1,7 @@
 """Produces the records in a request's body, and reports on each in order while more of the body arrives."""
 
 import asyncio
+import time
 from collections.abc import AsyncIterator, Iterable, Iterator
 from contextlib import asynccontextmanager, suppress
 from typing import NamedTuple
@@ -10,7 +11,9 @@ from starlette.requests import ClientDisconnect
 from starlette.types import ASGIApp, Receive, Scope, Send
 
 from rafka.client.aio import Producer
+from rafka.client.expiry import FRESH_MS, expiry_refusal, oldest_kept_ms
 from rafka.client.producer.batches import Delivery
+from rafka.client.script import persist
 from rafka.core.errors import RafkaError
 from rafka.formats.http_error import HttpError
 from rafka.formats.json_fields import JsonObject, json_object, optional, required
@@ -219,6 +222,8 @@ async def _check(call: RestCall, shape: str, record: JsonObject) -> _CheckedReco
         json_object(record, "A record", fields_of(shape))
         partition = optional(record, "partition_id", int)
         timestamp = _timestamp(record)
+        if timestamp is not None:
+            await _check_retention(call, timestamp)
         headers = _headers(record)
         if partition is not None:
             call.partition(str(partition))
@@ -231,6 +236,19 @@ async def _check(call: RestCall, shape: str, record: JsonObject) -> _CheckedReco
     except RafkaError as error:
         return _Report(error_json(error))
     return _CheckedRecord(payloads, headers, partition, timestamp)
+
+
+async def _check_retention(call: RestCall, timestamp: int) -> None:
+    """Raise HttpError if the topic would delete a record of this time as soon as it arrives."""
+    age_ms = time.time_ns() // 1_000_000 - timestamp
+    if age_ms <= FRESH_MS:
+        return
+    topic, admin, state = call.name("topic_name"), call.caller.admin, call.request.state
+    if not hasattr(state, "oldest_kept_ms"):
+        look_up = persist(lambda: oldest_kept_ms(admin.topology, topic))
+        state.oldest_kept_ms = await admin.run(look_up, "reading the retention")
+    if age_ms > state.oldest_kept_ms:
+        raise HttpError(422, f"The record is not stored, because {expiry_refusal(topic, age_ms)}.")
 
 
 async def _enqueue_all(

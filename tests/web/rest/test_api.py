@@ -304,6 +304,14 @@ def test_a_reader_is_told_of_the_records_that_were_deleted_at_its_cursor(http, b
     assert json.loads(event[2].removeprefix("data: ")) == lost
 
 
+def test_a_record_that_retention_would_delete_at_once_is_refused(http, broker):
+    broker.create_topic("weekly")
+    reports = produce(http, "weekly", text("old") | {"timestamp": "2020-01-01T00:00:00Z"}, text("new"))
+    assert [report["error_code"] for report in reports] == [422, 200]
+    assert "rafka topic config weekly --set retention.ms=-1" in reports[0]["message"]
+    assert broker.records("weekly") == [(None, b"new")]
+
+
 def test_a_busy_partition_does_not_fill_every_page(http, broker, topic):
     broker.produce(topic, *["busy"] * 20, partition=0)
     broker.produce(topic, "quiet", partition=1)
