@@ -35,16 +35,16 @@ def trim_queue(
     if retentions.get(queue) != "-1":
         return
     oldest_ms = now_ms - KEPT_MS
-    yield from _trim(topology, queue, oldest_ms, first_waiting)
+    yield from trim_before(topology, queue, oldest_ms, first_waiting)
     if retentions.get(tracebacks) != "-1":
         return
     for partition, log in (yield from offset_ranges(topology, queue)).items():
         letters, _ = yield from read_letters(topology, partition, log, codecs)
         oldest_ms = min([oldest_ms, *(letter.timestamp for letter in letters)])
-    yield from _trim(topology, tracebacks, oldest_ms - LEAD_MS_MAX, None)
+    yield from trim_before(topology, tracebacks, oldest_ms - LEAD_MS_MAX, None)
 
 
-def _trim(
+def trim_before(
     topology: Topology, topic: str, before_ms: int, limits: Mapping[TopicPartition, int] | None
 ) -> Steps[None]:
     """Delete the records before a time, but none from the offsets in `limits` on."""

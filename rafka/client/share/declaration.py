@@ -17,15 +17,15 @@ from rafka.client.network.discovery import fetch_metadata
 from rafka.client.network.topology import Topology
 from rafka.client.protections import need_encrypted_outputs
 from rafka.client.script import PROBE_MS, Sleep, Steps, call
+from rafka.client.share.finished_jobs import JOB_TOPIC_MARK
 from rafka.core.api.api_versions_response import ApiVersionsResponse
 from rafka.core.config import resolve
-from rafka.core.config.group import ISOLATION_LEVEL, OFFSET_RESET, RETRY_BACKOFF
+from rafka.core.config.group import COPIES_RECORDS, ISOLATION_LEVEL, OFFSET_RESET, RETRY_BACKOFF
 from rafka.core.errors import ErrorCode
 from rafka.core.metadata.features import SHARE_FEATURE, versions_request
 from rafka.core.metadata.image import BROKER, GROUP, TOPIC
 from rafka.core.tenant.names import visible_name
 
-COPIES_RECORDS: Final = "errors.deadletterqueue.copy.record.enable"
 READER_SETTINGS: Final = {OFFSET_RESET: "earliest", ISOLATION_LEVEL: "read_committed"}
 QUEUE_SETTINGS: Final = {**READER_SETTINGS, COPIES_RECORDS: "true"}
 _DEAD_LETTERS_LEVEL: Final = 2
@@ -49,7 +49,7 @@ def declare_queue(topology: Topology, group: str, topics: Sequence[str]) -> Step
     result = DeclaredQueue([], [])
     own = yield from own_settings(group)
     for topic in topics:
-        result.changes.extend((yield from _create_if_missing(topology, topic, (), -1, {})))
+        result.changes.extend((yield from _create_if_missing(topology, topic, (), -1, JOB_TOPIC_MARK)))
     dead_letters = own.get(QUEUE_SETTING)
     if dead_letters is None:
         dead_letters = yield from dead_letter_topic(topology, group)

@@ -18,14 +18,14 @@ from typing import NamedTuple
 
 from rafka.client.capabilities import ask_is_rafka
 from rafka.client.dead_letters.letters import QUEUE_SETTING
-from rafka.client.errors import BrokerError, ClientError, NotAuthorized, is_retriable
+from rafka.client.errors import BrokerError, ClientError, NotAuthorized, RecordsDeleted, is_retriable
 from rafka.client.group.requests import find_coordinator
 from rafka.client.network.discovery import fetch_metadata
 from rafka.client.network.topology import Topology
+from rafka.client.offsets import EARLIEST, TopicPartition, ask_leaders
 from rafka.client.reports.topic_scan import offset_ranges
 from rafka.client.script import PROBE_MS, Steps, persist
 from rafka.client.share.declaration import (
-    COPIES_RECORDS,
     QUEUE_SETTINGS,
     READER_SETTINGS,
     add_group_settings,
@@ -37,7 +37,7 @@ from rafka.client.share.declaration import (
 )
 from rafka.client.share.offsets import started_topics
 from rafka.client.share.records import ShareRecord
-from rafka.core.config.group import ISOLATION_LEVEL, OFFSET_RESET
+from rafka.core.config.group import COPIES_RECORDS, ISOLATION_LEVEL, OFFSET_RESET
 from rafka.core.errors import ErrorCode
 from rafka.core.types import Uuid
 
@@ -53,7 +53,8 @@ class FirstStart(NamedTuple):
 class _TopicUse(NamedTuple):
     """The topics that exist, by whether the group has offsets in them."""
 
-    started: list[str]
+    started: dict[str, dict[int, int]]
+    """The start offsets, by topic and partition."""
     unread: list[str]
 
 
@@ -91,8 +92,12 @@ def prepare_worker(
     ):
         harm = "discards failed jobs" if QUEUE_SETTING in missing else "gets the jobs of aborted transactions"
         warnings.append(f"share group {group} {harm}: run {_command(group, missing)}")
+    if deleted := (yield from _deleted_unfinished(topology, use)):
+        warnings.append(str(RecordsDeleted(deleted)))
 
-    known_topics: dict[Uuid, list[int]] = {topology.topic_id(topic): [] for topic in use.started + use.unread}
+    known_topics: dict[Uuid, list[int]] = {
+        topology.topic_id(topic): [] for topic in (*use.started, *use.unread)
+    }
     for topic in use.unread if own and own.get(OFFSET_RESET) == "latest" else ():
         with suppress(ClientError):  # a partition without a leader must not keep the worker from the others
             logs = yield from persist(partial(offset_ranges, topology, topic), limit_ms=PROBE_MS)
@@ -140,6 +145,21 @@ def _command(group: str, settings: Mapping[str, str]) -> str:
     return f"`rafka group config {quote(group)} {options}`"
 
 
+def _deleted_unfinished(topology: Topology, use: _TopicUse) -> Steps[dict[tuple[str, int], range]]:
+    """Return the offsets between the group's start and the log's, which the broker passes without a word."""
+    starts = {
+        TopicPartition(topic, index): offset
+        for topic, offsets in use.started.items()
+        for index, offset in offsets.items()
+    }
+    log_starts, _ = yield from ask_leaders(topology, dict.fromkeys(starts, EARLIEST))
+    return {
+        partition: range(starts[partition], log_start.offset)
+        for partition, log_start in log_starts.items()
+        if starts[partition] < log_start.offset
+    }
+
+
 def _topic_use(topology: Topology, group: str, topics: Sequence[str]) -> Steps[_TopicUse]:
     metadata = (yield from fetch_metadata(topics, topology)).topics
     # The coordinator waits for the end offset of a partition that has no leader, so such a one is the last choice.
@@ -154,5 +174,5 @@ def _topic_use(topology: Topology, group: str, topics: Sequence[str]) -> Steps[_
     except BrokerError as error:
         if error.code != ErrorCode.GROUP_ID_NOT_FOUND:
             raise
-        started = set()
-    return _TopicUse(sorted(started), sorted(online.keys() - started))
+        started = {}
+    return _TopicUse(started, sorted(online.keys() - started.keys()))

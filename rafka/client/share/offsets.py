@@ -34,14 +34,21 @@ def start_offsets(node: int, group_id: str) -> Steps[dict[TopicPartition, tuple[
     return offsets
 
 
-def started_topics(node: int, group_id: str, partitions: Mapping[str, list[int]]) -> Steps[set[str]]:
-    """Return the topics in which one of these partitions has a start offset, or may have one despite an error."""
+def started_topics(
+    node: int, group_id: str, partitions: Mapping[str, list[int]]
+) -> Steps[dict[str, dict[int, int]]]:
+    """Return the topics in which one of these partitions has a start offset, or may have one despite an error.
+
+    Each topic has the known start offsets, by partition.
+    """
     asked = [
         DescribeShareGroupOffsetsRequestTopic(topic_name=name, partitions=indexes)
         for name, indexes in partitions.items()
     ]
     return {
-        topic.topic_name
+        topic.topic_name: {
+            entry.partition_index: entry.start_offset for entry in topic.partitions if entry.start_offset >= 0
+        }
         for topic in (yield from _describe(node, group_id, asked))
         if any(entry.error_code or entry.start_offset >= 0 for entry in topic.partitions)
     }

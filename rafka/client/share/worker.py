@@ -21,6 +21,7 @@ from rafka.client.outputs import Pending
 from rafka.client.script import PROBE_MS, Steps, persist
 from rafka.client.settings import ClientSettings, ShareConsumerSettings
 from rafka.client.share.failures import JobFailureReporter
+from rafka.client.share.finished_jobs import trim_finished_jobs
 from rafka.client.share.first_start import no_dead_letters, prepare_worker
 from rafka.client.share.machine import ShareConsumerMachine, record_key
 from rafka.client.share.records import AcknowledgeKind, ShareRecord
@@ -32,6 +33,8 @@ from rafka.core.types import MonoNs, Now, Uuid
 
 REVIEW_MS: Final = 100
 """While the worker has jobs, it renews locks and sends acknowledgements at least this often."""
+TRIM_MS: Final = 3_600_000
+"""How often the finished jobs are deleted, beginning at the start."""
 GATHER_MS: Final = 2
 """How long a fetch waits for the jobs of the previous one, so that short jobs share a request."""
 
@@ -95,7 +98,7 @@ class WorkerMachine(ShareConsumerMachine):
         self._preparation: Pending[None] | None = None
         self._fetched: deque[LockedRecord] = deque()
         self._reports: list[_Report] = []
-        self._review_at = self._gather_until = MonoNs(0)
+        self._review_at = self._gather_until = self._trim_at = MonoNs(0)
         self._topic_ids: set[Uuid] = set()
         """The ids that the topics had at the last tick."""
 
@@ -198,6 +201,13 @@ class WorkerMachine(ShareConsumerMachine):
                 self._note_poll(now)
             self._tick_group(now)
             self._follow_topics()
+            if self._trim_at <= now.mono:
+                self._trim_at = MonoNs(now.mono + TRIM_MS * MS)
+                # An error only leaves the jobs for the next time.
+                trim = trim_finished_jobs(
+                    self.cluster.topology, self.sharing.group_id, self.working.topics, now.wall
+                )
+                self.scripts.run(trim, now, "deleting finished jobs", TRIM_MS)
             room = self.working.concurrency + self.working.prefetch - self.running - len(self._fetched)
             if room > 0 and self._is_hungry:
                 self._demand = min(room, self.sharing.max_poll_records)

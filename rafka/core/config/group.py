@@ -25,6 +25,7 @@ from rafka.core.shape import value
 OFFSET_RESET: Final = "share.auto.offset.reset"
 ISOLATION_LEVEL: Final = "share.isolation.level"
 DEAD_LETTER_TOPIC: Final = "errors.deadletterqueue.topic.name"
+COPIES_RECORDS: Final = "errors.deadletterqueue.copy.record.enable"
 RETRY_BACKOFF: Final = "share.retry.backoff.ms"
 RETRY_BACKOFF_MAX: Final = "share.retry.backoff.max.ms"
 _BY_DURATION: Final = (
@@ -137,7 +138,7 @@ GROUP_SETTINGS: Final = table(
         check=_dead_letter_topic,
     ),
     Setting(
-        "errors.deadletterqueue.copy.record.enable",
+        COPIES_RECORDS,
         ConfigType.BOOLEAN,
         "false",
         "Whether a dead letter includes the original record's key and value. If false, it has only the "

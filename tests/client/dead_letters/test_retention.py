@@ -1,12 +1,14 @@
 """The topics that Rafka creates for dead letters and jobs keep their records until somebody has dealt with them."""
 
 import time
+from functools import partial
 
 import pytest
 
 from rafka import streams, testing
-from rafka.client import Admin, Producer, Worker
+from rafka.client import GROUP, Admin, Producer, Worker
 from rafka.client.dead_letters.topics import ensure_lasting_topic
+from rafka.client.share.finished_jobs import trim_finished_jobs
 from tests.cli.command import CommandLine, in_process
 from tests.client.interfaces import QUICK_GROUPS, until
 
@@ -44,6 +46,48 @@ def test_jobs_and_letters_outlast_the_default_retention(node):
         1,
         1,
     ]
+
+
+@pytest.mark.parametrize(
+    ("case", "left"),
+    [
+        ("finished", b"cd"),
+        ("slow reader", b"bcd"),
+        ("new group", b"abcd"),
+        ("own topic", b"abcd"),
+        ("no copies", b"abcd"),
+    ],
+)
+def test_only_old_jobs_that_no_group_needs_are_deleted_and_only_from_rafkas_topics(node, case, left):
+    now_ms = int(time.time() * 1000)
+    if case == "own topic":
+        node.create_topic("emails", 1, retention_ms=-1, retention_bytes=-1, cleanup_policy="delete")
+    with (
+        Worker(node.bootstrap, "emails", group_id="mailers", handler=repr),
+        Producer(node.bootstrap) as producer,
+    ):
+        for value, days in [("a", 9), ("b", 9), ("c", 1), ("d", 9)]:
+            producer.send("emails", value, timestamp=now_ms - days * DAY_MS)
+        node.wait_for_jobs("mailers", "emails")
+    group = "newcomers" if case == "new group" else "mailers"
+    with Admin(node.bootstrap) as admin:
+        if case == "slow reader":
+            admin.alter_group_offsets("audit", {("emails", 0): 1})
+        elif case == "no copies":
+            admin.alter_configs(group, {"errors.deadletterqueue.copy.record.enable": "false"}, GROUP)
+        admin.perform(
+            lambda cluster: trim_finished_jobs(cluster.topology, group, ["emails"], now_ms), "trimming"
+        )
+    assert b"".join(value for _, value in node.records("emails")) == left
+
+
+def test_a_worker_deletes_its_old_finished_jobs(node):
+    worker = partial(Worker, node.bootstrap, "emails", group_id="mailers", handler=repr)
+    with worker(), Producer(node.bootstrap) as producer:
+        producer.send("emails", "old", timestamp=int(time.time() * 1000) - 9 * DAY_MS)
+        node.wait_for_jobs("mailers", "emails")
+    with worker():
+        until(lambda: not node.records("emails"))
 
 
 def test_a_topic_policy_decides_over_the_retention():

@@ -141,6 +141,17 @@ def test_a_job_that_an_undeclared_group_would_discard_stops_every_worker_until_t
     assert live.records(f"dlq.{own}") == [(key.encode(), b"job")]
 
 
+def test_a_worker_names_the_jobs_that_were_deleted_before_they_ran(live, live_admin, own, caplog):
+    start_without_settings(live, live_admin, own)
+    live.produce(own, *"abc", partition=0)
+    live_admin.delete_records({(own, 0): 2})
+    done = []
+    with worker_of(live, own, group_id=own, handler=lambda job: done.append(job.value)):
+        live.wait_for_jobs(own, own)
+        until(lambda: f"{own}-0 offsets 0 to 1" in caplog.text)
+    assert done == [b"c"]
+
+
 def test_a_group_may_choose_to_discard_failed_jobs(live, live_admin, own):
     start_without_settings(live, live_admin, own)
     live_admin.alter_configs(own, {"errors.deadletterqueue.topic.name": ""}, GROUP)
