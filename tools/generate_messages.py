@@ -171,6 +171,16 @@ OURS: dict[str, list[Json]] = {
             "ignorable": True,
         }
     ],
+    "PartitionProduceData": [
+        {
+            "name": "ExpectedOffset",
+            "type": "int64",
+            "tag": 10_000,
+            "versions": "9+",
+            "default": "-1",
+            "ignorable": True,
+        }
+    ],
     "ReadShareGroupStateRequest.PartitionData": [
         {"name": "LogEndOffset", "type": "int64", "tag": 10_000, "default": "-1"},
         {"name": "EpochStarts", "type": "[]EpochStart", "tag": 10_001, "fields": EPOCH_START},

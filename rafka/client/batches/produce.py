@@ -45,13 +45,15 @@ def produce_request(
     timeout_ms: int,
     acks: int = -1,
     transactional_id: str | None = None,
+    expected_offset: int = -1,
 ) -> ProduceRequest:
     """Return the request that appends one batch to each partition. Topics have name and id, to suit any version."""
     topics: dict[str, TopicProduceData] = {}
     for (name, index), batch in batches.items():
         if name not in topics:
             topics[name] = TopicProduceData(name=name, topic_id=topic_id(name))
-        topics[name].partition_data.append(PartitionProduceData(index=index, records=batch))
+        data = PartitionProduceData(index=index, records=batch, expected_offset=expected_offset)
+        topics[name].partition_data.append(data)
     return ProduceRequest(
         transactional_id=transactional_id, acks=acks, timeout_ms=timeout_ms, topic_data=list(topics.values())
     )

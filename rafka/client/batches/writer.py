@@ -81,8 +81,12 @@ class BatchWriter:
         *,
         acks: int = -1,
         lane: str = GENERAL,
+        expected_offset: int = -1,
     ) -> Steps[dict[TopicPartition, int | ClientError]]:
-        """Send one batch to the leader of each partition, once. Return each batch's offset or its error."""
+        """Send one batch to the leader of each partition, once. Return each batch's offset or its error.
+
+        With `expected_offset`, a Rafka broker refuses with OFFSET_OUT_OF_RANGE a batch that would get another offset.
+        """
         outcomes: dict[TopicPartition, int | ClientError] = {}
         by_leader: dict[int, dict[TopicPartition, bytearray]] = {}
         for partition, batch in batches.items():
@@ -104,6 +108,7 @@ class BatchWriter:
                 timeout_ms=timeout_ms,
                 acks=acks,
                 transactional_id=transactional_id,
+                expected_offset=expected_offset,
             )
             steps.append(RequestStep(request, leader, lane, version_max=version_max))
         for sent, reply in zip(by_leader.values(), (yield steps) if steps else (), strict=True):

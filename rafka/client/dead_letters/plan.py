@@ -10,11 +10,11 @@ from collections.abc import Mapping
 
 import attrs
 
+from rafka.client.cleanup_policies import cleanup_policies
 from rafka.client.dead_letters.letters import DeadLetter
 from rafka.client.dead_letters.progress import RedriveProgress, read_progress
 from rafka.client.dead_letters.queues import program_graph
 from rafka.client.dead_letters.reader import count_waiting, visit_letters
-from rafka.client.dead_letters.share_groups import setting_of
 from rafka.client.dead_letters.sources import redrive_refusal
 from rafka.client.dead_letters.targets import owner_refusal
 from rafka.client.network.topology import Topology
@@ -22,7 +22,6 @@ from rafka.client.offsets import LATEST, READ_COMMITTED, TopicPartition, ask_lea
 from rafka.client.reports.lineage.graph import HIDDEN_PROGRAMS, READS
 from rafka.client.reports.topic_scan import offset_ranges
 from rafka.client.script import Steps
-from rafka.core.metadata.image import TOPIC
 from rafka.core.record.compression import Codecs
 from rafka.formats.units import counted
 
@@ -125,7 +124,7 @@ def _fill(
     if not plan.targets:
         return
     graph = yield from program_graph(topology, codecs)
-    policies = yield from setting_of(TOPIC, plan.targets, "cleanup.policy")
+    policies = yield from cleanup_policies(topology, plan.targets)
     for topic in sorted(plan.targets):
         if reason := owner_refusal(graph, topic):
             plan.refusals[reason] += plan.targets.pop(topic)

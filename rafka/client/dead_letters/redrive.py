@@ -48,6 +48,8 @@ RESUMABLE_MS: Final = 23 * 3_600_000
 """How long a pending batch can be repeated safely. By default, brokers forget a producer id after a day."""
 LOOK_BACK_OFFSETS: Final = 10_000
 """How far before a partition's position the redriven letters are searched for further letters of one record."""
+APPEND_ATTEMPTS: Final = 100
+"""How often a batch is checked again because its compacted partition has grown since the last check."""
 _REPEATED: Final = (ErrorCode.DUPLICATE_SEQUENCE_NUMBER, ErrorCode.OUT_OF_ORDER_SEQUENCE_NUMBER)
 """The partition has the producer's batch already. The second code means that the repeat has fewer records."""
 _BAD_RECORD: Final = (*TOO_LARGE, ErrorCode.INVALID_RECORD)
@@ -62,6 +64,8 @@ class _Restored(NamedTuple):
     letter: DeadLetter
     record: Record
     target: TopicPartition
+    checked_end: int = -1
+    """In a compacted topic, the offset before which the record's key is known to have no later change."""
 
 
 class Redrive:
@@ -283,10 +287,16 @@ class Redrive:
             self.skipped[letter.id] = record
             return None
         assert letter.origin is not None
-        if reason := (yield from targets.refusal(self._topology, letter.origin, record.key)):
+        return (yield from self._checked(_Restored(letter, record, letter.origin.topic_partition), targets))
+
+    def _checked(self, restored: _Restored, targets: RedriveTargets) -> Steps[_Restored | None]:
+        """Return a record that may be appended to its topic as it is now, or else note why its letter is skipped."""
+        letter = restored.letter
+        assert letter.origin is not None
+        if reason := (yield from targets.refusal(self._topology, letter.origin, restored.record.key)):
             self.skipped[letter.id] = reason
             return None
-        return _Restored(letter, record, letter.origin.topic_partition)
+        return restored._replace(checked_end=targets.checked_end(restored.target))
 
     def _skip_if_repeat(self, letter: DeadLetter) -> Steps[bool]:
         """Skip a letter if another letter of its record was redriven, and return whether that is so."""
@@ -320,7 +330,7 @@ class Redrive:
         """Append a pending batch, and store the outcome."""
         partition = batch[0].letter.queue
         try:
-            base_offset = yield from self._append(batch, pending.producer_id)
+            batch, base_offset = yield from self._append_unchanged(batch, pending.producer_id)
         except BrokerError as error:
             is_bad_record = error.code in _BAD_RECORD
             was_never_written = is_first_attempt and error.code not in MAYBE_WRITTEN
@@ -334,11 +344,35 @@ class Redrive:
                 yield from self._send(batch[: len(batch) // 2])
                 yield from self._send(batch[len(batch) // 2 :])
             return
-        for index, (letter, _, _) in enumerate(batch):
+        for index, (letter, *_) in enumerate(batch):
             self.sent[letter.id] = None if base_offset is None else base_offset + index
             self._redriven[_record_identity(letter)] = inf
         sent_offsets = [restored.letter.offset for restored in batch]
         yield from self._store(partition, self._progress[partition].passing_each(sent_offsets))
+
+    def _append_unchanged(
+        self, batch: Sequence[_Restored], producer_id: int
+    ) -> Steps[tuple[Sequence[_Restored], int | None]]:
+        """Append the records whose keys nobody changes meanwhile. Return those, and the result of `_append`."""
+        for _ in range(APPEND_ATTEMPTS):
+            try:
+                return batch, (yield from self._append(batch, producer_id)) if batch else None
+            except BrokerError as error:
+                if error.code != ErrorCode.OFFSET_OUT_OF_RANGE:
+                    raise
+            self._targets.begin_step()
+            unchanged = []
+            for restored in batch:
+                checked = yield from self._checked(restored, self._targets)
+                if checked is not None:
+                    unchanged.append(checked)
+            batch = unchanged
+        for restored in batch:
+            self.skipped[restored.letter.id] = (
+                f"could undo a change of its key, because {restored.target} is written without a pause: "
+                "repeat the redrive while its writers are stopped"
+            )
+        return [], None
 
     def _append(self, batch: Sequence[_Restored], producer_id: int) -> Steps[int | None]:
         """Send a producer's only batch. Return its offset, or None for a repeat whose offset is unknown."""
@@ -348,7 +382,11 @@ class Redrive:
         codec = GZIP if max(map(record_bytes, records)) > STEP_BYTES else NONE
         writer = BatchWriter((producer_id, 0), codec, self._codecs)
         encoded = writer.build(target, records, self._now_ms)
-        outcome = (yield from writer.send(self._topology, {target: encoded}, PRODUCE_TIMEOUT_MS))[target]
+        end = min((restored.checked_end for restored in batch if restored.checked_end >= 0), default=-1)
+        outcomes = yield from writer.send(
+            self._topology, {target: encoded}, PRODUCE_TIMEOUT_MS, expected_offset=end
+        )
+        outcome = outcomes[target]
         if isinstance(outcome, BrokerError) and outcome.code in _REPEATED:
             return None
         if isinstance(outcome, ClientError):

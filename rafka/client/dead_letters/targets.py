@@ -5,15 +5,14 @@ from hashlib import blake2b
 import attrs
 
 from rafka.client.batches.ranges import LOG_END, AtDeleted, RangeReader, committed_reader
+from rafka.client.cleanup_policies import cleanup_policies
 from rafka.client.dead_letters.letters import LetterOrigin
 from rafka.client.dead_letters.queues import program_graph
-from rafka.client.dead_letters.share_groups import setting_of
 from rafka.client.network.topology import Topology
 from rafka.client.offsets import READ_UNCOMMITTED, TopicPartition
 from rafka.client.reports.lineage.graph import INTERNAL, VIEW, WRITES, LineageGraph
 from rafka.client.reports.lineage.record import APPLICATION
 from rafka.client.script import Steps
-from rafka.core.metadata.image import TOPIC
 from rafka.core.record.compression import Codecs
 
 
@@ -25,6 +24,11 @@ def owner_refusal(graph: LineageGraph, topic: str) -> str | None:
                 f"came from {topic}, which belongs to {program.title}: repair the reader's result instead, "
                 "as `rafka rebuild` does for a sink"
             )
+    if graph.may_hide_programs and topic in graph.protections and graph.protections[topic].origins:
+        return (
+            f"came from {topic}, which is computed from other topics and may belong to a view or an application "
+            "that you may not see: redrive it as a user who sees all programs"
+        )
     return None
 
 
@@ -37,6 +41,8 @@ class _NewestOffsets:
     by_key: dict[bytes, int] = attrs.Factory(dict)
     undecided: set[bytes] | None = None
     """The keys behind an open transaction. None until the partition has been read to its end in this step."""
+    end: int = -1
+    """The offset up to which the partition was read when `undecided` was set."""
 
 
 class RedriveTargets:
@@ -66,7 +72,7 @@ class RedriveTargets:
         if (reason := owner_refusal(self._graph, topic)) or key is None:
             return reason
         if topic not in self._policies:
-            self._policies[topic] = (yield from setting_of(TOPIC, [topic], "cleanup.policy")).get(topic)
+            self._policies[topic] = (yield from cleanup_policies(topology, [topic])).get(topic)
         policy = self._policies[topic]
         if policy is not None and "compact" not in policy:
             return None
@@ -76,6 +82,11 @@ class RedriveTargets:
         if policy is None:
             return f"is not the newest of its key, and you need DescribeConfigs on {topic} to rule out compaction"
         return f"would undo a later change of its key in the compacted topic {topic}"
+
+    def checked_end(self, partition: TopicPartition) -> int:
+        """Return the offset up to which the last `refusal` has looked for later changes, or -1 if none can exist."""
+        newest = self._newest.get(partition)
+        return -1 if newest is None or newest.undecided is None else newest.end
 
     def _is_newest(self, topology: Topology, origin: LetterOrigin, key: bytes) -> Steps[bool]:
         partition = origin.topic_partition
@@ -95,7 +106,7 @@ class RedriveTargets:
             while not reader.is_done:
                 later = yield from self._next_keys(topology, reader)
                 undecided.update(later)
-            newest.undecided = undecided
+            newest.undecided, newest.end = undecided, reader.offset
         return newest.by_key.get(key) == origin.offset and key not in newest.undecided
 
     def _next_keys(self, topology: Topology, reader: RangeReader) -> Steps[dict[bytes, int]]:

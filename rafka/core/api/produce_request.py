@@ -9,12 +9,13 @@ from rafka.core.types import ZERO_UUID, Buffer, Uuid
 
 
 class PartitionProduceData(Message):
-    __slots__ = ("index", "records")
+    __slots__ = ("index", "records", "expected_offset")
     VERSIONS = range(3, 14)
     FLEXIBLE_FROM = 9
     SCHEMA: ClassVar[Schema] = (
         ("index", "int32", None, "0+", "", "", 0, False),
         ("records", "records", None, "0+", "0+", "", None, False),
+        ("expected_offset", "int64", None, "9+", "", "10000:9+", -1, True),
     )
 
     def __init__(
@@ -22,9 +23,11 @@ class PartitionProduceData(Message):
         *,
         index: int = 0,
         records: Buffer | None = None,
+        expected_offset: int = -1,
     ) -> None:
         self.index: int = index
         self.records: Buffer | None = records
+        self.expected_offset: int = expected_offset
 
 
 class TopicProduceData(Message):

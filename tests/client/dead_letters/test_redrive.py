@@ -9,12 +9,16 @@ from itertools import count
 
 import pytest
 
-from rafka.client import Admin, ClientError, Producer, Unanswered
+from rafka import testing
+from rafka.client import Acl, AclOperation, Admin, ClientError, Producer, ResourceType, Unanswered
 from rafka.client.dead_letters import progress as progress_module
 from rafka.client.dead_letters.letters import SHARE_PREFIX
 from rafka.client.dead_letters.progress import PendingBatch, RedriveProgress
-from rafka.client.dead_letters.queues import describe_queues
+from rafka.client.dead_letters.queues import describe_queues, program_graph
 from rafka.client.dead_letters.redrive import RESUMABLE_MS, Redrive
+from rafka.client.dead_letters.targets import owner_refusal
+from rafka.client.protections import create_derived_topic
+from rafka.core.api.init_producer_id_request import InitProducerIdRequest
 from rafka.core.api.offset_commit_request import OffsetCommitRequest
 from rafka.core.api.produce_request import ProduceRequest
 from rafka.net.compression import Compression
@@ -159,6 +163,34 @@ def test_a_redrive_undoes_no_later_change_in_a_compacted_topic(shop):
     assert (list(job.sent), shop.waiting()) == ([(0, 3)], [(3, True)])
     newest = {b"changed": b"new", b"deleted": None, b"changing": b"new", b"same": b"old"}
     until(lambda: dict(shop.live.records(shop.topic)) == newest)
+
+
+@pytest.mark.parametrize(("key", "sent"), [("a", [(0, 1)]), ("other", [(0, 0), (0, 1)])])
+def test_a_redrive_undoes_no_change_that_is_written_after_its_check(shop, key, sent):
+    def change():
+        yield from ()
+        with Producer(shop.live.bootstrap) as producer:
+            producer.send(shop.topic, "new", key=key, partition=0)
+
+    shop.admin.alter_configs(shop.topic, {"cleanup.policy": "compact"})
+    for failed_key in "ab":
+        shop.fail("old", key=failed_key)
+    job = shop.redrive(after(0, change, InitProducerIdRequest))
+    assert list(job.sent) == sent
+    assert dict(shop.live.records(shop.topic))[key.encode()] == b"new"
+
+
+def test_a_derived_topic_may_belong_to_a_program_that_the_user_cannot_see():
+    with testing.broker(secure=True, topics={"orders": 1}) as broker:
+        broker.create_user("ada")
+        with Admin(broker.bootstrap, security=broker.client_settings()) as admin:
+            admin.create_acls([Acl("User:ada", AclOperation.READ, ResourceType.TOPIC, "*")])
+            admin.perform(lambda _: create_derived_topic("totals", ["orders"], 1, {}), "test")
+            whole = admin.perform(lambda cluster: program_graph(cluster.topology, CODECS), "test")
+        with Admin(broker.bootstrap, security=broker.client_settings("ada")) as ada:
+            partial = ada.perform(lambda cluster: program_graph(cluster.topology, CODECS), "test")
+    assert (owner_refusal(whole, "totals"), owner_refusal(partial, "orders")) == (None, None)
+    assert "that you may not see" in owner_refusal(partial, "totals")
 
 
 def test_a_resumed_batch_is_no_later_change_of_its_own_keys(shop):

@@ -165,7 +165,7 @@ class BatchAppender:
         last_offset = part.base_offset + batch[1].last_offset_delta
         part.begin_wait()
         waiter: CommitWaiter = part
-        # Only senders inside the node have options. Some of them compare a repeat with the original themselves.
+        # Some senders inside the node compare a repeat with the original themselves.
         if part.options is None or not part.options.compares_repeats:
             self._checker = self._checker or RepeatChecker(log.out, self.partitions, self.codecs)
             waiter = repeat = PendingRepeat(

@@ -185,6 +185,14 @@ def from_decoded(event: Requested) -> DelayedProduce:
         produce.topics.append((topic, len(topic_data.partition_data)))
         for data in topic_data.partition_data:
             options = None if type(data) is PartitionProduceData else getattr(data, "options", None)
+            if data.expected_offset >= 0:
+                options = _at_offset(data.expected_offset)
             produce.parts.append(PartitionAppend(produce, topic, data.index, data.records, options))
     produce.unappended = len(produce.parts)
     return produce
+
+
+def _at_offset(offset: int) -> "AppendOptions":
+    from rafka.core.append import AppendOptions
+
+    return AppendOptions(offset)

@@ -25,6 +25,7 @@ def partition_data(index: int, records: Buffer) -> PartitionProduceData:
     data = object.__new__(PartitionProduceData)
     data.index = index
     data.records = records
+    data.expected_offset = -1
     return data
 
 
