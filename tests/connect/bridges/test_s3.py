@@ -88,7 +88,19 @@ def test_a_crash_after_any_request_of_a_commit_leaves_all_or_nothing(s3):
         outcomes.append(heir.offset)
         assert objects(settings) == ({} if heir.offset is None else {"a": b"1", "b": b"2"})
         assert list(objects(settings, hidden=True)) == ["_rafka/p/t+0/manifest"]
-    assert outcomes == [None] * 3 + [SinkOffset(9)] * 4
+    assert outcomes == [None] * 3 + [SinkOffset(9)] * 6
+
+
+def test_a_copy_that_fails_behind_the_status_200_loses_no_file(bucket):
+    class Pretending:
+        def __getattr__(self, name):
+            return (lambda *_: None) if name == "copy" else getattr(store_of(bucket), name)
+
+    (manifest := PartitionManifest(Pretending(), "p", PLACE)).take_over()
+    with pytest.raises(RetriableError, match="has not copied"):
+        manifest.commit([("a", b"1")], SinkOffset(9))
+    PartitionManifest(store_of(bucket), "p", PLACE).take_over()
+    assert objects(bucket) == {"a": b"1"}
 
 
 def test_a_worker_that_was_replaced_commits_nothing(bucket):

@@ -102,6 +102,10 @@ class PartitionManifest:
         except (BaseError, FileNotFoundError):  # stores differ in their answer to a missing source
             if self._exists(staged):
                 raise
+        else:
+            # S3 can report a failed copy in the body of a response with the status 200, which the library accepts.
+            if not self._exists(name):
+                raise RetriableError(f"the store has not copied {staged} to {name}")
         self._delete(staged)
 
     def _exists(self, path: str) -> bool:
