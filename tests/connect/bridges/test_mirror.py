@@ -3,10 +3,14 @@
 import json
 import random
 import threading
+from contextlib import closing
 from itertools import count
 from uuid import UUID
 
 import pytest
+from starlette.applications import Starlette
+from starlette.responses import JSONResponse
+from starlette.routing import Route
 
 import rafka.testing
 from rafka.client import Admin, Consumer, Producer, TopicPartition
@@ -15,6 +19,7 @@ from rafka.client.errors import BrokerError
 from rafka.connect import ConnectorContext, FatalError, RecordOrigin
 from rafka.connect.cluster import ConnectCluster
 from rafka.connect.connectors.mirror.copies import OFFSET_HEADER, CopyWriter, PartitionCopy
+from rafka.connect.connectors.mirror.schemas import MirroredRegistry, MirroredSchemas, SchemaMirror
 from rafka.connect.pipeline.file import PipelineError, parse_pipeline
 from rafka.connect.worker.kafka.output import KafkaOutput
 from rafka.connect.worker.policy import closed_afterwards
@@ -330,6 +335,31 @@ def test_the_mirror_continues_after_its_target_has_moved(source, mirror, name, m
                 assert sum(copy_offset < position for copy_offset in offsets) == offset
         new.produce(name, "somebody else's", partition=0)
         fails(new, task, "did not write")
+
+
+@pytest.mark.parametrize("has_contexts", [True, False])
+def test_the_schemas_of_every_context_are_copied(has_contexts):
+    """Confluent's registry lists other contexts only on request, and older registries take :*: for a plain prefix."""
+    schemas = [
+        {"subject": subject, "version": 1, "id": 1, "schema": '"int"'} for subject in ("a", ":.billing:a")
+    ]
+    stored = schemas if has_contexts else schemas[:1]
+
+    def listing(request):
+        is_everywhere = request.query_params.get("subjectPrefix") == ":*:"
+        return JSONResponse((stored if has_contexts else []) if is_everywhere else stored[:1])
+
+    with (
+        rafka.testing.broker() as target,
+        served(Starlette(routes=[Route("/schemas", listing)])) as there,
+        served(registry_app(ClusterAccess(target.bootstrap))) as here,
+    ):
+        registries = (MirroredRegistry(url=str(client.base_url)) for client in (there, here))
+        with closing(
+            SchemaMirror(MirroredSchemas(**dict(zip(("source", "target"), registries, strict=True))))
+        ) as mirror:
+            mirror.copy()
+        assert sorted(here.get("/subjects").json()) == sorted(schema["subject"] for schema in stored)
 
 
 def test_schemas_keep_their_ids_and_come_before_their_records(name, tmp_path):

@@ -12,7 +12,7 @@ from rafka.connect import FatalError, RetriableError
 from rafka.connect.connectors.mirror.settings import MirroredRegistry, MirroredSchemas
 from rafka.connect.records import RecordOrigin
 from rafka.core.record.schema_id import PREFIX_BYTES
-from rafka.schemas.subjects import qualified, split_subject
+from rafka.schemas.subjects import ANY_CONTEXT, qualified, split_subject
 from rafka.schemas.wire import schema_data
 
 PAGE = 1000
@@ -77,11 +77,16 @@ class _Registry:
         )
 
     def versions(self, *, deleted: bool) -> _Versions:
-        """Return all schema versions. This also works with registries that shorten pages or ignore paging."""
+        """Return the schema versions of all contexts. A registry without contexts lists none for that prefix."""
+        query = f"deleted={str(deleted).lower()}"
+        return self._listing(f"{query}&subjectPrefix={ANY_CONTEXT}") or self._listing(query)
+
+    def _listing(self, query: str) -> _Versions:
+        """Read all pages. This also works with registries that shorten pages or ignore paging."""
         versions: _Versions = {}
         while True:
             count = len(versions)
-            page = self.ask("GET", f"/schemas?deleted={str(deleted).lower()}&offset={count}&limit={PAGE}")
+            page = self.ask("GET", f"/schemas?{query}&offset={count}&limit={PAGE}")
             versions |= {(schema["subject"], schema["version"]): schema for schema in page}
             if len(versions) == count:
                 return versions
