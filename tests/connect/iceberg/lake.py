@@ -105,6 +105,8 @@ def _answer(catalog, path, body):
         case ["namespaces"]:
             catalog.create_namespace(tuple(json.loads(body)["namespace"]))
             return json.loads(body)
+        case ["namespaces", space]:
+            return {"namespace": [space], "properties": catalog.load_namespace_properties(space)}
         case ["namespaces", space, "tables"]:
             new = CreateTableRequest.model_validate({"location": None} | json.loads(body))
             return described(
@@ -121,9 +123,13 @@ def _answer(catalog, path, body):
 
 @contextmanager
 def rest_catalog(settings):
-    """Serve a folder's catalog. Its `faults` are the statuses that answer the next appends, although they land."""
-    state = SimpleNamespace(faults=[])
+    """Serve a folder's catalog. Its `faults` are the statuses that answer the next appends, although they land.
+
+    Like a catalog over a store without a token service, it refuses a request for credentials.
+    """
+    state = SimpleNamespace(faults=[], may_create_namespaces=True)
     statuses = {
+        exceptions.NoSuchNamespaceError: 404,
         exceptions.NoSuchTableError: 404,
         exceptions.CommitFailedException: 409,
         exceptions.NamespaceAlreadyExistsError: 409,
@@ -132,7 +138,11 @@ def rest_catalog(settings):
     class Handler(BaseHTTPRequestHandler):
         def do_GET(self):
             body, status, answer = self.rfile.read(int(self.headers.get("Content-Length", 0))), 401, None
-            if self.headers.get("Authorization") == "Bearer sesame":
+            if "X-Iceberg-Access-Delegation" in self.headers and "/tables" in self.path:
+                status = 400
+            elif self.path.endswith("/namespaces") and not state.may_create_namespaces:
+                status = 403
+            elif self.headers.get("Authorization") == "Bearer sesame":
                 try:
                     status, answer = 200, _answer(catalog, urlsplit(self.path).path, body)
                 except tuple(statuses) as error:
@@ -145,8 +155,7 @@ def rest_catalog(settings):
             self.end_headers()
             self.wfile.write(json.dumps(answer).encode())
 
-        def do_POST(self):
-            self.do_GET()
+        do_POST = do_HEAD = do_GET  # noqa: N815
 
         def log_message(self, *_):
             pass

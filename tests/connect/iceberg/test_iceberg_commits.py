@@ -217,6 +217,14 @@ def test_a_rest_catalog_whose_commits_land_and_fail(lake):
         harness.check()
 
 
+def test_a_role_that_may_create_no_namespaces_creates_its_table_in_one_that_exists(lake):
+    with rest_catalog(lake) as rest, catalog_of(lake) as catalog:
+        catalog.create_namespace("lake")
+        rest.may_create_namespaces = False
+        SinkHarness(IcebergSink, lake | {"catalog": rest.url, "token": "sesame"}).write(counted(2))
+    assert numbers(lake) == [0, 1]
+
+
 def test_a_check_creates_nothing(tmp_path):
     SinkHarness(IcebergSink, in_folder(tmp_path / "new")).check()
     assert list(tmp_path.iterdir()) == []

@@ -48,6 +48,8 @@ class _PatientRestCatalog(RestCatalog):
         if authorities := self.properties.get("rafka.ca_file"):  # so it wins over REQUESTS_CA_BUNDLE
             session.request = partial(session.request, verify=authorities)
         super()._config_headers(session)
+        # The sink has its own keys for the store, and a catalog without credentials to lend refuses this header.
+        session.headers.pop("X-Iceberg-Access-Delegation", None)
 
     def _load_file_io(self, properties: Any = None, location: str | None = None) -> FileIO:
         del properties, location

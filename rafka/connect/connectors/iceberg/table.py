@@ -9,6 +9,7 @@ import random
 import time
 from collections.abc import Callable, Iterable, Mapping, Sequence
 from contextlib import suppress
+from functools import partial
 from typing import Any
 
 from pyiceberg import exceptions
@@ -136,10 +137,20 @@ class IcebergTable:
         try:
             if self._table is None:
                 spec = _partition_spec(schema := Schema(*columns.fields), partitioning)
-                self._catalog.create_namespace_if_not_exists(self._name.rpartition(".")[0])
-                self._table = self._catalog.create_table(
-                    self._name, schema, partition_spec=spec, properties=dict(NEW_TABLE)
+                create = partial(
+                    self._catalog.create_table,
+                    self._name,
+                    schema,
+                    partition_spec=spec,
+                    properties=dict(NEW_TABLE),
                 )
+                try:
+                    self._table = create()
+                except (
+                    exceptions.NoSuchNamespaceError
+                ):  # only then does the role need the right to create one
+                    self._catalog.create_namespace_if_not_exists(self._name.rpartition(".")[0])
+                    self._table = create()
             else:
                 self._change_schema(self._table, columns)
         except (exceptions.TableAlreadyExistsError, exceptions.CommitFailedException):
