@@ -1,11 +1,14 @@
 """A replica takes over, or the server or the worker dies."""
 
+from concurrent.futures import ThreadPoolExecutor
+
 import pytest
 
 from rafka.connect import FatalError
 from tests.connect.mysql.server import PASSWORD, mysql_process, pairs
 from tests.connect.services import MARKS, wait_until
 from tests.connect.support import Run, committed, documented, values
+from tests.connect.upserts import harness_of, row
 
 pytestmark = [*MARKS, pytest.mark.long]
 
@@ -81,3 +84,29 @@ def test_every_change_arrives_once_although_the_worker_is_killed(database, broke
         wait_until(lambda: len(committed(broker, topic(table))) >= 9000)
     found = sorted((row["n"], row["id"]) for row in values(committed(broker, topic(table))))
     assert found == [(number, key + 1) for number in range(3) for key in range(3000)]
+
+
+def test_a_replica_that_logs_no_changes_is_refused_although_it_has_statements_of_its_own():
+    with (
+        mysql_process("mariadb") as primary,
+        mysql_process("mariadb", "--server-id=2", "--skip-log-slave-updates") as replica,
+    ):
+        table = primary.table(rows=1)
+        replicate(replica, primary)
+        wait_until(lambda: replica.run("SELECT @@gtid_slave_pos") == primary.run("SELECT @@gtid_binlog_pos"))
+        replica.run("CREATE USER local")
+        with pytest.raises(FatalError, match="a replica needs log_slave_updates"):
+            replica.started(table)
+
+
+def test_a_sink_retries_a_row_that_has_changed_since_its_snapshot():
+    with mysql_process("mariadb", "--innodb-snapshot-isolation=ON") as database:
+        table = database.table("id INT PRIMARY KEY, n INT, views INT NOT NULL DEFAULT 0", rows=1)
+        with database.connect() as application, ThreadPoolExecutor() as pool:
+            application.begin()
+            application.cursor().execute(f"UPDATE {table} SET views = 1")
+            written = pool.submit(harness_of(database, table).write, [row(1, n=8)])
+            wait_until(lambda: database.run("SHOW STATUS LIKE 'Innodb_row_lock_current_waits'")[0][1] != "0")
+            application.commit()
+            written.result()
+        assert database.run(f"SELECT * FROM {table}") == ((1, 8, 1),)

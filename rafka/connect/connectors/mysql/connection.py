@@ -13,9 +13,9 @@ from rafka.connect.settings import check_host, check_range
 from rafka.core.config.security.secret import Secret
 from rafka.formats.address import is_loopback_host
 
-TEMPORARY_CODES = (1021, 1040, 1053, 1114, 1203, 1205, 1213, 1226, 1290, 1317, 2002, 2003)
-"""The codes of temporary errors: a full disk or table, too many connections, a shutdown, a lock timeout, a
-deadlock, a read-only server, a killed query, and an unreachable server.
+TEMPORARY_CODES = (1020, 1021, 1040, 1053, 1114, 1203, 1205, 1213, 1226, 1290, 1317, 2002, 2003)
+"""The codes of temporary errors: a row that has changed since the snapshot, a full disk or table, too many
+connections, a shutdown, a lock timeout, a deadlock, a read-only server, a killed query, and an unreachable server.
 """
 BROKEN = (1158, 1159, 1160, 1161, 1927, 2006, 2013, 2055, 4031)
 """The codes of a connection that the network or the server has ended."""

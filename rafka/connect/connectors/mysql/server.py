@@ -292,7 +292,10 @@ class MysqlServer:
         # With this off, a replica does not log the changes that it applies. On a primary it does no harm.
         if self.variables.get("log_slave_updates", self.variables.get("log_replica_updates")) == "OFF":
             if self.is_mariadb:
-                is_replica = not self.executed().covers(self.gtids(self.variables["gtid_slave_pos"]))
+                # Ask each time, since the role can change. The position also shows a replica that is stopped.
+                ((_, running_count),) = self.rows("SHOW GLOBAL STATUS LIKE 'Slaves_running'")
+                applied = self.gtids(self.rows("SELECT @@global.gtid_slave_pos")[0][0])
+                is_replica = int(running_count) > 0 or not self.executed().covers(applied)
             else:
                 is_replica = any(
                     self.identity not in entry for entry in str(self.executed()).split(",") if entry
