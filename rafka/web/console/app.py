@@ -197,7 +197,9 @@ async def _read_form(page: PageRequest, *, is_login: bool) -> None:
         page.form = await page.request.form(
             max_files=int(not is_login), max_fields=FIELDS_MAX, max_part_size=BODY_BYTES_MAX
         )
-    if not secrets.compare_digest(str(page.form.get("token")).encode(errors="replace"), page.token.encode()):
+    # The login form belongs to no session. `OriginGuard` keeps other sites from sending it.
+    sent_token = str(page.form.get("token")).encode(errors="replace")
+    if not is_login and not secrets.compare_digest(sent_token, page.token.encode()):
         raise PageError(
             "The form is from an earlier session. Load its page again, and repeat the change.", 403
         )

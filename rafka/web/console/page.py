@@ -75,8 +75,6 @@ class ConsoleState:
     """The names of all clusters of the console, by root."""
     own_admin: ConsoleAdmin | None = None
     """A client with the console's own login, if users log in and a mask names a topic. Only `masks.py` uses it."""
-    token: str = attrs.Factory(secrets.token_urlsafe)
-    """The CSRF token of the login form, which has no session yet."""
     redrives: asyncio.Lock = attrs.Factory(asyncio.Lock)
     """Held while dead letters are sent back to their topics, so that two requests do not send the same ones."""
     providers: ExpiringCache[dict[str, Any]] = attrs.Factory(ExpiringCache)
@@ -113,7 +111,8 @@ class PageRequest:
 
     @property
     def token(self) -> str:
-        return (self.login or self.state).token
+        """The CSRF token of the forms. The login form has none."""
+        return "" if self.login is None else self.login.token
 
     @property
     def cookie_name(self) -> str:

@@ -161,6 +161,23 @@ def test_nothing_is_served_without_a_login(login):
     assert not login.client.cookies
 
 
+def test_a_login_form_works_in_a_second_tab_and_after_a_restart(login, admin):
+    assert "Log out admin" in login.press("Log in", **admin).forms
+    assert "Wrong user or password." in login.press("Log in", user="tina", password="mistaken").text
+    assert "Log out admin" in login.go("/topics").forms
+    assert (
+        "Log out tina" in login.press("Log in", user="tina", password="of acme", token="of another run").forms
+    )
+    assert "use the mechanism" in login.press("Log in", mechanism="PLAIN", **admin).text
+
+
+@pytest.mark.parametrize("header", [{"origin": "http://localhost:1"}, {"sec-fetch-site": "cross-site"}])
+def test_no_other_site_logs_a_browser_in(login, admin, header):
+    action, fields = login.forms["Log in"]
+    assert login.client.post(action, data=fields | admin, headers=header).status_code == 403
+    assert not login.client.cookies
+
+
 def test_a_login_returns_to_the_link_and_a_logout_ends_the_session(login, admin):
     page = login.go("/topics/closed", filter="in c").press("Log in", **admin)
     assert page.values == ["in closed"]
