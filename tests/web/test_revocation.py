@@ -34,9 +34,9 @@ def run(broker, tmp_path_factory):
     path = tmp_path_factory.mktemp("admin") / "admin.properties"
     path.write_text("".join(f"{name}={text}\n" for name, text in broker.client_settings().items()))
 
-    def run(line):
+    def run(line, code=0):
         result = CliRunner().invoke(command, [*line.split(), "--command-config", str(path)])
-        assert result.exit_code == 0, result.output
+        assert result.exit_code == code, result.output
         return result.output
 
     return run
@@ -96,6 +96,13 @@ def test_a_deletion_names_what_nodes_of_apache_kafka_leave_of_the_user(broker, r
     token = json.loads(run("user token create --owner second --json"))["id"]
     monkeypatch.setattr(scram_users, "token_removals", lambda *_: [])
     monkeypatch.setattr("rafka.client.capabilities.is_rafka", lambda _: False)
-    output = run("user delete second")
+    output = run("user delete second", 3)
     assert "broker 1 keeps open connections" in output
     assert f"token {token} is still valid" in output
+
+
+@pytest.mark.parametrize("line", ["user revoke late", "user password late --generate"])
+def test_a_revocation_that_a_broker_has_not_confirmed_is_no_success(broker, run, monkeypatch, line):
+    broker.create_user("late")
+    monkeypatch.setattr("rafka.cli.user.revoke._unconfirmed", lambda *_: [1])
+    assert "broker 1 has not confirmed" in run(line, 3)

@@ -18,7 +18,7 @@ from rafka.cli.records.options import at_most_one
 from rafka.cli.terminal.output import show_json, show_listing
 from rafka.cli.terminal.text import printable
 from rafka.cli.user.passwords import FORMATS, choose_password, private_file, settings_text
-from rafka.cli.user.revoke import apply_revocation
+from rafka.cli.user.revoke import UNFINISHED, apply_revocation
 from rafka.client.admin_requests import describe_user_scram_credentials_request
 from rafka.client.drivers.system import ClientEntropy
 from rafka.client.safety import danger_of_changing_login, refuse
@@ -187,12 +187,14 @@ def _end_sessions(cluster: ConnectionPool, name: str, secret: str, mechanisms: C
     try:
         with credentials.using(security, credentials.client_id()):
             previous_ms = perform(cluster, lambda _: describe_user(principal)).revoked_at_ms
-            apply_revocation(cluster, principal, previous_ms)
+            is_confirmed = apply_revocation(cluster, principal, previous_ms)
     except RafkaError as error:
         command = shlex.join(["rafka", "user", "revoke", principal])
         raise RafkaError(
             printable(f"the old password's sessions may go on until `{command}`: {error}")
         ) from error
+    if not is_confirmed:
+        raise click.exceptions.Exit(UNFINISHED)
 
 
 @user.command(name="list", short_help="List the users.", examples=["rafka user list"])
@@ -234,12 +236,14 @@ def delete(
             for mechanism in mechanisms or stored:
                 _alter(cluster, users.deletion(name, mechanism))
             _await_brokers(cluster, name, stored - set(mechanisms or stored))
-        _warn_of_survivors(cluster, gone)
+        has_tokens = _report_survivors(cluster, gone)
     if as_json:
         show_json({"deleted": list(by_user)})
     else:
         part = f"{' and '.join(mechanisms)} of " if mechanisms else ""
         click.echo(f"deleted {part}{printable(', '.join(by_user))}")
+    if has_tokens:
+        raise click.exceptions.Exit(UNFINISHED)
 
 
 def _check_login_change(name: str, *, force: bool) -> None:
@@ -247,17 +251,19 @@ def _check_login_change(name: str, *, force: bool) -> None:
         refuse([danger], "If no node logs in with it any more, add --force")
 
 
-def _warn_of_survivors(cluster: ConnectionPool, deleted: list[str]) -> None:
-    """Name what Apache Kafka's nodes leave of deleted users."""
+def _report_survivors(cluster: ConnectionPool, deleted: list[str]) -> bool:
+    """Name what Apache Kafka's nodes leave of deleted users, and return whether that includes a token."""
     from rafka.cli.user.tokens import tokens_owned_by
 
     for node in cluster.kafka_brokers():
         click.echo(
             f"warning: broker {node} keeps open connections of deleted users until its restart", err=True
         )
-    for token_id in tokens_owned_by(cluster, deleted):
+    token_ids = list(tokens_owned_by(cluster, deleted))
+    for token_id in token_ids:
         why = "is still valid: once all nodes run Rafka, `rafka user revoke` removes it"
         click.echo(f"warning: the delegation token {printable(token_id)} {why}", err=True)
+    return bool(token_ids)
 
 
 def _set_password(

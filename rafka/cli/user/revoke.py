@@ -21,6 +21,8 @@ from rafka.client.security.revocations import describe_user, revocation, user_pr
 from rafka.core.errors import RafkaError
 
 T = TypeVar("T")
+UNFINISHED = 3
+"""The exit code if a session or a token may have outlasted the command."""
 
 
 @click.command(
@@ -38,6 +40,8 @@ def revoke(*, name: str, forget: bool, bootstrap: str, as_json: bool) -> None:
 
     This works for every SASL mechanism and for certificates. The user can authenticate again with credentials that
     are still valid. For a leaked password, use `rafka user password`, which also revokes.
+
+    The exit code is 3 if a broker has not confirmed the revocation.
     """
     try:
         principal = user_principal(name, forget=forget)
@@ -49,7 +53,7 @@ def revoke(*, name: str, forget: bool, bootstrap: str, as_json: bool) -> None:
         is_known = (
             forget or description.credentials or description.tokens or _has_sessions(cluster, principal)
         )
-        apply_revocation(cluster, principal, previous_revocation_ms, forget=forget)
+        is_confirmed = apply_revocation(cluster, principal, previous_revocation_ms, forget=forget)
     if forget and not previous_revocation_ms:
         click.echo(f"warning: {printable(principal)} had no revocation: check the name", err=True)
     elif not is_known:
@@ -59,16 +63,20 @@ def revoke(*, name: str, forget: bool, bootstrap: str, as_json: bool) -> None:
         show_json({"user": name, "revoked": not forget})
     else:
         click.echo(f"{'forgot the revocation of' if forget else 'revoked'} {printable(name)}")
+    if not is_confirmed:
+        raise click.exceptions.Exit(UNFINISHED)
 
 
 def apply_revocation(
     cluster: ConnectionPool, principal: str, previous_ms: int, *, forget: bool = False
-) -> None:
-    """Revoke a user whose last revocation was at `previous_ms`, and wait for the brokers. Raises RafkaError."""
+) -> bool:
+    """Revoke a user whose last revocation was at `previous_ms`. Return whether all brokers have confirmed it."""
     attempt = revocation(principal, previous_ms, forget=forget)
     cluster.persist(lambda: _run(cluster.any, attempt()))
-    for node in () if forget else _unconfirmed(cluster, principal, previous_ms):
-        click.echo(f"warning: broker {node} has not confirmed it, and may still serve the user", err=True)
+    unconfirmed = [] if forget else _unconfirmed(cluster, principal, previous_ms)
+    for node in unconfirmed:
+        click.echo(f"broker {node} has not confirmed the revocation, and may still serve the user", err=True)
+    return not unconfirmed
 
 
 def _run(connection: BrokerConnection, script: Steps[T]) -> T:
