@@ -17,6 +17,7 @@ from rafka.core.metadata.records import encode
 from rafka.core.stored.config_record import ConfigRecord
 from rafka.operations.backup import trial
 from rafka.operations.backup.reader import BackupReader
+from tests.cli import process
 from tests.cli.command import in_process, output_of
 from tests.clients.support import PATIENCE, until
 from tests.objects.tiered_records import QUICK, SMALL, tier_a_record
@@ -110,7 +111,7 @@ def test_an_interrupted_trial_leaves_nothing(backup, tmp_path, number):
     assert contents(backup.store) == before
 
 
-def test_a_secured_node_is_not_restored_wide_open_without_a_warning(backup, tmp_path):
+def test_a_secured_node_is_not_restored_wide_open(backup, tmp_path):
     node = MonitoredNode(tmp_path / "new", {"remote.storage.url": backup.store})
     told = output_of("restore", *node.words, "--download")
     assert "the old cluster had SCRAM users and ACLs" in told
@@ -120,10 +121,10 @@ def test_a_secured_node_is_not_restored_wide_open_without_a_warning(backup, tmp_
     node.words[-1] = f"--set=remote.storage.url={tmp_path / 'store'}"
     with ExitStack() as stack:
         stack.callback(node.kill)
-        node.start(KEYS, "--listen=127.0.0.1:0")
-        until(lambda: "security is off" in log.read_text(), "the broker warns")
-        node.kill()
-        log.unlink()
+        refused = process.rafka("run", *node.words, KEYS, "--listen=127.0.0.1:0")
+        assert (refused.returncode, "Start the node with --secure" in refused.stderr) == (1, True), (
+            refused.stderr
+        )
         node.start(KEYS, "--listen=127.0.0.1:0", "--secure", "--secure-dir", keys)
         at = ("-b", node.bootstrap, "--command-config", keys / "admin.properties")
         assert in_process("consume", "pay", "--from-beginning", "--to-end", *at).stdout == "one\ntwo\n"

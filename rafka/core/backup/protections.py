@@ -190,6 +190,12 @@ def _of_tenants(old: Image, new: Image) -> Iterator[LaterProtection]:
                 f"the tenant {tenant} got {ENCRYPTION_KEY}={key}",
                 [_setting(TENANT, tenant, ENCRYPTION_KEY, key)],
             )
+        if "users" in after and "users" not in before:
+            members = [user for user in principals_in(after["users"]) if user not in old.tenants.by_user]
+            yield LaterProtection(
+                f"the tenant {tenant} was closed to all but its users",
+                [_setting(TENANT, tenant, "users", principals_text(members))],
+            )
         for role in ("users", "admins"):
             yield from _lost_members(tenant, role, before.get(role, ""), after.get(role, ""))
 
@@ -201,7 +207,8 @@ def _lost_members(tenant: str, role: str, before: str, after: str) -> Iterator[L
     if not removed:
         return
     remaining = sorted(members.difference(removed))
-    records = [_setting(TENANT, tenant, role, principals_text(remaining) or None)]
+    # An empty list stays, because a tenant without the setting `users` admits everybody.
+    records = [_setting(TENANT, tenant, role, principals_text(remaining))]
     if role == "users":
         # List them as former users, who are locked out. They would otherwise become users of the whole cluster.
         records += [_setting(TENANT, "", user, tenant) for user in removed]

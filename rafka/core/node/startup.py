@@ -54,7 +54,7 @@ from rafka.core.log.journal.replay import SegmentWrites, replay_journal
 from rafka.core.machine import Outbox
 from rafka.core.metadata.configs.encryption import missing_keys
 from rafka.core.metadata.configs.stored_settings import stored_settings
-from rafka.core.metadata.configs.unused_protections import unused_protections
+from rafka.core.metadata.configs.unused_protections import unenforced_acls, unused_protections
 from rafka.core.metadata.image import NO_LEADER, TopicImage
 from rafka.core.node.coordinators.table import Coordinators
 from rafka.core.node.partitions import Partitions, directory_of
@@ -279,8 +279,14 @@ class Startup:
         error = self.control.boot_error
         if error is not None and not self.control.image.brokers:  # otherwise `epochs` tries again
             self.give_up(f"the metadata log cannot be written: {error.name}")
-        elif self.control.is_settled and self._check_keys():
+        elif self.control.is_settled and self._check_authorizer() and self._check_keys():
             self._recover()
+
+    def _check_authorizer(self) -> bool:
+        """Return whether the start goes on. A restored node, above all, may have lost its configuration."""
+        if reason := unenforced_acls(self.control.image, self.settings):
+            self.give_up(reason)
+        return not reason
 
     def _check_keys(self) -> bool:
         """Report missing encryption keys, and return whether the start goes on."""
