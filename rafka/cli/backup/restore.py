@@ -19,7 +19,6 @@ from rafka.cli.network.admin import admin_of
 from rafka.cli.network.scripts import explained_errors
 from rafka.cli.node.storage import DEFAULT_DATA_DIR, add_options, first_voters
 from rafka.cli.options import directories, read_pairs, refuse_idle, with_broker
-from rafka.cli.records.options import at_most_one
 from rafka.cli.terminal.output import show_json
 from rafka.cli.terminal.progress import ProgressLine
 from rafka.cli.terminal.text import printable
@@ -135,7 +134,8 @@ def _read_brokers(_ctx: click.Context, _param: click.Parameter, text: str | None
 @click.option(
     "--allow-loss",
     is_flag=True,
-    help="Let the nodes delete the records and tenants that have expired since the restore point.",
+    help="Restore although the backup lacks records. Without --keep-expired, also let the nodes delete the records "
+    "and tenants that have expired since the restore point.",
 )
 @with_erasures
 @with_broker
@@ -177,15 +177,14 @@ def restore(  # noqa: PLR0913 – one parameter for each option
         refuse_idle(ctx, ("skipped_groups",), "--keep-offsets")
     if topics:
         of_nodes = "data_dir", "node_id", "brokers", "initial_controllers", "joins", "keep_expired"
-        refuse_idle(ctx, (*of_nodes, "as_tiered", "allow_loss"), "a restore without --topic")
+        refuse_idle(ctx, (*of_nodes, "as_tiered"), "a restore without --topic")
         names = dict(read_pairs(topics, "--topic"))
         if len(set(names.values())) < len(topics):
             raise click.UsageError("--topic names an old or a new topic twice")
-        options = TopicRestore(names, saved, keeps_offsets, skipped_groups)
+        options = TopicRestore(names, saved, keeps_offsets, skipped_groups, allow_loss)
         _restore_topics(bootstrap, BackupReader(configured), source, at_ms, options, as_json=as_json)
         return
     refuse_idle(ctx, ("bootstrap", "keeps_offsets"), "--topic")
-    at_most_one({"--keep-expired": keep_expired, "--allow-loss": allow_loss})
     cluster_id = add_options(configured, data_dir, node_id, None)
     node = _new_node(configured, brokers, initial_controllers, joins=joins)
     path = Path(node.settings.log_dirs or DEFAULT_DATA_DIR)

@@ -48,7 +48,7 @@ from rafka.formats.timestamps import iso
 from rafka.formats.units import size_text
 from rafka.io.storage.datadir import LOCK, META, format_data_dir, uuid_text
 from rafka.io.storage.script_runner import ReadWriteRunner
-from rafka.operations.backup.reader import BackupReader, gap_notes
+from rafka.operations.backup.reader import BackupReader, accepted_gaps, gap_notes
 from rafka.operations.progress import ProgressFactory
 from rafka.platforms import lock_file, refusal_on_windows
 
@@ -83,7 +83,7 @@ class RestoreChoices:
     keeps_expired: bool
     """Whether retention and the lifetimes of tenants are switched off."""
     allows_loss: bool
-    """Whether the nodes may delete the records and tenants that have expired."""
+    """Whether the backup may have gaps, and the nodes may delete the records and tenants that have expired."""
     saved: Sequence[SavedErasures]
     """The erasures of `--erasures`."""
 
@@ -130,7 +130,9 @@ def plan_node(
     image = restoration.image
     warnings = [
         *_tiering_notes(restoration, choices.as_tiered, node.settings),
-        *gap_notes(reader, point, restoration.state.cuts, image),
+        *accepted_gaps(
+            gap_notes(reader, point, restoration.state.cuts, image), allows_loss=choices.allows_loss
+        ),
         *related.notes,
     ]
     protections = _apply_later_protections(restoration, reader.run(newest_image(catalogue)), node)

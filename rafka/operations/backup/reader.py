@@ -11,6 +11,7 @@ from rafka.core.backup.points import read_state
 from rafka.core.backup.reads import BackupError
 from rafka.core.backup.rows import Cut
 from rafka.core.effects import DiskEffect, GetObject, ListObjects, StoreEffect
+from rafka.core.errors import RafkaError
 from rafka.core.events import DiskEvent
 from rafka.core.metadata.image import Image
 from rafka.core.store.failures import StoreFailure, backoff_ns, failure_of
@@ -100,3 +101,12 @@ def gap_notes(reader: BackupReader, point: PointId, cuts: Iterable[Cut], image: 
         f"records are missing at {gap.text(image)}, which the cluster had lost before they were backed up"
         for gap in reader.run(read_gaps(point, cuts))
     ]
+
+
+def accepted_gaps(gaps: list[str], *, allows_loss: bool) -> list[str]:
+    """Return the result of `gap_notes`. Raises RafkaError if there is a gap that the user has not accepted."""
+    if gaps and not allows_loss:
+        raise RafkaError(
+            f"{'; '.join(gaps)}. A transaction there may come back in part: to restore the rest, add --allow-loss"
+        )
+    return gaps

@@ -72,7 +72,7 @@ from rafka.formats.units import counted
 from rafka.net.compression import Compression
 from rafka.operations.backup.new_topic import NewTopic, with_fate
 from rafka.operations.backup.point_search import last_point_with, point_after_deletion, point_with_namesake
-from rafka.operations.backup.reader import BackupReader, gap_notes, point_at
+from rafka.operations.backup.reader import BackupReader, accepted_gaps, gap_notes, point_at
 from rafka.operations.backup.undelete import PartitionUndelete, restore_positions
 from rafka.operations.erasure.lists import export_list
 from rafka.operations.progress import ProgressFactory
@@ -109,6 +109,8 @@ class TopicRestore:
     """The erasures from `--erasures`, which apply in addition to the backup's own."""
     keeps_offsets: bool = False
     skipped_groups: Collection[str] = ()
+    allows_loss: bool = False
+    """Whether the backup may have gaps."""
 
 
 def choose_point(
@@ -180,7 +182,9 @@ def restore_topics(
     newest = reader.run(newest_image(catalogue))
     for topic_id, topic in topics.items():
         own_cuts = [cut for cut in cuts if cut.topic_id == topic_id]
-        topic.notes += gap_notes(reader, point, own_cuts, image)
+        topic.notes += accepted_gaps(
+            gap_notes(reader, point, own_cuts, image), allows_loss=wanted.allows_loss
+        )
         _keep_later_protections(topic, image, newest)
         if visible_name(topic.old.name) == "_schemas" and not wanted.keeps_offsets:
             raise UnsafeChange(_SCHEMA_IDS_REUSED)
