@@ -27,6 +27,7 @@ from rafka.client.reports.quotas import alter_quotas
 from rafka.client.safety import danger_of_changing_login
 from rafka.client.script import Steps, call, persist
 from rafka.client.security import acls, logins, users
+from rafka.client.security.matching import why_exempt
 from rafka.contents.actions import (
     AclAddition,
     AclRemoval,
@@ -49,6 +50,7 @@ from rafka.core.config.security.secret import Secret
 from rafka.core.config.topic import STOPPED
 from rafka.core.errors import ErrorCode, RafkaError
 from rafka.core.machine import Entropy
+from rafka.core.security.acl.model import Acl
 from rafka.core.shape import value
 from rafka.core.tenant.image import TENANT
 
@@ -160,12 +162,7 @@ def _send(cluster: NetworkClient, batch: _Batch, entropy: Entropy, validate_only
         case SettingsEdit():
             return (yield from _alter_settings(batch, validate_only))
         case AclAddition():
-            request = acls.creation(
-                *(action.edit.acl for action in batch if isinstance(action.edit, AclAddition))
-            )
-            results = (yield from call(request, CreateAclsResponse)).results
-            pairs = zip(batch, results, strict=True)
-            return [_outcome(action, result.error_code, result.error_message) for action, result in pairs]
+            return (yield from _create_acls(cluster, batch))
         case CredentialEdit():
             yield from _alter_credential(cluster, first, entropy, validate_only)
         case AclRemoval(acl=acl):
@@ -177,6 +174,21 @@ def _send(cluster: NetworkClient, batch: _Batch, entropy: Entropy, validate_only
         case _:
             raise ClientError("a schema is changed at its registry")
     return [None]
+
+
+def _create_acls(cluster: NetworkClient, batch: _Batch) -> _Outcomes:
+    """Create the ACLs, except for the denials of super users."""
+    wanted = [action.edit.acl for action in batch if isinstance(action.edit, AclAddition)]
+    errors: dict[Acl, ClientError | None] = {}
+    for acl in wanted:
+        if why := (yield from why_exempt(cluster.topology, acl)):
+            errors[acl] = ClientError(f"it would have no effect: {why}")
+    due = [(action, acl) for action, acl in zip(batch, wanted, strict=True) if acl not in errors]
+    if due:
+        response = yield from call(acls.creation(*(acl for _, acl in due)), CreateAclsResponse)
+        for (action, acl), result in zip(due, response.results, strict=True):
+            errors[acl] = _outcome(action, result.error_code, result.error_message)
+    return [errors[acl] for acl in wanted]
 
 
 def _alter_credential(

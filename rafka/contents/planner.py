@@ -12,6 +12,7 @@ from typing import Final, TypeAlias, TypeVar
 
 from rafka.balance.throttle import LISTS, RATES
 from rafka.client.reports.tenants import outside_of_tenant
+from rafka.client.security.matching import why_ineffective, why_no_client
 from rafka.contents.actions import (
     AclAddition,
     AclRemoval,
@@ -52,7 +53,6 @@ from rafka.core.metadata.mirrors.model import PAUSED, MirrorAction
 from rafka.core.metadata.tenants.settings import NEW_ID
 from rafka.core.metadata.topics.creation import SAFE_MIN_ISR
 from rafka.core.quota.entity import USER, QuotaEntity, entity_text
-from rafka.core.security.acl.matching import why_ineffective, why_no_client
 from rafka.core.security.acl.model import Acl
 from rafka.core.security.acl.names import user_name_of, why_no_user
 from rafka.core.security.sasl.scram import SCRAM_MECHANISMS

@@ -23,6 +23,7 @@ from rafka.client.errors import ClientError, is_retriable
 from rafka.client.mirrors.status import MirrorStatus, describe_mirrors
 from rafka.client.network.network_client import NetworkClient
 from rafka.client.script import Steps
+from rafka.client.security.matching import why_ineffective
 from rafka.client.settings import ClientSettings
 from rafka.contents.actions import AclAddition, ContentsAction
 from rafka.contents.checks import with_unit_advice
@@ -32,7 +33,6 @@ from rafka.contents.planner import plan_contents
 from rafka.contents.state import ContentKind, WantedContents
 from rafka.core.config.topic import MIRRORING
 from rafka.core.machine import Entropy
-from rafka.core.security.acl.matching import why_ineffective
 from rafka.core.security.acl.names import principal_of
 from rafka.core.shape import evolve, value
 from rafka.core.tenant.image import Tenant

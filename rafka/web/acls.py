@@ -5,7 +5,7 @@ from functools import partial
 from rafka.client.capabilities import ask_is_rafka
 from rafka.client.reports.tenants import outside_of_tenant, tenant_of
 from rafka.client.script import Steps, persist
-from rafka.core.security.acl.matching import why_ineffective
+from rafka.client.security.matching import why_ineffective
 from rafka.core.security.acl.model import Acl
 from rafka.core.security.acl.names import has_other_type
 from rafka.web.scripts import ScriptAdmin

@@ -73,20 +73,19 @@ def backed_up(store):
         yield broker
 
 
-@pytest.mark.parametrize("options", [(), ("--apply-withdrawals",)])
-def test_a_restore_keeps_later_holds_and_names_later_withdrawals(backed_up, store, tmp_path, options):
+def test_a_restore_keeps_later_holds_and_withdrawals(backed_up, store, tmp_path):
     output_of("user", "create", "leaver", "--generate", "-b", backed_up.bootstrap)
     point = restore_point(backed_up)
     output_of("user", "delete", "leaver", "-b", backed_up.bootstrap)
     with Admin(backed_up.bootstrap) as admin:
         admin.alter_configs("contracts", {"legal.hold": "preserve"})
     restore_point(backed_up)
-    result = in_process("restore", "--store", store, "--at", point, "--data-dir", tmp_path / "data", *options)
+    result = in_process("restore", "--store", store, "--at", point, "--data-dir", tmp_path / "data")
     assert "user leaver was deleted" in result.stdout + result.stderr
     assert not (tmp_path / "data").stat().st_mode & 0o007
     with testing.broker(data_dir=str(tmp_path / "data")) as restored:
         output_of("topic", "delete", "contracts", "-b", restored.bootstrap, code=1)
-        assert ("leaver" in output_of("user", "list", "-b", restored.bootstrap)) == (not options)
+        assert "leaver" not in output_of("user", "list", "-b", restored.bootstrap)
 
 
 def test_applied_withdrawals_do_not_open_a_topic_to_everyone(store, tmp_path):
@@ -103,7 +102,7 @@ def test_applied_withdrawals_do_not_open_a_topic_to_everyone(store, tmp_path):
         admin.delete_acls([reader("leaver", "handed-over")])
         restore_point(broker)
     options = [f"--set={name}={text}" for name, text in settings.items()]
-    output_of("restore", *options, "--at", point, "--data-dir", tmp_path / "data", "--apply-withdrawals")
+    output_of("restore", *options, "--at", point, "--data-dir", tmp_path / "data")
     with (
         testing.broker(data_dir=str(tmp_path / "data"), settings=settings) as restored,
         Admin(restored.bootstrap) as admin,

@@ -110,6 +110,22 @@ def test_an_acl_that_can_match_nothing_is_refused(admin, console, http, run, app
     assert admin.describe_acls() == before
 
 
+def test_a_super_user_is_denied_nothing(admin, console, http, run, apply):
+    before = admin.describe_acls()
+    rule = {"operation": "READ", "permission": "DENY", "principal": "User:admin", "host": "*"}
+    resource = {"resource_type": "TOPIC", "resource_name": "pay", "pattern_type": "LITERAL"}
+    answers = [
+        run("acl", "add", "--for", "admin", "read", "pay", "--deny").stderr,
+        console.go("/acls")
+        .press("Continue", resource="TOPIC", name="pay", pattern="LITERAL", confirmed="1", **rule)
+        .text,
+        http.post("/v3/clusters/-/acls", json=rule | resource).json()["message"],
+        apply('[[acls]]\nuser = "admin"\noperations = ["read"]\nresources = ["pay"]\ndeny = true')[1],
+    ]
+    assert [answer for answer in answers if "remove it from super.users" not in answer] == []
+    assert admin.describe_acls() == before
+
+
 def test_a_tenants_user_gets_no_acl_outside_its_tenant(admin, console, http, run, apply):
     rule, before = ("tina", "READ", "TOPIC", "orders", "LITERAL"), admin.describe_acls()
     answers = [

@@ -10,10 +10,10 @@ from typing import Final
 
 import click
 
+from rafka.client.security.matching import registry_of, why_ineffective, word_of
 from rafka.core.config.setting import nearest
 from rafka.core.record.schema_id import SCHEMAS_TOPIC
 from rafka.core.security.acl.authorizer import network_of
-from rafka.core.security.acl.matching import registry_of, why_ineffective, word_of
 from rafka.core.security.acl.model import (
     CLUSTER_NAME,
     OPERATIONS,

@@ -20,7 +20,13 @@ from rafka.cli.acl.arguments import (
     resource_text,
     with_registries,
 )
-from rafka.cli.acl.explanation import broker_settings, check_principal, doubts_about, explain_right
+from rafka.cli.acl.explanation import (
+    broker_settings,
+    check_denial,
+    check_principal,
+    doubts_about,
+    explain_right,
+)
 from rafka.cli.acl.scope import acl_scope, acl_scopes
 from rafka.cli.command import CommandGroup
 from rafka.cli.network.pool import ConnectionPool
@@ -30,8 +36,8 @@ from rafka.cli.terminal.output import show_json, show_listing
 from rafka.cli.terminal.text import printable
 from rafka.cli.timestamps import read_moment
 from rafka.client.safety import refuse
+from rafka.client.security.matching import operations_of, word_of
 from rafka.core.errors import RafkaError
-from rafka.core.security.acl.matching import operations_of, word_of
 from rafka.core.security.acl.model import (
     USER_GROUP,
     WILDCARD,
@@ -145,6 +151,8 @@ def add(
 
     RESOURCE is a topic, cluster, group:NAME, transactional-id:NAME, user:NAME, delegation-token:ID, or
     subject:NAME in the schema registry. The name '*' stands for all of its type.
+
+    The exit code is 3 if a denial was added, but a wider permission still allows the action.
     """
     wanted: dict[str, list[Acl]] = {}
     for user in users:
@@ -158,11 +166,16 @@ def add(
     with acl_scopes(bootstrap, tenant, wanted) as scopes:
         for principal, scope in scopes.items():
             check_principal(scope, principal)
+            check_denial(scope, wanted[principal][0])
+        doubts: list[str] = []
         for principal, scope in scopes.items():
             scope.create(wanted[principal])
-            for doubt in doubts_about(scope, wanted[principal]):
-                click.echo(printable(f"warning: {doubt}"), err=True)
+            doubts += doubts_about(scope, wanted[principal])
     _show((new_acl for acls in wanted.values() for new_acl in acls), as_json=as_json)
+    for doubt in doubts:
+        click.echo(printable(doubt), err=True)
+    if doubts:
+        raise click.exceptions.Exit(3)
 
 
 def _refuse_shared_catalogue(new_acl: Acl) -> None:

@@ -1,4 +1,4 @@
-"""Explains why a request would be allowed or denied, for `rafka acl explain` and the warnings of `rafka acl add`.
+"""Explains why a request would be allowed or denied, for `rafka acl explain` and the checks of `rafka acl add`.
 
 The command reads the ACLs and the authorizer's settings from a broker, and runs the broker's own `Authorizer` on
 them locally.
@@ -19,6 +19,7 @@ from rafka.cli.terminal.text import printable
 from rafka.client.admin import BROKER
 from rafka.client.blocking import Admin
 from rafka.client.errors import BrokerError
+from rafka.client.security.matching import operations_of, registry_of, why_exempt, word_of
 from rafka.core.config.security.authorization import (
     ALLOW_EVERYONE,
     SUPER_USERS,
@@ -29,7 +30,6 @@ from rafka.core.errors import RafkaError
 from rafka.core.security.acl.authorizer import Authorizer, governs, host_matches, network_of
 from rafka.core.security.acl.decision import DefaultRule
 from rafka.core.security.acl.index import AclIndex
-from rafka.core.security.acl.matching import operations_of, registry_of, word_of
 from rafka.core.security.acl.model import (
     CLUSTER_NAME,
     EVERY_USER,
@@ -87,10 +87,24 @@ def check_principal(scope: AclScope, principal: str) -> None:
     click.echo(printable(f"warning: unless the brokers have a plug-in for it, {why}"), err=True)
 
 
+def check_denial(scope: AclScope, acl: Acl) -> None:
+    """Raise RafkaError if an ACL denies something to a user whom no ACL restricts."""
+    if scope.tenant is None:
+        why = scope.admin.perform(
+            lambda cluster: why_exempt(cluster.topology, acl), "reading the super users"
+        )
+    elif acl.permission == AclPermission.DENY and acl.principal in scope.tenant.admins:
+        why = f"{acl.principal} is an admin of the tenant, whom no ACL restricts: first remove it from the admins"
+    else:
+        why = None
+    if why:
+        raise RafkaError(printable(why))
+
+
 def doubts_about(scope: AclScope, added: list[Acl]) -> Iterator[str]:
-    """Yield a warning for each way in which the new ACLs of one principal may not have the intended effect."""
+    """Yield a message if a wider permission overrides one of the new denials of one principal."""
     principal = added[0].principal
-    # Whatever overrides a deny rule, such as being a super user, does so for all resource names of that type. It is
+    # Whatever overrides a deny rule, such as a permission on the cluster, does so for all resource names of that type. It is
     # therefore enough to test one deny rule for each resource type and operation.
     denials = {
         (registry_of(acl), acl.resource_type, acl.operation): acl

@@ -6,6 +6,7 @@ from collections import defaultdict
 from collections.abc import Iterator, Mapping
 
 from rafka.cli.contents.toml_file import DEFAULT_ENTITY, ENTITY_KEYS
+from rafka.client.security.matching import word_of
 from rafka.contents.checks import TENANT_KEYS
 from rafka.contents.planner import RECORDED_STATE, is_own_acl, is_own_quota
 from rafka.contents.state import ObservedContents, OwnSettings, SubjectSchema, WantedContents
@@ -13,7 +14,6 @@ from rafka.core.config.security.secret import HIDDEN
 from rafka.core.config.topic import with_named_hold
 from rafka.core.metadata.mirrors.model import PAUSED
 from rafka.core.quota.entity import entity_text
-from rafka.core.security.acl.matching import word_of
 from rafka.core.security.acl.model import WILDCARD, AclPermission, PatternType, ResourceType
 from rafka.core.tenant.image import principals_in
 

@@ -7,6 +7,8 @@ from urllib.parse import urlencode
 
 from starlette.responses import Response
 
+from rafka.client.script import persist
+from rafka.client.security.matching import why_ineffective_here
 from rafka.core.security.acl.model import (
     Acl,
     AclFilter,
@@ -17,7 +19,6 @@ from rafka.core.security.acl.model import (
 )
 from rafka.formats.http_error import HttpError
 from rafka.formats.json_fields import JsonObject, required
-from rafka.web.acls import why_refused
 from rafka.web.json_api import json_body, short
 from rafka.web.rest.call import RestCall
 from rafka.web.rest.shapes import ACL_FIELDS
@@ -41,9 +42,10 @@ async def create_acl(call: RestCall) -> Response:
             422, "The principal, the resource_name and the host must not be empty; * matches any."
         )
     acl = Acl(principal, operation, resource_type, name, pattern_type, host, permission)
-    if why := await why_refused(call.caller.admin, acl):
+    admin = call.caller.admin
+    if why := await admin.run(persist(lambda: why_ineffective_here(admin.topology, acl)), "checking the ACL"):
         raise HttpError(422, f"The ACL would have no effect: {why}.")
-    await call.caller.admin.create_acls([acl])
+    await admin.create_acls([acl])
     return Response(status_code=201, headers={"location": _shown(call, acl)["metadata"]["self"]})
 
 

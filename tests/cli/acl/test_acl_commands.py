@@ -123,10 +123,10 @@ def test_a_group_among_the_super_users_is_pointed_out():
 
 
 def test_a_denial_without_effect_is_pointed_out(cli):
-    assert "super user" in cli("acl add --for ANONYMOUS all memo --deny --host 10.0.0.0/8").stderr
+    assert "super user" in cli("acl add --for ANONYMOUS all memo --deny --host 10.0.0.0/8", 1).stderr
     assert not cli("acl add --for hal all subject:pay memo --deny").stderr
     cli("acl add --for hal consume _schemas")
-    assert "may still read subject:pay" in cli("acl add --for hal all subject:pay memo --deny").stderr
+    assert "may still read subject:pay" in cli("acl add --for hal all subject:pay memo --deny", 3).stderr
 
 
 def test_explain_applies_the_rules_of_the_given_groups(cli):

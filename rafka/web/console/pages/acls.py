@@ -6,6 +6,7 @@ from starlette.responses import Response
 
 from rafka.client.errors import BrokerError
 from rafka.client.reports.tenants import tenant_of
+from rafka.client.security.matching import why_ineffective_here
 from rafka.core.errors import ErrorCode
 from rafka.core.security.acl.model import (
     CLUSTER_NAME,
@@ -20,7 +21,6 @@ from rafka.core.security.acl.model import (
 )
 from rafka.core.security.acl.names import has_other_type, principal_of
 from rafka.core.tenant.names import stored_principal
-from rafka.web.acls import why_refused
 from rafka.web.console.page import PageError, PageRequest, SortKeys
 from rafka.web.console.rendering import url
 
@@ -68,7 +68,7 @@ async def create(page: PageRequest) -> Response:
         principal=typed if has_other_type(typed) else principal_of(typed),
         name=CLUSTER_NAME if acl.resource_type == ResourceType.CLUSTER else acl.name.strip(),
     )
-    if why := await why_refused(page.admin, acl):
+    if why := await page.admin.perform(why_ineffective_here, acl):
         raise PageError(f"The rule would have no effect: {why}.")
     if not page.is_confirmed:
         return page.confirm("Add ACL", f"This rule applies at once: {acl}.", url("/acls"))

@@ -5,8 +5,8 @@ from operator import itemgetter
 
 from starlette.responses import Response
 
+from rafka.client.security.matching import why_no_client
 from rafka.core.quota import entity as quota
-from rafka.core.security.acl.matching import why_no_client
 from rafka.core.security.acl.names import user_name_of
 from rafka.web.console.page import PageError, PageRequest, SortKeys
 from rafka.web.console.rendering import url

@@ -6,13 +6,29 @@ An ACL on a subject of the schema registry is stored on a topic name: the regist
 """
 
 from collections.abc import Sequence
+from contextlib import suppress
 from typing import Final
 
+from rafka.client.capabilities import ask_is_rafka
+from rafka.client.errors import NotAuthorized
+from rafka.client.network.topology import Topology
+from rafka.client.reports.tenants import outside_of_tenant, tenant_of
+from rafka.client.script import Steps
+from rafka.client.security.logins import super_users
+from rafka.core.config.security.authorization import SUPER_USERS
 from rafka.core.metadata.topics.names import wrong_with
 from rafka.core.quota.entity import CLIENT_ID, USER, QuotaEntity
 from rafka.core.security.acl.authorizer import network_of
-from rafka.core.security.acl.model import OPERATIONS, WILDCARD, Acl, AclOperation, PatternType, ResourceType
-from rafka.core.security.acl.names import why_no_user, why_unmatched
+from rafka.core.security.acl.model import (
+    OPERATIONS,
+    WILDCARD,
+    Acl,
+    AclOperation,
+    AclPermission,
+    PatternType,
+    ResourceType,
+)
+from rafka.core.security.acl.names import has_other_type, why_no_user, why_unmatched
 
 _SUBJECT_OPERATIONS: Final = (
     AclOperation.READ,
@@ -45,6 +61,28 @@ def why_ineffective(acl: Acl) -> str | None:
             f"the host {acl.host!r} would never match: give an IP address, a range such as 10.0.0.0/8, or *"
         )
     return why_unmatched(acl.principal) or _wrong_operation(acl) or _wrong_name(acl)
+
+
+def why_ineffective_here(topology: Topology, acl: Acl) -> Steps[str | None]:
+    """Like `why_ineffective`, but also consider a cluster's kind, tenants and super users."""
+    if why := why_ineffective(acl):
+        return why
+    principal = acl.principal
+    if has_other_type(principal) and (yield from ask_is_rafka()):  # Apache Kafka may have a plug-in for it
+        return f"no principal has the type {principal.partition(':')[0]}: for a user, write User:{principal}"
+    if (tenant := (yield from tenant_of(principal))) is not None:
+        return outside_of_tenant(principal, tenant.name)
+    return (yield from why_exempt(topology, acl))
+
+
+def why_exempt(topology: Topology, acl: Acl) -> Steps[str | None]:
+    """Return why a denial does not bind its user, as far as this client may see the super users."""
+    with suppress(NotAuthorized):
+        if acl.permission == AclPermission.DENY and acl.principal in (yield from super_users(topology)):
+            return (
+                f"{acl.principal} is a super user, whom no ACL restricts: first remove it from {SUPER_USERS}"
+            )
+    return None
 
 
 def _wrong_operation(acl: Acl) -> str | None:
