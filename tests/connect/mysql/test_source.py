@@ -190,6 +190,15 @@ def test_tables_that_are_copied_partitioned_or_have_an_unusual_key(database):
     assert found[12:] == [(1, 3), (1, 4), (1, None), (2, 4)]
 
 
+def test_the_truncation_of_a_table_without_a_key_stops_the_source_unless_its_rows_may_stay(database):
+    table = database.table("id INT, n INT")
+    strict, lax = database.started(table), database.started(table, truncate="skip")
+    database.run(f"INSERT INTO {table} VALUES (1, 0); TRUNCATE {table}; INSERT INTO {table} VALUES (2, 0)")
+    assert len(lax.read(2)) == 2
+    with pytest.raises(FatalError, match=r'has lost rows .* without a key .* truncate = "skip"'):
+        strict.read(2)
+
+
 def test_truncation_is_reported_or_stops_after_what_came_before(database):
     table = database.table()
     lax, strict = database.started(table, truncate="skip"), database.started(table, truncate="stop")

@@ -23,6 +23,15 @@ def test_a_truncation_deletes_the_rows_at_its_place_in_the_log(database):
     assert pairs(harness.read(5))[2:] == [(1, None), (2, None), (2, {"id": 2, "n": 5})]
 
 
+def test_the_truncation_of_a_table_without_a_key_stops_the_source_unless_its_rows_may_stay(database):
+    database.run(f"CREATE TABLE {(table := unique())} (id int); ALTER TABLE {table} REPLICA IDENTITY FULL")
+    strict, lax = started(database.source(table)), started(database.source(table, truncate="skip"))
+    database.run(f"INSERT INTO {table} VALUES (1); TRUNCATE {table}; INSERT INTO {table} VALUES (2)")
+    assert values(lax.read(2)) == [{"id": 1}, {"id": 2}]
+    with pytest.raises(FatalError, match=r'was truncated, and without a key .* truncate = "skip"'):
+        strict.read(2)
+
+
 def test_a_snapshot_after_a_gap_or_a_dropped_partition_deletes_what_it_does_not_find(database):
     second = "CREATE TABLE {t}_2 PARTITION OF {t} DEFAULT; INSERT INTO {t} VALUES (1, 0), (11, 0)"
     for statements in (GAP, "DROP TABLE {t}_1"):

@@ -38,7 +38,7 @@ from rafka.connect.connectors.mysql.statements import StatementEffects, TableNam
 from rafka.connect.connectors.mysql.values import READABLE
 from rafka.connect.connectors.sql.changes import outbox_columns
 from rafka.connect.connectors.sql.chunks import parents_first
-from rafka.connect.connectors.sql.gaps import GONE_ROWS_ADVICE, needs_snapshot
+from rafka.connect.connectors.sql.gaps import GONE_ROWS_ADVICE, KEYLESS_ADVICE, needs_snapshot
 from rafka.connect.connectors.sql.keys import KeyForm, is_same_key
 from rafka.connect.connectors.sql.selection import TableSelection, check_topics
 from rafka.connect.connectors.sql.snapshots import GoneRows, delete_all_rows
@@ -262,6 +262,15 @@ class MysqlCapture:
                 # Only a snapshot can tell which rows are left, and a dropped or renamed table is not in `tables`.
                 can_delete = name in tables and self._can_read_again(tables[name])
             losses[f"{self.label(name)} has lost rows"] = can_delete
+            still_exists = name in effects.cleared or name in tables
+            is_keyless = name in self._definitions and not self._definitions[name].key
+            if (
+                still_exists
+                and is_keyless
+                and self.settings.deletes_gone_rows
+                and self.settings.format == "rows"
+            ):
+                raise FatalError(f"{self.label(name)} has lost rows by {statement}, and {KEYLESS_ADVICE}")
         for name, table in tables.items():
             if name in effects.altered and not effects.is_creation and self._has_other_key(name, table):
                 losses[f"{self.label(name)} has lost its former keys"] = self._can_read_again(table)

@@ -6,7 +6,7 @@ description of each table, which is compared with the system catalogue at every 
 stored description may lack every entry but the table's oid. What it lacks counts as unchanged.
 """
 
-from collections.abc import Iterator, Mapping
+from collections.abc import Iterator, Mapping, Sequence
 from typing import Any, NamedTuple
 
 import attrs
@@ -17,7 +17,7 @@ from rafka.connect.connectors.postgres.publication import Publication
 from rafka.connect.connectors.postgres.settings import PostgresSourceSettings
 from rafka.connect.connectors.postgres.tables import CapturedTable
 from rafka.connect.connectors.postgres.values import ColumnReaders
-from rafka.connect.connectors.sql.gaps import GONE_ROWS_ADVICE, gap_id, needs_snapshot
+from rafka.connect.connectors.sql.gaps import GONE_ROWS_ADVICE, KEYLESS_ADVICE, gap_id, needs_snapshot
 from rafka.connect.connectors.sql.keys import KeyForm, is_same_key, key_form
 from rafka.connect.connectors.sql.snapshots import GoneRows
 from rafka.connect.errors import FatalError
@@ -66,7 +66,9 @@ class TableComparison:
         gone_rows = GoneRows.DELETE_FIRST if self._has_other_key(table, earlier) else GoneRows.DELETE_LAST
         repair = SnapshotOrder(table, gone_rows=gone_rows)
         if earlier["oid"] != table.oid:
-            self.lose_rows(f"{table.label} was replaced by another table", is_deleted=self._can_delete(table))
+            event = f"{table.label} was replaced by another table"
+            self.check_key(event, table.key)
+            self.lose_rows(event, is_deleted=self._can_delete(table))
             if self._settings.snapshot or self._report_gap(table, earlier):
                 yield repair
             return
@@ -153,6 +155,7 @@ class TableComparison:
         if rewritten:
             losses.append(f"the partition {rewritten[0]} of {table.label} was truncated or rewritten")
         for event in losses:
+            self.check_key(event, table.key)
             self.lose_rows(event, is_deleted=self._can_delete(table))
         if losses and self._can_delete(table):
             yield SnapshotOrder(table, gone_rows=GoneRows.DELETE_LAST)
@@ -168,6 +171,11 @@ class TableComparison:
                 self._context.log(
                     f"{leaf.label} was attached to {table.label}; without snapshots its rows are left out"
                 )
+
+    def check_key(self, event: str, key: Sequence[str]) -> None:
+        """Raise FatalError if a table has lost rows that the topic must lose too, but cannot for lack of a key."""
+        if not key and self._settings.deletes_gone_rows and self._settings.format == "rows":
+            raise FatalError(f"{event}, and {KEYLESS_ADVICE}")
 
     def lose_rows(self, event: str, *, is_deleted: bool = False) -> None:
         """Report that rows were removed without a deletion in the log. Raises FatalError if `truncate` is "stop".

@@ -150,7 +150,9 @@ class WalDecoder:
             layout = self._layout(oid)
             if layout is not None:
                 is_deleted = bool(layout.key) and self._settings.deletes_gone_rows
-                self._capture.comparison.lose_rows(f"{layout.label} was truncated", is_deleted=is_deleted)
+                event = f"{layout.label} was truncated"
+                self._capture.comparison.check_key(event, layout.key)
+                self._capture.comparison.lose_rows(event, is_deleted=is_deleted)
                 self._snapshots.truncated(oid)
                 if is_deleted:
                     delete_all_rows(batch, self._settings.selection.topic_of(layout.label))

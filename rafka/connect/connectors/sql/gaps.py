@@ -13,6 +13,9 @@ from rafka.connect.errors import FatalError, rebuild_advice
 GONE_ROWS_ADVICE = (
     'set truncate = "delete" to delete the rows that are gone from the topic, or "skip" to keep them'
 )
+KEYLESS_ADVICE = (
+    'without a key its rows cannot be deleted from the topic: to keep them there, set truncate = "skip"'
+)
 
 
 class GapSettings(Protocol):
