@@ -94,12 +94,6 @@ class StreamTask:
         """The source record from which the current work descends, if any."""
         self._context.on_drop = self._post_dropped
         self._context.global_copies = {topic: copies_of(topic, stores) for topic in plan.global_tables}
-        has_event_time_step = any(operation.timing == "timed" for operation in plan.operations)
-        writes_watermarks = bool(plan.order.writes)
-        self._unseen = set(plan.source_topics) if has_event_time_step or writes_watermarks else set()
-        """The source topics whose event times matter, and whose first record has yet to be checked for a time in
-        seconds instead of milliseconds.
-        """
         self.warn: Callable[[str], None] = lambda _: None
         """Called with each warning for the log."""
         self._placement = PlacementCheck(plan.operations, plan.topics, partition, partitions, stores)
@@ -204,10 +198,6 @@ class StreamTask:
         Raises ProcessingFailed or RegistryUnavailable.
         """
         self._placement.sample(topic, rows, self.warn)
-        if topic in self._unseen:
-            self._unseen.remove(topic)
-            if doubt := self._readers[topic].doubt(rows[0]):
-                self.warn(doubt)
         if self._guard is None:
             return self._readers[topic].read(rows)
         for count, row in enumerate(rows, 1):

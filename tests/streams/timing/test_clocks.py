@@ -1,7 +1,6 @@
 """What moves the time of a step, and what becomes of the records that it leaves out."""
 
 import json
-import logging
 
 import pytest
 
@@ -9,6 +8,7 @@ from rafka.client.offsets import TopicPartition
 from rafka.core.types import MonoNs
 from rafka.streams import (
     DroppedRecord,
+    ProcessingFailed,
     TestDriver,
     TopologyError,
     every,
@@ -166,13 +166,12 @@ def test_the_record_that_closes_a_window_keeps_its_own_headers():
     assert [one.headers for one in driver.records("out")] == [(("of", b"ann"),), (("of", b"bob"),)]
 
 
-@pytest.mark.parametrize(("at", "warnings"), [(1798300000.5, 1), (1798300000, 1), (1798300000000, 0), (5, 0)])
-def test_seconds_as_event_time_are_pointed_out_once(at, warnings, caplog):
+@pytest.mark.parametrize("seconds", [1798300000.5, 1798300000])
+def test_seconds_as_event_time_are_refused(seconds):
     driver = TestDriver(stream("in", time=lambda at: at).window(tumbling("1m", grace="0s")).count().to("out"))
-    with caplog.at_level(logging.WARNING):
-        for _ in range(3):
-            driver.send("in", at, key="a")
-    assert caplog.text.count("multiply it by 1000") == warnings
+    driver.send("in", 5, key="a")
+    with pytest.raises(ProcessingFailed, match="multiply it by 1000"):
+        driver.send("in", seconds, key="a")
 
 
 @pytest.mark.parametrize("catch", [DroppedRecord, ()])
