@@ -9,7 +9,7 @@ from pathlib import Path
 
 import pytest
 
-from rafka.client import Producer
+from rafka.client import Admin, Producer, TopicPartition
 from rafka.connect.wasm.catalog import TRANSFORMS_TOPIC
 from tests.cli.command import CommandLine
 from tests.connect.services import wait_until
@@ -187,3 +187,19 @@ def test_a_pause_is_described_and_lasts_until_a_resume_or_a_deletion(broker):
     transform("delete m")
     assert "It is paused" not in transform("deploy m.wasm -i in -o out")
     assert "did you mean m?" in transform("pause mm", 1)
+
+
+def test_a_single_run_stops_at_a_gap_unless_it_may_skip_and_exits_with_3_after_a_dead_letter(broker):
+    Path("m.wasm").write_bytes(module(when("L", LOOP) + COPY))
+    transform("deploy m.wasm -i in -o out --fuel 100000")
+    broker.produce("in", b"a", b"L", partition=0)
+    assert "has rejected 1 record" in transform("run --once", 3)
+    broker.produce("in", b"b", b"c", partition=0)
+    with Admin(broker.bootstrap) as admin:
+        admin.delete_records({TopicPartition("in", 0): 3})
+    transform("run --once --gaps skip")
+    wait_until(lambda: values(broker) == [b"a", b"c"])
+    broker.produce("in", b"d", b"e", partition=0)
+    with Admin(broker.bootstrap) as admin:
+        admin.delete_records({TopicPartition("in", 0): 5})
+    assert "deleted before they were read" in transform("run --once", 1)

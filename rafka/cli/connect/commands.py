@@ -214,7 +214,13 @@ def run(
         f"{status.pipeline} {status.role}" for status in supervisor.statuses if status.state == "failed"
     ]:
         raise RafkaError(f"failed: {', '.join(failed)}")
-    if once and (doubts := list(dict.fromkeys(filter(None, map(_doubt, supervisor.statuses))))):
+    if once:
+        exit_if_incomplete(supervisor.statuses)
+
+
+def exit_if_incomplete(statuses: Sequence["ConnectorStatus"]) -> None:
+    """End the command with the exit code 3 if a connector's result is not all that its input had."""
+    if doubts := list(dict.fromkeys(filter(None, map(_doubt, statuses)))):
         for doubt in doubts:
             log(doubt)
         click.get_current_context().exit(INCOMPLETE)

@@ -446,6 +446,13 @@ def delete(name: str, bootstrap: str, as_json: bool) -> None:
     examples=["rafka transform run", "rafka transform run --instance 1 --metrics-listen 127.0.0.1:9646"],
 )
 @click.option("--once", is_flag=True, help="End when each transform has reached the end of its topic.")
+@click.option(
+    "--gaps",
+    type=click.Choice(["stop", "skip"]),
+    default="stop",
+    show_default=True,
+    help="What a transform does if records of its input or output were lost.",
+)
 @with_metrics
 @click.option(
     "--instance",
@@ -456,9 +463,13 @@ def delete(name: str, bootstrap: str, as_json: bool) -> None:
 @with_registry
 @with_bootstrap
 def run(
-    once: bool, metrics_listen: tuple[str, int] | None, instance: int, bootstrap: str, **given: Any
+    once: bool, gaps: str, metrics_listen: tuple[str, int] | None, instance: int, bootstrap: str, **given: Any
 ) -> None:
-    """Run each deployed transform in a process of its own, and follow deployments, until Ctrl-C."""
+    """Run each deployed transform in a process of its own, and follow deployments, until Ctrl-C.
+
+    The exit code is 1 if one has failed. With --once, it is 3 if records became dead letters, or if a transform is
+    marked as diverged.
+    """
     from importlib import import_module
     from tempfile import TemporaryDirectory
 
@@ -470,7 +481,9 @@ def run(
     with ExitStack() as stack:
         folder = Path(stack.enter_context(TemporaryDirectory(prefix="rafka-transforms-")))
         settings = RunSettings(cluster, str(instance), connect.log)
-        host = TransformHost(settings, folder, _registry_options(given), once=once)
+        host = TransformHost(settings, folder, _registry_options(given), once=once, gaps=gaps)
         connect.supervise(host, cluster, metrics_listen, "the deployed transforms")
     if failed := host.failed():
         raise RafkaError(f"failed: {', '.join(failed)}")
+    if once:
+        connect.exit_if_incomplete(host.statuses)

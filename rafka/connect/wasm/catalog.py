@@ -101,7 +101,7 @@ class TransformDefinition:
     def group(self) -> str:
         return f"connect-{self.pipeline}"
 
-    def pipeline_text(self, module: Path, registry: RegistryOptions) -> str:
+    def pipeline_text(self, module: Path, registry: RegistryOptions, gaps: str = "stop") -> str:
         """Return the pipeline file that runs it."""
         transform: dict[str, Any] = {"type": "wasm", "module": str(module.absolute())}
         transform |= {name: getattr(self, name) for name in ("input", "outputs", "env", "fuel", "memory")}
@@ -111,7 +111,7 @@ class TransformDefinition:
         top = {"name": self.pipeline, "dead_letters": self.dead_letters, "memory": WORKER_BYTES + self.memory}
         sink = {"type": "topic", "compact": False}  # the deployment has created the outputs
         ends = {"source": {"type": "topic", "topic": self.input}, "sink": sink}
-        return tomli_w.dumps({**top, **ends, "transform": [transform]})
+        return tomli_w.dumps({**top, "gaps": gaps, **ends, "transform": [transform]})
 
 
 class TransformStart(NamedTuple):

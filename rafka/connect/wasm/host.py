@@ -99,10 +99,13 @@ class TransformHost(Supervisor):
     It keeps `statuses` up to date, for other threads to read.
     """
 
-    def __init__(self, settings: RunSettings, folder: Path, registry: RegistryOptions, *, once: bool) -> None:
+    def __init__(
+        self, settings: RunSettings, folder: Path, registry: RegistryOptions, *, once: bool, gaps: str
+    ) -> None:
         super().__init__([])
         self._settings = settings
         self._once = once
+        self._gaps = gaps
         self._registry = registry
         self._stopping: set[str] = set()
         """The transforms whose workers were told to end. They are replaced even if the reason has gone since."""
@@ -196,7 +199,7 @@ class TransformHost(Supervisor):
         task = ConnectTask(
             pipeline=name, type_name="wasm", reads=TopicSourceSettings(topic=(definition.input,))
         )
-        text = definition.pipeline_text(module, self._registry)
+        text = definition.pipeline_text(module, self._registry, self._gaps)
         memory_bytes = WORKER_BYTES + definition.memory
         pipeline = ConnectPipeline(module, text, name, memory_bytes, (task,))
         log = partial(self._note, definition, f"{name} {task.role}: ")
