@@ -166,3 +166,22 @@ def test_health_names_a_way_to_the_expired_rows_of_a_table_without_a_key(broker,
     (folder / "again.toml").write_text(text.replace('"rows"', '"all-rows"'), "utf-8")
     assert command("connect", "run", str(folder / "again.toml")).returncode == 0
     assert len(committed(broker, "all-rows")) == 1
+
+
+def test_the_link_of_one_table_is_compacted_until_its_keys_stop_identifying_rows(broker, folder):
+    text = UPDATES + 'sink = { type = "sqlite", path = "copy.db" }\n'
+    run(broker, folder, text)
+    for version in range(3, 6):
+        with closing(sqlite3.connect(folder / "shop.db")) as database:
+            database.executescript(f"UPDATE orders SET version = {version} WHERE id = 1")
+        run(broker, folder, text)
+    for _ in range(2):
+        broker.advance(days=8)
+    kept = [json.loads(record.value)["version"] for record in committed(broker, "connect-load-records")]
+    assert kept == [2, 5]
+
+    with closing(sqlite3.connect(folder / "shop.db")) as database:
+        database.executescript("UPDATE orders SET version = 6 WHERE id = 1")
+    run(broker, folder, text + 'transform = [{ type = "route", topic = "{city}", old_rows = "keep" }]')
+    with Admin(broker.bootstrap) as admin:
+        assert admin.describe_configs("connect-load-records")["cleanup.policy"].value == "delete"

@@ -291,6 +291,10 @@ def _tasks(top: _TopLevel, name: str, reader: SettingsReader) -> tuple[ConnectTa
             is_linked=True,
             links_types=sink["connector"].takes_types,
             links_table=sink_task.keeps_table,
+            # A route or the sink's own key can give one key of the link several rows in the destination.
+            is_compactable=_is_compactable(source, transforms, link)
+            and not shared.get("sink_key")
+            and all(table["type"] != "route" for table in top.transform),
             **first,
         ),
         sink_task,

@@ -13,6 +13,7 @@ from rafka.connect.connector import ConnectorContext
 from rafka.connect.errors import RetriableError
 from rafka.connect.records import EncodedRecord, RecordOrigin, SourcePositions
 from rafka.connect.worker.continuity import TaskContinuity
+from rafka.connect.worker.kafka.link_topic import choose_cleanup
 from rafka.connect.worker.kafka.positions_topic import POSITIONS_CONFIGS, read_positions
 from rafka.connect.worker.kafka.writer import CHUNK_RECORDS, TaskWriter
 from rafka.connect.worker.position_records import PositionRecords
@@ -33,8 +34,9 @@ class KafkaOutput:
     ) -> None:
         self._cluster = cluster
         self._context = context
-        self._is_linked = task.is_linked
-        """Whether the output topic only carries the records to the same pipeline's sink."""
+        self._task = task
+        self._may_compact_link = task.is_linked and task.keeps_rows
+        self._is_link_compacted = False
         self._stack = ExitStack()
         self._writer = TaskWriter(cluster, task, self._stack, f"connect-{task.pipeline}")
         self._retention = RetentionGuard(self._writer.admin, task, context.log)
@@ -92,6 +94,8 @@ class KafkaOutput:
         writer = self._writer
         checks = self._checks
         writer.create_topics(records)
+        if self._may_compact_link:
+            self._choose_link_cleanup(records)
         checks.note_dead_letters(records)
         records = self._retention.kept(records)
         with writer.producer.transaction():
@@ -99,6 +103,16 @@ class KafkaOutput:
             ends = [self._position_records.encode_ends(topic, checks.outputs) for topic in written_topics]
             writer.enqueue([*ends, *self._position_records.encode(positions)])
         checks.note_commit(written_topics if positions else ())
+
+    def _choose_link_cleanup(self, records: Sequence[EncodedRecord]) -> None:
+        """Decide at the first record, and again at one without a key, which a compacted topic would refuse."""
+        assert self._task.writes is not None
+        topic = self._task.writes.topic
+        keys = [record.key for record in records if record.topic == topic]
+        if keys and (None in keys or not self._is_link_compacted):
+            self._is_link_compacted = self._may_compact_link = choose_cleanup(
+                self._writer.admin, self._task, topic, has_keys=None not in keys
+            )
 
     def check_written(self) -> set[str]:
         self._checks.check_if_due()
@@ -118,7 +132,7 @@ class KafkaOutput:
         with self._cluster.consumer(auto_offset_reset="earliest", fetch_max_wait_ms=50) as consumer:
             for partition in partitions:
                 consumer.assign([partition])
-                if self._is_linked and consumer.position(partition) > 0:
+                if self._task.is_linked and consumer.position(partition) > 0:
                     self._context.report_gap(
                         f"retention has removed the oldest records of {topic},"
                         " so the sink keeps the rows that are gone and had only such records"
