@@ -1,6 +1,6 @@
 """Tells writers of old timestamps when a topic's retention would delete their records as soon as they arrive."""
 
-from collections.abc import Mapping
+from collections.abc import Mapping, Sequence
 from math import inf
 from typing import Final
 
@@ -29,6 +29,19 @@ def oldest_kept_ms(_topology: Topology, topic: str) -> Steps[float]:
     settings = (yield from config_values(TOPIC, [topic], names, on_refusal=skip_refused)).get(topic, {})
     keeps_timestamps = settings.get("message.timestamp.type") == "CreateTime"
     return max(retention_ms(settings), FRESH_MS) if keeps_timestamps else inf
+
+
+def needed_retention_ms(_topology: Topology, inputs: Sequence[str], topic: str) -> Steps[int | None]:
+    """Return the `retention.ms` with which a topic keeps records as long as its inputs do, or None if it does so now.
+
+    A topic whose settings are hidden counts as keeping its records for ever.
+    """
+    names = ["cleanup.policy", "retention.ms"]
+    settings = yield from config_values(TOPIC, [*inputs, topic], names, on_refusal=skip_refused)
+    needed_ms = max(retention_ms(settings.get(name, {})) for name in inputs)
+    if retention_ms(settings.get(topic, {})) >= needed_ms:
+        return None
+    return -1 if needed_ms == inf else int(needed_ms)
 
 
 def expiry_refusal(topic: str, age_ms: float, needed_ms: int = -1) -> str:

@@ -36,8 +36,7 @@ def test_a_pipeline_whose_topic_is_refused_ends_with_the_bound_and_a_remedy():
         assert drain(broker, link).read == 3
 
 
-def test_a_sink_starts_at_the_end_without_a_right_to_its_positions_topic(tmp_path):
-    rows, log = [], []
+def test_a_sink_cannot_start_at_the_end_without_a_right_to_its_positions_topic(tmp_path):
     with rafka.testing.broker(secure=True, topics={"t": 1}) as broker:
         admin_file = tmp_path / "admin.properties"
         admin_file.write_text("".join(f"{name}={text}\n" for name, text in broker.client_settings().items()))
@@ -57,12 +56,7 @@ def test_a_sink_starts_at_the_end_without_a_right_to_its_positions_topic(tmp_pat
         assert granted.returncode == 0, granted.stderr
         login = {"sasl.username": "reader", "sasl.password": "not-a-secret"}
         cluster = ConnectCluster(broker.bootstrap, ClientSecurity(broker.client_settings(), login))
-        for n in range(3):
-            broker.produce("t", b'{"n": %d}' % n)
-            run = TaskRun(
-                collecting("t", rows, start="latest"), ConnectorContext("t", cluster, log=log.append)
-            )
-            run.draining.set()
+        run = TaskRun(collecting("t", [], start="latest"), ConnectorContext("t", cluster))
+        run.draining.set()
+        with pytest.raises(FatalError, match="create, read and write the topic connect-t-offsets"):
             run_task(run)
-    assert rows == [{"n": 1}, {"n": 2}]
-    assert any("create, read and write the topic connect-t-offsets" in line for line in log)

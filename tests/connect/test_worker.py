@@ -145,9 +145,9 @@ def make_anew(broker, name, *contents):
     broker.produce(name, *contents)
 
 
-def test_a_sink_follows_a_topic_that_is_made_anew_while_it_is_stopped_or_runs(broker, tmp_path):
+def test_a_sink_that_may_skip_follows_a_topic_that_is_made_anew_while_it_is_stopped_or_runs(broker, tmp_path):
     name, path = unique(), tmp_path / "out.txt"
-    task = collecting(name, FileSinkSettings(path=path), FileSink)
+    task = collecting(name, FileSinkSettings(path=path), FileSink, skips_gaps=True)
     broker.produce(name, *"ab")
     drain(broker, task)
     make_anew(broker, name, *"cde")
@@ -204,7 +204,7 @@ def test_a_sink_that_starts_at_the_end_misses_nothing_while_it_is_down(broker):
 
 def test_a_sink_that_starts_at_the_end_reads_a_new_topic_and_a_new_partition_whole(broker):
     name, rows = unique(), []
-    task = collecting(name, rows, start="latest")
+    task = collecting(name, rows, start="latest", skips_gaps=True)
     broker.produce(name, b'{"n": 0}')
     drain(broker, task)
     with Admin(broker.bootstrap) as admin:

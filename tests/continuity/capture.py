@@ -23,6 +23,8 @@ class CaptureSettings:
     path: Path
     tables: tuple[str, ...]
     """Only `orders` can be read."""
+    accepted_gaps: tuple[str, ...] = ()
+    """The worker recognises a database source by this setting, and lets it go on when its topic has lost records."""
 
 
 class TriggerCapture(SourceConnector):
@@ -51,7 +53,7 @@ class TriggerCapture(SourceConnector):
         return self._position is None
 
     def table_keys(self):
-        return {"orders": True}
+        return {"orders": ["id"]}
 
     def progress_check(self):
         return lambda positions: positions.get("changes", 0) >= self._position

@@ -1,6 +1,7 @@
 """A program stops before it skips deleted input or repeats its output, until somebody accepts that."""
 
 import json
+import time
 
 import pytest
 
@@ -8,15 +9,19 @@ import rafka.testing
 from rafka.client import Admin
 from rafka.client.reports.lineage.divergence import (
     ProgramDivergence,
+    clear_divergences,
     mark_diverged,
     read_continuity,
+    read_divergences,
 )
-from rafka.connect import ConnectRecord, SourceBatch, SourceConnector
+from rafka.connect import ConnectRecord, FatalError, SourceBatch, SourceConnector
+from rafka.connect.pipeline.file import parse_pipeline
 from rafka.core.errors import RafkaError
 from rafka.sql.views.catalog import ViewCatalog
 from rafka.streams import Application, stream
 from tests.connect.services import wait_until
-from tests.connect.support import committed, values
+from tests.connect.support import committed, running, values
+from tests.continuity.databases import SqliteFile
 from tests.continuity.marks import command
 from tests.sql.running_views import runner
 
@@ -25,9 +30,9 @@ COPY = 'source = { type = "topic", topic = "payments" }\nsink = { type = "topic"
 
 @pytest.fixture
 def broker():
-    with rafka.testing.broker() as running:
-        running.produce("payments", '{"n": 1}')
-        yield running
+    with rafka.testing.broker() as started:
+        started.produce("payments", '{"n": 1}')
+        yield started
 
 
 @pytest.fixture
@@ -128,8 +133,8 @@ def test_an_application_stops_at_a_gap_unless_it_may_skip(broker, tmp_path, gaps
     if gaps == "stop":
         for _ in range(2):
             stopping = pytest.raises(RafkaError, match=r"offsets 1 to 1 of payments-0 .* --accept copier`")
-            with stopping, application(broker, tmp_path) as running:
-                running.wait(60)
+            with stopping, application(broker, tmp_path) as copier:
+                copier.wait(60)
         assert copied(broker) == [1]
         command(broker, "lineage", "--accept", "copier")
     with application(broker, tmp_path, gaps=gaps):
@@ -178,9 +183,168 @@ def test_an_application_that_has_lost_its_offsets_stops_until_that_is_accepted(b
     catalog.admin.delete_group("copier")
     for _ in range(2):
         stopping = pytest.raises(RafkaError, match="would write its earlier output to copy again")
-        with stopping, application(broker, tmp_path, gaps="skip") as running:
-            running.wait(60)
+        with stopping, application(broker, tmp_path, gaps="skip") as copier:
+            copier.wait(60)
     assert copied(broker) == [1]
     command(broker, "lineage", "--accept", "copier")
     with application(broker, tmp_path):
         wait_until(lambda: copied(broker) == [1, 1])
+
+
+TABLE = 'source = { type = "topic", topic = "accounts" }\nsink = { type = "sqlite", path = "copy.db" }\n'
+
+
+def ids_in_database(folder, table="accounts"):
+    return sorted(number for (number,) in SqliteFile(folder / "copy.db").run(f"SELECT id FROM {table}"))
+
+
+def accounts(*numbers):
+    return [(json.dumps({"id": number}),) * 2 for number in numbers]
+
+
+@pytest.mark.parametrize("gaps", ["stop", "skip"])
+def test_a_sink_stops_when_its_input_has_lost_what_it_has_processed(broker, tmp_path, gaps):
+    text = TABLE + f'gaps = "{gaps}"'
+    broker.produce("accounts", *accounts(1))
+    run(broker, tmp_path, text)
+    command(broker, "topic", "delete", "accounts", "--force")
+    broker.produce("accounts", *accounts(2))
+    if gaps == "stop":
+        assert "--accept copy" in run(broker, tmp_path, text, code=1)
+        assert ids_in_database(tmp_path) == [1]
+        command(broker, "lineage", "--accept", "copy")
+    run(broker, tmp_path, text, code=0 if gaps == "stop" else 3)
+    assert ids_in_database(tmp_path) == [1, 2]
+
+
+def test_a_sink_stops_when_compaction_has_removed_a_tombstone_that_it_needs(tmp_path):
+    settings = {"log.roll.ms": 3_600_000, "log.cleaner.min.cleanable.ratio": 0}
+    with rafka.testing.broker(settings=settings) as broker:
+        broker.create_topic("accounts", cleanup_policy="compact")
+        broker.produce("accounts", *accounts(1, 2))
+        run(broker, tmp_path, TABLE)
+        broker.produce("accounts", ('{"id": 1}', None), *accounts(3))
+        broker.advance(hours=2)
+        broker.advance(days=2)
+        assert "delete.retention.ms" in run(broker, tmp_path, TABLE, code=1)
+        assert ids_in_database(tmp_path) == [1, 2]
+        command(broker, "health", code=1)
+        command(broker, "rebuild", "copy", "--pipelines", tmp_path)
+        run(broker, tmp_path, TABLE)
+        assert ids_in_database(tmp_path) == [2, 3]
+
+
+def test_a_pipeline_stops_when_its_output_is_lost(broker, tmp_path):
+    run(broker, tmp_path, COPY)
+    command(broker, "topic", "delete", "copy", "--force")
+    broker.create_topic("copy")
+    broker.produce("payments", '{"n": 2}')
+    assert "deleted and created again" in run(broker, tmp_path, COPY, code=1)
+    assert copied(broker) == []
+    command(broker, "lineage", "--accept", "copy")
+    run(broker, tmp_path, COPY)
+    wait_until(lambda: copied(broker) == [2])
+
+
+def test_the_source_sqlite_stops_at_a_recreated_table(broker, tmp_path):
+    database = SqliteFile(tmp_path / "shop.db")
+    text = (
+        'source = { type = "sqlite", path = "shop.db", table = "sales", follow = false }\n'
+        'sink = { type = "topic", topic = "copy" }'
+    )
+    for number, code in [(1, 0), (2, 1)]:
+        database.run("DROP TABLE IF EXISTS sales")
+        database.run(f"CREATE TABLE sales AS SELECT {number} AS n")
+        run(broker, tmp_path, text, code=code)
+        assert copied(broker) == [1]
+    command(broker, "lineage", "--accept", "copy")
+    run(broker, tmp_path, text)
+    wait_until(lambda: copied(broker) == [1, 2])
+
+
+def test_a_mirror_copies_nothing_behind_a_gap_until_it_is_accepted(broker, tmp_path):
+    text = f'source = {{ type = "mirror", bootstrap = "{broker.bootstrap}", topics = "payments", prefix = "east." }}'
+    (task,) = parse_pipeline(tmp_path / "standby.toml", text + '\nsink.type = "topic"').tasks
+
+    def mirrored():
+        return [row["n"] for row in values(committed(broker, "east.payments"))]
+
+    with running(broker, task) as mirror:
+        wait_until(lambda: mirror.progress.written)
+    lose_the_second_payment(broker)
+    with pytest.raises(FatalError, match="deleted before they were copied"), running(broker, task) as mirror:
+        wait_until(lambda: mirror.progress.state == "failed" or mirror.progress.written)
+    assert mirrored() == [1]
+    with Admin(broker.bootstrap) as admin:
+        perform = ViewCatalog(admin, broker.bootstrap).session.perform
+        perform(clear_divergences, "connect-standby", perform(read_divergences, "connect-standby"))
+    with running(broker, task):
+        wait_until(lambda: mirrored() == [1, 3])
+
+
+@pytest.mark.parametrize(("key", "code"), [('"ann"', 0), ('{"id": 1}', 3)])
+def test_added_partitions_mark_only_a_sink_that_replaces_rows(broker, catalog, tmp_path, key, code):
+    broker.produce("accounts", (key, '{"id": 1}'))
+    run(broker, tmp_path, TABLE)
+    broker.produce("accounts", (key, '{"id": 1}'))
+    catalog.admin.create_partitions("accounts", 3)
+    broker.advance(minutes=2)  # ends the session, with which the sink would first get its old assignment
+    run(broker, tmp_path, TABLE, code=code)
+
+
+def test_the_source_sqlite_stops_at_a_row_that_its_cursor_would_never_reach(broker, tmp_path):
+    database = SqliteFile(tmp_path / "shop.db")
+    database.run("CREATE TABLE sales (n INTEGER PRIMARY KEY, changed)")
+    database.run("INSERT INTO sales VALUES (1, 10), (2, NULL)")
+    text = (
+        'source = { type = "sqlite", path = "shop.db", table = "sales", cursor = "changed", follow = false }\n'
+        'sink = { type = "topic", topic = "copy" }'
+    )
+    assert "their changed is null" in run(broker, tmp_path, text, code=1)
+    database.run("UPDATE sales SET changed = 5 WHERE n = 2")
+    command(broker, "lineage", "--accept", "copy")
+    run(broker, tmp_path, text)
+    wait_until(lambda: copied(broker) == [2, 1])
+
+
+@pytest.mark.parametrize(("field", "code"), [("region", 1), ("n", 0)])
+def test_a_route_that_could_move_a_row_is_refused_while_the_table_is_empty(broker, tmp_path, field, code):
+    SqliteFile(tmp_path / "shop.db").run("CREATE TABLE sales (n INTEGER PRIMARY KEY, region, changed)")
+    text = (
+        'source = { type = "sqlite", path = "shop.db", table = "sales", cursor = "changed", follow = false }\n'
+        f'transform = [{{ type = "route", topic = "sales.{{{field}}}" }}]\nsink = {{ type = "topic" }}'
+    )
+    assert ("old key or route" in run(broker, tmp_path, text, code=code)) == bool(code)
+
+
+@pytest.mark.parametrize("time_of", [None, lambda event: event["at"]], ids=["timestamp", "value"])
+def test_an_application_stops_before_it_writes_results_that_would_expire_at_once(broker, tmp_path, time_of):
+    month_ago_ms = int(time.time() * 1000) - 30 * 86_400_000
+    broker.create_topic("events", **({} if time_of else {"retention_ms": -1}))
+    broker.create_topic("copy")
+    event = json.dumps({"n": 1, "at": month_ago_ms})
+    broker.produce("events", event, timestamp=None if time_of else month_ago_ms)
+
+    def copier():
+        topology = stream("events", time=time_of).to("copy")
+        return Application(topology, broker.bootstrap, name="copier", state_dir=tmp_path)
+
+    with pytest.raises(RafkaError, match=r"config copy --set retention\.ms=-1"), copier() as refused:
+        refused.wait(60)
+    assert copied(broker) == []
+    command(broker, "topic", "config", "copy", "--set", "retention.ms=-1")
+    with copier():
+        wait_until(lambda: copied(broker) == [1])
+
+
+def test_health_fails_while_the_rows_of_an_applications_table_expire(broker, tmp_path):
+    broker.produce("clicks", ("ann", "1"))
+    for topic in ("counts", "copy"):
+        broker.create_topic(topic)
+    topology = stream("clicks").count().to("counts") + stream("clicks").to("copy")
+    with Application(topology, broker.bootstrap, name="counter", state_dir=tmp_path):
+        wait_until(lambda: "counter" in command(broker, "lineage"))
+        report = command(broker, "health", code=1)
+        assert ("rows in counts" in report, "rows in copy" in report) == (True, False)
+        command(broker, *report.split("`")[1].split()[1:])
+        command(broker, "health")

@@ -81,6 +81,8 @@ format = "avro"
 registry = {REGISTRY}
 """,
     "copy": f"""
+gaps = "skip"
+
 [source]
 type = "topic"
 topic = {json.dumps([f"shop.{table}" for table in COPIES])}
@@ -93,6 +95,8 @@ database = "warehouse"
 {DATABASE}
 """,
     "report": f"""
+gaps = "skip"
+
 [source]
 type = "topic"
 topic = {json.dumps(list(VIEWS))}
@@ -143,7 +147,8 @@ class Shop:
     def start(self, *names, gaps="stop"):
         """Start the named pipelines, or "views", against the current site as the user `shop`.
 
-        `gaps` is the capture's setting of that name.
+        `gaps` is the capture's setting of that name. The other programs go on after a cut, so that the checks see
+        where they resume.
         """
         environment = {
             "RAFKA_COMMAND_CONFIG": str(self.site.shop_config),
@@ -156,7 +161,7 @@ class Shop:
         self._starts += 1
         for name in names or (*PIPELINES, "views"):
             if name == "views":
-                words = ("sql", "--run")
+                words = ("sql", "--run", "--gaps", "skip")
             else:
                 path = self.folder / f"{name}.toml"
                 path.write_text(PIPELINES[name].replace("GAPS", gaps))

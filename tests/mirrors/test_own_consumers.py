@@ -53,7 +53,7 @@ class Clusters:
         path = self.folder / f"{start}.jsonl"
         text = (
             f'source = {{ type = "topic", topic = "orders", start = "{start}" }}\n'
-            f'sink = {{ type = "file", path = "{path}" }}\n'
+            f'sink = {{ type = "file", path = "{path}" }}\ngaps = "skip"\n'
         )
         (task,) = parse_pipeline(Path(self.folder, f"{start}.toml"), text).tasks
         gaps = drain(broker, task).gaps
@@ -61,7 +61,7 @@ class Clusters:
 
     def count(self, broker):
         """Run the application to the end of the topic. Return its last count, and its final status."""
-        options = {"name": "app", "state_dir": self.folder, "commit_interval_ms": 10}
+        options = {"name": "app", "state_dir": self.folder, "commit_interval_ms": 10, "gaps": "skip"}
         with Application(COUNTING, broker.bootstrap, **options) as app:
             until(lambda: app.wait(0) or is_idle(app.status()), "it has caught up")
             status = app.status()

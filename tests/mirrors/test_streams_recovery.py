@@ -54,6 +54,7 @@ def applications(cluster, folder):
         "repartition.purge.interval.ms=200",
     )
     options = {"name": "python", "state_dir": folder / "python", "commit_interval_ms": 100}
+    options["gaps"] = "skip"  # a drill is not atomic across partitions
     with application(folder / "log", *java, *settings), Application(IN_PYTHON, cluster.bootstrap, **options):
         yield
 

@@ -207,8 +207,10 @@ def test_accepting_a_recreated_topic_does_not_let_a_rebuild_delete_its_earlier_r
     run()
     recreate(shop)
     shop.write("items", {9: {"n": 1}})
-    run()
+    with pytest.raises(RafkaError, match="made anew"):
+        run()
     shop.command("lineage", "--accept", "report")
+    run()
     assert "items may have been deleted and created again" in refusal(shop, "report")
 
 

@@ -3,6 +3,7 @@
 import pytest
 
 from rafka.client import TopicPartition
+from rafka.connect import FatalError
 from rafka.connect.pipeline.file import load_pipeline
 from tests.connect.support import committed, drain
 
@@ -25,13 +26,14 @@ def sink(shop, *lines, **settings):
     return task
 
 
-def test_a_recreated_input_is_remembered_after_the_sink_has_gone_on(shop):
+def test_a_recreated_input_is_remembered_after_the_sink_has_stopped(shop):
     task = sink(shop)
     shop.admin.delete_topic("items")
     shop.topic("items")
     shop.write("items", {9: {"n": 1}})
     shop.pipeline("report", "items", shop.report.access)
-    drain(shop.broker, task)
+    with pytest.raises(FatalError, match="made anew"):
+        drain(shop.broker, task)
     assert "created again" in shop.rebuild("report", code=1).stderr
     assert "3 deleted" in shop.rebuild("report", "--allow-loss").stdout
     shop.rebuild("report")

@@ -207,7 +207,8 @@ def test_a_sink_that_starts_at_the_latest_records_reports_a_lost_destination(sho
         shop.write("orders", rows)
         assert not drain(shop.broker, task).is_diverged
     (shop.folder / "report.db").unlink()
-    drain(shop.broker, task)
+    with pytest.raises(FatalError, match="lineage --accept copy"):
+        drain(shop.broker, task)
     assert "the destination lacks what was written" in causes(shop, "copy")
 
 

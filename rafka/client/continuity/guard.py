@@ -1,7 +1,8 @@
 """Collects a running program's findings about its continuity, and stores them as its mark (`lineage/divergence.py`).
 
 The program must let `store` finish before it commits past a finding. Otherwise a crash could leave a wrong result
-with nothing to show it. After some findings it must not commit at all: see `stop_reason`.
+with nothing to show it. After a *break*, which is a certain loss of input or output, it must not commit at all
+until somebody has repaired or accepted the result: see `stop_reason`.
 
 *Continuity* means that the program has missed no input, and that its output still has all it has written. A finding's
 *evidence* is a short hash of its facts, by which the same event is reported only once. The stored record names topics
@@ -25,7 +26,6 @@ from rafka.client.network.topology import Topology
 from rafka.client.offsets import EARLIEST, TopicPartition, ask_leaders
 from rafka.client.positions import TopicAncestry, look_up_histories
 from rafka.client.reports.lineage.divergence import (
-    STOPS_PROGRAM,
     TAGS_MAX,
     ContinuityRecord,
     DivergenceKind,
@@ -51,7 +51,8 @@ FINDINGS_MAX: Final = 50
 class ContinuityGuard:
     """One instance's access to its program's continuity record. The scripts raise ClientError, and can be retried.
 
-    `topics` are the program's, and hold the record. With `skips_gaps`, the user accepts that input is deleted unread.
+    `topics` are the program's, and hold the record. With `skips_gaps`, the program goes on after a break, and input
+    that was deleted unread does not even mark it.
     """
 
     def __init__(
@@ -112,8 +113,7 @@ class ContinuityGuard:
         causes = dict.fromkeys(
             named_text(divergence.cause, self._topic_names)
             for divergence in (*self._findings.values(), *self._record.divergences)
-            if divergence.kind in STOPS_PROGRAM
-            and not (self._skips_gaps and divergence.kind == DivergenceKind.UNREAD)
+            if divergence.stops and (not self._skips_gaps or divergence.kind == DivergenceKind.LOST_POSITIONS)
         )
         if not causes:
             return ""
@@ -129,11 +129,17 @@ class ContinuityGuard:
     def add_unread(self, cause: str, facts: object = None, *, is_identified: bool = False) -> bool:
         """Note that input was deleted before it was read. The arguments and the result are those of `add`."""
         return not self._skips_gaps and self.add(
-            DivergenceKind.UNREAD, cause, facts, is_identified=is_identified
+            DivergenceKind.GAP, cause, facts, is_identified=is_identified, stops=True
         )
 
     def add(
-        self, kind: DivergenceKind, cause: str, facts: object = None, *, is_identified: bool = False
+        self,
+        kind: DivergenceKind,
+        cause: str,
+        facts: object = None,
+        *,
+        is_identified: bool = False,
+        stops: bool = False,
     ) -> bool:
         """Note a finding, and return whether it is new.
 
@@ -146,13 +152,13 @@ class ContinuityGuard:
             return False
         if len(self._findings) >= FINDINGS_MAX:
             self._findings.popitem()
-        self._findings[evidence] = ProgramDivergence(kind, cause, now_ms, evidence)
+        self._findings[evidence] = ProgramDivergence(kind, cause, now_ms, evidence, stops)
         self.has_news = True
         return True
 
-    def report(self, kind: DivergenceKind, cause: str, facts: object = None) -> None:
+    def report(self, kind: DivergenceKind, cause: str, facts: object = None, *, stops: bool = False) -> None:
         """Like `add`, for a finding that has not been logged."""
-        if self.add(kind, cause, facts):
+        if self.add(kind, cause, facts, stops=stops):
             self._log(f"the result has diverged: {cause}")
 
     def add_recurring(self, cause: str) -> None:
@@ -211,7 +217,7 @@ class ContinuityGuard:
         if self._definition:
             record = attrs.evolve(record, definition=self._definition)
         if any(
-            finding.kind == DivergenceKind.WOULD_REPEAT and finding.evidence not in record.known_evidence
+            finding.kind == DivergenceKind.LOST_POSITIONS and finding.evidence not in record.known_evidence
             for finding in self._findings.values()
         ):
             # The mark stops the program now. Once it is accepted, the next start must not find the same again.
@@ -226,7 +232,7 @@ class ContinuityGuard:
         """Run a script that returns the record. A program without the permission has only its log."""
         try:
             record = yield from script
-            if any(stored.kind in STOPS_PROGRAM for stored in record.divergences):
+            if any(stored.stops for stored in record.divergences):
                 self._topic_names = yield from look_up_tags(topology)
             else:
                 self._is_rebuilding = False
@@ -254,23 +260,14 @@ class ContinuityGuard:
             trimmed = {place.topic for place in partitions if place not in starts or starts[place].offset}
             self._whole_inputs = sorted(counts.keys() - trimmed)
 
-    def check_without_positions(self, topology: Topology, *, replaces_rows: bool = False) -> Steps[None]:
-        """Call this if the program has found no positions after `start`. It must then have no output either.
-
-        With `replaces_rows`, a record that is written again only replaces itself, so the program need not stop.
-        """
+    def check_without_positions(self, topology: Topology) -> Steps[None]:
+        """Call this if the program has found no positions after `start`. It must then have no output either."""
         if self.expects_positions:
             names = yield from look_up_tags(topology)
             if outputs := [names[tag] for tag in self._record.written if tag in names]:
                 self._topics += [topic for topic in outputs if topic not in self._topics]
-                if replaces_rows:
-                    cause = f"its positions are gone, so it starts again, although {outputs[0]} has its earlier output"
-                    self.report(DivergenceKind.LOST_POSITIONS, cause)
-                else:
-                    cause = (
-                        f"its positions are gone, so it would write its earlier output to {outputs[0]} again"
-                    )
-                    self.report(DivergenceKind.WOULD_REPEAT, cause)
+                cause = f"its positions are gone, so it would write its earlier output to {outputs[0]} again"
+                self.report(DivergenceKind.LOST_POSITIONS, cause, stops=True)
 
     def check_unread(self, partition: TopicPartition, history: TopicAncestry, start_offset: int) -> None:
         """Check a partition in which the program has no position, because it was empty or did not exist."""
@@ -301,7 +298,7 @@ class ContinuityGuard:
                 if batches and batches[0].header.leader_epoch < topology.epoch(*partition):
                     yield from self.check_copied_table(topology, partition, unread, is_suspect=True)
                 else:
-                    yield from self._check_removals(topology, partition, unread)
+                    yield from self._check_removals(topology, partition, unread, is_certain=True)
         return {
             partition: max(removal.offset, known.get(partition, 0)) for partition, removal in removals.items()
         }
@@ -324,7 +321,9 @@ class ContinuityGuard:
         elif is_suspect:
             yield from self._check_removals(topology, partition, unread)
 
-    def _check_removals(self, topology: Topology, partition: TopicPartition, offsets: range) -> Steps[None]:
+    def _check_removals(
+        self, topology: Topology, partition: TopicPartition, offsets: range, *, is_certain: bool = False
+    ) -> Steps[None]:
         """Report unread offsets in which compaction was free to remove tombstones, unless it has removed nothing."""
         next_offset = offsets.start
         for batch in (yield from fetch_batches(topology, partition, offsets.start, FETCH_BYTES)):
@@ -340,7 +339,8 @@ class ContinuityGuard:
             f"offsets {offsets.start} to {offsets.stop - 1} of {partition} were not read within delete.retention.ms,"
             " so the result may keep rows that were deleted"
         )
-        self.report(DivergenceKind.POSSIBLE_GAP, cause, topology.topic_id(partition.topic))
+        kind = DivergenceKind.GAP if is_certain else DivergenceKind.POSSIBLE_GAP
+        self.report(kind, cause, topology.topic_id(partition.topic), stops=is_certain)
 
     def check_failover(
         self,
@@ -382,7 +382,7 @@ class ContinuityGuard:
                 if split := (
                     yield from find_split(topology, topic, history, written if topic in outputs else None)
                 ):
-                    self.report(*split, facts)
+                    self.report(*split, facts, stops=split[0] == DivergenceKind.LOST_OUTPUT)
             self._failover_evidence.append(evidence)
             self.has_news = True
         self._checked_failovers.update(failed_over.values())
@@ -399,7 +399,7 @@ class ContinuityGuard:
                 histories[topic] = history._replace(failover_epoch=0)
         for ends in writers:
             for problem in (yield from ends.check(topology, histories)):
-                self.report(*problem)
+                self.report(*problem, stops=problem.kind == DivergenceKind.LOST_OUTPUT)
 
 
 def _evidence_of(facts: object) -> str:

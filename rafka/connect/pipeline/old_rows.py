@@ -19,6 +19,7 @@ from rafka.connect.pipeline.fields import ABSENT, field_at
 from rafka.connect.pipeline.topics import likeliest
 from rafka.connect.pipeline.transforms import (
     ENVELOPE_PART,
+    TRANSFORMS,
     FilterTransform,
     is_code,
     is_reshaping,
@@ -26,6 +27,7 @@ from rafka.connect.pipeline.transforms import (
     undecided_fields,
 )
 from rafka.connect.records import ConnectRecord, fields_of, is_row_of_table, to_bytes
+from rafka.connect.results.table_source import TableSource
 from rafka.connect.typed.logical import is_placeholder
 from rafka.connect.worker.task import (
     ConnectTask,
@@ -36,6 +38,8 @@ from rafka.connect.worker.task import (
 )
 
 KEEP: Final = 'old_rows = "keep"'
+KEEPING_PLACE: Final = tuple(TRANSFORMS[name] for name in ("filter", "select", "set", "mask", "cast"))
+"""The transforms that change neither a record's topic nor the names in its key."""
 
 
 def _bare(transform: RecordTransform) -> RecordTransform:
@@ -114,6 +118,20 @@ class TableTransforms:
                 return [final for result in results for final in self(result, index + 1)]
             (record,) = results
         return [record]
+
+    def check_tables(self, source: TableSource) -> None:
+        """Refuse a route or a key before the first row, as far as the keys of an opened source's tables decide that."""
+        if not any(self._placing_fields) or getattr(self._task.settings, "format", "rows") != "rows":
+            return
+        for table, key in source.table_keys().items():
+            row = ConnectRecord({}, dict.fromkeys(key) or None, table)
+            for transform, bare, names in zip(
+                self._transforms, self._bare, self._placing_fields, strict=True
+            ):
+                if _applies(transform, row):
+                    self._check_fields(row, names)
+                    if not isinstance(bare, KEEPING_PLACE):
+                        break  # only the records can show the key and the topic after this transform
 
     def _is_row(self, record: ConnectRecord) -> bool:
         return record.key is not None and (self._task.has_rows or is_row_of_table(record))

@@ -177,9 +177,7 @@ class CaptureResult:
                 f"{self._program.title} reads no table with a key, so a snapshot would repeat its rows"
             )
         keyless = [
-            f"{table} has no key, so it is not read again"
-            for table, has_key in table_keys.items()
-            if not has_key
+            f"{table} has no key, so it is not read again" for table, key in table_keys.items() if not key
         ]
         return [*keyless, *self._keeps_gone_rows(), *self._other_writers()]
 

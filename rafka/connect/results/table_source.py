@@ -1,6 +1,6 @@
 """What a source must offer so that its topics can be rebuilt, and compared with its tables."""
 
-from collections.abc import Callable
+from collections.abc import Callable, Sequence
 from typing import Protocol, runtime_checkable
 
 from rafka.connect.records import SourcePositions
@@ -27,8 +27,8 @@ class TableSource(RereadableSource, Protocol):
     def is_reading_tables(self) -> bool:
         """Whether a table is still being read."""
 
-    def table_keys(self) -> dict[str, bool]:
-        """After `open`: return whether each table has a key, by the `topic` of its records."""
+    def table_keys(self) -> dict[str, Sequence[str]]:
+        """After `open`: return the columns of each table's key, if any, by the `topic` of its records."""
 
     def progress_check(self) -> Callable[[SourcePositions], bool]:
         """After a dry run: return a test of whether a pipeline's positions include all that the dry run has seen."""

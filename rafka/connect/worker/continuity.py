@@ -74,10 +74,7 @@ class TaskContinuity:
         return newest_record(copies)
 
     def check_without_positions(self) -> None:
-        replaces_rows = self._task.keeps_table
-        self.perform(
-            lambda topology: self.guard.check_without_positions(topology, replaces_rows=replaces_rows)
-        )
+        self.perform(self.guard.check_without_positions)
 
     def has_group_offsets(self) -> bool:
         _, offsets = self.perform(lambda topology: fetch_copies(topology, f"connect-{self._task.pipeline}"))
@@ -179,8 +176,13 @@ class InputContinuity:
     """The checks of the partitions that a task reads, and the notes that go with its group's offsets."""
 
     def __init__(
-        self, checks: TaskContinuity, task: ConnectTask, histories: Mapping[str, TopicAncestry]
+        self,
+        checks: TaskContinuity,
+        task: ConnectTask,
+        histories: Mapping[str, TopicAncestry],
+        only_appends: Callable[[], bool],
     ) -> None:
+        self._only_appends = only_appends
         self._checks = checks
         self._guard = checks.guard
         self._task = task
@@ -228,7 +230,9 @@ class InputContinuity:
             and notes.topic_tag != topic_tag(history.topic_id)
             and not history.is_mirrored
         ):
-            self._guard.report(DivergenceKind.GAP, loss_message(partition, lost), history.topic_id)
+            self._guard.report(
+                DivergenceKind.GAP, loss_message(partition, lost), history.topic_id, stops=True
+            )
 
     def has_written(self, partition: TopicPartition) -> bool:
         """Whether the sink has ever written records of a partition."""
@@ -286,6 +290,8 @@ class InputContinuity:
 
     def _report_growth(self, topic: str) -> None:
         """A key's last record in its old partition may be applied after those in its new partition."""
+        if self._only_appends():
+            return
         cause = growth_text(topic, self._partition_counts[topic])
         self._guard.report(DivergenceKind.MOVED_KEYS, cause, self._histories[topic].history_id)
 

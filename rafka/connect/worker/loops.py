@@ -23,7 +23,7 @@ from rafka.client.offsets import TopicPartition
 from rafka.client.reports.lineage.divergence import DivergenceKind
 from rafka.connect.connector import ConnectorContext, SinkConnector, SourceConnector
 from rafka.connect.errors import FatalError, RejectedRecord, RetriableError
-from rafka.connect.pipeline.old_rows import filter_settings
+from rafka.connect.pipeline.old_rows import TableTransforms, filter_settings
 from rafka.connect.pipeline.topics import TopicDecoder
 from rafka.connect.positions import OffsetLedger, SinkOffset
 from rafka.connect.records import (
@@ -34,6 +34,7 @@ from rafka.connect.records import (
     SourceBatch,
     SourcePositions,
 )
+from rafka.connect.results.table_source import TableSource
 from rafka.connect.worker.earlier_rows import SnapshotTombstones
 from rafka.connect.worker.generations import RowGenerations
 from rafka.connect.worker.other_writers import OtherWriters
@@ -85,10 +86,9 @@ class TaskRun:
             topics,
             self.context.log,
             lambda: time.time_ns() // 1_000_000,
-            skips_gaps=self.task.skips_gaps,
+            # A capture that stopped for its topic's or its sink's loss would fill its database's disk.
+            skips_gaps=self.task.skips_gaps or hasattr(self.task.settings, "accepted_gaps"),
         )
-        # A capture that stops for its sink's gap would fill its database's disk. Its own `gaps` decides for it.
-        self.guard.may_stop = not (self.task.is_linked and hasattr(self.task.settings, "accepted_gaps"))
 
     def attempt(self, life: Callable[[], None]) -> float | None:
         """Run one life. Return the pause before the next, or None if it has ended well. Raises FatalError."""
@@ -164,14 +164,11 @@ def _source_context(run: TaskRun, context: ConnectorContext, positions: SourcePo
     """Return a context in which a gap stops the source before it commits. `positions` are the committed ones.
 
     A database source passes a gap only if a snapshot repairs it or its settings accept it, so it needs no mark. Only
-    those sources have the setting `accepted_gaps`. A mirror and a polled table are only marked: a standby must keep
-    following, and a table has no log whose unread part could be lost.
+    those sources have the setting `accepted_gaps`.
     """
     task = run.task
     if hasattr(task.settings, "accepted_gaps"):
         return attrs.evolve(context, on_divergence=lambda _: None)
-    if task.has_rows or getattr(task.connector, "writes_topics", False):
-        return context
 
     def stop(cause: str) -> None:
         # The next start finds the gap again from the same positions, even if it has grown by then.
@@ -252,6 +249,8 @@ def _run_source_instance(run: TaskRun, output: SourceOutput) -> bool:
         with connecting():
             rebuild.open()
             generations.read_tables = rebuild.read_tables()
+            if task.keeps_table and isinstance(source, TableSource):
+                TableTransforms(task).check_tables(source)
         sweep()
         while not run.context.stopping.is_set():
             if (batch := rebuild.poll(POLL_S)) is None:
@@ -266,7 +265,7 @@ def _run_source_instance(run: TaskRun, output: SourceOutput) -> bool:
                     return False
             if rebuild.needs_new_instance():
                 return True
-            if run.is_lag_due():
+            if run.is_lag_due() or run.guard.has_news:
                 run.progress.lag = dict(source.lag())
                 run.note_outputs(output.check_written())
     return False
@@ -420,7 +419,7 @@ def run_sink(run: TaskRun, topics: SinkInput) -> None:
     with closed_afterwards(gathering.sink):
         with connecting():
             gathering.sink.open()
-        topics.join(gathering.reassigned, gathering.context)
+        topics.join(gathering.reassigned, gathering.context, getattr(gathering.sink, "only_appends", bool))
         while not run.context.stopping.is_set():
             has_read = gathering.poll()
             if is_drained(run, topics, gathering.waiting, has_read=has_read):

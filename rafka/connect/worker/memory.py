@@ -73,7 +73,10 @@ class MemoryInput:
     """The id that every topic has."""
     _unread: list[RecordOrigin] = attrs.field(factory=list)
 
-    def join(self, lookup: OffsetLookup, context: ConnectorContext) -> None:
+    def join(
+        self, lookup: OffsetLookup, context: ConnectorContext, only_appends: Callable[[], bool] = bool
+    ) -> None:
+        del only_appends
         partitions = sorted({TopicPartition(record.topic, record.partition) for record in self.records})
         for partition in partitions:
             context.ledger.identify(partition.topic, self.topic_id)

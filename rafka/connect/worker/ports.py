@@ -54,8 +54,13 @@ class SourceOutput(Protocol):
 class SinkInput(Protocol):
     """Where a sink's records come from."""
 
-    def join(self, lookup: OffsetLookup, context: ConnectorContext) -> None:
-        """Join the pipeline's group, and tell `context.ledger` the ids of the topics."""
+    def join(
+        self, lookup: OffsetLookup, context: ConnectorContext, only_appends: Callable[[], bool] = bool
+    ) -> None:
+        """Join the pipeline's group, and tell `context.ledger` the ids of the topics.
+
+        `only_appends` says whether a sink that could replace rows has only written tables without a key.
+        """
 
     def poll(self, timeout_s: float, records_max: int, bytes_max: int) -> list[RecordOrigin]:
         """Return committed records, up to about these limits. With a limit of 0 it only stays in the group.

@@ -16,7 +16,7 @@ from typing import NamedTuple
 
 from rafka.client.blocking import Admin
 from rafka.client.errors import BrokerError, NotAuthorized, NotThere
-from rafka.client.expiry import FRESH_MS, expiry_refusal, retention_ms
+from rafka.client.expiry import FRESH_MS, expiry_refusal, needed_retention_ms, retention_ms
 from rafka.client.protections import look_up_protections
 from rafka.connect.errors import FatalError
 from rafka.connect.records import EncodedRecord, RecordOrigin
@@ -90,9 +90,10 @@ class RetentionGuard:
 
     def _keep_as_long_as(self, inputs: Sequence[str], topic: str, age_ms: int) -> None:
         """Make sure that a topic keeps the copies of old records as long as the inputs keep the originals."""
-        needed_ms = max(retention_ms(self._settings(name)) for name in inputs)
-        if retention_ms(self._settings(topic)) < needed_ms:
-            setting = -1 if needed_ms == inf else int(needed_ms)
+        setting = self._admin.perform(
+            lambda cluster: needed_retention_ms(cluster.topology, inputs, topic), f"describing {topic}"
+        )
+        if setting is not None:
             refusal = FatalError(expiry_refusal(topic, age_ms, setting))
             if not self._may_change_retention(topic, inputs):
                 raise refusal
@@ -117,15 +118,12 @@ class RetentionGuard:
             advice = f"to keep them as they are, raise its {setting}"
             self._log(f"records that are too {what} for {topic} {RENEWED}: {advice}")
 
-    def _settings(self, topic: str) -> dict[str, str | None]:
-        """Return a topic's settings, or none if they cannot be seen."""
-        with suppress(NotAuthorized, NotThere):
-            return {name: entry.value for name, entry in self._admin.describe_configs(topic).items()}
-        return {}
-
     def _look_up(self, topic: str) -> TimeBounds:
-        settings = self._settings(topic)
-        bounds = time_bounds(settings) if settings else TimeBounds()
+        bounds = TimeBounds()
+        with suppress(NotAuthorized, NotThere):
+            bounds = time_bounds(
+                {name: entry.value for name, entry in self._admin.describe_configs(topic).items()}
+            )
         share = LINKED_AGE_SHARE if self._task.is_linked else AGE_SHARE
         self._bounds[topic] = bounds._replace(kept_ms=bounds.kept_ms * share)
         return self._bounds[topic]

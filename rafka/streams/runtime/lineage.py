@@ -34,5 +34,6 @@ def application_record(
         outputs=tuple(sorted(outputs)),
         internal=tuple(sorted(internal)),
         dead_letters=tuple(sorted(dead_letters)),
+        tables=tuple(sorted({topic for subtopology in subtopologies for topic in subtopology.table_sinks})),
         error=(status.trouble or recurring_failure) if failure is None else str(failure),
     )

@@ -46,6 +46,7 @@ from rafka.streams.dsl.topology import StreamTopology
 from rafka.streams.errors import ProcessingFailed
 from rafka.streams.operators.operation import Operation
 from rafka.streams.runtime.application import Application
+from rafka.streams.runtime.engine.continuity import TopicRoles
 from rafka.streams.runtime.maintenance import check_stopped, reset_in_cluster
 
 
@@ -259,6 +260,7 @@ class ApplicationResult:
         with TemporaryDirectory(prefix="rafka-rebuild-") as state_dir:
             run = self._new_run(topology=attrs.evolve(self._topology, ends=ends), state_dir=state_dir)
             run.outputs = tuple(self._outputs)
+            run.topic_roles = TopicRoles(is_staged=True)  # or the mark that it is to remove would stop it
             with run:
                 yield run
 

@@ -49,13 +49,9 @@ class DivergenceKind(StrEnum):
     """The program cannot rule out that it has missed, lost or repeated records."""
     POSSIBLE_SPLIT = "possible split"
     """A failover has left traces of copying only a part of one of the program's transactions."""
-    UNREAD = "unread"
-    """Input was deleted before the program had read it. The program has stopped in front of the gap."""
     LOST_OUTPUT = "lost output"
     LOST_POSITIONS = "lost positions"
-    """The program has lost its positions, and has started again beside its earlier output."""
-    WOULD_REPEAT = "would repeat"
-    """The program has lost its positions, and has stopped before it writes its output a second time."""
+    """The program has lost its positions, but not its earlier output."""
     MOVED_KEYS = "moved keys"
     """A topic that serves as a table has gained partitions, so a key can have a row in two of them."""
     DIFFERENT = "different"
@@ -68,8 +64,6 @@ class DivergenceKind(StrEnum):
 
 NEEDS_NEW_QUERY: Final = (DivergenceKind.SKIPPED, DivergenceKind.GUESSED_TYPE)
 """The kinds that a rebuild does not repair."""
-STOPS_PROGRAM: Final = (DivergenceKind.UNREAD, DivergenceKind.WOULD_REPEAT)
-"""The kinds with which a program does not run until the mark is removed."""
 
 
 @attrs.frozen
@@ -86,6 +80,8 @@ class ProgramDivergence:
 
     A program finds the same gap at each start until it has committed past it. Only the first finding marks it.
     """
+    stops: bool = False
+    """Whether the program does not run until the mark is removed."""
 
     @property
     def is_suspected(self) -> bool:
@@ -157,8 +153,8 @@ class ContinuityRecord:
         with suppress(ValueError, TypeError, LookupError, AttributeError, ArithmeticError, RecursionError):
             fields = json.loads(text)[PROGRAM_METADATA_KEY]
             divergences = tuple(
-                ProgramDivergence(str(kind), str(cause), int(since_ms), str(evidence))
-                for kind, cause, since_ms, evidence, *_ in fields["divergences"]
+                ProgramDivergence(str(kind), str(cause), int(since_ms), str(evidence), any(rest[:1]))
+                for kind, cause, since_ms, evidence, *rest in fields["divergences"]
             )
             evidence, whole_inputs, written = (
                 tuple(fields[name].split()) for name in ("known_evidence", "whole_inputs", "written")

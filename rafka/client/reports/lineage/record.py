@@ -50,7 +50,7 @@ LASTING_MS: Final = 1000 * 365 * 86_400_000
 """The retention of a record that must stay until somebody removes it."""
 RETENTION_VERSION_MAX: Final = 4
 """The last version of OffsetCommit in which a client can choose the retention."""
-TOPIC_FIELDS: Final = ("inputs", "dead_letters", "outputs", "internal")
+TOPIC_FIELDS: Final = ("inputs", "dead_letters", "outputs", "internal", "tables")
 HIDDEN_TOPIC: Final = "(hidden or deleted topic)"
 _NO_HOLDER: Final = "none of the program's topics exists and may be read"
 _TAG_IN_TEXT: Final = re.compile(r"<topic ([\w-]{8})>")
@@ -67,6 +67,8 @@ class ProgramRecord:
     outputs: tuple[str, ...] = ()
     internal: tuple[str, ...] = ()
     dead_letters: tuple[str, ...] = ()
+    tables: tuple[str, ...] = ()
+    """The outputs to which an application writes only the rows of tables, which must not expire."""
     source: str = ""
     """The outside system that the program reads, if any."""
     sink: str = ""
@@ -154,6 +156,7 @@ def _translated(record: ProgramRecord, mapping: Mapping[str, str]) -> ProgramRec
         inputs=translate(record.inputs),
         outputs=translate(record.outputs),
         internal=translate(record.internal),
+        tables=translate(record.tables),
         dead_letters=translate(record.dead_letters),
     )
 

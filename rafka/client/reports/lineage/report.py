@@ -90,7 +90,7 @@ def describe_lineage(
 
 
 def _expiring_tables(survey: LineageSurvey) -> Steps[list[str]]:
-    """Return a sentence for each topic whose retention deletes the rows that a pipeline has written."""
+    """Return a sentence for each topic whose retention deletes the rows that a program has written."""
     pipelines = {group_id: record for group_id, record in _programs(survey) if record.keeps_rows}
     topics = {topic for record in pipelines.values() for topic in record.topics}
     cleanups = (yield from look_up_cleanup(sorted(topics))) if topics else {}
@@ -110,6 +110,13 @@ def _expiring_tables(survey: LineageSurvey) -> Steps[list[str]]:
             if topic in cleanups and cleanups[topic].limits:
                 consent = ". If they may expire, set compact = false in [sink]" * (topic in record.outputs)
                 lines.append(f"pipeline {name}: {expiry_text(topic, cleanups[topic])}{restore}{consent}")
+    for group_id, record in _programs(survey):
+        if record.tables and _identity(group_id, record.kind)[0] == APPLICATION:
+            lines += [
+                f"application {group_id}: {expiry_text(topic, cleanup)}. If they may expire, write .to_stream().to(…)"
+                for topic, cleanup in (yield from look_up_cleanup(record.tables)).items()
+                if cleanup.limits
+            ]
     return lines
 
 

@@ -226,6 +226,7 @@ class MirrorSource(SourceConnector):
                 return SourceBatch(positions=claims)
             self._refresh()
             self._refresh_due = time.monotonic() + self.settings.refresh.total_seconds()
+            return None  # lets the worker stop at a gap before anything behind it is copied
         records = self._read(timeout_s)
         return self._copy(records) if records else None
 

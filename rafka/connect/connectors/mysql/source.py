@@ -19,7 +19,7 @@ A batch "renews" a table before its rows are read again, and "sweeps" it to dele
 
 import ssl
 import time
-from collections.abc import Callable, Iterator, Mapping
+from collections.abc import Callable, Iterator, Mapping, Sequence
 from contextlib import contextmanager
 from typing import Any, ClassVar, Literal
 
@@ -150,10 +150,10 @@ class MysqlSource(SourceConnector):
         return bool(self._snapshots.due)
 
     @_translated_errors()
-    def table_keys(self) -> dict[str, bool]:
+    def table_keys(self) -> dict[str, Sequence[str]]:
         tables = self._capture.find(self.settings.selection)
         topic_of = self.settings.selection.topic_of
-        return {topic_of(self._capture.label(name)): bool(table.key) for name, table in tables.items()}
+        return {topic_of(self._capture.label(name)): table.key for name, table in tables.items()}
 
     @_translated_errors()
     def progress_check(self) -> Callable[[SourcePositions], bool]:

@@ -15,7 +15,7 @@ are read again, and "sweeps" it to delete the rows that have not come again.
 """
 
 import time
-from collections.abc import Callable, Iterator, Mapping
+from collections.abc import Callable, Iterator, Mapping, Sequence
 from contextlib import ExitStack, closing, contextmanager
 from typing import Any, Literal
 
@@ -190,9 +190,9 @@ class PostgresSource(SourceConnector):
     def is_reading_tables(self) -> bool:
         return bool(self._snapshots.due)
 
-    def table_keys(self) -> dict[str, bool]:
+    def table_keys(self) -> dict[str, Sequence[str]]:
         topic_of = self.settings.selection.topic_of
-        return {topic_of(label): bool(table.key) for label, table in self._capture.tables.items()}
+        return {topic_of(label): table.key for label, table in self._capture.tables.items()}
 
     @_sorted_errors()
     def progress_check(self) -> Callable[[SourcePositions], bool]:

@@ -16,7 +16,7 @@ from rafka.connect.connector import SinkConnector
 from rafka.connect.connectors.sql.database import OFFSETS_TABLE, NewColumn, SqlDatabase
 from rafka.connect.connectors.sql.missing_fields import COLUMN_PART, WrittenColumns
 from rafka.connect.connectors.sql.statements import apply_changes, plan_changes
-from rafka.connect.connectors.sql.table_checks import TableChecks
+from rafka.connect.connectors.sql.table_checks import TableChecks, noted_tables
 from rafka.connect.errors import FatalError, RetriableError
 from rafka.connect.positions import SinkOffset
 from rafka.connect.records import SinkBatch
@@ -115,6 +115,12 @@ class UpsertSink(SinkConnector, ABC):
     def table_checks(self, database: SqlDatabase) -> TableChecks:
         self._checks = self._checks or TableChecks(database, self.context, self.errors)
         return self._checks
+
+    def only_appends(self) -> bool:
+        """Whether the pipeline has written tables, and none of them has a key by which a record replaces a row."""
+        with self.connection() as database:
+            shapes = list(map(database.describe, noted_tables(database, self.context.pipeline)))
+        return bool(shapes) and not self.settings.key and all(shape and not shape.key for shape in shapes)
 
     def check_destination(self) -> None:
         with self.connection() as database:

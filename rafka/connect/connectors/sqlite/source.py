@@ -91,6 +91,8 @@ class SqliteSource(SourceConnector):
     """The name of this table's entry among the positions."""
     _has_read = False
     """Whether an earlier run has stored a position."""
+    _has_null_cursors = False
+    """Whether this instance has reported such rows."""
     _after: RowPlace
     """The values of `_order` in the last row that was read."""
     _identity: TableIdentity | None
@@ -154,8 +156,8 @@ class SqliteSource(SourceConnector):
     def marks_rows(self) -> bool:
         return self._phase is not _Phase.FOLLOWING
 
-    def table_keys(self) -> dict[str, bool]:
-        return {self._topic: bool(self._key)}
+    def table_keys(self) -> dict[str, Sequence[str]]:
+        return {self._topic: self._key}
 
     def progress_check(self) -> Callable[[SourcePositions], bool]:
         """Return a test of whether committed positions cover all rows that this source has read."""
@@ -199,6 +201,12 @@ class SqliteSource(SourceConnector):
         if self._identity is not None:
             # If the table was recreated, this moves the position to its place in the new table, or reports a gap.
             self._after = self._table.follow(self._identity, self._after, self.context.report_gap)
+        if self.settings.cursor and not self._has_null_cursors and self._table.has_rows_without_place():
+            self._has_null_cursors = True
+            self.context.report_gap(
+                f"the table {self.settings.table} has rows that are not read, since their {self.settings.cursor} is"
+                ' null (if they may wait until it is set, use gaps = "skip")'
+            )
         # Each row begins with the values by which it is ordered. The table's columns follow.
         order_width = len(self._order)
         with closing(self._table.rows("t.*", ">", self._after, self.settings.batch_rows)) as cursor:

@@ -75,6 +75,11 @@ class OrderedTable:
         parameters = [*row[: len(up_to)], *_parameters(up_to)]
         return bool(self._database.execute(f"SELECT ({marks}) <= ({marks})", parameters).fetchone()[0])
 
+    def has_rows_without_place(self) -> bool:
+        """Return whether a row's cursor is null, so that `rows` never selects it."""
+        query = f"SELECT 1 FROM {self._database.table(self._name)} t WHERE {self._order[0]} IS NULL LIMIT 1"
+        return self._database.execute(query).fetchone() is not None
+
     def identity(self, place: RowPlace) -> TableIdentity:
         """Return the identity to store with a position whose last row is at `place`."""
         columns = self._columns()

@@ -21,7 +21,7 @@ from rafka.connect.connector import ConnectorContext
 from rafka.connect.errors import RetriableError
 from rafka.connect.positions import OffsetLedger
 from rafka.connect.records import EncodedRecord, RecordOrigin
-from rafka.connect.worker.continuity import TaskContinuity
+from rafka.connect.worker.continuity import InputContinuity, TaskContinuity
 from rafka.connect.worker.kafka.input_topics import InputTopics
 from rafka.connect.worker.kafka.member import GroupMember
 from rafka.connect.worker.kafka.writer import TaskWriter, TopicLimits
@@ -74,7 +74,9 @@ class KafkaInput:
         assert self._joined_member is not None, "the task has not joined its group"
         return self._joined_member
 
-    def join(self, lookup: OffsetLookup, context: ConnectorContext) -> None:
+    def join(
+        self, lookup: OffsetLookup, context: ConnectorContext, only_appends: Callable[[], bool] = bool
+    ) -> None:
         topics = self._identify_topics(context.ledger)
         if self._task.writes:
             self._writer.fence()
@@ -89,11 +91,12 @@ class KafkaInput:
         def mark_gap(cause: str) -> None:
             # Each start finds a gap again, until the task has written past it. `logs` identifies it as the same gap.
             logs = [(history.topic_id, history.failover_epoch) for history in topics.histories.values()]
-            self._checks.guard.add(DivergenceKind.GAP, cause, sorted(logs))
+            self._checks.guard.add(DivergenceKind.GAP, cause, sorted(logs), stops=True)
 
         context = attrs.evolve(context, on_divergence=mark_gap)
+        input_checks = InputContinuity(self._checks, task, topics.histories, only_appends)
         self._joined_member = GroupMember(
-            self._cluster, self._task, self._instance, topics, context, self._checks, lookup
+            self._cluster, task, self._instance, topics, context, self._checks, input_checks, lookup
         )
         self._stack.callback(self._joined_member.close)
 

@@ -9,7 +9,7 @@ from rafka.client.offsets import Position, TopicPartition
 from rafka.client.positions import Continuity, StoredPosition, TopicAncestry, behind_message
 from rafka.connect.cluster import ConnectCluster, ensure_state_topic
 from rafka.connect.connector import ConnectorContext
-from rafka.connect.errors import RetriableError
+from rafka.connect.errors import FatalError, RetriableError
 from rafka.connect.migrations import start_history
 from rafka.connect.positions import RECREATED_PHRASE, position_in, split_position
 from rafka.connect.records import SourcePositions
@@ -20,20 +20,16 @@ from rafka.connect.worker.position_records import PositionRecords
 
 def latest_starts(
     cluster: ConnectCluster, topics: InputTopics, context: ConnectorContext
-) -> dict[TopicPartition, Position] | None:
-    """Return the partitions' starts, or None if the pipeline is not authorized to use its positions topic.
-
-    A partition that has no start is newer than the pipeline, and is read from its beginning.
-    """
+) -> dict[TopicPartition, Position]:
+    """Return the partitions' starts. One that has none is newer than the pipeline, and is read from its beginning."""
     try:
         return _load_and_update(cluster, topics, context)
     except NotAuthorized as error:
         topic = PositionRecords(context.pipeline).partition.topic
-        context.log(
-            f"the pipeline cannot store where it has started ({error}), so it skips the first records of a new"
-            f" partition or a recreated topic: allow it to create, read and write the topic {topic}"
-        )
-        return None
+        raise FatalError(
+            f'with start = "latest", the pipeline must store where it has started ({error}):'
+            f" allow it to create, read and write the topic {topic}"
+        ) from error
 
 
 def _load_and_update(

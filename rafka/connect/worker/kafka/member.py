@@ -44,6 +44,7 @@ class GroupMember:
         topics: InputTopics,
         context: ConnectorContext,
         checks: TaskContinuity,
+        input_checks: InputContinuity,
         look_up_sink_offsets: OffsetLookup,
     ) -> None:
         assert task.reads is not None
@@ -52,7 +53,7 @@ class GroupMember:
         self._look_up_sink_offsets = look_up_sink_offsets
         self._checks = checks
         """Looks for lost output. Its `settle` stores the findings of all checks, and must precede each commit."""
-        self._input_checks = InputContinuity(checks, task, topics.histories)
+        self._input_checks = input_checks
         """Looks for missed input, with the help of metadata that it adds to the committed offsets."""
         self._seeker = AssignmentSeeker(cluster, task, topics, context, checks, self._input_checks)
         self._is_assigned = False

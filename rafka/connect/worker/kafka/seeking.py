@@ -8,7 +8,7 @@ A partition resumes at the first of these that it has:
 4. The log start offset.
 
 A restore, a failover or retention may have changed the log since an offset was stored. The offset is then corrected,
-and `report_gap` tells the user that records may be lost or repeated. If unread records were deleted, the task stops.
+and `report_gap` stops the task until the user accepts that records are lost or repeated.
 """
 
 from collections.abc import Mapping
@@ -58,10 +58,7 @@ class AssignmentSeeker:
         self._input_checks = input_checks
         """Knows from the metadata of the group's offsets how far the task has read and written each partition."""
         self._starts_at_latest = task.reads.start == "latest"
-        starts = latest_starts(cluster, topics, context) if self._starts_at_latest else {}
-        self._latest_starts = starts or {}
-        self._keeps_starts_in_group = starts is None
-        """Whether the pipeline may not use its positions topic, so that it commits its starts as group offsets."""
+        self._latest_starts = latest_starts(cluster, topics, context) if self._starts_at_latest else {}
 
     def seek(
         self,
@@ -75,8 +72,6 @@ class AssignmentSeeker:
         """
         if not partitions:
             return {}
-        if self._keeps_starts_in_group:
-            _commit_missing_ends(consumer, partitions)
         offsets = self._look_up_offsets(consumer, partitions, sink_offsets or {})
         self._input_checks.load(partitions, offsets.group)
         stored = offsets.group if sink_offsets is None else self._stored_for_sink(offsets)
@@ -257,10 +252,3 @@ class AssignmentSeeker:
         for partition, offset in offsets.items():
             consumer.seek(partition, offset, self._topics.histories[partition.topic].failover_epoch)
         consumer.commit(offsets)
-
-
-def _commit_missing_ends(consumer: Consumer, partitions: list[TopicPartition]) -> None:
-    """Commit the end offset for each partition that has no offset in the group."""
-    committed = consumer.committed(partitions)
-    if uncommitted := [partition for partition in partitions if partition not in committed]:
-        consumer.commit(consumer.end_offsets(uncommitted))

@@ -51,6 +51,7 @@ from rafka.streams.runtime.engine.continuity import TaskChecks, TopicRoles
 from rafka.streams.runtime.engine.drops import DropLog
 from rafka.streams.runtime.engine.environment import TaskEnvironment, TaskFactory
 from rafka.streams.runtime.engine.errors import TopologyChanged
+from rafka.streams.runtime.engine.expiry import OutputExpiry
 from rafka.streams.runtime.engine.feeds import FeedFetcher
 from rafka.streams.runtime.engine.global_copies import GlobalCopies
 from rafka.streams.runtime.engine.housekeeping import StreamsHousekeeping
@@ -135,11 +136,11 @@ class StreamsEngine(ClientMachine):
             source.topic for subtopology in plan.subtopologies for source in subtopology.repartition_sources
         }
         transactional_id = f"{plan.application}-{identity.id}"
-        writer = TransactionWriter(
+        self._writer = TransactionWriter(
             self.cluster, group, transactional_id, streaming, codecs, self._repartition_topics
         )
         self._committer = TaskCommitter(
-            plan.application, self, self.member, environment, self._tasks, writer, self._recovery
+            plan.application, self, self.member, environment, self._tasks, self._writer, self._recovery
         )
         alignment = TaskAlignment(group, self.scripts, streaming)
         pacing = TurnPacing(streaming.turn_records, has_batches=plan.has_batches)
@@ -194,7 +195,7 @@ class StreamsEngine(ClientMachine):
         return self._checks is not None and self._checks.holds_commits
 
     def check_continuity(self, roles: TopicRoles, wall_ms: Callable[[], int]) -> None:
-        """Have the application marked if it diverges. Call this before the first turn."""
+        """Have the application marked or stopped if it loses records. Call this before the first turn."""
         parts = self.plan.subtopologies
         sources = [topic for part in parts for topic in part.source_topics]
         sinks = [topic for part in parts for topic in part.sink_topics]
@@ -207,6 +208,7 @@ class StreamsEngine(ClientMachine):
         )
         guard.may_stop = not roles.is_staged
         self._checks = TaskChecks(guard, self.member.group, self.scripts, sources, roles)
+        self._writer.expiry = OutputExpiry(self.plan, self.cluster.topology, wall_ms)
 
     def _wake(self) -> None:
         self._needs_tick = True
@@ -226,7 +228,7 @@ class StreamsEngine(ClientMachine):
         if self._checks is not None and is_unread:
             self._checks.guard.add_unread(text, facts)
         elif self._checks is not None and not is_harmless:
-            self._checks.guard.add(DivergenceKind.GAP, text, facts)
+            self._checks.guard.add(DivergenceKind.GAP, text, facts, stops=True)
         if text not in self.last_gaps:  # a task finds the same gap whenever it opens, until it has committed
             self.gaps += 1
             self.last_gaps.append(text)

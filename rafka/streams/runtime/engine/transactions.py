@@ -41,6 +41,7 @@ from rafka.core.record.compression import Codecs
 from rafka.core.record.reader import rows_of
 from rafka.streams.guard import RefusedFor
 from rafka.streams.operators.operation import OutputRow
+from rafka.streams.runtime.engine.expiry import OutputExpiry
 from rafka.streams.runtime.engine.settings import StreamsSettings
 
 RECOVERABLE: Final = frozenset(
@@ -96,6 +97,8 @@ class TransactionWriter:
     ) -> None:
         self.size_bytes = 0
         """The size of the buffered records."""
+        self.expiry: OutputExpiry | None = None
+        """Checks the age of the records before they are sent."""
         self._cluster = cluster
         self._group = group
         self._coordinator = CoordinatorClient(cluster, transactional_id, key_type=TRANSACTION_KEY)
@@ -151,6 +154,8 @@ class TransactionWriter:
     ) -> Steps[LogEnds]:
         requests = self._requests
         ends = LogEnds()
+        if self.expiry:
+            yield from persist(partial(self.expiry.check, outputs))
         # With version 1 of the transaction protocol, partitions and the group must be added explicitly. Version 2
         # (KIP-890) does that implicitly, and bumps the epoch at each commit.
         if requests.version == 1:
