@@ -14,9 +14,15 @@ from rafka.client.network.topology import Topology
 from rafka.client.offsets import TopicPartition
 from rafka.client.protections import unencrypted_text
 from rafka.client.reports.coverage import unencrypted_copies
-from rafka.client.reports.lineage.graph import DEAD_LETTERS, GROUP, SHARE_GROUP, SYSTEM, TOPIC, LineageGraph
-from rafka.client.reports.lineage.record import APPLICATION, PIPELINE, SQL_CONNECTORS
-from rafka.client.reports.lineage.report import lineage_graph
+from rafka.client.reports.lineage.graph import (
+    DEAD_LETTERS,
+    GROUP,
+    INSERT,
+    SHARE_GROUP,
+    LineageGraph,
+)
+from rafka.client.reports.lineage.record import APPLICATION
+from rafka.client.reports.lineage.report import expiring_tables, lineage_graph
 from rafka.client.reports.lineage.survey import LineageDetail, LineageSurvey, SurveyedGroup
 from rafka.client.reports.lineage.text import divergence_text
 from rafka.client.reports.probes.prober import BrokerProber, impatient
@@ -37,8 +43,12 @@ def cluster_repairs(topology: Topology, codecs: Codecs, now_ms: int) -> Steps[li
     graph = lineage_graph(survey, now_ms)
     cleanups = yield from look_up_cleanup(survey.topics)
     repairs = [divergence_text(part) for part in graph.parts() if part.divergences]
-    repairs += [*graph.warnings, *_expiring_tables(graph, cleanups), *_expiring_letters(graph, cleanups)]
-    repairs += _expiring_results(graph, cleanups)
+    repairs += yield from expiring_tables(survey)
+    repairs += [
+        *graph.warnings,
+        *_expiring_letters(graph, cleanups),
+        *_expiring_results(survey, graph, cleanups),
+    ]
     repairs += starmap(unencrypted_text, unencrypted_copies(graph).items())
     repairs += (
         f"mirror {mirror.name} stops copying a topic that it cannot encrypt: {notice}"
@@ -58,27 +68,6 @@ def cluster_repairs(topology: Topology, codecs: Codecs, now_ms: int) -> Steps[li
     return [*dict.fromkeys(repairs), *graph.caveats]
 
 
-def _expiring_tables(graph: LineageGraph, cleanups: dict[str, TopicCleanup]) -> Iterator[str]:
-    """Yield the expiring topics of pipelines that read tables. Their stored records do not say what they write."""
-    for part in graph.parts():
-        if part.kind != PIPELINE or not _reads_table(graph, part.id, cleanups):
-            continue
-        for edge in graph.outgoing(part.id):
-            target = graph.nodes[edge.target]
-            cleanup = cleanups.get(target.name) if target.kind == TOPIC else None
-            if edge.role != DEAD_LETTERS and cleanup and cleanup.limits:
-                consent = "If they are events, set compact = false in [sink]"
-                yield f"{part.title}: {expiry_text(target.name, cleanup)}. {consent}"
-
-
-def _reads_table(graph: LineageGraph, part_id: str, cleanups: dict[str, TopicCleanup]) -> bool:
-    """Whether a part reads a database or a compacted topic."""
-    sources = (graph.nodes[edge.source] for edge in graph.incoming(part_id))
-    if any(source.kind == SYSTEM and source.name.partition(" ")[0] in SQL_CONNECTORS for source in sources):
-        return True
-    return any(topic in cleanups and cleanups[topic].is_table for topic in graph.input_topics(part_id))
-
-
 def _expiring_letters(graph: LineageGraph, cleanups: dict[str, TopicCleanup]) -> Iterator[str]:
     queues = sorted(graph.nodes[edge.target].name for edge in graph.edges if edge.role == DEAD_LETTERS)
     for topic in (name for queue in queues for name in (queue, queue + TRACEBACKS_SUFFIX)):
@@ -87,12 +76,16 @@ def _expiring_letters(graph: LineageGraph, cleanups: dict[str, TopicCleanup]) ->
             yield f"retention deletes the dead letters in {topic}: keep them with {command}"
 
 
-def _expiring_results(graph: LineageGraph, cleanups: dict[str, TopicCleanup]) -> Iterator[str]:
-    """Yield the expiring outputs of the applications that have not reported which of them hold tables."""
+def _expiring_results(
+    survey: LineageSurvey, graph: LineageGraph, cleanups: dict[str, TopicCleanup]
+) -> Iterator[str]:
+    """Yield the expiring outputs for which `health` does not fail, since they may be meant to expire."""
+    changing = {view.name for view in survey.views or () if view.details.can_retract}
     for part in graph.parts():
-        for topic in output_topics(graph, part) if part.kind == APPLICATION else ():
-            if topic in cleanups and cleanups[topic].limits:
-                yield f"if {part.title} writes a table, {expiry_text(topic, cleanups[topic])}"
+        if part.kind == APPLICATION or (part.kind == INSERT and part.name in changing):
+            for topic in output_topics(graph, part):
+                if topic in cleanups and cleanups[topic].limits:
+                    yield f"if {part.title} writes a table, {expiry_text(topic, cleanups[topic])}"
 
 
 def _discarding_groups(graph: LineageGraph) -> Steps[list[str]]:

@@ -8,6 +8,8 @@ from contextlib import closing
 
 import pytest
 
+from rafka.client import Admin
+from rafka.client.reports.lineage.record import APPLICATION, ProgramRecord, register_program
 from tests.cli.command import in_process
 from tests.cli.process import rafka, running
 from tests.clients.support import until
@@ -72,10 +74,18 @@ def test_each_repair_in_a_cluster_goes_away_with_its_command(released, tmp_path)
             "produce visits -p 1 second",
             "group reset-offsets complete --topic visits --to-earliest --execute",
             "group reset-offsets partial --topic visits:0 --to-earliest --execute",
+            "topic create sums --partitions 1",
+            "sql 'INSERT INTO sums SELECT total, count(*) AS n FROM orders GROUP BY total'",
+            "topic create counts",
             "group config jobs --set share.auto.offset.reset=earliest",
             "consume visits --share jobs -n 1",
         ):
             command_of(released, *shlex.split(line), *at)
+        record = ProgramRecord(kind=APPLICATION, state="finished", inputs=("visits",), outputs=("counts",))
+        with Admin(broker.bootstrap) as admin:
+            admin.perform(
+                lambda cluster: register_program(cluster.topology, "counter", record), "registering"
+            )
 
         def repairs():
             return json.loads(in_process("upgrade", "check", "--json", *at).stdout)["repairs"]
@@ -84,12 +94,16 @@ def test_each_repair_in_a_cluster_goes_away_with_its_command(released, tmp_path)
         assert commands == [
             "topic config orders --set retention.ms=-1",
             "topic config rejected --set retention.ms=-1",
+            "topic config sums-failed --set retention.ms=-1",
+            "topic config counts --set retention.ms=-1",
+            "topic config sums --set retention.ms=-1",
             (
                 "group config jobs --set errors.deadletterqueue.topic.name=dlq.jobs"
                 " --set errors.deadletterqueue.copy.record.enable=true"
             ),
             "group reset-offsets partial --topic visits:1 --to-latest --execute",
         ]
+        assert commands[0] in in_process("health", *at).stdout
         assert "repair: retention deletes the dead letters" in in_process("upgrade", "check", *at).stdout
         for command in commands:
             assert in_process(*command.split(), *at).returncode == 0

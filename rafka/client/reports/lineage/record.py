@@ -21,6 +21,7 @@ import attrs
 
 from rafka.client.errors import ClientError, check
 from rafka.client.group.requests import commit_request, find_coordinator, offset_fetch_request
+from rafka.client.migrations import program_record_fields
 from rafka.client.network.topology import Topology, metadata_request
 from rafka.client.offsets import Position, TopicPartition
 from rafka.client.script import Steps, call
@@ -198,7 +199,7 @@ def decode_record(text: str) -> ProgramRecord | None:
         if is_typed and all(-1 <= number < 1 << 47 for number in numbers):
             for name in TOPIC_FIELDS:
                 fields[name] = tuple(fields.get(name, "").split())
-            return ProgramRecord(**fields)
+            return ProgramRecord(**program_record_fields(fields))
     return None
 
 

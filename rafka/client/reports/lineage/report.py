@@ -85,11 +85,11 @@ def describe_lineage(
     graph = lineage_graph(survey, now_ms)
     if detail in (LineageDetail.STATES, LineageDetail.VISIBILITY):
         with suppress(ClientError):  # the brokers' own checks report a cluster that does not answer
-            graph.expiring_tables = yield from impatient(_expiring_tables(survey))
+            graph.expiring_tables = yield from impatient(expiring_tables(survey))
     return graph
 
 
-def _expiring_tables(survey: LineageSurvey) -> Steps[list[str]]:
+def expiring_tables(survey: LineageSurvey) -> Steps[list[str]]:
     """Return a sentence for each topic whose retention deletes the rows that a program has written."""
     pipelines = {group_id: record for group_id, record in _programs(survey) if record.keeps_rows}
     topics = {topic for record in pipelines.values() for topic in record.topics}
