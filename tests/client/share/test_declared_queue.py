@@ -292,17 +292,19 @@ def test_each_of_many_letters_finds_its_own_exception(live, own, monkeypatch):
     assert messages == {str(number): f"cannot charge {number}" for number in range(30)}
 
 
-def test_a_topic_that_joins_the_queue_later_keeps_its_masks_and_warns_of_plain_text(caplog):
+def test_a_topic_that_joins_the_queue_later_keeps_its_masks_and_needs_encrypted_letters():
     with testing.broker(settings=QUICK_GROUPS | {"encryption.keys": f"a={'a' * 64}"}) as broker:
         with worker_of(broker, "refunds"):
             broker.produce("refunds", "1", key="bob")
             broker.wait_for_jobs("billing", "refunds", skip_pauses=True)
         broker.create_topic("orders", 1, encryption_key="a")
         broker.produce("orders", json.dumps({"email": "ada@example.com"}), key="ada")
+        with pytest.raises(ClientError, match="gets data from the encrypted topic orders") as refusal:
+            worker_of(broker).run()
+        for command in re.findall(r"`rafka ([^`]+)=KEY`", str(refusal.value)):
+            CommandLine(broker.bootstrap)(f"{command}=a")
         with worker_of(broker):
             broker.wait_for_jobs("billing", "orders")
         with console_of(broker, masks=["orders:email"]) as console:
             page = console.go("/topics/dlq.billing.tracebacks/0/1")
     assert (page.status, "ada@example.com" in page.html) == (200, False)
-    for topic in ("dlq.billing", "dlq.billing.tracebacks"):
-        assert f"{topic} is not encrypted, but gets data from the encrypted topic orders" in caplog.text
