@@ -352,6 +352,46 @@ def test_new_and_replaced_objects_are_read_and_damaged_ones_set_aside(bucket):
     assert [one.value for one in harness.dead_letters] == [*(name.encode() for name in damaged), b"no"]
 
 
+@pytest.mark.parametrize(
+    "metadata",
+    ["_delta_log/00000000000000000000.json", "metadata/00001-a.metadata.json", ".hoodie/hoodie.properties"],
+)
+def test_the_folder_of_a_table_is_refused_since_it_keeps_removed_rows(bucket, metadata):
+    for name in (f"accounts/{metadata}", "accounts/data/old.jsonl", "accounts-export/all.jsonl"):
+        store_of(bucket).put(name, b"1")
+    with pytest.raises(FatalError, match="accounts/ holds a table"):
+        SourceHarness(S3Source, bucket).read(1)
+    assert len(SourceHarness(S3Source, bucket | {"match": "accounts-export/*"}).read(1)) == 1
+
+
+def test_an_archived_object_becomes_a_dead_letter():
+    def entry(name):
+        return f"<Contents><Key>{name}</Key><Size>1</Size><ETag>t</ETag><LastModified>2020-01-01T00:00:00Z</LastModified></Contents>"
+
+    class Handler(BaseHTTPRequestHandler):  # SeaweedFS has no storage classes
+        def do_GET(self):
+            status, body = 200, f"<ListBucketResult>{entry('a.jsonl')}{entry('b.jsonl')}</ListBucketResult>"
+            if self.path.endswith("a.jsonl"):
+                status, body = 403, "<Error><Code>InvalidObjectState</Code></Error>"
+            elif self.path.endswith("b.jsonl"):
+                body = "2"
+            self.send_response_only(status)
+            self.send_header("Content-Length", str(len(body)))
+            self.send_header("ETag", "t")
+            self.end_headers()
+            self.wfile.write(body.encode())
+
+    with HTTPServer(("127.0.0.1", 0), Handler) as site:
+        threading.Thread(target=site.serve_forever, args=[0.02], daemon=True).start()
+        settings = {"bucket": "b", "access_key": "a", "secret_key": "s"}
+        harness = SourceHarness(S3Source, settings | {"endpoint": f"http://127.0.0.1:{site.server_port}"})
+        try:
+            assert [record.value for record in harness.read(1)] == [b"2"]
+        finally:
+            site.shutdown()
+    assert [letter.value for letter in harness.dead_letters] == [b"a.jsonl"]
+
+
 def test_a_wrong_key_is_named_but_not_shown(bucket):
     with pytest.raises(FatalError, match="check the keys") as caught:
         SinkHarness(S3Sink, bucket | {"secret_key": "mistaken"}).write([{"n": 1}])

@@ -17,7 +17,7 @@ from typing import Any, BinaryIO, Literal
 from urllib.parse import unquote
 
 import attrs
-from obstore.exceptions import PreconditionError
+from obstore.exceptions import BaseError, PreconditionError
 
 from rafka.connect import (
     ByteSize,
@@ -54,6 +54,11 @@ SINKS_FILE = re.compile(r"[^+]+\+[^+]+\+\d+\+\d{20}\b")
 
 ObjectEntry = tuple[ConnectRecord, str, int]
 """A record, the reason to reject it ("" if there is none), and its approximate size in bytes."""
+
+
+_TABLE_METADATA = re.compile(
+    r"(?P<folder>.*/)?(?:(?:_delta_log|\.hoodie)/.*|metadata/[^/]*\.metadata\.json(?:\.gz)?)"
+)
 
 
 @attrs.frozen(kw_only=True)
@@ -139,16 +144,21 @@ class S3Source(SourceConnector):
         """Find the objects that are new or changed, and forget and return those that are gone."""
         gone = set(self._positions)
         unread = []
+        table_folders = set()
         for listed in (listed for page in self._store.list(chunk_size=1000) for listed in page):
             path = listed["path"]
             position = self._positions.get(listed["path"], {})
             gone.discard(path)
+            if metadata := _TABLE_METADATA.fullmatch(path):
+                table_folders.add(metadata["folder"] or "")
             is_hidden = any(part[:1] in "_." for part in path.split("/"))
             if is_hidden or not fnmatchcase(path, self.settings.match) or not listed["size"]:
                 continue
             is_read = position.get("done") and position["tag"] == listed["e_tag"]
             if not is_read:
                 unread.append(listed)
+        for listed in unread if table_folders else ():
+            _refuse_table_file(listed["path"], table_folders)
         self._unread = deque(sorted(unread, key=lambda listed: listed["path"]))
         for path in gone:
             if not (position := self._positions.pop(path))["done"]:
@@ -239,6 +249,12 @@ class S3Source(SourceConnector):
             response = self._store.get(path, options={"if_match": tag})
         except PreconditionError as error:
             raise FileNotFoundError(f"{path} has changed since it was listed") from error
+        except BaseError as error:
+            if "<Code>InvalidObjectState<" not in str(error):
+                raise
+            raise RejectedRecord(
+                "it is archived: restore it, and copy it to a name that the source reads"
+            ) from error
         self._check_size(response.meta["size"])
         file.writelines(response.stream(CHUNK_BYTES))
         file.flush()
@@ -253,6 +269,16 @@ class S3Source(SourceConnector):
     def close(self) -> None:
         if self._entries is not None:
             self._entries.close()
+
+
+def _refuse_table_file(path: str, table_folders: set[str]) -> None:
+    """Raise FatalError if an object is in a table's folder, where only the metadata says which files still count."""
+    folders = ["", *(path[: slash.end()] for slash in re.finditer("/", path))]
+    for folder in table_folders.intersection(folders):
+        raise FatalError(
+            f"the folder {folder or 'at the prefix'} holds a table of Delta Lake, Iceberg or Hudi, whose files include"
+            " removed rows: export the table to plain files, or leave the folder out with prefix or match"
+        )
 
 
 def _skip(entries: Iterator[ObjectEntry], count: int, path: str) -> None:
