@@ -315,7 +315,7 @@ def test_a_sink_and_a_view_count_each_record_once_across_an_undelete(site, tmp_p
 
     def run_programs(total, code=0):
         site.run("connect", "run", "--once", pipeline, code=code)
-        words = ("sql", "--run", "--state-dir", tmp_path / "state", "-b", site.bootstrap)
+        words = ("sql", "--run", "--gaps", "skip", "--state-dir", tmp_path / "state", "-b", site.bootstrap)
         with subprocess.Popen([sys.executable, "-m", "rafka", *words]) as views:
             try:
                 until(lambda: totals() and totals()[0] >= total, "the view has all records")
@@ -328,7 +328,7 @@ def test_a_sink_and_a_view_count_each_record_once_across_an_undelete(site, tmp_p
 
     pipeline, output = tmp_path / "sink.toml", tmp_path / "out.jsonl"
     pipeline.write_text(
-        f'[source]\ntype = "topic"\ntopic = "readings"\n[sink]\ntype = "file"\npath = "{output}"\n'
+        f'gaps = "skip"\n[source]\ntype = "topic"\ntopic = "readings"\n[sink]\ntype = "file"\npath = "{output}"\n'
     )
     site.admin.create_topic("readings")
     write([1, 2])
