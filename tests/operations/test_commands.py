@@ -88,7 +88,8 @@ def test_a_restore_keeps_later_holds_and_withdrawals(backed_up, store, tmp_path)
         assert "leaver" not in output_of("user", "list", "-b", restored.bootstrap)
 
 
-def test_applied_withdrawals_do_not_open_a_topic_to_everyone(store, tmp_path):
+@pytest.mark.parametrize("has_settings", [True, False])
+def test_applied_withdrawals_do_not_open_a_topic_to_everyone(store, tmp_path, has_settings):
     def reader(user, topic):
         return Acl(f"User:{user}", AclOperation.READ, ResourceType.TOPIC, topic)
 
@@ -101,7 +102,9 @@ def test_applied_withdrawals_do_not_open_a_topic_to_everyone(store, tmp_path):
         admin.create_acls([reader("joiner", "handed-over"), reader("joiner", "closed-later")])
         admin.delete_acls([reader("leaver", "handed-over")])
         restore_point(broker)
-    options = [f"--set={name}={text}" for name, text in settings.items()]
+    options = (
+        [f"--set={name}={text}" for name, text in settings.items()] if has_settings else ["--store", store]
+    )
     output_of("restore", *options, "--at", point, "--data-dir", tmp_path / "data")
     with (
         testing.broker(data_dir=str(tmp_path / "data"), settings=settings) as restored,

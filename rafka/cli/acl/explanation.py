@@ -104,8 +104,8 @@ def check_denial(scope: AclScope, acl: Acl) -> None:
 def doubts_about(scope: AclScope, added: list[Acl]) -> Iterator[str]:
     """Yield a message if a wider permission overrides one of the new denials of one principal."""
     principal = added[0].principal
-    # Whatever overrides a deny rule, such as a permission on the cluster, does so for all resource names of that type. It is
-    # therefore enough to test one deny rule for each resource type and operation.
+    # Whatever overrides a deny rule, such as a permission on the cluster, does so for all resource names of that
+    # type. It is therefore enough to test one deny rule for each resource type and operation.
     denials = {
         (registry_of(acl), acl.resource_type, acl.operation): acl
         for acl in added

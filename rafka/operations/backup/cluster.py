@@ -179,7 +179,10 @@ def _apply_later_protections(restoration: Restoration, newest: Image, node: NewN
     """Apply and describe the protections that were tightened between the restore point and the newest one."""
     skip_tenant_ids(restoration.image, newest)
     old = image_of(restoration.state.metadata)
-    changes = later_protections(old, newest, allows_everyone=node.settings.authorization.allows_everyone)
+    # Without the authorizer's settings, it must be assumed that the nodes open each resource that has no ACL.
+    authorization = node.settings.authorization
+    allows_everyone = authorization.allows_everyone or not authorization.is_enabled
+    changes = later_protections(old, newest, allows_everyone=allows_everyone)
     for change in changes:
         for record in change.records:
             restoration.image.apply(record)

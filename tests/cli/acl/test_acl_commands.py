@@ -198,7 +198,7 @@ def test_the_commands_follow_a_user_into_its_tenant(cli, tmp_path):
     assert "topic:carts --tenant acme" in cli("acl explain --as job produce carts", 1).stdout
     as_job("produce carts x", 1)
     assert "inside tenant acme" in cli("acl add --for job all cluster").stderr
-    cli("acl add --for * produce * --tenant acme")
+    cli("acl add --for * produce * --tenant acme --force")
     assert "Allow User:* to Write Topic *" in cli("acl explain --as job produce carts").stdout
     as_job("produce carts x")
     assert rights(cli.json("acl list --for job")) == ["write topic:*", "all cluster"]
