@@ -204,7 +204,7 @@ def test_a_member_that_fails_leaves_its_group(broker, topic):
     ask(broker, "produce", topic, "one")
     with Background(broker, "consume", topic, "--from-beginning", "--group", "g-fail") as consumer:
         assert consumer.stdout.readline() == "one\n"
-        ask(broker, "topic", "delete", topic)
+        ask(broker, "topic", "delete", topic, "--force")
         assert consumer.wait(PATIENCE_S) == 1
     shown = in_process("group", "describe", "g-fail", "--json", "--bootstrap", broker.bootstrap)
     assert shown.returncode == 1 or json.loads(shown.stdout)["members"] == []

@@ -145,6 +145,6 @@ def test_no_restore_of_a_topic_or_its_fork_brings_a_key_back(tmp_path):
         assert "backup" not in done("erase", "visits", "--key", KEY)
         (saved := tmp_path / "list").write_text(done("erase", "visits", "--export"))
         assert restored("visits=a") == RECORDS * 9 // 10
-        done("topic", "delete", "fork")
+        done("topic", "delete", "fork", "--force")
         assert restored("fork=b") == RECORDS
         assert restored("fork=c", "--erasures", saved) == RECORDS * 9 // 10

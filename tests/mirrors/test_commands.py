@@ -90,7 +90,7 @@ def test_a_failback_does_not_give_up_records_that_only_the_former_source_has_del
         warning = west("mirror", "reverse", "dr", "--from-config", east.path, "--force").stderr
         assert "orders-0 (offsets 0 to 1)" in warning
         return
-    east("topic", "delete", "orders")
+    east("topic", "delete", "orders", "--force")
     assert "follows only after" in east("mirror", "verify", "dr", "--from-config", west.path, code=1).stderr
     assert (
         "does not follow orders" in east("mirror", "promote", "dr", "--from-config", west.path, code=1).stderr

@@ -65,7 +65,7 @@ def test_another_broker_takes_over_from_a_directory(tmp_path):
     for cluster in outlive_the_leader(tmp_path / "nodes", {"remote.storage.url": str(store)}):
         assert list(store.glob("segments/*/bundles/*"))
         outlive_the_store(cluster, store)
-        assert not in_process("topic", "delete", "t", "-b", cluster.bootstrap).returncode
+        assert not in_process("topic", "delete", "t", "--force", "-b", cluster.bootstrap).returncode
         until(lambda: not any(one.is_file() for one in store.glob("segments/**/*")), "the store is empty")
 
 

@@ -78,7 +78,7 @@ def test_a_node_that_is_gone_is_replaced_by_another(cluster, tmp_path):
     assert "broker 1 has 4 replicas, such as t-0: run `rafka balance --drain 1` first" in cluster(
         "remove", 1, code=1
     )
-    assert in_process("topic", "delete", "t", *at).returncode == 0
+    assert in_process("topic", "delete", "t", "--force", *at).returncode == 0
     until(lambda: replica_counts(bootstrap, 1) == {0}, "all nodes know that it is deleted")
     assert cluster("remove", 1).strip() == f"bootstrap.servers={bootstrap}"
     assert not list((tmp_path / "c").glob("node-1*"))

@@ -160,7 +160,7 @@ def test_a_member_outlasts_failed_heartbeats_within_the_limit(broker, run, monke
 
 
 def replace_topic(broker, run):
-    run("topic", "delete", "t")
+    run("topic", "delete", "t", "--force")
     broker.create_topic("t")
     broker.produce("t", *"wxyz")
 

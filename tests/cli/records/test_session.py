@@ -25,7 +25,7 @@ def test_a_pattern_follows_new_partitions_and_new_and_deleted_topics(run, topic,
         run("produce", topic, "-p", 3, "partition")
 
     def replace():
-        run("topic", "delete", f"{topic}-old")
+        run("topic", "delete", f"{topic}-old", "--force")
         run("produce", f"{topic}-new", "topic")
 
     run("produce", f"{topic}-old", "before the start")

@@ -298,7 +298,7 @@ def check_pin(folder: Path) -> None:
     contents, original = as_restored(Contents.load(folder)), Node(folder / "data").with_services()
     old_chains = [*folder.glob("store/backups/*/chains/*")]
     with serving(original):
-        original.command("topic", "delete", "forked", "tiered")
+        original.command("topic", "delete", "forked", "tiered", "--force")
         original.command("backup", "enable", "--every", "100ms", "--keep", "1s", "--full-every", "1s")
         until(lambda: not any(map(Path.exists, old_chains)), "the old points expire", PATIENCE_S)
         until(
