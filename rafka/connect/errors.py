@@ -45,7 +45,7 @@ class RejectedRecord(RafkaError):
 
     @classmethod
     def plain(cls, reason: str) -> "RejectedRecord":
-        """Return the error for a reason that names only settings, and so quotes nothing of the record."""
+        """Return the error for a reason that quotes no hidden field of the record."""
         return cls(reason, without_data=reason)
 
 

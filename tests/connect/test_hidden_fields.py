@@ -36,6 +36,7 @@ def test_a_letter_has_the_position_and_a_redrive_reads_the_record_there(broker):
     letter, notes = only_letter(broker, LETTERS + TOPICS + HIDING)
     assert (letter.key, letter.value, "444-55" in str(notes)) == (None, None, False)
     assert (notes["topic"], notes["offset"]) == ("in", "0")
+    assert notes["exception.message"] == "its field weight cannot become int"
     CommandLine(broker.bootstrap)("dead-letters redrive letters --yes")
     assert broker.records("in") == [(b"k", BAD_ROW)] * 2
 

@@ -41,7 +41,7 @@ from rafka.connect.worker.other_writers import OtherWriters
 from rafka.connect.worker.policy import FailurePolicy, closed_afterwards, connecting
 from rafka.connect.worker.ports import SinkInput, SourceOutput, size_of
 from rafka.connect.worker.rebuilds import SourceRebuild
-from rafka.connect.worker.task import ConnectTask, TaskProgress
+from rafka.connect.worker.task import WITHHELD, ConnectTask, TaskProgress
 
 POLL_S = 0.2
 LAG_EVERY_S = 2.0
@@ -203,12 +203,13 @@ def _run_source_instance(run: TaskRun, output: SourceOutput) -> bool:
     )
     other_writers = OtherWriters(task, run.context.cluster)
 
-    def dead_letter(record: ConnectRecord, reason: str) -> EncodedRecord:
+    def dead_letter(record: ConnectRecord, reason: str | RejectedRecord) -> EncodedRecord:
         if task.dead_letters is None and source.counts_deliveries:
             # The server will drop this message after some redeliveries, so save a copy before the pipeline stops.
             keeper = attrs.evolve(task, dead_letters=f"connect-{task.pipeline}-rejected")
             output.commit([keeper.dead_letter(record, reason)], {})
-            reason += f"; a copy is in the topic {keeper.dead_letters}"
+            note = f"; a copy is in the topic {keeper.dead_letters}"
+            reason = RejectedRecord(f"{reason}{note}", without_data=WITHHELD + note)
         generations.spare(record)
         return task.dead_letter(record, reason)
 
@@ -225,7 +226,7 @@ def _run_source_instance(run: TaskRun, output: SourceOutput) -> bool:
                     encoded = [generations.marked(record.topic, result) for result in encoded]
                 records += encoded
             except RejectedRecord as error:
-                dead_letters.append(dead_letter(record, str(error)))
+                dead_letters.append(dead_letter(record, error))
                 source.note_rejection(batch, record, task.scrub(str(error)))
         other_writers.check_topics(records)
         generations.check_first_snapshots(run.progress.topics)
@@ -370,7 +371,7 @@ class _Gathering:
             try:
                 records += task.transformed(decode(consumed)) if task.transforms else [decode(consumed)]
             except RejectedRecord as error:
-                letters.append(task.dead_letter(consumed, str(error)))
+                letters.append(task.dead_letter(consumed, error))
         return records
 
     def _write(self, polled: list[RecordOrigin]) -> None:
@@ -384,7 +385,9 @@ class _Gathering:
         unreadable = len(letters)
 
         def reject(record: ConnectRecord, reason: str) -> None:
-            letters.append(task.dead_letter(record, reason))
+            # The sink has seen the record only after the transforms.
+            cause = reason if task.decrypts else RejectedRecord.plain(reason)
+            letters.append(task.dead_letter(record, cause))
             topics.set_aside(letters[-1:])
 
         if letters:
@@ -447,7 +450,7 @@ def run_copy(run: TaskRun, topics: SinkInput) -> None:
                     raise FatalError(CIRCLE)
                 records += results
             except RejectedRecord as error:
-                dead_letters.append(task.dead_letter(consumed, str(error)))
+                dead_letters.append(task.dead_letter(consumed, error))
         if polled:
             other_writers.check_topics(records)
             topics.forward(records + dead_letters)

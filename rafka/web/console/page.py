@@ -74,7 +74,7 @@ class ConsoleState:
     clusters: Mapping[str, str]
     """The names of all clusters of the console, by root."""
     own_admin: ConsoleAdmin | None = None
-    """A client with the console's own login, if users log in and a mask names a topic. Only `masks.py` uses it."""
+    """A client with the console's own login, if users log in and there are masks. Only `masks.py` uses it."""
     redrives: asyncio.Lock = attrs.Factory(asyncio.Lock)
     """Held while dead letters are sent back to their topics, so that two requests do not send the same ones."""
     providers: ExpiringCache[dict[str, Any]] = attrs.Factory(ExpiringCache)

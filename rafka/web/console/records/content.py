@@ -198,8 +198,10 @@ class ContentDecoder:
         for name, data in headers:
             # The exception in a dead letter's headers may quote a masked field.
             is_masked = self.masks and (name.casefold() in self.masks or EXCEPTION_TEXT.fullmatch(name))
-            is_masked = is_masked or self.hidden is Hidden.ALL
-            parts.append(None if is_masked else NULL if data is None else _Encoded(data, header_format))
+            if is_masked or self.hidden is Hidden.ALL:
+                parts.append(None)
+            else:
+                parts.append(NULL if data is None else _Encoded(data, header_format))
         size = sum(len(part.text if isinstance(part, RecordContent) else part.data) for part in parts if part)
         names = [name for name, _ in headers]
         view = _View(RecordMasks(self.masks, self.hidden), wanted, self._columns)
