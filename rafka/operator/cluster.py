@@ -17,10 +17,12 @@ from rafka.core.config.free_space import AUTOMATIC, MIN_FREE_BYTES
 from rafka.core.config.racks import CLUSTER_WIDE
 from rafka.core.config.remote.store import BACKUP_SETTINGS, STORE_URL, backup_url_setting
 from rafka.core.config.security.authorization import NODE_USER
+from rafka.core.config.security.tls import METRICS_PROTOCOL
 from rafka.core.config.settings import ALIASES, Settings, setting_of
 from rafka.core.errors import ConfigError
 from rafka.core.shape import value
 from rafka.formats.settings.errors import SettingError
+from rafka.formats.settings.idle_protections import check_protections
 from rafka.formats.timestamps import iso, ms_of
 from rafka.operator.api import NamespaceApi, secret_text
 from rafka.operator.resources import ClusterResourceSpec, Obstacle
@@ -44,9 +46,8 @@ _ELSEWHERE: Final = (
     "controller.quorum.bootstrap.servers",
     "controller.quorum.voters",
     "log.dir",
-    "metrics.security.protocol",
 )
-"""Settings that `spec.config` may not contain: the pod's environment sets them, or its probes need their defaults."""
+"""Settings that `spec.config` may not contain, because the pod's environment sets them."""
 _SHARED: Final = (MIN_IN_SYNC, *CLUSTER_WIDE, *BACKUP_SETTINGS)
 """Settings that go into the metadata log instead of the pods, because only the value in the log takes effect."""
 
@@ -192,6 +193,8 @@ class ManagedCluster:
             path, setting = ("spec", "config", key), setting_of(key)
             if ALIASES.get(key, key) in (*managed, *_PROVIDERS, *_ELSEWHERE):
                 raise SettingError(path, "the operator sets this; leave it out")
+            if key == METRICS_PROTOCOL and text != "PLAINTEXT":
+                raise SettingError(path, "the pods' probes need PLAINTEXT; leave it out")
             if key.endswith("replication.factor") and text.isdecimal() and int(text) > self.spec.nodes:
                 raise SettingError(path, f"there are only {self.spec.nodes} node(s)")
             if key == "broker.rack" and self.spec.rackLabel:
@@ -216,6 +219,7 @@ class ManagedCluster:
         }
         try:
             Settings.from_pairs(defaults | checkable | managed | one_node)
+            check_protections(configured | managed)
         except ConfigError as error:
             raise SettingError(("spec", "config"), str(error)) from None
         return defaults | configured | managed | _PROVIDERS

@@ -10,6 +10,7 @@ from rafka.contents.strimzi import TopicResourceSpec, UserResourceSpec
 from rafka.operator.api import GROUP, VERSION, plural_of
 from rafka.operator.resources import (
     CLUSTER_LABEL,
+    TLS_CHOICE,
     ClusterResourceSpec,
     MirrorResourceSpec,
     TenantResourceSpec,
@@ -32,8 +33,14 @@ _DOMAIN: Final = r"[a-z0-9]([-a-z0-9]*[a-z0-9])?(\.[a-z0-9]([-a-z0-9]*[a-z0-9])?
 _SECRET_NAME: Final = {"pattern": f"^{_DOMAIN}$", "maxLength": 253}
 
 
-def _rules(*rules: tuple[str, str]) -> ApiObject:
-    return {"x-kubernetes-validations": [{"rule": rule, "message": message} for rule, message in rules]}
+def _rules(*rules: tuple[str, str], at_creation: tuple[str, str] | None = None) -> ApiObject:
+    validations: list[ApiObject] = [{"rule": rule, "message": message} for rule, message in rules]
+    if at_creation is not None:
+        rule, message = at_creation
+        validations.append(
+            {"rule": f"oldSelf.hasValue() || {rule}", "message": message, "optionalOldSelf": True}
+        )
+    return {"x-kubernetes-validations": validations}
 
 
 def _fixed(field: str) -> tuple[str, str]:
@@ -55,6 +62,9 @@ _LIMITS: Final[Mapping[str, ApiObject]] = {
         ("self.nodes != 2", "two nodes can spare none: give 1, or 3 and more"),
         ("self.nodes == 1 || self.voters <= self.nodes", "there are more voters than nodes"),
         ("!has(self.external) || self.logins && has(self.tlsSecret)", "external needs logins and tlsSecret"),
+        ("!has(self.tls) || self.tls == has(self.tlsSecret)", "tls contradicts tlsSecret"),
+        # A running cluster cannot turn TLS on, so it stays editable without the choice.
+        at_creation=("!self.logins || has(self.tls) || has(self.tlsSecret)", TLS_CHOICE),
     ),
     "RafkaCluster.image": {"pattern": r"^\S+$"},
     "RafkaCluster.nodes": {"default": 3, "minimum": 1, "maximum": NODES_MAX},

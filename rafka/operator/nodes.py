@@ -39,6 +39,7 @@ from rafka.client.network.network_client import NetworkClient
 from rafka.client.script import Steps
 from rafka.client.settings import ClientSettings
 from rafka.core.machine import Entropy
+from rafka.formats.settings.errors import SettingError
 from rafka.operator import manifests, objects
 from rafka.operator.access import ClientAccess, read_access
 from rafka.operator.api import ApiFailure, NamespaceApi, at
@@ -48,7 +49,7 @@ from rafka.operator.managed_names import ManagedNames, read_managed_names
 from rafka.operator.manifests import GENERATION
 from rafka.operator.migrations import MIN_OPERATOR_VERSION, with_defaults_of_creation
 from rafka.operator.pod_template import PodTemplate
-from rafka.operator.resources import StatusReason
+from rafka.operator.resources import TLS_CHOICE, StatusReason
 from rafka.operator.services import ensure_bootstrap_service, ensure_external, ingress_warning
 from rafka.operator.shared_settings import converge_settings
 from rafka.operator.steps import ApiObject, ClusterScript, OperatorSteps, TaskNote
@@ -99,6 +100,12 @@ class NodesPass:
         existing_set = yield from objects.read_own(api, cluster, "StatefulSet")
         if self._is_overtaken(existing_set):
             return None
+        is_new = existing_set is None and not at(cluster.resource, "status", "clusterId")
+        # The API server refuses this first, unless it has the definitions of an earlier version.
+        if is_new and cluster.protocol == "SASL_PLAINTEXT" and cluster.spec.tls is not False:
+            raise SettingError(
+                ("spec",), f"{TLS_CHOICE}, after you have applied `rafka operator --definitions`"
+            )
         if restarted := at(existing_set, "spec", "template", "metadata", "annotations", RESTARTED):
             template.manifest["metadata"]["annotations"][RESTARTED] = restarted
         claims = yield from objects.read_claims(api, cluster)

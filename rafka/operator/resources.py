@@ -24,6 +24,10 @@ StatusReason: TypeAlias = Literal["Ready", "Working", "Waiting", "Invalid", "Ref
 "Working" means that the operator is making changes, and "Waiting" that something else must happen first. "Invalid"
 is a mistake in the resource, and "Refused" a change that Kafka or Kubernetes has rejected.
 """
+TLS_CHOICE: Final = (
+    "records and passwords would cross the pod network unencrypted: set tlsSecret, or tls: false"
+)
+"""The refusal of a new cluster that has logins, and says nothing about TLS."""
 
 
 class Obstacle(RafkaError):
@@ -84,6 +88,7 @@ class ClusterResourceSpec:
     storage: ClusterStorageSpec = ClusterStorageSpec()
     logins: bool = True
     superUsers: tuple[str, ...] = ()  # noqa: N815
+    tls: bool | None = None
     tlsSecret: str | None = None  # noqa: N815
     allowFrom: tuple[dict[str, Any], ...] = ()  # noqa: N815
     allowMetricsFrom: tuple[dict[str, Any], ...] = ()  # noqa: N815

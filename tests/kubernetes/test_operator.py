@@ -66,6 +66,10 @@ def test_the_schemas_refuse_mistakes(site):
         assert words in refusal("PUT", "RafkaCluster", "shop", spec)
     for name in ("shop.east", "1shop", "s" * 41):
         assert "a name begins with a letter" in refusal("POST", "RafkaCluster", name, {"image": "rafka"})
+    assert "set tlsSecret, or tls: false" in refusal("POST", "RafkaCluster", "new", {"image": "rafka"})
+    contradiction = {"image": "rafka", "tls": False, "tlsSecret": "certificates"}
+    assert "tls contradicts tlsSecret" in refusal("POST", "RafkaCluster", "new", contradiction)
+    site.edit_cluster(tls=None, nodes=4)  # as a cluster is stored that is older than the field
     assert "topicName cannot change" in refusal("PUT", "RafkaTopic", "orders", {"topicName": "other"})
     assert "spec.partitions" in refusal("PUT", "RafkaTopic", "orders", {"partitions": 0})
     assert "supported values" in refusal("POST", "RafkaUser", "ann", {"authentication": {"type": "scram"}})
@@ -165,7 +169,12 @@ def test_a_mirror_follows_another_cluster_of_the_namespace(site):
 
     site.install_operator()
     site.create_cluster(nodes=1)
-    site.create("RafkaCluster", "east", None, spec={"image": "rafka:1", "nodes": 1, "superUsers": ["copier"]})
+    site.create(
+        "RafkaCluster",
+        "east",
+        None,
+        spec={"image": "rafka:1", "nodes": 1, "tls": False, "superUsers": ["copier"]},
+    )
     site.create("RafkaTopic", "invoices", "east")
     config = {
         "bootstrap.servers": f"east.{site.namespace}.svc:9092",
@@ -223,7 +232,10 @@ def test_helm_waits_for_a_resource_and_fails_for_a_refused_one(site, tmp_path):
         site.plane.helm("install", name, tmp_path / name, "-n", site.namespace, "--wait", "--timeout=15s")
 
     companions = ("console", "registry", "probe")
-    site.install_operator(*(f"--set={name}.enabled=true,{name}.userSecret=admin" for name in companions))
+    site.install_operator(
+        *(f"--set={name}.enabled=true,{name}.userSecret=admin" for name in companions),
+        "--set=console.args={--tls-proxy},registry.tlsSecret=certificates",
+    )
     site.create("Secret", "certificates", None, data=site.certificates(new_authority()))
     context = {"$patch": "replace", "runAsNonRoot": True, "seccompProfile": {"type": "RuntimeDefault"}}
     site.create_cluster(

@@ -337,7 +337,7 @@ def a_secret_of_another_purpose_is_no_password(site):
     site.reaches("RafkaUser", "certified", "Invalid", "no client certificates")
     site.reaches("RafkaUser", "east-nodes")
     assert site.contents().users.keys() <= {"east-nodes"}
-    site.create("RafkaCluster", "east", None, spec={"image": "rafka:1"})
+    site.create("RafkaCluster", "east", None, spec={"image": "rafka:1", "tls": False})
     site.reaches("RafkaCluster", "east", "Waiting", "the Secret east-nodes has another purpose")
 
 

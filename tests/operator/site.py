@@ -59,6 +59,7 @@ class Site:
         assert status // 100 == 2, answer
 
     def create_cluster(self, **spec):
+        spec = spec if "tlsSecret" in spec else {"tls": False} | spec
         self.create(
             "RafkaCluster", "shop", None, spec=merged({"image": "rafka:1", "config": self.config}, spec)
         )

@@ -10,6 +10,7 @@ from click.testing import CliRunner
 
 from rafka.cli.operator.command import operator
 from rafka.formats.settings.errors import SettingError
+from rafka.formats.settings.exposure import why_metrics_are_withheld
 from rafka.operator.cluster import DATA
 from rafka.operator.identity import identity_of
 from rafka.operator.manifests import MANAGED_BY, REVISION, network_policy
@@ -111,6 +112,9 @@ def test_a_setting_with_which_no_node_would_start_is_refused(config, words):
         ({"restore": {"source": "a", "store": "/b", "at": "2026-03-01T12:00:01Z"}}, "after the creation"),
         ({"restore": {"source": "a", "store": "/b", "at": "15m"}}, "expected a time"),
         ({"rackLabel": "zone", "config": {"broker.rack": "a"}}, "spec.rackLabel sets this"),
+        ({"logins": False, "config": {"super.users": "User:ann"}}, "without an authorizer"),
+        ({"config": {"ssl.client.auth": "required"}}, "no listener has TLS"),
+        ({"config": {"metrics.security.protocol": "SSL"}}, "probes need PLAINTEXT"),
     ],
 )
 def test_fields_that_cannot_work_are_refused(spec, words):
@@ -125,8 +129,22 @@ def test_settings_reach_the_nodes_as_they_were_written():
     assert [found[key] for key in config] == [rack, "604800000", "${env:WORD}"]
 
 
+@pytest.mark.parametrize(
+    "consent", [{"metrics.password": "${env:WORD}"}, {"metrics.security.protocol": "PLAINTEXT"}]
+)
+def test_a_cluster_with_logins_shows_its_metrics_only_on_request(consent):
+    assert why_metrics_are_withheld(tomllib.loads(template()[SETTINGS]))
+    assert not why_metrics_are_withheld(tomllib.loads(template(config=consent)[SETTINGS]))
+
+
 def test_only_what_a_pod_has_changes_its_revision():
-    same = [{}, {"nodes": 7, "voters": 5}, {"storage": {"size": "1Ti"}}, {"allowInterruption": True}]
+    same = [
+        {},
+        {"nodes": 7, "voters": 5},
+        {"storage": {"size": "1Ti"}},
+        {"allowInterruption": True},
+        {"tls": False},
+    ]
     others = [{"image": "rafka:2"}, {"superUsers": ["ann"]}, {"pod": {"annotations": {"restart": "1"}}}]
     assert len({template(**one)[REVISION] for one in same}) == 1
     assert len({template(**one)[REVISION] for one in (*same, *others)}) == 4

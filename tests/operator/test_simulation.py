@@ -142,7 +142,7 @@ def test_what_is_in_the_way_is_named_and_left_alone():
     site.settles("Waiting", "the claim data-shop-0 has no annotation rafka.io/cluster-id")
     site.delete("PersistentVolumeClaim", "data-shop-0")
     site.settles("Waiting", "the Secret certificates does not exist")
-    site.edit_cluster(tlsSecret=None)
+    site.edit_cluster(tlsSecret=None, tls=False)
     site.settles("Waiting", "the Service shop is not the operator's")
     site.delete("Service", "shop")
     site.settles()
@@ -155,6 +155,18 @@ def test_what_is_in_the_way_is_named_and_left_alone():
     site.delete("StatefulSet", "shop")
     site.edit_cluster(storage={"size": "20Gi"})
     site.settles()
+
+
+def test_only_a_new_cluster_must_choose_about_tls():
+    site = SimSite(1)
+    site.create_cluster(nodes=1, tls=None)
+    site.settles("Invalid", "set tlsSecret, or tls: false")
+    assert site.items("StatefulSet") == []
+    site.edit_cluster(tls=False)
+    site.settles()
+    site.edit_cluster(tls=None, image="rafka:2")
+    site.settles()
+    assert site.items("Pod")[0]["spec"]["containers"][0]["image"] == "rafka:2"
 
 
 def test_claims_lose_their_logins_only_when_asked():
