@@ -132,6 +132,7 @@ def _data_directory() -> str:
 def _with_stores(settings: dict[str, str], variables: Mapping[str, str]) -> dict[str, str]:
     """Add the key store and the trust store of the scripts, as far as the settings lack them."""
     # Bitnami's image requires client certificates by default, also with stores that the user has named.
+    # KAFKA_TLS_CLIENT_AUTH is part of the settings already, and wins.
     if any(variable.startswith(f"{BITNAMI}SSL_") for variable in variables):
         settings = {CLIENT_AUTH: "required"} | settings
     needs_key = not any(name.endswith(KEY_SETTINGS) for name in settings)

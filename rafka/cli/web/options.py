@@ -216,7 +216,7 @@ def check_exposure(site: "WebSite", access: "ClusterAccess", *, anonymous: bool)
 
     is_local = is_loopback(site.sock)
     if access.security.mechanism:
-        if not (is_local or site.tls or site.has_tls_proxy):
+        if not (is_local or anonymous or site.tls or site.has_tls_proxy):
             site.sock.close()
             raise click.UsageError(f"{UNENCRYPTED}: add --tls-cert FILE, or --tls-proxy if a proxy ends TLS")
     elif not anonymous and (access.security.uses_tls or not is_local):

@@ -62,8 +62,8 @@ OBSERVABILITY_ROWS: Final = (
         METRICS_PASSWORD,
         ConfigType.PASSWORD,
         None,
-        "The password for HTTP Basic authentication at /metrics. If unset, /metrics needs no "
-        "credentials. Rafka only.",
+        "The password for HTTP Basic authentication at /metrics. Beyond loopback, a broker with logins "
+        "needs it, or metrics.security.protocol=PLAINTEXT. Rafka only.",
         check=lambda text: None if text else "must not be empty",
     ),
     LAG_INTERVAL_ROW,
