@@ -258,8 +258,8 @@ class ManagedCluster:
                 ("spec", "restore", "at"), f"it is after the creation of this resource, {created}"
             )
         store = [f"--store={restore.store}"] if restore.store else []
-        expiry = {None: [], "keep": ["--keep-expired"], "drop": ["--allow-loss"]}[restore.expired]
-        return [f"--source={restore.source}", f"--at={iso(at_ms)}", *store, *expiry]
+        consent = {None: [], "keep": ["--keep-expired", "--allow-loss"], "drop": ["--allow-loss"]}
+        return [f"--source={restore.source}", f"--at={iso(at_ms)}", *store, *consent[restore.expired]]
 
     def _own_settings(self) -> dict[str, str]:
         """Return the settings that the operator controls, and that `spec.config` may not contain."""
