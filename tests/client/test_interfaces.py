@@ -11,7 +11,15 @@ import trio
 import rafka.testing
 from rafka.client import asynchronous, blocking, on_trio
 from rafka.client.consumer.callbacks import Assigned, Lost, Revoked
-from rafka.client.errors import BrokerError, ClientError, Closed, CommitFailed, NoOffset, TimedOut
+from rafka.client.errors import (
+    BrokerError,
+    ClientError,
+    Closed,
+    CommitFailed,
+    NoOffset,
+    RecordsDeleted,
+    TimedOut,
+)
 from rafka.client.offsets import TopicPartition
 from rafka.core.errors import ConfigError, ErrorCode
 from rafka.testing.waits import attempts
@@ -372,7 +380,7 @@ def test_seeking_pausing_and_the_bounds_of_partitions(interface, b):
 
 
 @pytest.mark.parametrize("reset", ["earliest", "latest", "none"])
-def test_an_offset_that_is_gone_is_reset_as_told(interface, b, reset, caplog):
+def test_an_offset_that_is_gone_is_reset_as_told(interface, b, reset):
     place = TopicPartition("one", 0)
 
     async def steps():
@@ -390,8 +398,9 @@ def test_an_offset_that_is_gone_is_reset_as_told(interface, b, reset, caplog):
                 with pytest.raises(NoOffset, match="one-0"):
                     await consumer.poll(PATIENCE)
                 return
+            with pytest.raises(RecordsDeleted, match="one-0 offsets 1 to 2"):
+                await consumer.poll(PATIENCE)
             assert [r.offset for r in await read(consumer, 2)] == [3, 4]
-            assert "one-0 offsets 1 to 2" in caplog.text
 
     interface.run(steps)
 
