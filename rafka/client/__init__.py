@@ -13,12 +13,13 @@ from rafka.client.exports import lazy_exports
 if TYPE_CHECKING:
     from rafka.client.admin import BROKER, GROUP
     from rafka.client.batches.reader import ConsumerBatch, ConsumerRecord
-    from rafka.client.blocking import Admin, Consumer, Producer, ShareConsumer, Worker
+    from rafka.client.blocking import Admin, Consumer, Producer, ShareConsumer, View, Worker
     from rafka.client.consumer.callbacks import Assigned, Lost, Revoked
     from rafka.client.drivers.factory import make_admin, make_consumer, make_producer, make_share_consumer
     from rafka.client.drivers.system import ClientEnvironment
     from rafka.client.errors import (
         AuthenticationFailed,
+        BadLookup,
         BrokerError,
         ClientError,
         Closed,
@@ -33,6 +34,7 @@ if TYPE_CHECKING:
         TransactionAborted,
         Unanswered,
         Unsupported,
+        ViewNotReadable,
     )
     from rafka.client.offsets import OffsetAndTimestamp, TopicPartition
     from rafka.client.producer.batches import BatchDelivery, Delivery
@@ -69,17 +71,22 @@ if TYPE_CHECKING:
     from rafka.client.security.settings import ClientSecurity
     from rafka.client.settings import EARLIEST, LATEST
     from rafka.client.share.records import ShareRecord
+    from rafka.client.view_reader.freshness import ViewFreshness
+    from rafka.client.view_reader.reader import ViewAnswer, ViewChange
 else:
     __getattr__ = lazy_exports(
         __name__,
         {
-            "blocking": "Admin Consumer Producer ShareConsumer Worker",
+            "blocking": "Admin Consumer Producer ShareConsumer View Worker",
             "consumer.callbacks": "Assigned Lost Revoked",
             "batches.reader": "ConsumerBatch ConsumerRecord",
             "drivers.factory": "make_admin make_consumer make_producer make_share_consumer",
             "drivers.system": "ClientEnvironment",
             "errors": "BrokerError ClientError Closed CommitFailed Fenced LogTruncated NoOffset RecordsDeleted "
-            "CommitUnknown TransactionAborted TimedOut Unanswered Unsupported AuthenticationFailed NotAuthorized",
+            "CommitUnknown TransactionAborted TimedOut Unanswered Unsupported AuthenticationFailed NotAuthorized "
+            "BadLookup ViewNotReadable",
+            "view_reader.freshness": "ViewFreshness",
+            "view_reader.reader": "ViewAnswer ViewChange",
             "security.settings": "ClientSecurity",
             "security.acls": "Acl AclFilter AclOperation AclPermission PatternType ResourceType",
             "offsets": "OffsetAndTimestamp TopicPartition",
@@ -116,6 +123,7 @@ __all__ = [
     "Admin",
     "Assigned",
     "AuthenticationFailed",
+    "BadLookup",
     "BatchDelivery",
     "BrokerAddress",
     "BrokerError",
@@ -169,6 +177,11 @@ __all__ = [
     "Unanswered",
     "UnhealthyPartition",
     "Unsupported",
+    "View",
+    "ViewAnswer",
+    "ViewChange",
+    "ViewFreshness",
+    "ViewNotReadable",
     "Worker",
     "make_admin",
     "make_consumer",

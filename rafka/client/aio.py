@@ -30,7 +30,7 @@ from rafka.client.settings import (
 )
 from rafka.core.types import Buffer
 
-__all__ = ["Admin", "Consumer", "Producer", "ShareConsumer"]
+__all__ = ["Admin", "Consumer", "Producer", "ShareConsumer", "View"]
 
 NEXT_AFTER_S = 2.0
 """The longest wait for one address of a host before the next is tried."""
@@ -105,6 +105,22 @@ class Admin(asynchronous.Admin):
     ) -> None:
         machine = make_admin(bootstrap, options, environment)
         super().__init__(machine, AsyncioDriver(machine, environment.now))
+
+
+class View(asynchronous.View):
+    """Looks up rows of the materialized view `name`. With `allow_stale`, it does so even if the view has failed."""
+
+    def __init__(
+        self,
+        bootstrap: str | Sequence[str],
+        name: str,
+        *,
+        allow_stale: bool = False,
+        environment: ClientEnvironment = SYSTEM,
+        **options: Unpack[ClientOptions],
+    ) -> None:
+        machine = make_admin(bootstrap, options, environment)
+        super().__init__(machine, AsyncioDriver(machine, environment.now), name, allow_stale=allow_stale)
 
 
 class AsyncioDriver(EventLoopDriver):

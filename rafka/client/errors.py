@@ -7,6 +7,7 @@ from rafka.core.errors import ErrorCode, RafkaError
 
 __all__ = [
     "AuthenticationFailed",
+    "BadLookup",
     "BrokerError",
     "BufferFull",
     "CertificateRejected",
@@ -25,6 +26,7 @@ __all__ = [
     "TransactionAborted",
     "Unanswered",
     "Unsupported",
+    "ViewNotReadable",
 ]
 
 RETRIABLE: Final = frozenset(
@@ -168,6 +170,14 @@ class RecordsDeleted(ClientError):
         )
         self.offsets = dict(offsets)
         """The deleted offsets of each partition."""
+
+
+class ViewNotReadable(ClientError):
+    """A view has failed, has never run, or is known to be wrong."""
+
+
+class BadLookup(ClientError):
+    """A look-up in a view names a column or a source that the view lacks, or a value of the wrong type."""
 
 
 class CommitFailed(ClientError):

@@ -64,7 +64,8 @@ def read_on_the_web(broker):
     with served(rest_app(ClusterAccess(broker.bootstrap))) as client:
         (view,) = client.get("/v3/clusters/-/views").json()["data"]
         first = client.get(view["rows"]["related"], params={"limit": 1})
-        assert first.text == '{"rows":[{"name":"ANN","total":20.00}],"total":2,"next":"[\\"ANN\\"]"}\n'
+        assert first.text.startswith('{"rows":[{"name":"ANN","total":20.00}],"total":2,"next":"[\\"ANN\\"]",')
+        assert (first.json()["state"], first.json()["failed_records"]) == ("running", 0)
         for parameters in ({"after": first.json()["next"]}, {"key": '["BOB"]'}):
             assert client.get(view["rows"]["related"], params=parameters).json()["rows"] == [
                 {"name": "BOB", "total": 19.9}

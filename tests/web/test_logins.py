@@ -21,7 +21,7 @@ from rafka.web import clients
 from rafka.web.clients import ClusterAccess
 from rafka.web.registry.app import registry_app
 from rafka.web.rest.app import rest_app
-from tests.cli.process import Background
+from tests.cli.process import Background, until
 from tests.web.console.support import console_of
 from tests.web.registry.support import code, ok
 from tests.web.support import served
@@ -96,11 +96,35 @@ def test_a_views_rows_need_read_on_its_topic(broker, access, http, user):
     name, password = auth = user(
         "viewer", "acl add --for {} read read-only", "acl add --for {} produce hidden"
     )
-    assert ok(http.get("/v3/clusters/-/views/read-only/rows", auth=auth))["total"] == 0
-    assert http.get("/v3/clusters/-/views/hidden/rows", auth=auth).status_code == 403
+    stale = {"allow_stale": "true"}
+    assert ok(http.get("/v3/clusters/-/views/read-only/rows", params=stale, auth=auth))["total"] == 0
+    assert http.get("/v3/clusters/-/views/hidden/rows", params=stale, auth=auth).status_code == 403
     with console_of(broker, access=access, needs_login=True) as login:
         page = login.press("Log in", user=name, password=password)
         assert [page.go(f"/views/{one}").status for one in ("read-only", "hidden")] == [200, 403]
+
+
+def test_a_view_whose_state_is_hidden_is_refused_until_the_named_rights_are_granted(
+    broker, config, http, user
+):
+    def as_admin(*words):
+        result = CliRunner().invoke(command, [*words, "--command-config", config])
+        assert result.exit_code == 0, result.output
+
+    def ask(auth, **parameters):
+        return http.get("/v3/clusters/-/views/totals/rows", params=parameters, auth=auth)
+
+    as_admin("produce", "sales", '{"who": "ann", "amount": 1}')
+    as_admin("sql", "CREATE MATERIALIZED VIEW totals AS SELECT who, sum(amount) FROM sales GROUP BY who")
+    reader = user("app", "acl add --for {} read totals")
+    assert (ask(reader).status_code, "Read on its catalogue" in ask(reader).text) == (403, True)
+    as_admin("acl", "add", "--for", "app", "read", "_rafka_views")
+    until(lambda: "Describe on the groups _rafka_view-totals-*" in ask(reader).text, "the catalogue is read")
+    assert ok(ask(reader, allow_stale="true"))["state"] == "unknown"
+    as_admin("acl", "add", "--for", "app", "describe", "group:_rafka_view-totals-", "--prefix")
+    until(lambda: "has not run yet" in ask(reader).text, "the state is seen")
+    # The index that the first user has filled gives nothing to a user who may only describe the topic.
+    assert ask(user("writer", "acl add --for {} produce totals"), allow_stale="true").status_code == 403
 
 
 def test_the_callers_acls_apply(http, user):

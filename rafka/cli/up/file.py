@@ -41,6 +41,8 @@ class BrokerTable:
     console: str | None = None
     registry: str | None = None
     """The address at which the broker serves a schema registry."""
+    http: str | None = None
+    """The address at which the broker serves the HTTP API."""
     secure: bool = False
     anonymous: bool = False
     """Allows addresses beyond loopback without `secure`."""

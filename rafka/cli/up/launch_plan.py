@@ -141,6 +141,8 @@ class LaunchPlan:
             self.environment["RAFKA_REGISTRY"] = f"http://{address}"
         if table.anonymous:
             arguments.append("--anonymous")
+        if table.http:
+            arguments += ["--http-listen", self._claim_address(table.http, "broker", "http")[0]]
         if table.secure:
             arguments.append("--secure")
             self.admin_file = self.state_dir / "data-secure" / "admin.properties"

@@ -7,6 +7,7 @@ from rafka.client.asynchronous.admin import Admin
 from rafka.client.asynchronous.base import CLOSE_S, RECORDS_PER_CHECKPOINT, AsyncClient, AsyncDriver
 from rafka.client.asynchronous.consumer import Consumer, ShareConsumer
 from rafka.client.asynchronous.producer import Producer
+from rafka.client.asynchronous.view import View
 
 __all__ = [
     "CLOSE_S",
@@ -17,4 +18,5 @@ __all__ = [
     "Consumer",
     "Producer",
     "ShareConsumer",
+    "View",
 ]

@@ -18,6 +18,7 @@ if TYPE_CHECKING:
     from rafka.client.blocking.base import CLOSE_S, BlockingClient
     from rafka.client.blocking.consumer import Consumer, ShareConsumer
     from rafka.client.blocking.producer import Producer
+    from rafka.client.blocking.view import View
     from rafka.client.blocking.worker import Worker
 else:
     __getattr__ = lazy_exports(
@@ -27,8 +28,9 @@ else:
             "base": "CLOSE_S BlockingClient",
             "consumer": "Consumer ShareConsumer",
             "producer": "Producer",
+            "view": "View",
             "worker": "Worker",
         },
     )
 
-__all__ = ["CLOSE_S", "Admin", "BlockingClient", "Consumer", "Producer", "ShareConsumer", "Worker"]
+__all__ = ["CLOSE_S", "Admin", "BlockingClient", "Consumer", "Producer", "ShareConsumer", "View", "Worker"]

@@ -43,6 +43,8 @@ class ViewStatus:
     """What has stopped the query, or else the error of its last dead letter."""
     is_hidden: bool = False
     """Whether the user may not see the query's group. The query then looks stopped."""
+    has_run: bool = False
+    """Whether a runner has started the query, as far as the user can see."""
     has_dead_letter: bool = False
     """Whether `error` comes from a dead letter. It may then quote a record."""
     lag: int | None = None
@@ -129,7 +131,8 @@ def _status(
         node = yield from find_coordinator(topology, view.application)
         group = yield from describe_any_group(node, view.application)
         state = _STATES_BY_GROUP.get(group.state.lower() if group else "empty", "running")
-        status = ViewStatus(view, state, lag=(yield from _lag(topology, node, view, usage)))
+        lag = yield from _lag(topology, node, view, usage)
+        status = ViewStatus(view, state, lag=lag, has_run=group is not None and group.state.lower() != "dead")
         if record := (yield from read_record(topology, view.application)):
             has_failed = record.state == "failed" or (record.state == "restarting" and state == "running")
             status = attrs.evolve(status, state="failed" if has_failed else state, error=record.error)

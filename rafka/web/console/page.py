@@ -21,6 +21,7 @@ from rafka.schemas.cache import ExpiringCache
 from rafka.web.console.rendering import TEMPLATES, sort_name, url
 from rafka.web.console.sessions import ConsoleAdmin, ConsoleSession, SessionStore, remember
 from rafka.web.console.settings import ConsoleSettings
+from rafka.web.views import OpenViews
 
 if TYPE_CHECKING:
     from rafka.schemas.client import AbstractRegistry
@@ -81,6 +82,7 @@ class ConsoleState:
     """The OpenID provider's discovery document, by issuer."""
     query_users: list[str | None] = attrs.Factory(list)
     """The user of each SQL query that is running."""
+    views: OpenViews = attrs.Factory(OpenViews)
 
 
 @attrs.define(repr=False)

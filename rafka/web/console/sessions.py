@@ -20,7 +20,6 @@ from rafka.client.errors import AuthenticationFailed
 from rafka.client.network.discovery import fetch_metadata
 from rafka.client.network.topology import Topology
 from rafka.client.script import Steps, call, persist
-from rafka.client.views import LatestRecords
 from rafka.core.api.metadata_response import MetadataResponse
 from rafka.core.errors import RafkaError
 from rafka.core.message import Message
@@ -108,8 +107,6 @@ class ConsoleSession:
     """The CSRF token that each form must send back."""
     notices: dict[str, str] = attrs.Factory(dict)
     """The messages that report completed changes, by the id in the redirect's link."""
-    view: LatestRecords | None = None
-    """The rows of the SQL view that the user last looked at."""
     rates: dict[tuple[str, str], RateHistory] = attrs.Factory(dict)
     """The measured write rates, by topic ("" for all) and time span."""
 

@@ -19,6 +19,7 @@ from rafka.web.registry.lending import LentRegistry
 from rafka.web.rest import v2
 from rafka.web.rest.call import RestCall
 from rafka.web.rest.routes import ROUTES, RestRoute, openapi
+from rafka.web.views import OpenViews
 
 
 def rest_app(
@@ -38,6 +39,7 @@ def rest_app(
     `has_subject_acls` that includes ACLs on single subjects.
     """
     pool = CallerPool(access, "rafka-http", allows_anonymous=allows_anonymous)
+    views = OpenViews()
 
     @asynccontextmanager
     async def lifespan(_app: Starlette) -> AsyncIterator[None]:
@@ -51,7 +53,8 @@ def rest_app(
                 await pool.close()
 
     async def answer(route: RestRoute, request: Request, caller: Caller) -> ASGIApp:
-        if route.query and (unknown := request.query_params.keys() - route.query.keys()):
+        is_open = any(schema["type"] == "object" for schema in route.query.values())  # OpenAPI's free form
+        if route.query and not is_open and (unknown := request.query_params.keys() - route.query.keys()):
             raise HttpError(400, f"There is no parameter {min(unknown)}: use {', '.join(route.query)}.")
         schemas: AbstractRegistry | None = registry
         if registry is not None and forwards_login and "authorization" in request.headers:
@@ -59,7 +62,7 @@ def rest_app(
         elif registry is not None and caller.login is not None and (registry.has_login or has_subject_acls):
             topic = request.path_params.get("topic_name", "")
             schemas = LentRegistry(registry, caller.rights, topic, by_subject=has_subject_acls)
-        result = await route.handler(await RestCall.begin(request, caller, schemas))
+        result = await route.handler(await RestCall.begin(request, caller, schemas, views))
         if isinstance(result, dict):
             return json_response(result, route.status)
         return Response(status_code=route.status) if result is None else result

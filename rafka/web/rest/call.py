@@ -19,6 +19,7 @@ from rafka.formats.json_fields import JsonObject
 from rafka.schemas.client import RECENT_S, AbstractRegistry
 from rafka.web.clients import Caller
 from rafka.web.json_api import integer
+from rafka.web.views import OpenViews
 
 R = TypeVar("R", bound=Message)
 ANY_CLUSTER = "-"
@@ -31,11 +32,14 @@ class RestCall:
     request: Request
     caller: Caller
     registry: AbstractRegistry | None
+    views: OpenViews
     metadata: MetadataResponse
     """The metadata of the brokers, and of the topic that the path names."""
 
     @classmethod
-    async def begin(cls, request: Request, caller: Caller, registry: AbstractRegistry | None) -> "RestCall":
+    async def begin(
+        cls, request: Request, caller: Caller, registry: AbstractRegistry | None, views: OpenViews
+    ) -> "RestCall":
         """Fetch the metadata with the caller's own client, and check the cluster and the topic in the path.
 
         The broker checks the caller's login when that client connects, so a wrong login makes the fetch fail.
@@ -52,7 +56,7 @@ class RestCall:
         metadata = await caller.admin.run(persist(once), "fetching metadata")
         if request.path_params.get("cluster_id") not in (None, ANY_CLUSTER, metadata.cluster_id):
             raise HttpError(404, f"This is the cluster {metadata.cluster_id}: use that id, or {ANY_CLUSTER}.")
-        return cls(request, caller, registry, metadata)
+        return cls(request, caller, registry, views, metadata)
 
     @property
     def topic(self) -> TopicDescription:

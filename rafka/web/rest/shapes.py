@@ -124,9 +124,17 @@ SHAPES: dict[str, JsonObject] = {
         "rows",
         "total",
         "next",
+        "state",
+        "lag",
+        "failed_records",
         rows=_array({"type": "object"}),
         total=_INT,
         next=_nullable(_TEXT),
+        state=_TEXT,
+        lag=_nullable(_LONG),
+        failed_records=_nullable(_LONG),
+        upstream=_array(_TEXT),
+        problem=_TEXT,
         divergence=_TEXT,
     ),
     **_resource(
@@ -263,8 +271,18 @@ SHAPES: dict[str, JsonObject] = {
 VIEW_QUERY: dict[str, JsonObject] = {
     "key": {
         **_TEXT,
-        "description": 'The values of GROUP BY as a JSON array, such as ["ann", 7] without spaces.',
+        "description": 'The values of the primary key as a JSON array, such as ["ann", 7].',
     },
+    "where": {
+        "type": "object",
+        "additionalProperties": _TEXT,
+        "description": "COLUMN=VALUE. For a column that is named like a parameter, write where.COLUMN=VALUE.",
+    },
+    "wait_for": {
+        **_TEXT,
+        "description": "A write to include: TOPIC:PARTITION:OFFSET, or a position in PostgreSQL's log.",
+    },
+    "allow_stale": {**_FLAG, "default": False, "description": "Answer even if the view has failed."},
     "after": {**_TEXT, "description": "The `next` of the page before."},
     "limit": _INT,
 }

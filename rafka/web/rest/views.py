@@ -3,22 +3,25 @@
 The topics are read with the caller's own login.
 """
 
-from rafka.client.reports.lineage.report import diverged_topics
+import re
+
+from rafka.client.errors import BadLookup, NotThere, Unsupported
 from rafka.client.script import persist
-from rafka.client.views import (
-    LatestRecords,
-    ViewLineage,
-    ViewTooLarge,
-    read_definitions,
-)
+from rafka.client.view_reader.reader import ViewLookup
+from rafka.client.view_reader.waiting import RecordPlace
+from rafka.client.views import read_definitions
 from rafka.formats.http_error import HttpError
 from rafka.formats.json_fields import JsonObject
-from rafka.formats.strict_json import JsonText, is_json
+from rafka.formats.strict_json import JsonText
 from rafka.net.compression import Compression
 from rafka.web.json_api import integer
 from rafka.web.rest.call import RestCall
+from rafka.web.rest.shapes import VIEW_QUERY
+from rafka.web.views import read_whole
 
 ROWS_DEFAULT, ROWS_MAX = 1000, 100_000
+_OPTIONS = VIEW_QUERY.keys() - {"where"}
+_RECORD_PLACE = re.compile(r"(.+):(\d{1,9}):(\d{1,18})", re.ASCII)
 
 
 async def list_views(call: RestCall) -> JsonObject:
@@ -44,32 +47,47 @@ async def list_views(call: RestCall) -> JsonObject:
 
 
 async def read_rows(call: RestCall) -> JsonObject:
-    """Get the committed rows of a materialized view, in the order of their keys."""
-    admin = call.caller.admin
+    """Get rows of a materialized view, in the order of their keys. A parameter with a column's name filters them."""
+    admin, name = call.caller.admin, call.name("topic_name")
     query = call.request.query_params
-    records = LatestRecords(call.name("topic_name"))
-    limit = integer(query.get("limit", str(ROWS_DEFAULT)), "limit", 1, ROWS_MAX)
-    try:
-        await admin.run(persist(lambda: records.refresh(admin.topology, Compression())), "reading a view")
-    except ViewTooLarge as error:
-        raise HttpError(413, f"{error}.") from None
-    keyed = sorted(
-        ((key.decode(errors="replace"), row) for (_, key), row in records.rows.items()),
-        key=lambda pair: pair[0],
+    if len(query.multi_items()) > len(query):
+        raise HttpError(400, "A parameter is repeated: give each once, and send one request for each value.")
+    if (allow_stale := query.get("allow_stale", "false")) not in ("true", "false"):
+        raise HttpError(400, "The parameter allow_stale is true or false.")
+    lookup = ViewLookup(
+        where={
+            column.removeprefix("where."): text for column, text in query.items() if column not in _OPTIONS
+        },
+        key=query["key"].encode(errors="replace") if "key" in query else None,
+        limit=integer(query.get("limit", str(ROWS_DEFAULT)), "limit", 1, ROWS_MAX),
+        after=query.get("after"),
+        takes_text=True,
     )
-    rows = [(key, row) for key, row in keyed if key > query.get("after", "") and key == query.get("key", key)]
-    page = rows[:limit]
-    if any(ViewLineage.of(row[2]) and (row[1] or b"").startswith(b"\0") for _, row in page):
-        raise HttpError(
-            406, f"The view {records.topic} has the format Avro: read it with a consumer or `rafka sql`."
+    reader = call.views.reader(admin, name)
+    try:
+        if write := query.get("wait_for"):
+            place = _RECORD_PLACE.fullmatch(write)
+            awaited = RecordPlace(place[1], int(place[2]), int(place[3])) if place else write
+            await admin.run(persist(lambda: reader.wait_for(admin.topology, awaited)), "waiting for the view")
+        follower = call.views.follower(admin, name)
+        answer = await read_whole(
+            admin,
+            lambda topology: reader.look_up(topology, follower, lookup, allow_stale=allow_stale == "true"),
         )
-    # Each row of a view has headers that name its sources, and a JSON value.
-    if not all(ViewLineage.of(row[2]) and is_json(row[1] or b"") for _, row in page):
-        raise HttpError(404, f"The topic {records.topic} is no view.")
-    diverged = await admin.run(persist(lambda: diverged_topics(admin.topology, Compression())), "the lineage")
+    except (BadLookup, NotThere, Unsupported) as error:
+        raise HttpError({BadLookup: 400, NotThere: 404}.get(type(error), 406), f"{error}.") from None
+    freshness = answer.freshness
+    notes = {
+        "upstream": list(freshness.upstream),
+        "problem": freshness.problem,
+        "divergence": freshness.divergence,
+    }
     return {
-        **({"divergence": diverged[records.topic]} if records.topic in diverged else {}),
-        "rows": [JsonText(row[1] or b"") for _, row in page],
-        "total": len(keyed),
-        "next": page[-1][0] if len(rows) > limit else None,
+        "rows": [JsonText(value) for value in answer.values],
+        "total": answer.total,
+        "next": answer.next,
+        "state": freshness.state,
+        "lag": freshness.lag,
+        "failed_records": freshness.failed_records,
+        **{field: note for field, note in notes.items() if note},
     }

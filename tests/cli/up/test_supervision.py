@@ -156,12 +156,12 @@ def test_a_failing_program_is_on_the_home_page_and_a_stubborn_one_is_killed(fold
 @pytest.mark.long
 def test_a_second_signal_kills_and_schemas_reach_the_local_registry(folder):
     text = PROJECT.replace('parent.sh"', 'parent.sh"\nstop_timeout = "1h"')
-    text += """[broker]\nregistry = "0"\n[schemas.events-value]\ntext = '"long"'"""
+    text += """[broker]\nregistry = "0"\nhttp = "0"\n[schemas.events-value]\ntext = '"long"'"""
     (folder / "rafka.toml").write_text(text)
     (folder / "parent.sh").write_text("trap 'echo asked' TERM; echo stubborn; while :; do sleep 1; done")
     with Up(folder) as up:
         assert "create schema events-value" in up.log
-        up.until(lambda: "stubborn" in up.log and "url=http://" in up.log)
+        up.until(lambda: "stubborn" in up.log and up.log.count("url=http://") == 2)
         up.process.terminate()
         up.until(lambda: "asked" in up.log)
         assert up.stop() == 0

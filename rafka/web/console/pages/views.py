@@ -2,30 +2,35 @@
 
 import asyncio
 from collections.abc import Callable
-from contextlib import suppress
 from functools import partial
 
+import attrs
 from starlette.responses import Response
 
-from rafka.client.errors import NotAuthorized
+from rafka.client.errors import NotThere
+from rafka.client.network.topology import Topology
 from rafka.client.reports.lineage.report import diverged_topics
 from rafka.client.reports.views import statuses_in_catalogs
+from rafka.client.script import Steps
+from rafka.client.view_reader.follower import TopicFollower
+from rafka.client.view_reader.freshness import UNKNOWN, ViewFreshness, ViewSurvey
 from rafka.client.views import (
-    LatestRecords,
     ViewDefinition,
     ViewTooLarge,
     read_catalog,
     read_catalogs,
-    read_definitions,
 )
+from rafka.core.record.reader import RecordRow
 from rafka.formats.strict_json import json_line
-from rafka.web.console.page import PageError, PageRequest
+from rafka.web.console.page import PageRequest, Pagination
 from rafka.web.console.records.content import may_hold
 from rafka.web.console.records.query import RecordQuery
 from rafka.web.console.records.scan import CODECS, PREVIEW_CHARS, RUN_RECORDS
+from rafka.web.views import read_whole
 
-VIEW_BYTES_MAX = 8 << 20
-"""The size limit of a view. Each session keeps the rows of the view that it last looked at in memory."""
+SEARCHED_BYTES_MAX = 8 << 20
+"""The largest view that can be searched and sorted, for which each request must decode and mask all its rows."""
+PAGE_ROWS = 50
 
 _Row = dict[str, object]
 
@@ -45,19 +50,25 @@ async def listing(page: PageRequest) -> Response:
 
 async def rows(page: PageRequest) -> Response:
     """Show a view's rows. They are masked before they are searched or sorted."""
-    name, session = page.text("topic"), page.session
-    # Take the rows out of the session, so that two concurrent requests do not refresh the same object.
-    records, session.view = session.view, None
-    if records is None or records.topic != name:
-        records = LatestRecords(name, VIEW_BYTES_MAX)
+    name = page.text("topic")
+    await page.topic()
+    reader = page.state.views.reader(page.admin, name)
     try:
-        await page.admin.perform(records.refresh, CODECS)
-    except ViewTooLarge as error:
-        raise PageError(f"{error}.", 413) from None
-    # The records are stored under pairs of a partition and a key, and are shown in the order of their keys.
-    by_key = sorted(records.rows, key=lambda partition_and_key: partition_and_key[1])
-    latest = [(partition, records.rows[partition, key]) for partition, key in by_key]
-    session.view = records
+        survey = await page.admin.perform(reader.survey, allow_stale=True)
+    except NotThere:  # another program keeps a table in the topic
+        survey = ViewSurvey(ViewFreshness(UNKNOWN))
+    view, freshness = survey.queries.get(name), survey.freshness
+    if freshness.state == UNKNOWN:
+        divergence = (await page.admin.perform(diverged_topics, CODECS)).get(name, "")
+        if divergence:
+            freshness = attrs.evolve(freshness, problem=f"these rows may be wrong, because {divergence}")
+    heading = {"query": _shown_query(page, view) if view else "", "freshness": freshness}
+    if freshness.problem and freshness.state != UNKNOWN and not page.text("allow_stale"):
+        return page.render("view.html", **heading, rows=None, is_paged=True)
+
+    follower = page.state.views.follower(page.admin, name)
+    read = partial(_latest_records, follower, view, page.number("page", 1, low=1))
+    latest, paged = await read_whole(page.admin, read)
     query = RecordQuery(page)
     view_rows: list[_Row] = []
     for partition, row in latest:
@@ -65,7 +76,6 @@ async def rows(page: PageRequest) -> Response:
         view_rows.append(value.data if isinstance(value.data, dict) else {"_value": value.text})
         if len(view_rows) % RUN_RECORDS == 0:
             await asyncio.sleep(0)
-    view = await _definition(page, name)
     declared_names = view.columns if view else ()
     seen_names = (column for row in view_rows for column in row)
     names = list(dict.fromkeys([*declared_names, *seen_names]))
@@ -75,22 +85,31 @@ async def rows(page: PageRequest) -> Response:
     orders: dict[str, Callable[[_Row], object]] = {headings[name]: partial(_rank, name) for name in names}
     return page.render(
         "view.html",
-        query=_shown_query(page, view) if view else "",
-        divergence=(await page.admin.perform(diverged_topics, CODECS)).get(name),
+        **heading,
+        is_paged=paged is not None,
         names=names,
         numbers=numbers,
         headings=["#" * (name in numbers) + headings[name] for name in names],
-        rows=page.listed(view_rows, lambda row: " ".join(map(_cell, row.values())), orders=orders),
+        rows=paged._replace(rows=view_rows) if paged else page.listed(view_rows, _text, PAGE_ROWS, orders),
         cell=_cell,
     )
 
 
-async def _definition(page: PageRequest, name: str) -> ViewDefinition | None:
-    with suppress(NotAuthorized):
-        return next(
-            (view for view in await page.admin.perform(read_definitions, CODECS) if view.name == name), None
-        )
-    return None
+def _latest_records(
+    follower: TopicFollower, view: ViewDefinition | None, page_number: int, topology: Topology
+) -> Steps[tuple[list[tuple[int, RecordRow]], Pagination[_Row] | None] | None]:
+    """Read on, and finally return all records. Of a large view, return one page, and its place among all rows."""
+    is_current = yield from follower.advance(topology, CODECS)
+    index = follower.index
+    if index.size_bytes <= SEARCHED_BYTES_MAX:
+        return (list(index.records()), None) if is_current else None
+    if view is None:
+        raise ViewTooLarge(f"{follower.topic} is large, and no view whose definition you may read: query it")
+    if not is_current:
+        return None
+    number = min(page_number, max(1, -(-index.row_count // PAGE_ROWS)))
+    start = (number - 1) * PAGE_ROWS
+    return list(index.records(start, PAGE_ROWS)), Pagination([], start, index.row_count, number)
 
 
 def _shown_query(page: PageRequest, view: ViewDefinition) -> str:
@@ -110,6 +129,10 @@ def _is_number(value: object) -> bool:
 def _cell(value: object) -> str:
     text = value if isinstance(value, str) else "NULL" if value is None else json_line(value, str)
     return text[:PREVIEW_CHARS]
+
+
+def _text(row: _Row) -> str:
+    return " ".join(map(_cell, row.values()))
 
 
 def _rank(name: str, row: _Row) -> tuple[float, str] | None:
