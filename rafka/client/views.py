@@ -134,6 +134,8 @@ class SourceSchemas:
     """The path of each field that has only been null, and was taken for text. "" stands for a list's elements."""
     declared: list[str] = attrs.Factory(list)
     """The fields whose types the user has chosen, which the next version of a view inherits."""
+    inferred: list[str] = attrs.Factory(list)
+    """The fields whose types were guessed from their values, and which widen for later ones."""
 
 
 @attrs.frozen
@@ -153,6 +155,10 @@ class ViewDetails:
     """Whether the query's rows can change or disappear."""
     traits: TableTraits | None = None
     """Those of the result's columns, for the queries that read them."""
+    is_translated: bool = False
+    """Whether the query that runs has its database's meaning (`sql/views/dialect`), as all do since 0.6.0."""
+    relies_on_keys: bool = False
+    """With `is_translated`: see `needs_source_keys`."""
     is_stored: bool = True
     """False if the record lacks the header. Nothing is then known of the rows' key, so they get no table header."""
 
@@ -161,10 +167,15 @@ class ViewDetails:
         """Return the details of a definition that has none."""
         return cls(query, 0, {}, is_stored=False)
 
-    def header(self) -> tuple[str, bytes]:
-        fields = attrs.asdict(
-            self, filter=lambda field, value: value or field.name not in ("traits", "guesses", "declared")
+    def needs_source_keys(self, running_query: str) -> bool:
+        """Return whether the query that runs is right only as long as its tables keep their keys."""
+        return (
+            self.relies_on_keys if self.is_translated else self.is_key_proven and running_query != self.query
         )
+
+    def header(self) -> tuple[str, bytes]:
+        optional = ("traits", "guesses", "declared", "inferred", "is_translated", "relies_on_keys")
+        fields = attrs.asdict(self, filter=lambda field, value: value or field.name not in optional)
         del fields["is_stored"]
         return DETAILS_HEADER, json.dumps(fields, default=sorted).encode()
 
@@ -200,7 +211,7 @@ class ViewDefinition:
     name: str
     is_view: bool
     query: str
-    """The query that runs. It may wrap the user's query, to give the records their primary key."""
+    """The query that runs. It may be a translation of the user's query, or wrap it to give the records their key."""
     application: str
     """The query's consumer group, which is also the prefix of its internal topics."""
     partitions: int

@@ -215,7 +215,7 @@ class ValueShape:
     def guesses(self) -> Iterator[list[str]]:
         """Yield the path to each position whose type no value or schema tells. "" stands for a list's elements.
 
-        A continuous query takes these for text, and watches for later values that contradict it (`guesses.py`).
+        A continuous query takes these for text, until a value tells (`guesses.py`).
         """
         if self._entry or self.is_declared_json or self._has_open_scale or self.sql() == "JSON":
             return

@@ -5,7 +5,6 @@ import re
 import duckdb
 
 EQUIVALENTS = {
-    "to_char": "strftime(x, '%Y-%m-%d %H:%M:%S') for a time, or printf('%.2f', x) for a number",
     "date_format": "strftime(x, '%Y-%m-%d %H:%M:%S')",
     "to_date": "strptime(x, '%d.%m.%Y')::DATE",
     "str_to_date": "strptime(x, '%d.%m.%Y')",
@@ -17,28 +16,21 @@ EQUIVALENTS = {
     "from_unixtime": "to_timestamp(x)",
     "convert_tz": "x AT TIME ZONE 'UTC' AT TIME ZONE 'Europe/Oslo'",
     "timestampdiff": "date_sub('day', earlier, later)",
-    **dict.fromkeys(("json_agg", "jsonb_agg", "json_arrayagg"), "to_json(list(x ORDER BY id))"),
+    "json_arrayagg": "json_agg(x ORDER BY id)",
     **dict.fromkeys(
         ("json_object_agg", "jsonb_object_agg", "json_objectagg"),
         "to_json(map(list(name ORDER BY name), list(x ORDER BY name)))",
     ),
-    **dict.fromkeys(("json_build_object", "jsonb_build_object"), "json_object('name', x)"),
-    **dict.fromkeys(("json_build_array", "jsonb_build_array"), "json_array(x, name)"),
     **dict.fromkeys(("json_array_elements", "jsonb_array_elements"), "unnest(x::JSON[])"),
     **dict.fromkeys(("json_array_elements_text", "jsonb_array_elements_text"), "unnest(x ->> '$[*]')"),
     **dict.fromkeys(("json_object_keys", "jsonb_object_keys"), "unnest(json_keys(x))"),
     **dict.fromkeys(("json_typeof", "jsonb_typeof"), "json_type(x)"),
     "jsonb_extract_path": "x -> '$.a.b'",
     **dict.fromkeys(("jsonb_extract_path_text", "json_unquote"), "x ->> '$.a.b'"),
-    **dict.fromkeys(("jsonb_array_length", "json_length"), "json_array_length(x)"),
+    "json_length": "json_array_length(x)",
     "jsonb_each": "json_each(x)",
     "jsonb_set": "json_merge_patch(x, json_object('name', id))",
-    "to_jsonb": "to_json(x)",
-    "@>": "json_contains(x, '{\"a\": 1}')",
-    "<@": "json_contains('{\"a\": 1}', x)",
-    "every": "bool_and(x)",
     "initcap": "upper(left(x, 1)) || lower(substr(x, 2)) for one word",
-    "btrim": "trim(x)",
     "regexp_match": "regexp_extract(x, '(a+)', 1)",
     "regexp_substr": "regexp_extract(x, 'a+')",
     "regexp_like": "regexp_matches(x, 'a+')",
@@ -55,12 +47,12 @@ _BY_MESSAGE = {
     "argument types 'to_timestamp(VARCHAR,": "In place of to_timestamp, write strptime(x, '%Y-%m-%d %H:%M')",
     "argument types '+(DATE, BIGINT)": "Cast the number of days to INTEGER",
     "argument types '-(DATE, BIGINT)": "Cast the number of days to INTEGER",
-    "Type with name jsonb does not exist": "In place of jsonb, write JSON",
+    "@>(JSON": "For JSON, write the pattern in quotes, as in x @> '{\"a\": 1}', or compare the fields with ->>",
     'syntax error at or near "#': "In place of #> and #>>, write x -> '$.a.b' and x ->> '$.a.b'",
     'syntax error at or near "?': "In place of the operator ?, write json_exists(x, 'name')",
 }
 """The advice for other errors, by a part of their messages."""
-_FUNCTION = re.compile(r"Function with name (\S+) does not exist|argument types '(@>|<@)\(")
+_FUNCTION = re.compile(r"Function with name (\S+) does not exist")
 
 
 def advice_for(error: BaseException) -> str:
@@ -68,6 +60,6 @@ def advice_for(error: BaseException) -> str:
     message = str(error)
     if isinstance(error, duckdb.BinderException) and "(BLOB" in message:
         return "\nTo read the bytes of a schema as base64, add --as-text bytes."
-    if (match := _FUNCTION.search(message)) and (name := (match[1] or match[2]).lower()) in EQUIVALENTS:
+    if (match := _FUNCTION.search(message)) and (name := match[1].lower()) in EQUIVALENTS:
         return f"\nIn place of {name}, write {EQUIVALENTS[name]}."
     return next((f"\n{advice}." for part, advice in _BY_MESSAGE.items() if part in message), "")

@@ -20,12 +20,22 @@ CREATE MACRO __digits(number) AS replace(split_part(number, 'e', 1), '.', '');
 CREATE MACRO __scale(number) AS
     length(split_part(split_part(number, 'e', 1), '.', 2)) - coalesce(try_cast(split_part(number, 'e', 2) AS INT), 0);
 CREATE MACRO __shifted(number, zeros) AS (__digits(number) || repeat('0', greatest(zeros, 0)))::HUGEINT;
+CREATE MACRO __rounded(dividend, divisor) AS (dividend + sign(dividend) * (abs(divisor) // 2)) // divisor;
+CREATE MACRO __long_division(dividend, divisor, zeros) AS [list_reduce(
+        list_transform(range(zeros), lambda __i: {whole: 0::HUGEINT, rest: 0::HUGEINT}),
+        lambda __q, __i: {whole: 10 * __q.whole + 10 * __q.rest // divisor, rest: 10 * __q.rest % divisor},
+        {whole: dividend // divisor, rest: dividend % divisor})]
+    .list_transform(lambda __q: __q.whole + __rounded(__q.rest, divisor))[1];
 CREATE MACRO __exact_quotient(dividend, divisor, places) AS [{a: dividend::VARCHAR, b: divisor::VARCHAR}]
     .list_transform(lambda __t: {a: __t.a, b: __t.b, shift: places + __scale(__t.b) - __scale(__t.a)})
-    .list_transform(lambda __t: {a: __shifted(__t.a, __t.shift), b: __shifted(__t.b, -__t.shift)})
+    .list_transform(lambda __t: {
+        a: __t.a, b: __shifted(__t.b, -__t.shift), shift: __t.shift,
+        zeros: least(__t.shift, 37 - length(ltrim(__digits(__t.a), '-0')))})
+    .list_transform(lambda __t: {
+        a: __shifted(__t.a, __t.zeros), b: __t.b, missing: __t.shift - greatest(__t.zeros, 0)})
     .list_transform(lambda __t: CASE
-        WHEN __t.b = 0 AND __t.a IS NOT NULL THEN error('exact_divide: division by zero')
-        ELSE (__t.a + sign(__t.a) * (abs(__t.b) // 2)) // __t.b END)[1]::DECIMAL(38, 0);
+        WHEN __t.missing > 0 THEN __long_division(__t.a, __t.b, __t.missing)
+        ELSE __rounded(__t.a, __t.b) END)[1]::DECIMAL(38, 0);
 CREATE MACRO __months(span) AS 12 * year(span) + month(span);
 CREATE MACRO __microseconds(span) AS (60 * hour(span) + minute(span)) * 60000000 + microsecond(span);
 CREATE MACRO __interval(months, days, microseconds) AS
@@ -33,6 +43,7 @@ CREATE MACRO __interval(months, days, microseconds) AS
 """
 """`__exact_quotient` is the rounded quotient times 10^places. A macro cannot see its operands' scales, so it reads them
 from their texts. The lambdas keep the operands from being repeated, which would multiply the size of nested calls.
+The zeros that do not fit behind the dividend in 128 bits are brought down one by one, as in a division by hand.
 """
 
 
@@ -57,7 +68,7 @@ def expand_exact_call(call: dict[str, Any], parse: Callable[[str], dict[str, Any
         raise RafkaError(usage)
     product = parse(f"__exact_quotient(0, 0, {places}) * {10**-places:.{places}f}")
     product["arguments"][0]["expression"]["arguments"][:2] = operands
-    _replace(call, product)
+    replace_node(call, product)
 
 
 def expand_interval_sum(call: dict[str, Any], parse: Callable[[str], dict[str, Any]]) -> None:
@@ -66,7 +77,7 @@ def expand_interval_sum(call: dict[str, Any], parse: Callable[[str], dict[str, A
     for part in total["arguments"]:
         part["expression"]["arguments"] = call["arguments"]
     total["arguments"] = [_aggregate(call, "sum", part) for part in total["arguments"]]
-    _replace(call, total)
+    replace_node(call, total)
 
 
 def named(function: str) -> dict[str, Any]:
@@ -79,7 +90,8 @@ def _aggregate(call: dict[str, Any], function: str, argument: dict[str, Any]) ->
     return {"name": "", "expression": call | named(function) | {"arguments": [argument], "alias": ""}}
 
 
-def _replace(call: dict[str, Any], expression: dict[str, Any]) -> None:
+def replace_node(call: dict[str, Any], expression: dict[str, Any]) -> None:
+    """Put an expression in the place of a call, under the call's alias."""
     expression["alias"] = call["alias"]
     call.clear()
     call.update(expression)

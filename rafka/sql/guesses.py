@@ -1,66 +1,113 @@
-"""The fields whose type a continuous query has guessed without evidence, and the watch for values that contradict it.
+"""Widens the column types that a continuous query has guessed from a sample of its records.
 
-A field that has only been null, or a list that has only been empty, is taken for text. Text holds any later value, so
-no record fails, but numbers would be compared as text: the maximum of 9 and 10 would be "9".
+An integer becomes a decimal, which keeps sums of amounts exact, and a float if a value has too many places for that.
+A *blank* is a position that has only been null, or the elements of a list that has only been empty. It is taken for
+text, and gets the type of its first other value: as texts, 9 would be greater than 10.
 """
 
-from collections.abc import Iterable, Iterator, Sequence
-from typing import Any, NamedTuple
+from collections.abc import Collection, Sequence
+from decimal import Decimal
+from typing import Any
 
-from rafka.sql.columns import SpelledValue
+from duckdb.sqltypes import DuckDBPyType
 
+from rafka.sql.carriers import parts_of
+from rafka.sql.columns import OPEN_SCALE, SpelledValue, quoted
 
-class TypeGuess(NamedTuple):
-    """A position in the records of a topic. In its `path`, "" stands for the elements of a list."""
-
-    topic: str
-    path: Sequence[str]
-
-    @property
-    def label(self) -> str:
-        return self.topic + "".join(f".{name}" if name else "[]" for name in self.path)
-
-    @property
-    def warning(self) -> str:
-        return (
-            f"{self.label} has had no value so far, and is taken for text, in which 9 is greater than 10:"
-            f" declare its type with --column {self.topic}.{self.path[0]}=TYPE"
-        )
-
-
-class GuessWatch:
-    """Looks for the first value of each guessed field that is no text.
-
-    It appends a sentence about each to `contradictions`, from which the application marks itself as diverged.
-    """
-
-    def __init__(self, guesses: Iterable[TypeGuess], contradictions: list[str]) -> None:
-        self._open = list(guesses)
-        self.fields = {guess.path[0] for guess in self._open}
-        """The top-level fields that have a guess in them."""
-        self._contradictions = contradictions
-
-    def check(self, field: str, values: Sequence[Any]) -> None:
-        """Look at some values of a top-level field."""
-        for guess in [guess for guess in self._open if guess.path[0] == field]:
-            found = (inner for value in values for inner in _values_at(value, guess.path[1:]))
-            if not all(map(_is_text, found)):
-                self._open = [other for other in self._open if other is not guess]
-                self._contradictions.append(
-                    f"{guess.label} was taken for text because it had no value, but now has one of another type"
-                )
+FieldPath = tuple[str, ...]
+"""The names that lead to a position inside a field. "" stands for the elements of a list."""
+_DECIMAL = f"DECIMAL(38,{OPEN_SCALE})"
+_INTEGER_LIMITS = {"BIGINT": 1 << 63, "HUGEINT": 1 << 127}
+_DECIMAL_LIMIT = 10 ** (38 - OPEN_SCALE)
+_WIDER_NUMBERS = {
+    "BIGINT": ("BIGINT", "HUGEINT", _DECIMAL),
+    "HUGEINT": ("HUGEINT",),
+    _DECIMAL: (_DECIMAL,),
+    "DOUBLE": (),
+}
+"""For each numeric type, those that are tried before DOUBLE."""
+_ALWAYS_HELD: dict[str, set[type]] = {"VARCHAR": {str}, "BOOLEAN": {bool}, "DOUBLE": {int, float, Decimal}}
 
 
-def _is_text(value: Any) -> bool:
-    return isinstance(value, str) or (isinstance(value, SpelledValue) and value.kind == "VARCHAR")
+class TypeGuess:
+    """The guessed type of a field, or of a position inside one."""
+
+    def __init__(self, kind: DuckDBPyType, blanks: Collection[FieldPath] = ()) -> None:
+        self.type_name = str(kind)
+        self._is_blank = () in blanks and self.type_name == "VARCHAR"
+        self._is_struct = kind.id == "struct"
+        parts = parts_of(kind) if kind.id in ("struct", "list") else []
+        self._parts = {
+            name: TypeGuess(inner, [path[1:] for path in blanks if path[:1] == (name,)])
+            for name, inner in (parts if self._is_struct else [("", inner) for _, inner in parts])
+        }
+
+    def holding(self, values: Sequence[Any]) -> str | None:
+        """Return a type that holds the values, which is the present one if possible, or None if there is none.
+
+        Of several values that need other types, only the first counts.
+        """
+        classes = set(map(type, values)) - {type(None)}
+        if classes <= _ALWAYS_HELD.get(self.type_name, set()):
+            return self.type_name
+        values = [value for value in values if value is not None]
+        if self._parts:
+            return self._nested(values) if classes == {dict if self._is_struct else list} else None
+        if classes == {int}:
+            values = [min(values), max(values)]
+        return next((kind for kind in map(self._scalar, values) if kind != self.type_name), self.type_name)
+
+    def _nested(self, values: Sequence[Any]) -> str | None:
+        if self._is_struct:
+            inner = {name: [value.get(name) for value in values] for name in self._parts}
+        else:
+            inner = {"": [element for value in values for element in value]}
+        kinds = {name: part.holding(inner[name]) for name, part in self._parts.items()}
+        if None in kinds.values():
+            return None
+        if all(kinds[name] == part.type_name for name, part in self._parts.items()):
+            return self.type_name
+        fields = ", ".join(f"{quoted(name)} {kind}" for name, kind in kinds.items())
+        return f"STRUCT({fields})" if self._is_struct else f"{kinds['']}[]"
+
+    def _scalar(self, value: Any) -> str | None:
+        if self.type_name in _WIDER_NUMBERS:
+            return _number_type(self.type_name, value)
+        if self.type_name == "BOOLEAN":
+            return self.type_name if isinstance(value, bool) else None
+        if not self._is_blank or isinstance(value, str):
+            return self.type_name
+        if isinstance(value, SpelledValue):
+            return value.kind
+        if isinstance(value, dict | list):
+            return "JSON"
+        return "BOOLEAN" if isinstance(value, bool) else _number_type("BIGINT", value) or self.type_name
 
 
-def _values_at(value: Any, path: Sequence[str]) -> Iterator[Any]:
-    """Yield the values other than null that a path leads to."""
-    if not path:
-        yield from () if value is None else (value,)
-    elif isinstance(value, dict):
-        yield from _values_at(value.get(path[0]), path[1:])
-    elif isinstance(value, list) and not path[0]:
-        for element in value:
-            yield from _values_at(element, path[1:])
+def _number_type(present: str, value: Any) -> str | None:
+    """Return the first numeric type from `present` on that holds a value, which may be a number in quotes."""
+    try:
+        number = Decimal(value.text if isinstance(value, SpelledValue) else str(value))
+    except ArithmeticError:
+        return None
+    if not number.is_finite():
+        return "DOUBLE"
+    places = decimal_places(number)
+    for kind in _WIDER_NUMBERS[present]:
+        limit = _INTEGER_LIMITS.get(kind, _DECIMAL_LIMIT)
+        if -limit < number < limit and places <= (OPEN_SCALE if kind == _DECIMAL else 0):
+            return kind
+    return "DOUBLE"
+
+
+def decimal_places(number: Any) -> int:
+    """Return how many decimal places a value needs, or 0 if it is no decimal."""
+    if not isinstance(number, str | Decimal):
+        return 0
+    try:
+        _, digits, exponent = Decimal(number).as_tuple()
+    except ArithmeticError:
+        return 0  # the cast reports it
+    if not isinstance(exponent, int) or not any(digits):
+        return 0
+    return -exponent - (len(digits) - len(bytes(digits).rstrip(b"\0")))

@@ -11,7 +11,7 @@ a sample, and `sources` and `source_schemas` return what was inferred from it.
 
 A query can read a topic as two tables: `changes(orders)` has a row for each record, and `latest(orders)` has each key's
 last record, its "current row". The plain name of a compacted topic means the second, and that of another topic the
-first. A continuous query reads a plain name as all records, unless it is that of a view.
+first.
 """
 
 import os
@@ -22,7 +22,7 @@ from difflib import get_close_matches
 from glob import glob
 from pathlib import Path
 from tempfile import TemporaryDirectory
-from typing import Any
+from typing import TYPE_CHECKING, Any
 
 import attrs
 import duckdb
@@ -38,6 +38,9 @@ from rafka.sql.results import QueryResult
 from rafka.sql.spool import SpoolFormat, TopicSpool
 from rafka.sql.statement import CHANGES, LATEST, MACROS, SqlStatement, topic_in
 from rafka.sql.typed_columns import cast_advice, try_literal_casts
+
+if TYPE_CHECKING:
+    from rafka.sql.views.dialect.translation import Translation
 
 THREAD_BYTES = 250_000_000
 """The memory that one of DuckDB's threads needs to read and sort, however little data there is."""
@@ -95,7 +98,8 @@ class TableChoices:
                 kind = source.columns[column]
                 # A definition need not list a declared type that neither a schema nor a value can have given.
                 is_declared = known and (
-                    field in known.declared or not (field in known.fields or _GUESSED.match(kind))
+                    field in known.declared
+                    or not (field in known.fields or field in known.inferred or _GUESSED.match(kind))
                 )
                 if is_declared and field not in chosen:
                     columns[f"{source.topic}.{field}"] = kind
@@ -122,6 +126,13 @@ def _topic_of(path: tuple[str, ...], topics: Collection[str]) -> str | None:
     return None
 
 
+def _unknown_policy(topic: str) -> RafkaError:
+    return RafkaError(
+        f"you lack DescribeConfigs on {topic}, so it is unknown whether it is compacted: query"
+        f" latest({quoted(topic)}) for the last record of each key, or changes({quoted(topic)}) for all records"
+    )
+
+
 class SqlSession:
     """One query and the spools of the topics that it reads. Call `choose_topics`, fill the spools, then get
     `result`.
@@ -137,6 +148,9 @@ class SqlSession:
         """The topic behind each table of the query, by the table's name in lower case."""
         self._is_compacted: dict[str, bool | None] = {}
         """Whether a topic's plain name means its current rows. None if the cluster does not say."""
+        self._views: Mapping[str, ViewDefinition] = {}
+        self._translated: tuple[object, SqlStatement, Translation] | None = None
+        """The last translation, after the tables that it was made for, and with the statement that it gives."""
 
     def topics_among(self, topics: Collection[str]) -> set[str]:
         """Return those of the topics that the query reads. Raises RafkaError."""
@@ -149,7 +163,7 @@ class SqlSession:
 
         `queries` are the continuous queries that the user knows, by the topics that they write.
         """
-        views = only_views(queries)
+        views = self._views = only_views(queries)
         for path in self.statement.tables:
             if topic := _topic_of(path, topics):
                 other = self.tables.setdefault(path[0].lower(), topic)
@@ -189,21 +203,21 @@ class SqlSession:
         """Raise RafkaError if the records in the spools do not say what the rows of a table are."""
         for table, topic in self.tables.items():
             spool = self.spools[topic]
-            all_records = f"changes({quoted(topic)})"
             if self._has_current_rows(table) and (split := spool.split_key(self._database)):
                 key, first, last = split
                 raise RafkaError(
                     f"{topic} has the key {key!r:.100} in the partitions {first} and {last}, as after partitions"
                     f" were added, so its current row is unknown: rebuild the program that writes it, or query"
-                    f" {all_records}"
+                    f" changes({quoted(topic)})"
                 )
-            is_unknown = table == topic_in(table) and self._is_compacted[topic] is None
-            # A compacted topic takes no records without a key.
-            if is_unknown and not spool.keyless and spool.has_outdated_records(self._database):
-                raise RafkaError(
-                    f"you lack DescribeConfigs on {topic}, so it is unknown whether it is compacted: query"
-                    f" latest({quoted(topic)}) for the last record of each key, or {all_records} for all records"
-                )
+            if self._is_ambiguous(table) and spool.has_outdated_records(self._database):
+                raise _unknown_policy(topic)
+
+    def _is_ambiguous(self, table: str) -> bool:
+        """Return whether a table's name may mean either kind of rows. A compacted topic takes no keyless record."""
+        topic = self.tables[table]
+        is_plain = table == topic_in(table)
+        return is_plain and self._is_compacted[topic] is None and not self.spools[topic].keyless
 
     def warnings(self) -> Iterator[tuple[str, str]]:
         """Yield warnings about data that the tables do not show faithfully, each after a name that identifies it."""
@@ -213,6 +227,14 @@ class SqlSession:
                 yield f"{about} {topic}", f"{topic} has {problem}"
             if spool.keyless and topic in keyed:
                 yield f"keyless {topic}", f"{topic} has records without a key, which latest() leaves out"
+
+    @property
+    def is_incomplete(self) -> bool:
+        """Whether the result may be wrong because of data that could not be read, which `warnings` names."""
+        return any(
+            self.spools[topic].lacks_used_data(is_latest=self._has_current_rows(table))
+            for table, topic in self.tables.items()
+        )
 
     @property
     def is_filter(self) -> bool:
@@ -227,10 +249,16 @@ class SqlSession:
         """Return each table with the types that it has now, for a continuous query.
 
         A JSON column becomes a struct only if it is `navigated`: the query reaches into it, as in `doc.total`.
+        Raises RafkaError.
         """
+        for table in filter(self._is_ambiguous, self.tables):
+            raise _unknown_policy(self.tables[table])
+        return self._sources()
+
+    def _sources(self) -> dict[str, ViewSource]:
         return {
             table: self.spools[topic].source(
-                topic, is_latest=bool(LATEST.fullmatch(table)), navigated=self.statement.navigated
+                topic, is_latest=self._has_current_rows(table), navigated=self.statement.navigated
             )
             for table, topic in self.tables.items()
         }
@@ -248,7 +276,7 @@ class SqlSession:
     def is_bound(self) -> bool:
         """Return whether the query is valid with the columns that are known so far."""
         try:
-            self.result()
+            self._relation()
         except (UnknownField, duckdb.BinderException):
             return False
         return True
@@ -263,7 +291,8 @@ class SqlSession:
             if isinstance(error, duckdb.Error) and self._cast_advice(error):
                 raise
             return  # the planner explains any other error
-        try_literal_casts(self._database, self.statement.text, self.tables)
+        statement = self._translated[1] if self._translated else self.statement
+        try_literal_casts(self._database, statement.text, self.tables)
 
     @contextmanager
     def advising_casts(self) -> Iterator[None]:
@@ -285,9 +314,15 @@ class SqlSession:
         return {name: kind for spool in self.spools.values() for name, kind in spool.typed_strings().items()}
 
     def result(self) -> QueryResult:
-        """Return the query's result over what the spools hold. It is computed as it is fetched."""
+        """Return the query's result over what the spools hold. It is computed as it is fetched.
+
+        Raises RafkaError if the query could mean something else in the database that its tables come from.
+        """
         strings = self._string_results() if self._typed_strings() else []
-        return QueryResult(self._database, self._relation(), strings)
+        relation = self._relation()
+        if self._translated:
+            self._translated[2].check()
+        return QueryResult(self._database, relation, strings)
 
     def _string_results(self) -> list[bool]:
         """Return for each result column whether it would be text without table headers, and so prints as a string."""
@@ -304,18 +339,40 @@ class SqlSession:
 
     def _bound(self, *, as_text: bool, has_untyped_nulls: bool) -> duckdb.DuckDBPyRelation:
         """Define each table as a view of its spool, and bind the query to those views. Raises UnknownField."""
+        selects = []
         for table, topic in self.tables.items():
             is_latest = self._has_current_rows(table)
             select = self.spools[topic].select(
-                has_untyped_nulls=has_untyped_nulls, is_latest=is_latest, as_text=as_text
+                has_untyped_nulls=has_untyped_nulls,
+                is_latest=is_latest,
+                as_text=as_text,
+                navigated=self.statement.navigated,
             )
             self._database.execute(f"CREATE OR REPLACE VIEW {quoted(table)} AS {select}")
+            selects.append(select)
         try:
-            return self.statement.bind()
+            return (self.statement if as_text else self._translated_statement(selects)).bind()
         except duckdb.BinderException as error:
             if any(phrase in str(error) for phrase in _UNKNOWN_FIELD):
                 raise UnknownField(str(error)) from None
             raise
+
+    def _translated_statement(self, selects: list[str]) -> SqlStatement:
+        """Return the query with its database's meaning, for the tables that `selects` define."""
+        schemas = self.source_schemas(self._views)
+        may_group_by_key = self.statement.has_group_by and any(known.key for known in schemas.values())
+        is_captured = any(known.traits for known in schemas.values())
+        if not (is_captured or may_group_by_key or self.statement.may_need_translation):
+            return self.statement
+        if not self._translated or self._translated[0] != (selects, schemas):
+            from rafka.sql.views.binder import SqlBinder  # these modules take long to import
+            from rafka.sql.views.dialect.translation import translate
+
+            sql = SqlBinder(self._database, self.statement.aggregates)
+            translation = translate(sql, self.statement, self._sources(), schemas, is_continuous=False)
+            statement = SqlStatement(self._database, translation.text) if translation.text else self.statement
+            self._translated = (selects, schemas), statement, translation
+        return self._translated[1]
 
     def has_reached_limit(self) -> bool:
         """Return whether more records could not add a row to the result."""

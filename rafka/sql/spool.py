@@ -217,8 +217,9 @@ class TopicSpool:
             if field in columns and field not in self._form.types
             for path in shape.guesses()
         ]
+        inferred = sorted(columns.keys() - fields - self._form.types.keys())
         return SourceSchemas(
-            sorted(fields), fingerprints, key, self._traits(), guesses, sorted(self._form.types)
+            sorted(fields), fingerprints, key, self._traits(), guesses, sorted(self._form.types), inferred
         )
 
     def add(self, partition: int, rows: Sequence[RecordRow]) -> None:
@@ -227,6 +228,8 @@ class TopicSpool:
         lines = in_halves(
             partial(self._usual_lines, partition), lambda row: encode(self._line(partition, row)), rows
         )
+        if self._key_fields is None and self._traits():  # all keys of a captured table have the same fields
+            self.learn([row for row in rows if row[1] is not None][:1])
         if lines:
             self._longest = max(self._longest, *map(len, lines))
             self.rows += len(lines)
@@ -369,6 +372,13 @@ class TopicSpool:
             if shape.is_mixed and name.lower() in self._mentioned:
                 yield f"mixed {name}", f"values of unlike types in {name}, which is {shape.sql()}"
 
+    def lacks_used_data(self, *, is_latest: bool) -> bool:
+        """Return whether the query uses the fields or the keys, and some of those could not be read."""
+        uses_fields = any(name.lower() in self._mentioned for name in self._fields())
+        uses_keys = is_latest or "_key" in self._mentioned
+        lacks_fields = self._losses["value"] or self._losses["object"]
+        return bool((uses_fields and lacks_fields) or (uses_keys and self._losses["key"]))
+
     def _built_in_names(self) -> list[str]:
         """Return the names of the built-in columns that the table shows, such as `_offset`."""
         is_shown = {
@@ -418,17 +428,22 @@ class TopicSpool:
                 columns[name] = "JSON"
             else:
                 columns[name] = self._shape.fields[field].sql(has_maps=True)
-        is_table = is_latest or self._form.is_view
-        return ViewSource(topic, columns, fields, self._form.key, is_table, conversions=self._conversions())
+        return ViewSource(topic, columns, fields, self._form.key, is_latest, conversions=self._conversions())
 
     def select(
-        self, *, has_untyped_nulls: bool = False, is_latest: bool = False, as_text: bool = False
+        self,
+        *,
+        has_untyped_nulls: bool = False,
+        is_latest: bool = False,
+        as_text: bool = False,
+        navigated: Container[str] = (),
     ) -> str:
         """Return the query for the table.
 
         A field that has only ever been null is VARCHAR, or an untyped NULL with `has_untyped_nulls`. With
         `is_latest`, the table has only the last record of each key. With `as_text`, the `typed_strings` are
         VARCHAR. A value that does not fit its column's type fails the query, but only if the query uses it.
+        `navigated` is as in `source`.
         """
         built_in = _OWN_COLUMNS | {"_key": f"CAST(line.k AS {KEY_TYPES[self._form.key]})"}
         columns = {name: built_in[name] for name in self._built_in_names()}
@@ -439,6 +454,8 @@ class TopicSpool:
                     columns[name] = _failing(f"line.e ->> {_pointer(field)}", columns[name])
             elif as_text and field in self._typed_strings:
                 columns[name] = _extraction(_pointer(field), "VARCHAR")
+            elif self._shape.fields[field].is_declared_json and name.lower() not in navigated:
+                columns[name] = _extraction(_pointer(field), "JSON")
             else:
                 kind = self._shape.fields[field].sql(_NULL if has_untyped_nulls else "VARCHAR")
                 columns[name] = _extraction(_pointer(field), kind)

@@ -11,6 +11,7 @@ import duckdb
 from rafka.core.errors import RafkaError
 from rafka.sql.equivalents import advice_for
 from rafka.sql.exact import EXACT_MACROS, expand_exact_call, expand_interval_sum, is_exact_call, named
+from rafka.sql.postgres_functions import TO_CHAR_MACRO, expand_postgres_call, is_postgres_call
 
 _HYPHENATED = re.compile(r"\b(?:from|join)\s+([\w.]+-[\w.-]+)", re.IGNORECASE)
 LATEST = re.compile(r"latest\((.+)\)")
@@ -18,7 +19,10 @@ LATEST = re.compile(r"latest\((.+)\)")
 CHANGES = re.compile(r"changes\((.+)\)")
 """The same for `changes(topic)`."""
 WATERMARK = "watermark"
-MACROS = f"CREATE MACRO {WATERMARK}(event_time) AS 'infinity'::TIMESTAMP; {EXACT_MACROS}"
+OWN_PREFIX = "duckdb"
+"""A call such as `duckdb.stddev(x)` means DuckDB's function, whatever the database's of that name does."""
+_TRANSLATED = frozenset({"/", "avg", "mean", "@>", "<@"})
+MACROS = f"CREATE MACRO {WATERMARK}(event_time) AS 'infinity'::TIMESTAMP; {EXACT_MACROS}; {TO_CHAR_MACRO}"
 """What each database needs to run Rafka's own functions. Once all records have been read, every window is complete."""
 _NESTED_FUNCTION = re.compile(r"unnest|len$|length$|list_|array_|struct_", re.IGNORECASE)
 _INTERVAL_SUM = "argument types 'sum(INTERVAL)'"
@@ -93,7 +97,7 @@ class SqlStatement:
                 "give one SELECT, DESCRIBE or SUMMARIZE, or a statement on views as `rafka sql --help` shows; "
                 "a PIVOT needs its values listed with IN"
             )
-        self.text = _without_end(text)
+        self.written_text = self.text = _without_end(text)
         self.root = tree["statements"][0]["node"]
         calls = [node for node in nodes_of(self.root) if node.get("type") == "TABLE_FUNCTION"]
         topic_calls = [
@@ -103,13 +107,15 @@ class SqlStatement:
         ]
         for call in topic_calls:
             _name_topic_call(call)
-        exact_calls = list(filter(is_exact_call, nodes_of(self.root)))
-        self._name_items(exact_calls)
-        for call in reversed(exact_calls):
-            expand_exact_call(call, self._parse_expression)
-        if (
-            topic_calls or exact_calls or not self.text
-        ):  # the tree has changed, so the text is made from it again
+        own_calls = [node for node in nodes_of(self.root) if is_exact_call(node) or is_postgres_call(node)]
+        self._name_items(own_calls)
+        for call in reversed(own_calls):
+            (expand_exact_call if is_exact_call(call) else expand_postgres_call)(call, self._parse_expression)
+        jsonb_types = [node for node in nodes_of(self.root) if node.get("type_name", "").lower() == "jsonb"]
+        for node in jsonb_types:
+            node.update(type_name="JSON", qualified_name={"path": ["JSON"]})
+        has_changed = topic_calls or own_calls or jsonb_types
+        if has_changed or not self.text:
             self.text = query_text(database, self.root)
         self._nodes = list(nodes_of(self.root))
         if any(node.get("show_type") == "SHOW_SPECIAL" for node in self._nodes):
@@ -189,6 +195,19 @@ class SqlStatement:
                 yield from self._tables(cte["value"], defined)
                 defined |= {cte["key"].lower()}
             yield from self._tables([child for name, child in tree.items() if name != "cte_map"], defined)
+
+    @cached_property
+    def may_need_translation(self) -> bool:
+        """Whether `views/dialect` could rewrite the query even if no table comes from a database or has a key."""
+        return any(
+            node.get("function_name", "").lower() in _TRANSLATED
+            or node.get("schema", "").lower() == OWN_PREFIX
+            for node in self._nodes
+        )
+
+    @property
+    def has_group_by(self) -> bool:
+        return any(node.get("group_expressions") for node in self._nodes)
 
     @cached_property
     def navigated(self) -> set[str]:

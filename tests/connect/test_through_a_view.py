@@ -101,8 +101,8 @@ class Pipeline:
         for program in self.programs.values():
             program.kill()
 
-    def _sql(self, statement):
-        return in_process("sql", statement, "--json", *self._sql_options)
+    def _sql(self, statement, *options):
+        return in_process("sql", statement, "--json", *options, *self._sql_options)
 
     def _write_file(self, name, **sections):
         lines = [f'name = "{unique()}"']
@@ -137,7 +137,10 @@ class Pipeline:
         topics = {placeholder: f"latest({table})" for placeholder, table in tables.items()}
         for query in queries:
             view, form = unique("v"), "FORMAT AVRO" if self._is_avro else ""
-            result = self._sql(f"CREATE MATERIALIZED VIEW {view} {form} AS {query.format(**topics)}")
+            statement = f"CREATE MATERIALIZED VIEW {view} {form} AS {query.format(**topics)}"
+            result = self._sql(statement)
+            if "COLLATE" in result.stderr:  # the texts of these tables compare alike in every collation
+                result = self._sql(statement, "--column", "s=VARCHAR")
             assert result.returncode == 0, f"{query}\n{result.stderr}"
             self.queries[view] = query.format(**tables)
             print(view, query)

@@ -41,15 +41,10 @@ class CachingPlanner:
                 view.has_sorted_state,
             )
         )
-        self.plans[key] = self.plans.pop(key, None) or self._plan(view)
+        self.plans[key] = self.plans.pop(key, None) or self._new_planner().topology(view)
         for least_recent in list(self.plans)[:-25]:
             del self.plans[least_recent]
-        topology, self.contradicted_guesses = self.plans[key]
-        return topology
-
-    def _plan(self, view):
-        planner = self._new_planner()
-        return planner.topology(view), planner.contradicted_guesses
+        return self.plans[key]
 
 
 @pytest.fixture(autouse=True)

@@ -9,7 +9,6 @@ from tools import (
     generate_configuration,
     generate_connector_settings,
     generate_metrics,
-    generate_sql_differences,
 )
 
 
@@ -22,7 +21,6 @@ from tools import (
         generate_configuration,
         generate_connector_settings,
         generate_metrics,
-        generate_sql_differences,
     ],
     ids=["apis", "client", "combinations", "settings", "connectors", "metrics", "sql"],
 )

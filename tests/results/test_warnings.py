@@ -17,7 +17,7 @@ def chain(shop):
     shop.topic("orders")
     shop.write("orders", {1: {"who": "ann", "amount": 20}})
     shop.pipeline("capture", shop.source.access | {"table": "orders"}, "orders")
-    shop.creation = shop.command("sql", f"CREATE {TOTALS}")
+    shop.command("sql", f"CREATE {TOTALS}")
     shop.pipeline("report", "totals", shop.report.access)
     return shop
 
@@ -91,8 +91,8 @@ def test_positions_and_definitions_can_follow_the_topics_of_a_backup(tmp_path):
         assert not is_backed_up("connect-clicks-offsets")
 
 
-def test_readers_are_warned_while_a_view_lacks_the_records_that_did_not_fit_a_guessed_type(chain):
-    assert "so far: orders.amount=BIGINT." in chain.creation.stderr
+def test_readers_are_warned_while_a_view_lacks_the_records_that_did_not_fit_a_declared_type(chain):
+    chain.sql("ALTER VIEW totals", "--column", "amount=BIGINT")
     chain.write("orders", {2: {"who": "ann", "amount": 19.99}})
     chain.enter_context(chain.run_views())
     wait_until(lambda: committed(chain.broker, "totals-failed"))
@@ -102,7 +102,7 @@ def test_readers_are_warned_while_a_view_lacks_the_records_that_did_not_fit_a_gu
     chain.command("health", code=1)
     chain.command("health", "--no-strict")
     chain.command("health", "--wait", "1")
-    chain.sql(f"CREATE OR REPLACE {TOTALS}")
+    chain.sql(f"CREATE OR REPLACE {TOTALS}", "--column", "amount=DOUBLE")
     wait_until(lambda: not chain.catalog.contents().replacements)
     wait_until(lambda: chain.sql("FROM totals") == [["ann", pytest.approx(39.99)]])
     assert chain.diverged() == []

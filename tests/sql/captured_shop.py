@@ -114,10 +114,6 @@ class CapturedShop:
                 "v", query, session.sources(), 2, {}, is_view=True, schemas=session.source_schemas({})
             )
 
-    def warnings(self, view):
-        planner = ViewPlanner(view.written_query, view.sources, 2, None, details=view.details)
-        return planner.check_dialect()[0]
-
     def view_rows(self, view):
         """Return the rows of a view that runs from its stored definition. It gets the changes in several batches."""
         view = ViewDefinition.decode(view.encode(), [view.details.header()])
@@ -133,10 +129,13 @@ class CapturedShop:
             assert not driver.dropped, driver.read("v-failed")[:1]
             return [_cells_of(line) for line in dict(driver.read("v", "text")).values() if line]
 
-    def one_time_rows(self, query):
+    def one_time_rows(self, query, *, is_translated=True):
+        """Return the rows of a one-time query. Without `is_translated`, they are DuckDB's own answer."""
         with self._session(query) as (_, session):
             for topic, spool in session.spools.items():
                 spool.add(0, self.records[topic])
+            if not is_translated:
+                session._translated_statement = lambda _: session.statement
             return [_cells_of(line) for page in session.result().json_pages() for line in page]
 
     def mismatch(self, query, rows):
@@ -144,12 +143,12 @@ class CapturedShop:
         self.cursor.execute(query)
         types = [column[1] for column in self.cursor.description]
         expected, found = (
-            Counter(tuple(map(self._comparable, row, types)) for row in side)
+            Counter(tuple(map(self.comparable, row, types)) for row in side)
             for side in (self.cursor.fetchall(), rows)
         )
         return None if expected == found else (list(expected - found)[:3], list(found - expected)[:3])
 
-    def _comparable(self, cell, type_code):
+    def comparable(self, cell, type_code):
         if cell is None:
             return None
         if type_code in self.number_types:

@@ -1,7 +1,10 @@
-"""PostgreSQL and MySQL are the judges: a view over captured tables gives their answer, or CREATE warns."""
+"""PostgreSQL and MySQL are the judges: a view over captured tables gives their answer, or is refused."""
+
+import re
 
 import pytest
 
+from rafka.core.errors import RafkaError
 from rafka.formats.column_traits import MYSQL, POSTGRES
 from rafka.sql.views.dialect.differences import Difference
 from tests.sql.captured_shop import PostgresShop, mysql_shop, postgres_shop
@@ -36,9 +39,8 @@ def whole(query):
 
 
 def assert_same_answer(shop, query, original=None):
-    """Assert that a query gets no warning, and that as a view and run once it gives the database's answer."""
+    """Assert that a query gives the database's answer, both as a view and run once."""
     view = shop.define(query)
-    assert list(map(str, shop.warnings(view))) == [], query
     assert shop.mismatch(original or query, shop.view_rows(view)) is None, query
     assert shop.mismatch(original or query, shop.one_time_rows(query)) is None, query
 
@@ -50,24 +52,27 @@ def assert_same_answer(shop, query, original=None):
         long=[*((POSTGRES, seed) for seed in range(3, 300)), *((MYSQL, seed) for seed in range(80))],
     ),
 )
-def test_a_generated_query_gives_the_answer_of_the_database_or_a_warning(request, database, seed):
+def test_a_generated_query_gives_the_answer_of_the_database_or_is_refused(request, database, seed):
     shop = request.getfixturevalue(database)
     query = QueryGenerator(seed, database).query()
-    view = shop.define(query)
-    if not shop.warnings(view):
-        assert shop.mismatch(query, shop.view_rows(view)) is None, query
-        assert shop.mismatch(query, shop.one_time_rows(query)) is None, query
+    try:
+        shop.define(query)
+    except RafkaError as error:
+        assert "could give another answer" in str(error), query
+    else:
+        assert_same_answer(shop, query)
 
 
 def per_customer(aggregate):
     return f"SELECT customer, {aggregate} AS x FROM orders GROUP BY customer"
 
 
-_CENTS = "round(total / 1.2, 2)", "exact_divide(total, 1.2, 2)"
+REPAIRED = "repaired"
+_CENTS = "round(total / 1.2, 2)", REPAIRED
 _PER_PAIR = "SELECT id - id % 2 AS pair, {} AS x FROM orders GROUP BY 1"
-_AVERAGE = _PER_PAIR.format("round(avg(total), 2)"), _PER_PAIR.format("exact_avg(total, 2)")
+_AVERAGE = _PER_PAIR.format("round(avg(total), 2)"), REPAIRED
 _BY_STAGE = "ORDER BY status NULLS LAST", "ORDER BY list_position(['new', 'paid', 'done'], status) NULLS LAST"
-_ESCAPED = r"WHERE code LIKE 'a\_b'", r"WHERE code LIKE 'a\_b' ESCAPE '\'"
+_ESCAPED = r"WHERE code LIKE 'a\_b'", REPAIRED
 _WITH_ARRAYS = "SELECT id FROM (SELECT id, CASE WHEN is_gift THEN ARRAY[1, 2] END AS ids FROM orders) t WHERE"
 EXAMPLES = {
     Difference.DECIMAL_DIVISION: {POSTGRES: _CENTS, MYSQL: _CENTS},
@@ -80,17 +85,25 @@ EXAMPLES = {
         )
     },
     Difference.INTEGER_DIVISION: {POSTGRES: ("stock / 6", "stock // 6")},
-    Difference.FOUR_PLACES: {MYSQL: ("stock / 6", "exact_divide(stock, 6, 4)")},
-    Difference.ZERO_DIVISOR: {MYSQL: ("WHERE 1 / weight > 1", "WHERE 1 / nullif(weight, 0) > 1")},
-    Difference.BARE_DECIMAL: {POSTGRES: ("rate::numeric", "rate::DECIMAL(38, 9)")},
-    Difference.ROUNDED_FLOAT: dict.fromkeys((POSTGRES, MYSQL), ("round(weight)", "round_even(weight, 0)")),
-    Difference.FLOAT32: {POSTGRES: ("ratio = 0.1", "ratio::REAL::DOUBLE = 0.1")},
-    Difference.FLOAT_CAST: {POSTGRES: ("total::float + 10000000", "total::DOUBLE + 10000000")},
-    Difference.NULLS_DESCENDING: {POSTGRES: ("ORDER BY total DESC", "ORDER BY total DESC NULLS FIRST")},
-    Difference.NULLS_ASCENDING: {MYSQL: ("ORDER BY total", "ORDER BY total NULLS FIRST")},
-    Difference.NULL_ARGUMENT: {
-        MYSQL: ("greatest(stock, 1)", "CASE WHEN stock IS NOT NULL THEN greatest(coalesce(stock, 0), 1) END")
+    Difference.LONG_PRODUCT: {
+        POSTGRES: ("round((total / 4) * (total / 2), 2)", "round(round(total / 4, 8) * (total / 2), 2)")
     },
+    Difference.UNCOMPARED: {MYSQL: ("ascii(note)", None)},
+    Difference.DEVIATION: {MYSQL: (per_customer("variance(quantity)"), per_customer("var_pop(quantity)"))},
+    Difference.FIRST_MATCH: {
+        MYSQL: ("regexp_replace(code, '[a-z]', '')", "duckdb.regexp_replace(code, '[a-z]', '', 'g')")
+    },
+    Difference.ZERO_DIVISOR: {MYSQL: ("WHERE 1 / weight > 1", REPAIRED)},
+    Difference.BARE_DECIMAL: {
+        POSTGRES: ("rate::numeric", REPAIRED),
+        MYSQL: ("CAST(total AS decimal)", REPAIRED),
+    },
+    Difference.ROUNDED_FLOAT: dict.fromkeys((POSTGRES, MYSQL), ("round(weight)", REPAIRED)),
+    Difference.FLOAT32: {POSTGRES: ("ratio = 0.1", "ratio::REAL::DOUBLE = 0.1")},
+    Difference.FLOAT_CAST: {POSTGRES: ("total::float + 10000000", REPAIRED)},
+    Difference.NULLS_DESCENDING: {POSTGRES: ("ORDER BY total DESC", REPAIRED)},
+    Difference.NULLS_ASCENDING: {MYSQL: ("ORDER BY total", REPAIRED)},
+    Difference.NULL_ARGUMENT: {MYSQL: ("greatest(stock, 1)", REPAIRED)},
     Difference.NULL_ARRAY: {
         POSTGRES: (f"{_WITH_ARRAYS} id <> ALL (ids)", f"{_WITH_ARRAYS} ids IS NOT NULL AND id <> ALL (ids)")
     },
@@ -100,10 +113,10 @@ EXAMPLES = {
     Difference.ENUM_ORDER: {POSTGRES: _BY_STAGE},
     Difference.COLLATION: {POSTGRES: ("WHERE note < 'c'", "WHERE note COLLATE en < 'c'")},
     Difference.LETTER_CASE: {
-        POSTGRES: ("WHERE email = 'ann@x.org'", "WHERE lower(email) = 'ann@x.org'"),
+        POSTGRES: ("WHERE email = 'ann@x.org'", REPAIRED),
         MYSQL: ("WHERE note = 'emile'", "WHERE strip_accents(lower(note)) = 'emile'"),
     },
-    Difference.TRAILING_SPACES: {MYSQL: ("WHERE label = 'Oslo'", "WHERE rtrim(label) = 'Oslo'")},
+    Difference.TRAILING_SPACES: {MYSQL: ("WHERE label = 'Oslo'", REPAIRED)},
     Difference.PADDING: {
         POSTGRES: (
             "WHERE tier <> 'silver' AND tier LIKE '%d %'",
@@ -124,15 +137,15 @@ EXAMPLES = {
         POSTGRES: ("(string_to_array(code, 's'))[1]", "(string_to_array(nullif(code, ''), 's'))[1]")
     },
     Difference.TEXT_LENGTH: {POSTGRES: ("note::varchar(3)", "left(note, 3)")},
-    Difference.SHARP_S: {MYSQL: ("upper(note)", "replace(upper(note), 'ẞ', 'ß')")},
-    Difference.ASCII_CASE: {POSTGRES: ("lower(code)", "translate(code, 'COS', 'cos')")},
+    Difference.SHARP_S: {MYSQL: ("upper(note)", REPAIRED)},
+    Difference.ASCII_CASE: {POSTGRES: ("lower(code)", REPAIRED)},
     Difference.LIKE_ESCAPE: {POSTGRES: _ESCAPED, MYSQL: _ESCAPED},
     Difference.SIMILAR_TO: {POSTGRES: ("WHERE code SIMILAR TO 'O%'", "WHERE regexp_full_match(code, 'O.*')")},
     Difference.NEGATIVE_START: {POSTGRES: ("substr(code, -2)", "substr(code, greatest(-2, 1))")},
     Difference.SECONDS: {
         POSTGRES: (
             "extract(second FROM placed)",
-            "exact_divide(extract(microseconds FROM placed), 1000000, 6)",
+            REPAIRED,
         )
     },
     Difference.INTERVAL_FRACTION: {POSTGRES: ("SELECT avg(prep) AS x FROM orders", None)},
@@ -142,8 +155,12 @@ EXAMPLES = {
     Difference.WEEK: {MYSQL: ("dayofweek(due)", "isodow(due) % 7 + 1")},
     Difference.OPERATOR: {MYSQL: ("quantity ^ 2", "xor(quantity, 2)")},
 }
-"""For each difference and database, a query that differs, and the same query with the remedy of the warning."""
-_QUICK = [(Difference.DECIMAL_DIVISION, POSTGRES), (Difference.DECIMAL_AVERAGE, POSTGRES)]
+"""For each difference and database, a query that differs in DuckDB, and REPAIRED or the remedy of its refusal."""
+_QUICK = [
+    (Difference.INTEGER_DIVISION, POSTGRES),
+    (Difference.DECIMAL_DIVISION, POSTGRES),
+    (Difference.DECIMAL_AVERAGE, POSTGRES),
+]
 
 
 def test_each_known_difference_has_an_example():
@@ -158,11 +175,17 @@ def test_each_known_difference_has_an_example():
     ),
     ids=lambda value: getattr(value, "name", value),
 )
-def test_a_known_difference_is_real_and_its_remedy_works(request, difference, database):
+def test_a_known_difference_is_repaired_or_refused_with_a_remedy(request, difference, database):
     shop = request.getfixturevalue(database)
     query, remedy = EXAMPLES[difference][database]
-    assert [warning.difference for warning in shop.warnings(shop.define(whole(query)))] == [difference]
-    assert shop.mismatch(whole(query), shop.one_time_rows(whole(query)))
+    if difference is not Difference.LONG_PRODUCT:  # only the repair of a quotient causes that one
+        assert shop.mismatch(whole(query), shop.one_time_rows(whole(query), is_translated=False))
+    if remedy == REPAIRED:
+        assert_same_answer(shop, whole(query))
+        return
+    for run in (shop.define, shop.one_time_rows):
+        with pytest.raises(RafkaError, match=re.escape(difference.remedy)):
+            run(whole(query))
     if remedy:
         assert_same_answer(shop, whole(remedy), original=whole(query))
 
@@ -193,8 +216,6 @@ def test_a_known_difference_is_real_and_its_remedy_works(request, difference, da
                     "ORDER BY prep, tier IS NULL, code",
                     "SELECT customer, count(*) AS n FROM orders GROUP BY 1 ORDER BY n DESC, 1 LIMIT 5",
                     "SELECT customer, sum(quantity) AS n FROM orders GROUP BY 1 ORDER BY 2 DESC, 1 LIMIT 5",
-                    "SELECT DISTINCT ON (note) note, id FROM orders ORDER BY note, id DESC",
-                    "SELECT id, note FROM orders ORDER BY note DESC",
                     "SELECT status, tier, note, address, count(*) AS n FROM orders GROUP BY 1, 2, 3, 4",
                     "WITH t AS (SELECT id, prep AS span FROM orders) SELECT id FROM t WHERE span = '2 days'",
                     "SELECT id, sum(placed - TIMESTAMP '2026-01-01') OVER (PARTITION BY quantity) AS x FROM orders",
@@ -205,20 +226,97 @@ def test_a_known_difference_is_real_and_its_remedy_works(request, difference, da
                     "substr(note, strpos(note, 's') + 1) || quantity || total",
                 )
             ),
+            (MYSQL, "stock / 6"),
+            (MYSQL, "total / stock"),
+            (MYSQL, per_customer("avg(quantity)")),
             (MYSQL, "SELECT status, code, count(*) AS n, sum(total) AS total FROM orders GROUP BY 1, 2"),
             (MYSQL, "WHERE code >= 'Oslo' ORDER BY quantity, total DESC"),
             (MYSQL, "concat(id, '-', quantity, char_length(coalesce(note, '')))"),
         ],
     ),
 )
-def test_a_query_that_cannot_differ_gets_no_warning(request, database, query):
+def test_a_query_that_cannot_differ_is_accepted(request, database, query):
     assert_same_answer(request.getfixturevalue(database), whole(query))
+
+
+_TIMES = (
+    "YYYY-MM", "yyyy-mm-dd hh24:mi:ss.ms US", 'IYYY-"W"IW-ID', "FMMonth FMDD, YY", "Dy DD MON HH12:MI am",
+    "Day|Month|DDD %", 'YYYY-"Q"Q',
+)  # fmt: skip
+_AMOUNTS = ("FM999,990.00", "999.99", "FM9,999.00", "9,999", "0000", "FM90.0", "99")
+_PATTERNS = ('{"size": 9}', '{"size": 9.0, "kind": "box"}', '{"size": "9"}', "{}", '"box"', "9")
+_NESTED = """'{"a": [1, {"b": null, "c": [true, "x"]}], "d": {"size": 9}}'::jsonb"""
+_IN_NESTED = (
+    '{"a": [{"c": ["x"]}, 1]}',
+    '{"a": 1}',
+    '{"size": 9}',
+    '{"a": [{"b": null}]}',
+    '{"e": null}',
+    "[]",
+)
+
+
+@LONG
+@pytest.mark.parametrize(
+    "query",
+    [
+        "SELECT c.id, c.name, count(*) AS n FROM customers c JOIN orders o ON o.customer = c.id GROUP BY c.id",
+        "SELECT id, lower(level), score * count(*) FROM customers GROUP BY 1 HAVING credit > 2 ORDER BY credit, id LIMIT 9",
+        "SELECT customer, jsonb_agg(jsonb_build_object('id', id, 'total', total, 'doc', doc) ORDER BY id) FROM orders GROUP BY 1",
+        "SELECT customer, jsonb_array_length(jsonb_agg(note)), every(is_gift) FROM orders GROUP BY 1",
+        'SELECT id FROM customers ORDER BY name COLLATE "C" DESC, id LIMIT 9',
+        "SELECT id, round(1000000000 * total / avg(total) OVER (), 2) FROM orders",
+        "SELECT customer, round(100.0 * count(*) FILTER (WHERE is_gift) / count(*), 1) FROM orders GROUP BY 1",
+        "SELECT customer, round(avg(quantity), 2), round(sum(weight)::numeric / 8, 2) FROM orders GROUP BY 1",
+        "WITH t AS (SELECT total / 8 AS part FROM orders) SELECT round(sum(a.part), 2) FROM t a JOIN t b USING (part)",
+        "WHERE code ILIKE 'é%' OR code NOT ILIKE '%o\\_%' AND email IN ('BOB@x.org')",
+        "SELECT id, " + ", ".join(f"to_char(placed, '{pattern}')" for pattern in _TIMES) + " FROM orders",
+        *(
+            "SELECT id, "
+            + ", ".join(f"to_char({number}, '{pattern}')" for pattern in _AMOUNTS)
+            + " FROM orders"
+            for number in ("total * stock", "rate", "weight", "stock")
+        ),
+        "SELECT id, " + ", ".join(f"doc @> '{pattern}'" for pattern in _PATTERNS) + " FROM orders",
+        "SELECT id, "
+        + ", ".join(f"'{pattern}'::jsonb <@ {_NESTED}" for pattern in _IN_NESTED)
+        + " FROM orders",
+    ],
+)
+def test_the_everyday_sql_of_postgresql_runs_unchanged(postgres, query):
+    assert_same_answer(postgres, whole(query))
+
+
+@LONG
+def test_a_view_sorts_in_the_language_that_its_query_names(postgres):
+    query = "SELECT id FROM customers ORDER BY name{}, id LIMIT 15"
+    assert_same_answer(postgres, query.format(" COLLATE en"), original=query.format(""))
+
+
+@LONG
+@pytest.mark.parametrize(
+    "query",
+    [
+        "SELECT DISTINCT ON (note) note, id FROM orders ORDER BY note, id DESC",
+        "SELECT id, note FROM orders ORDER BY note DESC",
+    ],
+)
+def test_the_order_of_all_rows_matters_only_in_a_one_time_query(postgres, query):
+    assert postgres.mismatch(query, postgres.view_rows(postgres.define(query))) is None
+    with pytest.raises(RafkaError, match="COLLATE"):
+        postgres.one_time_rows(query)
+
+
+def test_a_view_is_keyed_by_what_it_groups_by(postgres):
+    for query, key in (
+        ("SELECT DISTINCT ON (customer) customer, id FROM orders ORDER BY customer, id DESC", ["customer"]),
+        ("SELECT id, total, count(*) FROM orders GROUP BY id", ["id"]),
+    ):
+        assert postgres.define(query).primary_key == key
+    with pytest.raises(RafkaError, match="must appear in the GROUP BY"):
+        postgres.define("SELECT customer, total FROM orders GROUP BY customer")
 
 
 @LONG
 def test_a_view_that_copies_every_column_has_the_rows_of_the_table(postgres):
-    """A one-time query is not compared: it reads a JSON column as a struct, in which a missing key is null."""
-    query = f"SELECT {', '.join(PostgresShop.tables['orders'])} FROM orders"
-    view = postgres.define(query)
-    assert postgres.warnings(view) == []
-    assert postgres.mismatch(query, postgres.view_rows(view)) is None
+    assert_same_answer(postgres, f"SELECT {', '.join(PostgresShop.tables['orders'])} FROM orders")

@@ -34,6 +34,25 @@ def test_a_quotient_is_rounded_once_with_halves_away_from_zero(places):
     ]
 
 
+def test_decimals_are_divided_and_averaged_exactly_under_their_written_names():
+    query = "SELECT round(2.01 / 2, 2), avg(x), 7 / 2 FROM (VALUES (1.01), (1.02)) t(x)"
+    assert rows_of("SELECT rank() OVER (ORDER BY x / 3) FROM (VALUES (1.5)) t(x)") == [["1"]]
+    assert rows_of(query) == [["1.01", "1.0150000000000000", "3.5"]]
+    with sql_session(query, THREAD_BYTES) as session:
+        assert session.result().names == ["round((2.01 / 2), 2)", "avg(x)", "(7 / 2)"]
+
+
+def test_a_long_dividend_is_divided_by_a_quotient():
+    random, context = Random(0), Context(prec=80, rounding=ROUND_HALF_UP)
+    pairs = [
+        [context.scaleb(random.randrange(-(10**digits), 10**digits), -16) for digits in (34, 30)]
+        for _ in range(50)
+    ]
+    values = ", ".join(f"('{a}'::DECIMAL(38, 16), '{b}'::DECIMAL(38, 16))" for a, b in pairs)
+    found = [Decimal(text) for (text,) in rows_of(f"SELECT a / b FROM (VALUES {values}) t(a, b)")]
+    assert found == [context.quantize(context.divide(a, b), Decimal("1e-16")) for a, b in pairs]
+
+
 def test_an_exact_average_takes_the_clauses_of_an_aggregate():
     numbers = "FROM (VALUES (1.01), (1.02), (1.02), (NULL)) t(x)"
     averages = "exact_avg(x, 4), exact_avg(DISTINCT x, 2), exact_avg(x, 2) FILTER (x > 5)"
@@ -53,15 +72,15 @@ def test_a_view_keeps_one_row_for_each_group(aggregate):
 @pytest.mark.parametrize(
     ("expression", "message"),
     [
-        ("exact_divide(1, 0, 2)", "exact_divide: division by zero"),
+        ("exact_divide(1, 0, 2)", "Division by zero"),
         ("exact_divide(1, 3)", "write exact_divide(a, b, places), with a number of places from 0 to 18"),
         ("exact_avg(1, 19)", "write exact_avg(x, places)"),
         ("'a' = ANY ('{a,b}')", "write ARRAY['a', 'b']"),
-        ("to_char(now(), 'YYYY')", "In place of to_char, write strftime("),
-        ("JSONB_AGG(1)", "In place of jsonb_agg, write to_json(list("),
-        ("'{}'::JSON @> '{}'", "In place of @>, write json_contains("),
+        ("to_char(now(), 'DDth')", "to_char does not know the pattern 'DDth': write strftime("),
+        ("to_char(1, '$9.99')", "or printf('%.2f', x) for a number"),
+        ("'{}'::jsonb @> to_json(1)", "write the pattern in quotes"),
+        ("TO_DATE('1', 'D')", "In place of to_date, write strptime("),
         ("'{}'::JSON #>> '{a}'", "In place of #> and #>>, write"),
-        ("'{}'::jsonb", "In place of jsonb, write JSON"),
     ],
 )
 def test_an_error_says_what_to_write(expression, message):
@@ -71,6 +90,6 @@ def test_an_error_says_what_to_write(expression, message):
 
 def test_each_equivalent_is_for_a_function_that_duckdb_lacks_and_uses_only_those_that_it_has():
     functions = {name for (name,) in rows_of("SELECT function_name FROM duckdb_functions()")}
-    assert EQUIVALENTS.keys() & functions == {"@>", "<@"}  # DuckDB has these for lists only
+    assert EQUIVALENTS.keys() & functions == set()
     called = {name for advice in EQUIVALENTS.values() for name in re.findall(r"\b([a-z_]+)\(", advice)}
-    assert called <= functions
+    assert called <= functions | {"json_agg"}

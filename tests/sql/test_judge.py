@@ -123,7 +123,7 @@ def test_a_written_query(query):
         ("FROM a LIMIT 3", "LIMIT without ORDER BY"),
         ("FROM a ORDER BY k LIMIT 10%", "this LIMIT"),
         ("SELECT now(), k FROM a", "now"),
-        ("FROM a WHERE t > current_date OR k = 1", "current_date"),
+        ("FROM a WHERE t > current_date OR t < current_date - 9", "current_date"),
         ("FROM a WHERE now() - t < INTERVAL 1 HOUR", "now"),
         ("FROM a WHERE k > hour(now())", "now"),
         ("SELECT k FROM a GROUP BY k HAVING count(*) FILTER (t > now()) > 1", "now"),

@@ -264,13 +264,15 @@ def test_the_target_of_an_insert_keeps_its_results_and_doubtful_queries_get_warn
     ):
         admin.create_topic("orders", configs={"retention.ms": "-1"})
         admin.create_topic("short", configs={"retention.ms": "60000"})
+        producer.send("orders", b'{"who": "cy"}', timestamp=1000)
         order(broker, 2)
         producer.send("orders", b'{"who": "nobody"}')
         producer.flush()
         assert "orders has records without a key" in warnings_of(broker, "FROM latest(orders)")
         assert "warning" not in warnings_of(broker, "INSERT INTO copy FROM orders")
         assert admin.describe_configs("copy")["retention.ms"].value == "-1"
-        assert "raise its retention.ms" in warnings_of(broker, "INSERT INTO short FROM orders")
+        assert "short --set retention.ms=-1" in sql(broker, "INSERT INTO short FROM orders", code=1)
+        sql(broker, "INSERT INTO short FROM orders", "--allow-loss")
         assert "does not guarantee that (who) is unique" in warnings_of(
             broker, "INSERT INTO people PRIMARY KEY (who) SELECT who, amount FROM orders"
         )
@@ -281,9 +283,6 @@ def test_the_target_of_an_insert_keeps_its_results_and_doubtful_queries_get_warn
         admin.create_topic("expiring")
         assert "cleanup.policy=compact" in sql(broker, counting.format("expiring"), code=1)
         assert sql(broker, counting.format("expiring"), "--allow-loss") == [["expiring"]]
-        assert 'read latest("people")' in warnings_of(
-            broker, "CREATE MATERIALIZED VIEW v AS SELECT count(*) FROM people"
-        )
 
 
 def test_a_query_cannot_claim_the_topics_of_others():

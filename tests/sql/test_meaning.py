@@ -1,6 +1,4 @@
-"""What the commands make of captured columns' traits and of guessed types, on a broker and across releases."""
-
-import json
+"""What the commands make of captured columns' traits, on a broker and across releases."""
 
 import attrs
 import pytest
@@ -14,8 +12,9 @@ from rafka.connect.pipeline.registry import RegistrySettings
 from rafka.connect.pipeline.topics import TopicEncoder, TopicSinkSettings
 from rafka.formats.datatypes import NativeType
 from rafka.formats.table_header import table_header
-from rafka.sql.guesses import GuessWatch, TypeGuess
+from rafka.sql.declared import SchemaChanged
 from rafka.sql.views.catalog import ViewCatalog
+from rafka.sql.views.evolution import retyped
 from rafka.web.clients import ClusterAccess
 from rafka.web.registry.app import registry_app
 from tests.cli.process import until
@@ -67,21 +66,26 @@ def capture(broker, rows, *, has_traits=True, **settings):
             producer.send("tickets", record.value, key=record.key, headers=headers)
 
 
-def test_create_and_explain_name_the_expression_and_the_remedy(broker):
+def test_an_expression_with_two_meanings_is_refused_with_both_spellings(broker):
     capture(broker, TICKETS)
-    query = "SELECT id, round(fee / 1.2, 2) AS net FROM latest(tickets) WHERE level >= 'low'"
-    expected = [
-        (
-            "warning: `fee / 1.2` may give another answer than in PostgreSQL, because decimals are divided as floats, so a"
-            " rounded amount can be a cent off: write `exact_divide(a, b, places)`, or cast to `DOUBLE` if a float will do"
-        ),
-        (
-            "warning: `\"level\" >= 'low'` may give another answer than in PostgreSQL, because an enum is sorted by its text,"
-            " and not in its declared order: compare `list_position(['low', 'high'], x)`, or list the values with `IN`"
-        ),
-    ]
-    for statement in (f"EXPLAIN {query}", f"CREATE MATERIALIZED VIEW net AS {query}", "EXPLAIN VIEW net"):
-        assert warnings_of(broker, statement).splitlines()[:2] == expected
+    query = "SELECT id / 2 AS pair FROM latest(tickets)"
+    expected = (
+        "`id / 2` could give another answer than in PostgreSQL, because here `/` keeps the fraction when it divides"
+        " integers: write `a // b` to drop it, or `a::DOUBLE / b` to keep it"
+    )
+    for statement in (query, f"EXPLAIN {query}", f"CREATE MATERIALIZED VIEW net AS {query}"):
+        assert expected in sql(broker, statement, code=1)
+    assert "Referenced column" in sql(broker, query.replace("AS pair", ", missing"), code=1)
+
+
+def test_a_view_keeps_its_meaning_when_it_gets_new_types(broker, catalog):
+    capture(broker, TICKETS)
+    sql(broker, "CREATE MATERIALIZED VIEW half AS SELECT fee / 2 AS half FROM latest(tickets)")
+    new = catalog.definitions()["half"]
+    # The previous release has stored the query as it was written.
+    old = attrs.evolve(new, query=new.written_query, details=attrs.evolve(new.details, is_translated=False))
+    change = SchemaChanged("tickets", "fee", "has grown", {"fee": "DECIMAL(38,4)"})
+    assert [retyped(view, change, {}).columns["half"] for view in (new, old)] == ["DECIMAL(38,16)", "DOUBLE"]
 
 
 def test_the_traits_pass_through_a_view_that_copies_the_columns(broker, catalog, tmp_path):
@@ -91,9 +95,7 @@ def test_the_traits_pass_through_a_view_that_copies_the_columns(broker, catalog,
         "CREATE MATERIALIZED VIEW copied AS SELECT id, tier, level AS stage, spent, fee FROM latest(tickets)",
     )
     assert "warning" not in warnings_of(broker, f"CREATE MATERIALIZED VIEW gold AS {GOLD.format('copied')}")
-    assert "`max(stage)` may give another answer" in warnings_of(
-        broker, "EXPLAIN SELECT max(stage) FROM copied"
-    )
+    assert "`max(stage)` could give another answer" in sql(broker, "SELECT max(stage) FROM copied", code=1)
     with runner(broker, catalog, tmp_path):
         until(lambda: sql(broker, "FROM gold") == [["2 days", 1.02]], "the second view has both rows")
         assert sql(broker, "SELECT tier, spent FROM copied WHERE id = 1") == [["gold    ", "PT9H"]]
@@ -141,48 +143,12 @@ def test_an_avro_schema_tells_the_types(broker):
         url = str(client.base_url)
         capture(broker, TICKETS, format="avro", registry=RegistrySettings(url=url))
         assert sql(broker, GOLD.format("tickets"), "--registry", url) == [["2 days", 1.02]]
-        warnings = warnings_of(broker, "EXPLAIN SELECT max(level) FROM latest(tickets)", "--registry", url)
-        assert "may give another answer than in PostgreSQL" in warnings
+        refusal = sql(broker, "EXPLAIN SELECT max(level) FROM latest(tickets)", "--registry", url, code=1)
+        assert "could give another answer than in PostgreSQL" in refusal
 
 
-def test_only_decimals_get_a_warning_in_a_topic_that_no_database_has_written(broker):
+def test_only_decimals_get_another_meaning_in_a_topic_that_no_database_has_written(broker):
     with Producer(broker.bootstrap) as producer:
-        producer.send("plain", b'{"n": 7, "name": "a", "price": 1.5}')
-    query = "EXPLAIN SELECT n / 2 AS half, n * 100.0 / 3 AS share, price / 3 AS third FROM plain ORDER BY n DESC LIMIT 1"
-    assert warnings_of(broker, query) == ""
-    warnings = warnings_of(broker, query, "--column", "price=DECIMAL(9,2)")
-    assert warnings.startswith(
-        "warning: `price / 3` may not be exact, because decimals are divided as floats"
-    )
-
-
-def test_a_type_without_evidence_gets_a_warning_and_a_later_number_marks_the_view(broker, catalog, tmp_path):
-    def send(*scores):
-        with Producer(broker.bootstrap) as producer:
-            for score in scores:
-                row = {"score": score, "tags": [], "unread": score, "to": {"city": "Oslo", "zip": score}}
-                producer.send("games", json.dumps(row).encode())
-
-    send(None)
-    statement = "CREATE MATERIALIZED VIEW best AS SELECT max(score) AS x, max(len(tags)), max(games.to.city) FROM games"
-    warnings = [line for line in warnings_of(broker, statement).splitlines() if line.startswith("warning")]
-    assert [line.split()[1] for line in warnings] == ["games.score", "games.tags[]"]
-    assert warnings[0].endswith("declare its type with --column games.score=TYPE")
-    assert "warning" not in warnings_of(
-        broker, "EXPLAIN SELECT max(score) FROM games", "--column", "score=INT"
-    )
-    assert "warning" not in warnings_of(broker, "EXPLAIN SELECT max(score::INT) FROM games")
-    with runner(broker, catalog, tmp_path):
-        send(9, 10)
-        expected = "best may be wrong, because view best has diverged: games.score was taken for text"
-        until(lambda: expected in warnings_of(broker, "SHOW VIEWS"), "the view is marked")
-
-
-def test_only_a_value_of_another_type_contradicts_a_guess():
-    contradictions = []
-    watch = GuessWatch([TypeGuess("games", ["players", "", "age"])], contradictions)
-    watch.check("players", [None, [], [{"age": None, "rank": 1}, {"age": "unknown"}]])
-    assert contradictions == []
-    for _ in range(2):
-        watch.check("players", [[{"age": 9}]])
-    assert [cause.split()[0] for cause in contradictions] == ["games.players[].age"]
+        producer.send("plain", b'{"n": 7, "price": 2.01}')
+    query = "SELECT n / 2, round(price / 2, 2) FROM plain ORDER BY n DESC LIMIT 1"
+    assert sql(broker, query, "--column", "price=DECIMAL(9,2)") == [[3.5, 1.01]]

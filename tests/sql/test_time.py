@@ -25,6 +25,7 @@ def long(*queries):
     [
         "SELECT k, count(*), max(n) FROM latest(a) WHERE t > now() - INTERVAL 1 MINUTE GROUP BY k",
         "SELECT k, t FROM latest(a) WHERE now() BETWEEN t AND t + INTERVAL 90 SECOND",
+        "SELECT k, t FROM latest(a) WHERE t IS NULL OR t > now()",
         *long(
             "SELECT k, t FROM a WHERE t + INTERVAL 1 MINUTE < now() AND n > 0",
             "SELECT k, t FROM a WHERE date_trunc('minute', t) = date_trunc('minute', now())",
@@ -32,6 +33,8 @@ def long(*queries):
             "SELECT s FROM latest(a) GROUP BY s HAVING max(t) <= now() - INTERVAL 30 SECOND",
             "SELECT x.k, y.n FROM a x, latest(b) y WHERE x.k = y.k AND y.t >= now()::TIMESTAMP",
             "SELECT k, s FROM a x WHERE NOT EXISTS (FROM latest(b) WHERE k = x.k AND t >= now())",
+            "SELECT k, t FROM latest(a) WHERE k > 0 AND (n > 1 OR now() BETWEEN t AND t + INTERVAL 90 SECOND)",
+            "SELECT k, t FROM a WHERE epoch_ms(t) < epoch_ms(now()) OR s = 'a'",
             "SELECT k FROM latest(a) WHERE t::DATE >= now()::DATE",
         ),
     ],

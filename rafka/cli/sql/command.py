@@ -111,7 +111,7 @@ def read_memory(_ctx: click.Context, _param: click.Parameter, text: str) -> int:
 @click.option(
     "--allow-loss",
     is_flag=True,
-    help="Replace a view whose sources no longer have all records, or INSERT changing rows into a topic that expires.",
+    help="Replace a view whose sources no longer have all records, or INSERT into a topic that would expire rows.",
 )
 @click.option(
     "--force", is_flag=True, help="Drop or replace a view although that harms, or may harm, its readers."
@@ -144,12 +144,13 @@ def sql(
 
     A table has the fields of the values, and _partition, _offset, _time, _key, _headers and _value. Only committed
     records are read. latest(TOPIC) is the table of each key's last record, and changes(TOPIC) that of all records.
-    The name of a compacted topic means latest(TOPIC), except with --follow and in a continuous query. The exit code
-    is 3 if the query reads a view that has diverged or is broken.
+    The name of a compacted topic means latest(TOPIC), except with --follow. The exit code is 3 if
+    the query reads a view that has diverged or is broken, or uses fields or keys that it could not read.
 
     Continuous queries are made by CREATE MATERIALIZED VIEW name AS SELECT … and INSERT INTO topic SELECT …, listed by
     SHOW VIEWS, and ended by DROP VIEW name and DROP INSERT INTO topic. CREATE OR REPLACE MATERIALIZED VIEW changes a
-    view while it is in use. EXPLAIN shows which state a query keeps. `rafka sql --run` runs them.
+    view while it is in use. ALTER VIEW name declares types with --column. EXPLAIN shows which state a query keeps.
+    `rafka sql --run` runs them.
     """
     ctx = click.get_current_context()
     if query is None and not options["run"]:
@@ -313,5 +314,6 @@ def _run(
                 SpoolFiller(cluster, session, bounds).fill()
         if not follow:
             write_whole(session.result(), form, output)
+        is_wrong |= session.is_incomplete
     if is_wrong:
         click.get_current_context().exit(WRONG_RESULT)

@@ -119,8 +119,13 @@ class SpoolFiller:
                 return
             last *= 16
 
+    def _look_up_policies(self) -> None:
+        topics = list(self._session.spools)
+        self._session.take_cleanup_policies(perform(self._cluster, cleanup_policies, topics))
+
     def learn_types(self) -> None:
         """Read no rows, but enough records to know the columns of a continuous query."""
+        self._look_up_policies()
         self._sample(list(self._session.spools), VIEW_SAMPLE_OFFSETS)
         self._sample_until_bound(16 * VIEW_SAMPLE_OFFSETS)
         self._session.check_casts()
@@ -130,7 +135,7 @@ class SpoolFiller:
         """Read up to the bounds, or until the query's LIMIT is met."""
         bounds = self._bounds
         spools = self._session.spools
-        self._session.take_cleanup_policies(perform(self._cluster, cleanup_policies, list(spools)))
+        self._look_up_policies()
         stable_ends = offsets_at(self._cluster, self._places, LATEST)
         partitions = [TopicPartition(*place) for place in self._places]
         high_watermarks = perform(self._cluster, records.offsets_at, partitions, LATEST)

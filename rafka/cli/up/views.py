@@ -25,7 +25,7 @@ from rafka.client.views import ViewDefinition
 from rafka.core.errors import RafkaError
 from rafka.formats.settings.errors import SettingError
 from rafka.sql.session import THREAD_BYTES, TableChoices, UnknownField, sql_session
-from rafka.sql.statement import LATEST, topic_in
+from rafka.sql.statement import topic_in
 from rafka.sql.views.catalog import ViewCatalog, ViewStatement
 from rafka.sql.views.planner import definition_of
 
@@ -70,11 +70,7 @@ def _planned(
             session.result()
         except UnknownField as error:
             raise RafkaError(f"`columns` must have every field that the query reads. {error}") from None
-        sources = {
-            source: session.spools[topic].source(topic, is_latest=bool(LATEST.fullmatch(source)))
-            for source, topic in session.tables.items()
-        }
-        if not sources:
+        if not (sources := session.sources()):
             raise RafkaError("the query reads no topic")
         return definition_of(
             name, table.query, sources, 1, views, is_view=True, primary_key=table.primary_key

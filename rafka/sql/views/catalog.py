@@ -62,6 +62,7 @@ _FORMS = {
     "insert": rf"insert into {_NAME}{_GAP}*+{_PRIMARY_KEY}(?P<query>(?:\({_GAP}*+)*(?:select|from|with)\b.*)",
     "drop": rf"drop (?:materialized )?view (?P<lenient>if exists )?{_NAME}{_END}",
     "stop": rf"drop insert into (?P<lenient>if exists )?{_NAME}{_END}",
+    "alter": rf"alter (?:materialized )?view {_NAME}{_END}",
     "explain": rf"explain (?:materialized )?view {_NAME}{_END}",
     "show": rf"show (?:materialized )?views{_END}",
 }
@@ -72,6 +73,7 @@ _ADVICE = {
         " or CREATE OR REPLACE without IF NOT EXISTS; name columns with AS"
     ),
     r"create (or replace )?view": "a view must be materialized: write CREATE MATERIALIZED VIEW",
+    r"alter (materialized )?view": "write ALTER VIEW name with --column to declare a type, or CREATE OR REPLACE",
     r"insert": "write INSERT INTO topic SELECT …, without a list of columns; for VALUES, use `rafka produce`",
 }
 """The advice for statements that resemble one of `_FORMS`, but are not supported."""

@@ -71,6 +71,8 @@ def create_query(
             f"{view.name} deletes old records, and so would lose the rows that stop changing: run `rafka topic config"
             f" {view.name} --set cleanup.policy=compact`, or add --allow-loss"
         )
+    if not is_table and view.name in existing and not allows_loss:
+        _check_retention(catalog, view)
     settings = COMPACTED if is_table else _retention_of_sources(catalog, view)
     catalog.session.perform(need_topic_permissions, [catalog.topic], AclOperation.WRITE)
     catalog.session.perform(
@@ -208,6 +210,24 @@ def _check_drop(
         if protections.is_preserved:
             raise RafkaError(
                 f"{topic} has legal.hold=preserve: to drop {view.name}, an authorized user must lift the hold"
+            )
+
+
+def _check_retention(catalog: ViewCatalog, view: ViewDefinition) -> None:
+    """Refuse an INSERT whose first results, which have the times of their sources, would expire at once."""
+    retention_ms = catalog.retention_ms(view.name)
+    if retention_ms is None or retention_ms == inf:
+        return
+    partitions = catalog.partitions(view.source_topics)
+    oldest_kept_ms = max(catalog.session.wall_ms() - int(retention_ms), 0)
+    first, first_kept = (
+        catalog.admin.list_offsets(dict.fromkeys(partitions, time)) for time in (0, oldest_kept_ms)
+    )
+    for partition in partitions:
+        if first[partition].offset != first_kept[partition].offset:
+            raise RafkaError(
+                f"{partition.topic} has records that are older than {view.name} keeps, so their results would be"
+                f" deleted at once: run `rafka topic config {view.name} --set retention.ms=-1`, or add --allow-loss"
             )
 
 

@@ -121,5 +121,5 @@ def _check_keyword(name: str, columns: Collection[str]) -> None:
 def _refuse_clock(name: str) -> NoReturn:
     refuse(
         f"{name}() in this place",
-        "compare with the clock in WHERE or HAVING, outside any OR, as in _time > now() - INTERVAL 1 DAY",
+        "compare with the clock in WHERE or HAVING, at most once in an OR, as in _time > now() - INTERVAL 1 DAY",
     )

@@ -29,10 +29,18 @@ from typing import NamedTuple
 import attrs
 import duckdb
 
-from rafka.client.views import JSON_FORMAT, CatalogContents, ReplacementPhase, ViewDefinition, ViewSource
+from rafka.client.views import (
+    JSON_FORMAT,
+    CatalogContents,
+    ReplacementPhase,
+    ViewDefinition,
+    ViewSource,
+    only_views,
+)
 from rafka.core.errors import RafkaError
 from rafka.sql.carriers import INTEGERS
 from rafka.sql.declared import SchemaChanged, scale_of
+from rafka.sql.session import TableChoices
 from rafka.sql.statement import SqlStatement
 from rafka.sql.views.catalog import CatalogRecord, ViewCatalog
 from rafka.sql.views.duckdb_tree import query_from_json
@@ -70,6 +78,76 @@ def follow_columns(catalog: ViewCatalog, view: ViewDefinition, change: SchemaCha
     else:
         # If the change has stopped only a version that is being built, the current version keeps running.
         catalog.replace(version, stops_current=not is_replacement_building)
+
+
+def declare_columns(catalog: ViewCatalog, name: str, choices: TableChoices) -> None:
+    """Give fields of a query's sources the types that the user has chosen. Raises RafkaError.
+
+    If those are the types that they have, the query keeps its state. It then skips the records that do not fit.
+    """
+    contents = catalog.contents()
+    if name not in contents.definitions:
+        raise RafkaError(f"there is no continuous query {name}: SHOW VIEWS lists them")
+    replacement = contents.replacements.get(name)
+    view = version = replacement.version if replacement else contents.definitions[name]
+    for topic in view.source_topics:
+        chosen = choices.types_in(topic, view.source_topics)
+        if chosen and topic not in only_views(contents.definitions):
+            version = _with_declared(catalog, version, topic, chosen, contents.definitions)
+    if version is view:
+        raise RafkaError(
+            "ALTER VIEW needs --column TOPIC.FIELD=TYPE, for a topic of the query that is no view"
+        )
+    if version.application != view.application:
+        check_readers(catalog, contents, version)
+        catalog.replace(version, stops_current=replacement is None)
+    elif replacement:
+        catalog.write(CatalogRecord.of_replacement(attrs.evolve(replacement, version=version)))
+    else:
+        catalog.write(CatalogRecord.of(version))
+
+
+def _with_declared(
+    catalog: ViewCatalog,
+    view: ViewDefinition,
+    topic: str,
+    chosen: Mapping[str, str],
+    definitions: Mapping[str, ViewDefinition],
+) -> ViewDefinition:
+    """Return the version of a query in which some fields of one topic have the `chosen` types."""
+    schemas = dict(view.details.schemas)
+    new_types = {}
+    for table, source in view.sources.items():
+        if source.topic != topic:
+            continue
+        columns = {field: column for column, field in source.fields.items()}
+        for field, kind in chosen.items():
+            if field not in columns:
+                raise RafkaError(
+                    f"{view.name} knows no field {field} of {topic}: write --column TOPIC.FIELD=TYPE"
+                )
+            if _type_name(kind) != _type_name(source.columns[columns[field]]):
+                new_types[columns[field]] = _type_name(kind)
+        if known := schemas.get(table):
+            schemas[table] = attrs.evolve(
+                known,
+                fields=[field for field in known.fields if field not in chosen],
+                guesses=[path for path in known.guesses if path[0] not in chosen],
+                inferred=[field for field in known.inferred if field not in chosen],
+                declared=sorted({*known.declared, *chosen}),
+            )
+    view = attrs.evolve(view, details=attrs.evolve(view.details, schemas=schemas))
+    if not new_types:
+        return view
+    change = SchemaChanged(topic, min(new_types), "would get another type", new_types)
+    return _version_after_change(catalog, view, change, definitions)
+
+
+def _type_name(kind: str) -> str:
+    try:
+        return str(duckdb.sqltype(kind))
+    except duckdb.Error:
+        raise RafkaError(f"{kind} is no SQL type") from None
 
 
 def _version_after_change(
@@ -130,6 +208,7 @@ def retyped(
         primary_key=view.primary_key,
         schemas=view.details.schemas,
         derives_key=not view.details.is_stored,  # otherwise `primary_key` has the key, if there is one
+        is_translated=view.details.is_translated,
     )
     version = attrs.evolve(version, format=view.format)
     if view.details.is_stored:
@@ -224,19 +303,17 @@ def check_readers(catalog: ViewCatalog, contents: CatalogContents, version: View
         for name in dropped_columns:
             if name.lower() in used_names:
                 raise RafkaError(f"{refusal}: the new version has no column {name}")
-        if current.primary_key and not old_key_stays_unique and _may_rely_on_source_key(reader):
+        if (
+            current.primary_key
+            and not old_key_stays_unique
+            and reader.details.needs_source_keys(reader.query)
+        ):
             raise RafkaError(f"{refusal}: the new version lacks the key ({', '.join(current.primary_key)})")
         if change := changed_view_columns(reader, new_definitions):
             try:
                 _version_after_change(catalog, reader, change, new_definitions)
             except RafkaError as error:
                 raise RafkaError(f"{refusal}: {error}") from None
-
-
-def _may_rely_on_source_key(reader: ViewDefinition) -> bool:
-    """Return whether a query was rewritten to group by a key that the planner has derived."""
-    is_rewritten = reader.query != reader.written_query
-    return is_rewritten and reader.details.is_key_proven
 
 
 @lru_cache(_QUERIES_CACHED)

@@ -144,13 +144,13 @@ class WindowedSelect:
         return partial(FirstRows, sort_keys, self._limit, rows.can_retract)
 
     def _with_keys(self, result: ViewRelation) -> ViewRelation:
-        """Add the source's unique keys. PARTITION BY is a further key if each partition keeps only its first row."""
+        """Add the source's unique keys. PARTITION BY comes before them if each partition keeps only its first row."""
         block = self._block
         source = block.source
         columns = [column_of(expression, source.columns, block.alias) for expression in self._partition_by]
         if self._limit == RankLimit("row_number", 1) and all(columns):
             key = tuple(column for column in columns if column)
-            source = attrs.evolve(source, keys=(*source.keys, key))
+            source = attrs.evolve(source, keys=(key, *source.keys))
         return attrs.evolve(
             result, keys=selected_keys(block.select.items, source, block.alias, result.columns)
         )

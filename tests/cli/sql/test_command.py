@@ -316,7 +316,7 @@ def test_an_object_is_read_or_counted(cli, sql):
         "floats",
         [*({"n": 1, "t": t} for t in (1.5, float("nan"), float("-inf"))), b'{"n": 1,', b'{"t": 1e999}'],
     )
-    result = sql("SELECT sum(n) AS n, list(t::VARCHAR ORDER BY _offset) AS t FROM floats", "--json")
+    result = sql("SELECT sum(n) AS n, list(t::VARCHAR ORDER BY _offset) AS t FROM floats", "--json", code=3)
     assert json.loads(result.stdout) == {"n": 3, "t": ["1.5", "nan", "-inf", None, "inf"]}
     assert "floats has 1 object that cannot be read as JSON" in result.stderr
 

@@ -75,7 +75,6 @@ def test_the_name_of_a_compacted_topic_means_its_current_rows(cli):
     assert cells(cli, "SELECT count(*), sum(n) FROM accounts") == [1, 20]
     assert cells(cli, "SELECT n FROM accounts LIMIT 1") == [20]
     assert cells(cli, "SELECT count(*), sum(accounts.n) FROM changes(accounts)") == [2003, 20_025]
-    assert "changes" in refusal(cli, "CREATE MATERIALIZED VIEW history AS FROM changes(accounts)")
 
 
 def test_a_topic_whose_policy_is_hidden_is_refused_only_if_the_policy_matters(cli, monkeypatch):

@@ -1,6 +1,8 @@
-"""Finds the parts of a query to which DuckDB gives another meaning than the database that its tables come from.
+"""Gives a query the meaning that it has in the database which its tables come from, or refuses it.
 
-`differences.py` lists the known differences. `queries.py` walks a query's clauses and resolves its names, and
-`expressions.py` decides for each expression whether a difference applies. Both follow the traits of the captured
-columns (`formats/column_traits.py`) through the query, so that nothing is reported which cannot differ.
+`translation.py` is the entry. `differences.py` lists the known differences between DuckDB and the databases, and
+`functions.py` the functions that have not been compared. `queries.py` walks a query's clauses and resolves its names,
+and `expressions.py` decides for each expression whether a difference applies. Both follow the traits of the captured
+columns (`formats/column_traits.py`) through the query, so that nothing is refused which cannot differ. Where an
+expression can be rewritten to give the database's answer, they name one of the `repairs.py`.
 """

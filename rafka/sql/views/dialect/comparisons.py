@@ -1,16 +1,22 @@
 """Decides whether the database would compare, group or sort some values differently."""
 
 import re
-from collections.abc import Iterator, Sequence
+from collections.abc import Iterator, Mapping, Sequence
 
 from rafka.formats.column_traits import MYSQL, Trait
 from rafka.sql.views.dialect.differences import Difference
+from rafka.sql.views.dialect.repairs import nulls_first, wrapped
 from rafka.sql.views.dialect.values import Derived, DialectFindings, SqlValue
 from rafka.sql.views.nodes import Expression, SortOrder
 
 _UUID = re.compile(r"[0-9a-f]{8}(-[0-9a-f]{4}){3}-[0-9a-f]{12}")
 _WITH_OFFSET = re.compile(r".*\d:\d\d.*(Z|[-+]\d\d(:?\d\d)?| [A-Za-z/_]+)|-?infinity")
 COLLATION_TRAITS = frozenset({Trait.COLLATED, Trait.FOLDED, Trait.CITEXT, Trait.TRIMMED, Trait.ASCII})
+_IGNORED_IN_EQUALITY = (
+    (Trait.CITEXT, Difference.LETTER_CASE, "lower({})"),
+    (Trait.PADDED, Difference.PADDING, "rtrim({}, ' ')"),
+    (Trait.TRIMMED, Difference.TRAILING_SPACES, "rtrim({}, ' ')"),
+)
 
 
 def traits_of(values: Sequence[SqlValue]) -> set[str]:
@@ -37,9 +43,21 @@ class ComparisonCheck:
         clause = "ORDER BY {} DESC" if is_descending else "ORDER BY {}"
         if not order.null_order.startswith("NULLS") and Trait.REQUIRED not in value.traits:
             nulls = Difference.NULLS_DESCENDING if is_descending else Difference.NULLS_ASCENDING
-            self._findings.report(nulls, expression, clause)
+            self._findings.repair(nulls, order, nulls_first)
         for difference in _of_order([value], traits_of([value])):
             self._findings.report(difference, expression, clause)
+
+    def equate(self, expression: Expression, operands: Mapping[Expression, SqlValue]) -> None:
+        """Check `=`, `<>` or IN. It can ignore what the database does, since its result is none of the operands."""
+        values = list(operands.values())
+        texts = [value for value in values if value.literal is None]
+        are_texts = all(value.type_name == "VARCHAR" for value in values)
+        for trait, difference, template in _IGNORED_IN_EQUALITY:
+            if are_texts and trait in traits_of(values) and all(trait in value.traits for value in texts):
+                for operand in operands:
+                    self._findings.repair(difference, operand, wrapped(template))
+                values = [value.with_traits(value.traits - {trait}) for value in values]
+        self.compare(expression, values, is_order=False)
 
     def compare(self, expression: Expression, values: Sequence[SqlValue], *, is_order: bool) -> None:
         """Check a comparison of values with each other, or the choice of the least or the greatest."""

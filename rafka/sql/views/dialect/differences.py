@@ -1,7 +1,6 @@
 """The known differences between DuckDB and the captured databases.
 
-This table is the source of the warnings of CREATE and EXPLAIN, and of the list in the manual. After a change, run
-`python -m tools.generate_sql_differences`. Each row needs an example in `tests/sql/test_databases.py`.
+A difference is either repaired or refused. Each row needs an example in `tests/sql/test_databases.py`.
 """
 
 from enum import Enum
@@ -18,22 +17,45 @@ _MYSQL = (MYSQL,)
 
 
 class Difference(Enum):
-    """A way in which a view can differ: the databases that it applies to, what a view does, and the remedy."""
+    """A way in which DuckDB differs: the databases that it applies to, what DuckDB does, and how to write each meaning.
+
+    A difference that is always repaired has a remedy too, for a query over tables from both databases.
+    """
 
     DECIMAL_DIVISION = (
         _ALWAYS,
-        "decimals are divided as floats, so a rounded amount can be a cent off",
+        "decimals are divided as floats",
         "write `exact_divide(a, b, places)`, or cast to `DOUBLE` if a float will do",
     )
     DECIMAL_AVERAGE = (
         _ALWAYS,
-        "an average is a float, so a rounded amount can be a cent off",
+        "an average is a float",
         "write `exact_avg(x, places)`, or cast to `DOUBLE` if a float will do",
     )
+    LONG_PRODUCT = (
+        _ALWAYS,
+        "its factors have so many places that a decimal would have no room for the product",
+        "round a factor, as in `round(a / b, 8)`, or cast it to `DOUBLE`",
+    )
     FLOAT_FUNCTION = (
-        (POSTGRES, NO_DATABASE),
+        _POSTGRES,
         "roots, powers, logarithms and deviations of decimals are floats",
         "multiply instead of raising to a power, or cast the argument to `DOUBLE`",
+    )
+    UNCOMPARED = (
+        _BOTH,
+        "the function of this name may compute something else",
+        "write `duckdb.` before the name for DuckDB's function, or compute the value in a generated column",
+    )
+    DEVIATION = (
+        _MYSQL,
+        "`stddev` and `variance` are those of a sample, and not of the population",
+        "write `stddev_pop` or `var_pop`, or else `stddev_samp` or `var_samp`",
+    )
+    FIRST_MATCH = (
+        _MYSQL,
+        "`regexp_replace` replaces only the first match",
+        "write `duckdb.regexp_replace(x, pattern, replacement, 'g')` for all matches, or the same without `'g'`",
     )
     DECIMAL_PERCENTILE = (
         _POSTGRES,
@@ -45,12 +67,11 @@ class Difference(Enum):
         "`/` keeps the fraction when it divides integers",
         "write `a // b` to drop it, or `a::DOUBLE / b` to keep it",
     )
-    FOUR_PLACES = (
+    ZERO_DIVISOR = (
         _MYSQL,
-        "a quotient or an average of integers is not rounded to four places",
-        "write `exact_divide(a, b, 4)` or `exact_avg(x, 4)`",
+        "a division of floats by zero is infinite instead of NULL",
+        "write `a / nullif(b, 0)`",
     )
-    ZERO_DIVISOR = (_MYSQL, "a division by zero is infinite instead of NULL", "write `a / nullif(b, 0)`")
     BARE_DECIMAL = (
         _BOTH,
         "a cast to `DECIMAL` or `NUMERIC` without a scale rounds to three places",
@@ -59,14 +80,14 @@ class Difference(Enum):
     ROUNDED_FLOAT = (
         _BOTH,
         "`round` takes a float's half away from zero, and not to the even number",
-        "write `round_even(x, 0)`",
+        "write `round_even(x, 0)`, or `duckdb.round(x)` to keep that",
     )
     FLOAT32 = (
         _BOTH,
         "a 4-byte float is read as the 8-byte float that has the same digits",
         "write `x::REAL::DOUBLE`",
     )
-    FLOAT_CAST = (_POSTGRES, "the type `FLOAT` has 4 bytes instead of 8", "cast to `DOUBLE`")
+    FLOAT_CAST = (_POSTGRES, "the type `FLOAT` has 4 bytes instead of 8", "cast to `DOUBLE` or to `REAL`")
     NULLS_DESCENDING = (
         _POSTGRES,
         "`DESC` puts NULLs last",
@@ -95,7 +116,7 @@ class Difference(Enum):
     ENUM_ORDER = (
         _BOTH,
         "an enum is sorted by its text, and not in its declared order",
-        "compare `list_position(['low', 'high'], x)`, or list the values with `IN`",
+        "compare `list_position(['low', 'high'], x)`, or `x::TEXT COLLATE \"C\"` to keep that",
     )
     COLLATION = (
         _BOTH,
@@ -105,9 +126,13 @@ class Difference(Enum):
     LETTER_CASE = (
         _BOTH,
         "letter case and accents count in a comparison, whatever the column's collation",
-        "compare `strip_accents(lower(x))`, or `lower(x)` for `citext`",
+        'compare `strip_accents(lower(x))`, or `lower(x)` for `citext`, or `x COLLATE "C"` to keep that',
     )
-    TRAILING_SPACES = (_MYSQL, "trailing spaces count in a comparison", "compare `rtrim(x)`")
+    TRAILING_SPACES = (
+        _MYSQL,
+        "trailing spaces count in a comparison",
+        'compare `rtrim(x)`, or `x COLLATE "C"` to keep that',
+    )
     PADDING = (
         _POSTGRES,
         "a `char(n)` loses its padding if the query compares it or computes with it",
@@ -121,8 +146,8 @@ class Difference(Enum):
     UUID_LITERAL = (_BOTH, "a UUID is compared as text", "write it in lower case and with hyphens")
     SPELLING = (
         _BOTH,
-        "a float, an interval, a time with a zone, JSON, a list or a `numeric` without a scale becomes another text",
-        "choose the text with `printf` or `strftime`",
+        "a float, a quotient, a time, an interval, JSON, a list or a `numeric` without a scale becomes another text",
+        "choose the text with `to_char` or `printf`",
     )
     BOOLEAN_TEXT = (_POSTGRES, "`concat` spells a boolean `true`, not `t`", "cast it to `TEXT` first")
     FORMAT = (_POSTGRES, "`format` replaces `{}`, and leaves `%s` as it is", "write `concat` or `printf`")
@@ -132,7 +157,11 @@ class Difference(Enum):
         "write `nullif(x, '')` as its first argument",
     )
     TEXT_LENGTH = (_BOTH, "a cast to `varchar(n)` or `char(n)` does not shorten a text", "write `left(x, n)`")
-    SHARP_S = (_BOTH, "`upper` turns ß into ẞ", "write `replace(upper(x), 'ẞ', 'ß')`, or compare `lower(x)`")
+    SHARP_S = (
+        _BOTH,
+        "`upper` turns ß into ẞ",
+        "write `replace(upper(x), 'ẞ', 'ß')`, or `duckdb.upper(x)` to keep that",
+    )
     ASCII_CASE = (
         _POSTGRES,
         "`lower`, `upper` and `ILIKE` know the case of all letters, also in the collation `C`",
@@ -162,7 +191,7 @@ class Difference(Enum):
     TIME_ZONE = (
         _BOTH,
         "days and hours are those of UTC, and not of the session's time zone",
-        "name the zone, as in `x AT TIME ZONE 'Europe/Oslo'`",
+        "name the zone, as in `x AT TIME ZONE 'UTC'` or `x AT TIME ZONE 'Europe/Oslo'`",
     )
     BYTE_LENGTH = (
         _MYSQL,

@@ -5,20 +5,21 @@ collation of `name`, and `coalesce(total, 0)` is never NULL.
 
 "The database" is the PostgreSQL or MySQL server that the query's tables come from, and DuckDB runs the query. A *trait*
 is a fact about a value that its SQL type does not show: see `Trait` for those of columns, and `Derived` for those that
-arise in a query. A value's `inexact` is a difference that is held back, and reported only if the value is rounded or
-cast.
+arise in a query.
 """
 
 import re
 from collections.abc import Iterator, Mapping, Sequence
 
-import attrs
-
 from rafka.formats.column_traits import MYSQL, POSTGRES, Trait
 from rafka.sql.conversions import SEES_PADDING
 from rafka.sql.declared import scale_of
+from rafka.sql.exact import PLACES_MAX
+from rafka.sql.statement import OWN_PREFIX
+from rafka.sql.views.dialect import repairs
 from rafka.sql.views.dialect.comparisons import COLLATION_TRAITS, ComparisonCheck, is_local_time, traits_of
 from rafka.sql.views.dialect.differences import NO_DATABASE, Difference
+from rafka.sql.views.dialect.functions import is_uncompared
 from rafka.sql.views.dialect.values import Derived, DialectFindings, SqlValue
 from rafka.sql.views.duckdb_tree import duckdb_type_of
 from rafka.sql.views.nodes import (
@@ -30,6 +31,7 @@ from rafka.sql.views.nodes import (
     Expression,
     FunctionCall,
     NamedCall,
+    SortOrder,
     TypeName,
     WindowCall,
     find_all,
@@ -54,6 +56,7 @@ _LENGTHS = _names("length char_length character_length strpos position instr abs
 _ARITHMETIC = _names("+ - * / // % mod sum avg mean")
 _ROUNDING = _names("round floor ceil ceiling trunc")
 _CONCATENATING = _names("|| concat concat_ws string_agg")
+_LISTING = _names("list array_agg string_agg")
 _NEVER_NULL = _COUNTS | _names("is_null is_not_null list_value array_constructor")
 _KEEP_REQUIRED = _ARITHMETIC | _ROUNDING | _EXTREMES | _LENGTHS | _names(
     "|| concat lower upper trim ltrim rtrim left right substr substring replace strip_accents date_trunc date_part"
@@ -68,18 +71,38 @@ _LIKE = _names("~~ !~~ ~~* !~~*")
 _SEARCHES = _names("~~ !~~ like_escape not_like_escape strpos position instr regexp_matches starts_with")
 _CASE_MAPPING = _names("lower upper ~~* !~~*")
 _CALENDAR = _names(
-    "date_part date_trunc age date year quarter month week day dayofmonth dayofweek weekday hour"
+    "date_part date_trunc age date year quarter month week day dayofmonth dayofweek weekday hour strftime"
 )
 _ZONELESS_PARTS = ("epoch", "second", "millisecond", "microsecond")
 _OTHER_IN_MYSQL = {
     "length": Difference.BYTE_LENGTH,
     **dict.fromkeys(("dayofweek", "weekday", "week"), Difference.WEEK),
     **dict.fromkeys(("||", "^"), Difference.OPERATOR),
+    **dict.fromkeys(("stddev", "variance"), Difference.DEVIATION),
+    "regexp_replace": Difference.FIRST_MATCH,
 }
 _INSTANT = "TIMESTAMP WITH TIME ZONE"
 _RESPELLED_TYPE = re.compile(r"DOUBLE|FLOAT|INTERVAL|JSON|TIME.* ZONE|.*\]|STRUCT.*")
 """The types whose values DuckDB may turn into another text than the database does."""
-_NUMBER_TRAITS = {Trait.BIGINT, Derived.AMOUNT, Derived.NUMERIC, Trait.RESPELLED}
+_NUMBER_TRAITS = {Trait.BIGINT, Derived.QUOTIENT, Derived.NUMERIC, Trait.RESPELLED}
+QUOTIENT_PLACES = 16
+_PRODUCT_PLACES_MAX = 26
+"""The most places that leave a product twelve digits before the point."""
+_MYSQL_MORE_PLACES = 4
+"""How many places MySQL shows of a quotient beyond those of the dividend. It computes with more."""
+_ESCAPING = {
+    "~~": "{0} LIKE {1} ESCAPE '\\'",
+    "!~~": "{0} NOT LIKE {1} ESCAPE '\\'",
+    "~~*": "{0} ILIKE {1} ESCAPE '\\'",
+    "!~~*": "{0} NOT ILIKE {1} ESCAPE '\\'",
+}
+_ASCII_PAIR = repairs.ASCII_LOWER, repairs.ASCII_LOWER.replace("{0}", "{1}")
+_ASCII_ONLY = {
+    "lower": repairs.ASCII_LOWER,
+    "upper": repairs.ASCII_UPPER,
+    "~~*": _ESCAPING["~~"].format(*_ASCII_PAIR),
+    "!~~*": _ESCAPING["!~~"].format(*_ASCII_PAIR),
+}
 
 
 def operation_of(node: Expression) -> str:
@@ -110,13 +133,23 @@ class ExpressionCheck:
     With `is_default_collated`, a text that is not computed from a text column is taken to have a collation.
     """
 
-    def __init__(self, findings: DialectFindings, text: str, *, is_default_collated: bool) -> None:
+    def __init__(
+        self, findings: DialectFindings, text: str, *, is_default_collated: bool, is_continuous: bool
+    ) -> None:
+        self._is_continuous = is_continuous
         self._findings = findings
         self._comparisons = ComparisonCheck(findings)
         self._is_default_collated = is_default_collated
         # DuckDB parses SIMILAR TO as regexp_full_match, and both FLOAT and REAL as one type.
         self._has_similar_to = bool(re.search(r"\bsimilar\s+to\b", text, re.IGNORECASE))
         self._has_float_type = bool(re.search(r"(::|\bas\s)\s*float\b", text, re.IGNORECASE))
+        self._has_real_type = bool(re.search(r"(::|\bas\s)\s*(real|float4|float\s*\()", text, re.IGNORECASE))
+        # It also parses the operator ~ as regexp_matches.
+        self._calls_regexp_matches = bool(re.search(r"(?<!\.)\bregexp_matches\b", text, re.IGNORECASE))
+        self._rounded: set[Expression] = set()
+        """The first arguments of `round`."""
+        self.items: set[Expression] = set()
+        """The items of the select lists."""
         self._repaired: set[Expression] = set()
         """The calls inside `replace(…, 'ẞ', …)`. That is the remedy for SHARP_S, which is then not reported."""
         self.filters: set[Expression] = set()
@@ -127,6 +160,8 @@ class ExpressionCheck:
         match node:
             case FunctionCall(name="replace", arguments=[call, Constant(text="ẞ"), _]):
                 self._repaired.add(call)
+            case FunctionCall(name="round", arguments=[number, *_]):
+                self._rounded.add(number)
             case _ if node in self.filters and operation_of(node) in ("conjunction_and", "conjunction_or"):
                 self.filters.update(operands_of(node))
             case _:
@@ -141,12 +176,17 @@ class ExpressionCheck:
                 traits = {Trait.REQUIRED: node.kind != "NULL_LITERAL", Derived.NATURAL: is_natural}
                 return result.with_traits([trait for trait, applies in traits.items() if applies])
             case Collate():
+                if node.other_fields["collation"].upper() in ("C", "POSIX"):  # DuckDB's own order
+                    self._findings.rewrite(Collate, node, repairs.without_collation)
                 return result.with_traits(operands[0].traits | {Derived.OWN_COLLATION})
             case Cast():
                 return self._cast(node, result, parts[node.value])
             case BinaryComparison() | Between():
                 is_order = isinstance(node, Between) or node.operator in ("<", "<=", ">", ">=")
-                self._comparisons.compare(node, operands, is_order=is_order)
+                if is_order:
+                    self._comparisons.compare(node, operands, is_order=True)
+                else:
+                    self._comparisons.equate(node, parts)
                 if is_order or (isinstance(node, BinaryComparison) and "DISTINCT" not in node.operator):
                     self._check_rows(node, operands, is_equality=getattr(node, "operator", "") == "=")
                 return result.with_traits(_required_if_all(operands))
@@ -162,14 +202,62 @@ class ExpressionCheck:
             return self._copy_of(node, result, operands, _required_if_all(operands))
         if name in ("compare_in", "compare_not_in"):
             self._check_rows(node, operands, is_equality=name == "compare_in")
-        if name in ("compare_in", "compare_not_in", "nullif") or name in _EXTREMES:
+            self._comparisons.equate(node, parts)
+        elif name == "nullif" or name in _EXTREMES:
             self._comparisons.compare(node, operands, is_order=name in _EXTREMES)
         elif name in _ARG_EXTREMES:
             self._comparisons.compare(node, operands[1:2], is_order=True)
-        for difference in self._of_call(node, name, operands):
-            if difference is not Difference.SHARP_S or node not in self._repaired:
-                self._findings.report(difference, node)
+        if name in ("@>", "<@") and any(operand.type_name == "JSON" for operand in operands):
+            return self._containment(node, result, operands, 0 if name == "@>" else 1)
+        if node.other_fields.get("schema", "").lower() == OWN_PREFIX:
+            self._findings.rewrite(OWN_PREFIX, node, repairs.renamed(name))
+            result = SqlValue(result.sql, repairs.renamed(name)(result.sql, result.sample))
+        else:
+            self._check_call(node, name, operands)
         return self._result_of(node, name, result, operands)
+
+    def _check_call(self, node: Expression, name: str, operands: Sequence[SqlValue]) -> None:
+        differences = list(self._of_call(node, name, operands))
+        if Difference.ASCII_CASE in differences and Difference.LIKE_ESCAPE in differences:
+            differences.remove(Difference.LIKE_ESCAPE)  # one repair does for both
+        for difference in differences:
+            if difference is not Difference.SHARP_S or node not in self._repaired:
+                self._findings.repair(difference, node, self._repair_of(difference, name, operands))
+
+    def _repair_of(
+        self, difference: Difference, name: str, operands: Sequence[SqlValue]
+    ) -> repairs.Repair | None:
+        match difference:
+            case Difference.ROUNDED_FLOAT:
+                return repairs.renamed("round_even", 0)
+            case Difference.SECONDS:
+                places = 6 if _part_of(operands) == "second" else 3
+                return repairs.from_operands(
+                    f"exact_divide(date_part('microseconds', {{1}}), {10**places}, {places})"
+                )
+            case Difference.NULL_ARGUMENT:
+                return repairs.null_for_null
+            case Difference.LIKE_ESCAPE:
+                return repairs.from_operands(_ESCAPING[name])
+            case Difference.ASCII_CASE:
+                return repairs.from_operands(_ASCII_ONLY[name])
+            case Difference.SHARP_S if (
+                POSTGRES not in self._findings.databases
+            ):  # there, it depends on the locale
+                return repairs.from_operands("replace(upper({0}), 'ẞ', 'ß')")
+            case _:
+                return None
+
+    def _containment(
+        self, node: Expression, result: SqlValue, operands: Sequence[SqlValue], document_index: int
+    ) -> SqlValue:
+        pattern = operands[1 - document_index].sample
+        while isinstance(pattern, Cast):
+            pattern = pattern.value
+        text = SqlValue(result.sql, pattern).literal
+        if text is not None and (repair := repairs.json_containment(document_index, text)):
+            self._findings.rewrite("@>", node, repair)
+        return result.with_type("BOOLEAN")
 
     def _check_rows(self, node: Expression, operands: Sequence[SqlValue], *, is_equality: bool) -> None:
         """Check a comparison whose operands may be rows. Where the databases give NULL, DuckDB gives true or false."""
@@ -196,6 +284,14 @@ class ExpressionCheck:
                 self._comparisons.group(partition, parts[partition], "PARTITION BY {}")
         elif call.is_distinct and arguments:
             self._comparisons.group(call, arguments[0])
+        is_unordered_list = isinstance(call, FunctionCall) and call.name in _LISTING and not orders
+        if (
+            is_unordered_list
+            and arguments
+            and self._is_continuous
+            and NO_DATABASE not in self._findings.databases
+        ):
+            self._findings.rewrite(SortOrder, call, repairs.ordered_by_value)
         for order in orders:
             value = parts[order.expression]
             if call.name.startswith(("percentile_", "quantile_", "mode")):  # they skip NULLs
@@ -223,6 +319,9 @@ class ExpressionCheck:
             yield Difference.SECONDS
         if Derived.ZONED in traits and name in _CALENDAR and _part_of(operands) not in _ZONELESS_PARTS:
             yield Difference.TIME_ZONE
+        is_written = name != "regexp_matches" or self._calls_regexp_matches
+        if isinstance(node, NamedCall) and is_written and is_uncompared(name, self._findings.databases):
+            yield Difference.UNCOMPARED
         if name in _OTHER_IN_MYSQL:
             yield _OTHER_IN_MYSQL[name]
         if name == "log" and len(operands) == 1:
@@ -239,6 +338,8 @@ class ExpressionCheck:
     ) -> Iterator[Difference]:
         text, last = operands[0], operands[-1]
         if name in _CONCATENATING and any(map(_is_respelled, operands)) and not text.type_name.endswith("]"):
+            yield Difference.SPELLING
+        if name in ("to_json", "json_object", "json_array") and any(map(_is_respelled_in_json, operands)):
             yield Difference.SPELLING
         if name in ("concat", "concat_ws") and any(operand.type_name == "BOOLEAN" for operand in operands):
             yield Difference.BOOLEAN_TEXT
@@ -287,10 +388,16 @@ class ExpressionCheck:
         if name in _FIRST_COPIED | _ALL_COPIED:
             return self._copy_of(node, result, operands[:1] if name in _FIRST_COPIED else operands, traits)
         inherited = {trait for operand in operands for trait in operand.traits}
+        if name == "sum" and operands and operands[0].type_name == "INTERVAL":  # it is expanded later
+            return result.with_type("INTERVAL").with_traits(traits)
+        if Difference.SECONDS in self._findings.repairs.get(node, ()):
+            return result.with_type("DECIMAL(38, 6)").with_traits(traits)
         if result.type_name.startswith("VARCHAR"):
             return result.with_traits(traits | self._collation_after(name, operands))
         if result.type_name == _INSTANT:
             return result.with_traits(traits | (inherited & {Derived.ZONED}))
+        if name in _ROUNDING:  # the result has the places that the query asks for
+            inherited -= {Derived.QUOTIENT, Trait.RESPELLED}
         if name in _ARITHMETIC | _ROUNDING | _FLOAT_FUNCTIONS | {"abs"}:
             return self._number(
                 node, name, result.with_traits(traits | (inherited & _NUMBER_TRAITS)), operands
@@ -308,8 +415,7 @@ class ExpressionCheck:
             self._findings.report(Difference.TIME_ZONE, node)
         if any(source.is_float for source in sources):
             traits.discard(Derived.NUMERIC)
-        inexact = next((source.inexact for source in sources if source.inexact), None)
-        return attrs.evolve(result, traits=frozenset(traits | own_traits), inexact=inexact)
+        return result.with_traits(traits | own_traits)
 
     def _collation_after(self, name: str, operands: Sequence[SqlValue]) -> set[str]:
         """Return the collation traits of a text that a function has computed."""
@@ -331,47 +437,67 @@ class ExpressionCheck:
         """Check arithmetic, in which DuckDB uses floats more readily than the databases do."""
         if any(operand.is_float for operand in operands):
             if name == "/" and not _is_nonzero(operands[1].sample):
-                self._findings.report(Difference.ZERO_DIVISOR, node)
+                self._findings.repair(
+                    Difference.ZERO_DIVISOR, node, repairs.from_operands("{0} / nullif({1}, 0)")
+                )
             return result.with_traits(result.traits - _NUMBER_TRAITS)
-        numeric = result.with_traits(result.traits | {Derived.NUMERIC})
-        inexact = next((operand.inexact for operand in operands if operand.inexact), None)
-        if name in _ROUNDING:
-            # A single quotient of integers that is exactly whole, or half-way, is so as a float too.
-            is_safe = len(operands) == 1 and inexact and inexact[1] is getattr(node, "arguments", [None])[0]
-            if inexact and not is_safe:
-                self._findings.report(*inexact)
-            return result
         if name == "sum" and Trait.BIGINT in result.traits:
-            return numeric
-        is_quotient = name in ("/", "avg", "mean")
-        if not (is_quotient or name in _FLOAT_FUNCTIONS) or result.type_name != "DOUBLE":
-            return attrs.evolve(result, inexact=inexact)
-        difference = Difference.DECIMAL_DIVISION if name == "/" else Difference.DECIMAL_AVERAGE
-        if any(operand.is_decimal for operand in operands):
-            if NO_DATABASE not in self._findings.databases or Derived.AMOUNT in result.traits:
-                self._findings.report(difference if is_quotient else Difference.FLOAT_FUNCTION, node)
-            return numeric
-        if not is_quotient:
-            return result
-        self._findings.report(Difference.FOUR_PLACES, node)
-        if name == "/" and Derived.NUMERIC not in result.traits:
-            self._findings.report(Difference.INTEGER_DIVISION, node)
-        elif POSTGRES in self._findings.databases:
-            return attrs.evolve(numeric, inexact=inexact or (difference, node))
-        return numeric
+            return result.with_traits(result.traits | {Derived.NUMERIC})
+        if name == "*" and Derived.QUOTIENT in result.traits:
+            if sum(map(_places_of, operands)) > _PRODUCT_PLACES_MAX:
+                self._findings.report(Difference.LONG_PRODUCT, node)
+        elif name in ("/", "avg", "mean") and result.type_name == "DOUBLE":
+            return self._quotient(node, name, result, operands)
+        elif name in _FLOAT_FUNCTIONS and any(operand.is_decimal for operand in operands):
+            if not node.other_fields.get("schema"):
+                self._findings.report(Difference.FLOAT_FUNCTION, node)
+            return result.with_traits(result.traits - _NUMBER_TRAITS)
+        return result
+
+    def _quotient(
+        self, node: Expression, name: str, result: SqlValue, operands: Sequence[SqlValue]
+    ) -> SqlValue:
+        """Check a division or an average of integers or decimals."""
+        databases = self._findings.databases
+        if not any(operand.is_decimal for operand in operands):
+            if NO_DATABASE in databases:
+                return result
+            if name == "/" and POSTGRES in databases and Derived.NUMERIC not in result.traits:
+                self._findings.report(Difference.INTEGER_DIVISION, node)
+                return result
+        places = min(max(QUOTIENT_PLACES, _places_of(operands[0])), PLACES_MAX)
+        has_one_meaning = True
+        if MYSQL in databases:
+            if node not in self._rounded:
+                places = min(_places_of(operands[0]) + _MYSQL_MORE_PLACES, PLACES_MAX)
+            has_one_meaning = len(databases) == 1 and (node in self._rounded or node in self.items)
+        if name == "/":
+            divisor = "nullif({1}, 0)" if MYSQL in databases else "{1}"
+            difference = Difference.DECIMAL_DIVISION
+            repair = repairs.from_operands(f"exact_divide({{0}}, {divisor}, {places})")
+        else:
+            difference, repair = Difference.DECIMAL_AVERAGE, repairs.renamed("exact_avg", places)
+        self._findings.repair(difference, node, repair if has_one_meaning else None)
+        traits = result.traits | {Derived.QUOTIENT, Trait.RESPELLED}
+        if MYSQL in databases and name == "/":
+            traits -= {Trait.REQUIRED}
+        return result.with_type(f"DECIMAL(38, {places})").with_traits(traits)
 
     def _cast(self, node: Cast, result: SqlValue, value: SqlValue) -> SqlValue:
         target = node.target.name.upper() if isinstance(node.target, TypeName) else ""
         has_size = bool(find_all(node.target, Constant))
         is_text = result.type_name == "VARCHAR"
-        keeps_places = value.is_integer or (
-            value.is_decimal and scale_of(value.type_name) <= (0 if MYSQL in self._findings.databases else 3)
-        )
+        if target in ("DECIMAL", "NUMERIC") and not has_size:
+            result = self._bare_decimal(node, result, value)
+        elif result.type_name == "FLOAT" and self._has_float_type:
+            repair = (
+                None if self._has_real_type else repairs.from_operands(f"{_cast_word(node)}({{0}} AS DOUBLE)")
+            )
+            if self._findings.repair(Difference.FLOAT_CAST, node, repair):
+                result = result.with_type("DOUBLE")
         differences = {
-            Difference.BARE_DECIMAL: target in ("DECIMAL", "NUMERIC") and not has_size and not keeps_places,
             Difference.TEXT_LENGTH: is_text and has_size,
             Difference.SPELLING: is_text and _is_respelled(value),
-            Difference.FLOAT_CAST: result.type_name == "FLOAT" and self._has_float_type,
             Difference.FLOAT32: Trait.FLOAT32 in value.traits and result.type_name == "DOUBLE",
             Difference.OPAQUE: not value.traits.isdisjoint((Trait.OPAQUE, Trait.DURATION)),
             Difference.TIME_ZONE: (
@@ -382,16 +508,41 @@ class ExpressionCheck:
         for difference, applies in differences.items():
             if applies:
                 self._findings.report(difference, node)
-        if value.inexact and not result.is_float:
-            self._findings.report(*value.inexact)
         traits = set() if node.other_fields.get("try_cast") else _required_if_all([value])
         if is_text:
             traits |= self._collation_after("", [value])
         elif result.is_decimal:
-            traits |= value.traits & {Derived.AMOUNT}
+            traits |= result.traits
         elif result.type_name == "BIGINT":
             traits.add(Trait.BIGINT)
         return result.with_traits(traits)
+
+    def _bare_decimal(self, node: Cast, result: SqlValue, value: SqlValue) -> SqlValue:
+        """Check a cast to a decimal without a scale, which keeps all places in PostgreSQL, and none in MySQL."""
+        is_exact = value.is_integer or value.is_decimal
+        places = _places_of(value) if is_exact else QUOTIENT_PLACES
+        # PostgreSQL takes 15 digits of a float.
+        operand = "printf('%.15g', {0})" if value.is_float else "{0}"
+        if MYSQL in self._findings.databases:
+            if len(self._findings.databases) > 1:
+                self._findings.report(Difference.BARE_DECIMAL, node)
+            places, operand = 0, "{0}"
+        kind = f"DECIMAL(38, {places})"
+        repair = repairs.from_operands(f"{_cast_word(node)}({operand} AS {kind})")
+        if not self._findings.repair(Difference.BARE_DECIMAL, node, repair):
+            return result
+        has_own_places = places == QUOTIENT_PLACES
+        return result.with_type(kind).with_traits(
+            {Derived.QUOTIENT, Trait.RESPELLED} if has_own_places else ()
+        )
+
+
+def _cast_word(node: Cast) -> str:
+    return "TRY_CAST" if node.other_fields.get("try_cast") else "CAST"
+
+
+def _places_of(value: SqlValue) -> int:
+    return scale_of(value.type_name) if value.is_decimal else 0
 
 
 def _required_if_all(values: Sequence[SqlValue]) -> set[str]:
@@ -400,6 +551,11 @@ def _required_if_all(values: Sequence[SqlValue]) -> set[str]:
 
 def _is_respelled(value: SqlValue) -> bool:
     return Trait.RESPELLED in value.traits or bool(_RESPELLED_TYPE.fullmatch(value.type_name))
+
+
+def _is_respelled_in_json(value: SqlValue) -> bool:
+    """Return whether DuckDB may write other JSON for a value. One without a type may be a whole row."""
+    return not value.type_name or bool(re.search(r"\b(TIMESTAMP|INTERVAL|ZONE|BLOB)\b", value.type_name))
 
 
 def _is_nonzero(divisor: Expression) -> bool:

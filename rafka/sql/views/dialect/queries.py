@@ -1,39 +1,47 @@
 """Walks the clauses of a query, resolves each name to what is known of its column, and has each expression checked.
 
-The query has been bound before, so it is valid. A name that is not found, such as a lambda's parameter, has no traits.
+The query may be invalid. A name that is not found, such as a lambda's parameter, has no type and no traits.
 
 The checks look for *differences*: places where DuckDB would compute another result than the database that the tables
 come from. A *trait* is a fact about a value that its SQL type does not show, such as REQUIRED for one that is never
 NULL. A value's `sample` is its expression with typed NULLs in place of the columns, from which DuckDB tells its type.
 """
 
+import re
 from collections.abc import Mapping, Sequence
-from typing import NamedTuple
+from contextlib import suppress
+from typing import Any, NamedTuple, cast
+
+import attrs
+import duckdb
 
 from rafka.client.views import SourceSchemas, ViewSource
-from rafka.formats.column_traits import TableTraits, Trait
-from rafka.sql.carriers import Columns
+from rafka.formats.column_traits import Trait, Traits
 from rafka.sql.columns import quoted
 from rafka.sql.views.binder import SqlBinder
+from rafka.sql.views.dialect import repairs
 from rafka.sql.views.dialect.comparisons import ComparisonCheck, traits_of
 from rafka.sql.views.dialect.differences import NO_DATABASE, Difference
 from rafka.sql.views.dialect.expressions import ExpressionCheck, operands_of, operation_of
-from rafka.sql.views.dialect.values import Derived, DialectFindings, DialectWarning, SqlValue, typed_null
+from rafka.sql.views.dialect.values import Derived, DialectFindings, SqlValue, typed_null
 from rafka.sql.views.nodes import (
     BaseTable,
     Between,
     BinaryComparison,
+    Collate,
     ColumnRef,
     DerivedTable,
     DistinctClause,
     Expression,
     JoinRef,
+    NoTable,
     OrderClause,
     QueryNode,
     Select,
     SetOperation,
     Star,
     Subquery,
+    SyntaxNode,
     TableFunction,
     TableRef,
     ValuesList,
@@ -50,10 +58,12 @@ class _Column(NamedTuple):
     name: str
     value: SqlValue
     expression: Expression
-    """What a warning calls it."""
+    """What a refusal calls it."""
     table: str = ""
     is_hidden: bool = False
     """Whether `*` leaves it out, as the second of two columns that USING has joined."""
+    table_key: tuple[str, ...] = ()
+    """The columns that identify a row of its table, if they are known."""
 
     def with_required(self, *, is_required: bool) -> "_Column":
         traits = self.value.traits - {Trait.REQUIRED} | ({Trait.REQUIRED} if is_required else set())
@@ -62,72 +72,115 @@ class _Column(NamedTuple):
 
 _Scope = Sequence[_Column]
 """The columns that an expression can name. The first match counts, so those of enclosing queries come last."""
+_LANGUAGE = re.compile(r"[a-z]{2}(_[a-z]{2})?", re.IGNORECASE)
 
 
 class DialectCheck:
-    """The differences in a query without CTEs. `columns` has the columns that it may read from each source table."""
+    """The differences in one query, whose `sources` exist in the binder's database."""
 
     def __init__(
         self,
         sql: SqlBinder,
         text: str,
         sources: Mapping[str, ViewSource],
-        columns: Mapping[str, Columns],
         schemas: Mapping[str, SourceSchemas],
+        *,
+        is_continuous: bool,
     ) -> None:
         self._sql = sql
         self._sources = sources
-        self._columns = columns
+        self._schemas = schemas
+        self._is_continuous = is_continuous
+        self._ctes: dict[str, list[_Column]] = {}
+        """The columns of the CTEs that are in scope."""
+        self.relies_on_keys = False
         self._traits = {table: known.traits for table, known in schemas.items() if known.traits}
         databases = sorted({traits.database for traits in self._traits.values()})
-        self._database = databases[0] if databases else None
-        self._findings = DialectFindings(sql, databases or [NO_DATABASE])
-        self._comparisons = ComparisonCheck(self._findings)
+        self.database = databases[0] if databases else None
+        self.findings = DialectFindings(sql, databases or [NO_DATABASE])
+        self._comparisons = ComparisonCheck(self.findings)
         is_collated = any(
             Trait.COLLATED in found for traits in self._traits.values() for found in traits.fields.values()
         )
-        self._expressions = ExpressionCheck(self._findings, text, is_default_collated=is_collated)
+        self._expressions = ExpressionCheck(
+            self.findings, text, is_default_collated=is_collated, is_continuous=is_continuous
+        )
 
-    def run(self, query: QueryNode, names: Sequence[str]) -> tuple[list[DialectWarning], TableTraits | None]:
-        """Return the warnings, and the traits of the result, whose columns are called `names`."""
-        result = self._query(query, [])
-        warnings = list(self._findings.warnings.values())
-        if self._database is None:
-            return warnings, None
-        named = zip(names, result, strict=True) if len(names) == len(result) else ()
-        traits = {name: column.value.traits - {Derived.OWN_COLLATION} for name, column in named}
-        return warnings, TableTraits(self._database, {name: found for name, found in traits.items() if found})
+    def run(self, query: QueryNode) -> list[Traits]:
+        """Collect the `findings`, and return the traits of the result's columns."""
+        return [column.value.traits - {Derived.OWN_COLLATION} for column in self._query(query, [])]
 
     # ---- queries ---------------------------------------------------------------------------------------
 
     def _query(self, query: QueryNode, outer: _Scope) -> list[_Column]:
+        outer_ctes = self._ctes
+        for cte in query.common_tables:
+            if cte.query.other_fields.get("type") == "RECURSIVE_CTE_NODE":
+                first_rows = self._query(cte.query.other_fields["left"], outer)
+                self._ctes = self._ctes | {cte.name.lower(): _renamed(first_rows, cte.column_aliases, "")}
+            columns = _renamed(self._query(cte.query, outer), cte.column_aliases, "")
+            self._ctes = self._ctes | {cte.name.lower(): columns}
+        result = self._clauses(query, outer)
+        self._ctes = outer_ctes
+        return result
+
+    def _clauses(self, query: QueryNode, outer: _Scope) -> list[_Column]:
         scope = outer
         if isinstance(query, Select):
             result, scope = self._select(query, outer)
-        else:
-            assert isinstance(query, SetOperation)
+        elif isinstance(query, SetOperation):
             result = self._combined([self._query(branch, outer) for branch in query.queries])
             if query.operator != "UNION" or not query.keeps_duplicates:
                 self._group(result, f"{query.operator} SELECT {{}}")
+        else:
+            result = self._combined(self._parts(query, outer))
         for modifier in query.modifiers:
             if isinstance(modifier, DistinctClause):
                 keys = [key for item in modifier.on for key in self._keys(item, result, [*result, *scope])]
                 self._group(keys or result, "DISTINCT {}")
-            elif isinstance(modifier, OrderClause) and picks_first_rows(query):
+            elif isinstance(modifier, OrderClause):
                 self._order(query, modifier, result, [*result, *scope])
         return [column._replace(value=column.value.as_column()) for column in result]
+
+    def _parts(self, construct: SyntaxNode, outer: _Scope) -> list[list[_Column]]:
+        """Check the parts of a construct that has no class of its own, such as PIVOT. Return those that are tables."""
+        tables: list[list[_Column]] = []
+        expressions: list[Expression] = []
+
+        def visit(node: SyntaxNode) -> SyntaxNode | None:
+            if isinstance(node, Expression):
+                expressions.append(node)
+            elif node is not construct and isinstance(node, QueryNode):
+                tables.append(self._query(node, outer))
+            elif node is not construct and isinstance(node, TableRef):
+                tables.append(self._table(node, outer))
+            else:
+                return None
+            return node
+
+        rewritten(construct, SyntaxNode, visit)
+        for expression in expressions:
+            self._value(expression, [*(column for table in tables for column in table), *outer])
+        return tables
 
     def _order(self, query: QueryNode, clause: OrderClause, result: _Scope, scope: _Scope) -> None:
         distinct_on = [
             item for part in query.modifiers if isinstance(part, DistinctClause) for item in part.on
         ]
-        # Without LIMIT, the order of the groups of DISTINCT ON decides nothing. The two modifiers are then DISTINCT
-        # and ORDER BY.
+        # A view's rows have no order. So without LIMIT, the order of the groups of DISTINCT ON decides nothing. The
+        # two modifiers are then DISTINCT and ORDER BY.
         idle = set(map(self._sql.text, distinct_on)) if len(query.modifiers) == 2 else set()
         for order in clause.orders:
-            if self._sql.text(order.expression) not in idle:
-                for key in self._keys(order.expression, result, scope):
-                    self._comparisons.sort(order, key.value, key.expression)
+            keys = self._keys(order.expression, result, scope)
+            if self._is_continuous:
+                if not picks_first_rows(query) or self._sql.text(order.expression) in idle:
+                    continue
+                if isinstance(order.expression, Collate) and _LANGUAGE.fullmatch(
+                    order.expression.other_fields["collation"]
+                ):
+                    self.findings.rewrite(Collate, order.expression, repairs.as_sort_key)
+            for key in keys:
+                self._comparisons.sort(order, key.value, key.expression)
 
     def _select(self, select: Select, outer: _Scope) -> tuple[list[_Column], _Scope]:
         """Return a SELECT's result, and the scope of its clauses."""
@@ -137,6 +190,7 @@ class DialectCheck:
             if isinstance(item, Star):
                 result += self._expanded(item, own)
             else:
+                self._expressions.items.add(item)
                 value = self._value(item, [*own, *result, *outer])
                 result.append(_Column(output_name(item).lower(), value, item))
         scope = [*own, *result, *outer]
@@ -147,6 +201,8 @@ class DialectCheck:
         if select.groups_by_all:
             keys = [column for column in result if column not in aggregated]
         self._group(keys, "GROUP BY {}")
+        if keys and len(select.group_sets) == 1:
+            self._allow_dependent_columns(select, [key.expression for key in keys], own)
         if not keys:  # an aggregate over no rows is NULL
             result = [
                 column.with_required(is_required=False)
@@ -156,6 +212,34 @@ class DialectCheck:
                 for column in result
             ]
         return result, scope
+
+    def _allow_dependent_columns(self, select: Select, groups: Sequence[Expression], own: _Scope) -> None:
+        """Let a SELECT that groups by a table's key use the table's other columns, as the databases do."""
+        found = [_find(group, own) for group in groups if isinstance(group, ColumnRef)]
+        grouped = {(column.table, column.name) for column, fields in filter(None, found) if not fields}
+        group_texts = set(map(self._sql.text, groups))
+        result_names = {output_name(item).lower() for item in select.items}
+
+        def visit(node: Expression) -> Expression | None:
+            if isinstance(node, Subquery) or node in aggregates or self._sql.text(node) in group_texts:
+                return node
+            if isinstance(node, ColumnRef) and (match := _find(node, own)):
+                table, name, key = match[0].table, match[0].name, match[0].table_key
+                if key and (table, name) not in grouped and all((table, part) in grouped for part in key):
+                    self.findings.rewrite(Select, node, repairs.wrapped("any_value({})"))
+                    self.relies_on_keys = True
+            return None
+
+        if any(column.table_key for column, _ in filter(None, found)):
+            orders = [
+                order.expression
+                for modifier in select.modifiers
+                for order in getattr(modifier, "orders", ())
+                if getattr(order.expression, "dotted_name", None) not in result_names
+            ]
+            clauses = [select.items, select.having, select.qualify, orders]
+            aggregates = calls_of(clauses, self._sql.aggregates)
+            rewritten(clauses, Expression, visit)
 
     def _keys(self, key: Expression, result: _Scope, scope: _Scope) -> _Scope:
         """Return what an item of GROUP BY or ORDER BY stands for. It may be a column's number, or ALL."""
@@ -170,8 +254,12 @@ class DialectCheck:
     def _expanded(self, star: Star, columns: _Scope) -> list[_Column]:
         table = star.table_name.lower()
         excluded = {name.lower() for name in star.excluded}
+        replaced = {
+            entry["key"].lower(): self._value(entry["value"], columns)
+            for entry in cast("list[dict[str, Any]]", star.replacements)
+        }
         return [
-            column
+            column._replace(value=replaced.get(column.name, column.value))
             for column in columns
             if (column.table == table if table else not column.is_hidden) and column.name not in excluded
         ]
@@ -195,35 +283,59 @@ class DialectCheck:
         match table:
             case JoinRef():
                 return self._join(table, outer)
-            case BaseTable():
+            case BaseTable() if table.name.lower() in self._ctes:
+                columns = self._ctes[table.name.lower()]
+            case BaseTable() if table.name.lower() in self._sources:
                 columns = self._source(table.name.lower())
+            case BaseTable():
+                columns = self._bound(table)
             case DerivedTable():
                 columns = self._query(table.query, outer)
             case TableFunction():
-                columns = [_Column(table.call.name, self._value(table.call, outer), table.call)]
+                value = self._value(table.call, outer)
+                columns = [_Column(table.call.name, value, table.call)]
+                if table.call.name != "unnest":
+                    columns = self._bound(attrs.evolve(table, column_aliases=[])) or columns
             case ValuesList():
                 rows = [[_Column("", self._value(cell, outer), cell) for cell in row] for row in table.rows]
                 return self._combined(rows)
-            case _:
+            case NoTable():
                 return []
-        names = [name.lower() for name in table.column_aliases]
-        names += [column.name for column in columns[len(names) :]]
-        return [
-            _Column(name, column.value, ColumnRef(names=[name or "?"]), alias_of(table).lower())
-            for name, column in zip(names, columns, strict=False)
-        ]
+            case _:
+                self._parts(table, outer)
+                return self._bound(table)
+        columns = _renamed(columns, table.column_aliases, alias_of(table).lower())
+        if isinstance(table, BaseTable) and table.name.lower() not in self._ctes and not table.column_aliases:
+            key = self._key_of(table.name.lower())
+            return [column._replace(table_key=key) for column in columns]
+        return columns
+
+    def _key_of(self, table: str) -> tuple[str, ...]:
+        has_key = table in self._schemas and self._sources[table].is_latest
+        return tuple(name.lower() for name in self._schemas[table].key) if has_key else ()
+
+    def _bound(self, table: TableRef) -> list[_Column]:
+        """Return the columns of a table of which only DuckDB knows anything, such as a file."""
+        with suppress(duckdb.Error):
+            return [
+                _Column(
+                    name.lower(),
+                    SqlValue(self._sql, typed_null(self._sql, str(kind))),
+                    ColumnRef(names=[name]),
+                )
+                for name, kind in self._sql.columns_of_text(self._sql.rows_text(table)).items()
+            ]
+        return []
 
     def _source(self, table: str) -> list[_Column]:
         source, known = self._sources[table], self._traits.get(table)
         columns = []
-        for name, kind in self._columns[table].items():
+        for name, kind in self._sql.columns_of_text(f"FROM {quoted(table)}").items():
             traits: set[str] = {Trait.REQUIRED}
             if name in source.fields:
                 traits = set(known.fields.get(source.fields[name], ()) if known else ())
                 if known and kind.id == "timestamp with time zone":
                     traits.add(Derived.ZONED)
-            if kind.id == "decimal":
-                traits.add(Derived.AMOUNT)
             if conversion := source.conversions.get(name):
                 traits = (traits - {conversion}) | (
                     {Derived.UNPADDED} if conversion == Trait.PADDED else set()
@@ -315,8 +427,18 @@ class DialectCheck:
             self._comparisons.compare(subquery, values, is_order=subquery.operator not in ("=", "<>"))
             array = None if subquery in self._expressions.filters else list_in(self._sql, subquery.query)
             if array and Trait.REQUIRED not in self._value(array, scope).traits:
-                self._findings.report(Difference.NULL_ARRAY, array)
+                self.findings.report(Difference.NULL_ARRAY, array)
         return SqlValue(self._sql, typed_null(self._sql, "BOOLEAN"))
+
+
+def _renamed(columns: _Scope, aliases: Sequence[str], table: str) -> list[_Column]:
+    """Return the columns of `table(aliases)`."""
+    names = [name.lower() for name in aliases]
+    names += [column.name for column in columns[len(names) :]]
+    return [
+        _Column(name, column.value, ColumnRef(names=[name or "?"]), table)
+        for name, column in zip(names, columns, strict=False)
+    ]
 
 
 def _find(reference: ColumnRef, scope: _Scope) -> tuple[_Column, list[str]] | None:

@@ -5,7 +5,7 @@ from collections.abc import Collection
 from contextlib import suppress
 from enum import StrEnum
 from functools import cached_property
-from typing import NamedTuple
+from typing import NamedTuple, cast
 
 import attrs
 import duckdb
@@ -14,7 +14,8 @@ from rafka.formats.column_traits import Traits
 from rafka.sql.carriers import FLOATING, INTEGERS
 from rafka.sql.views.binder import SqlBinder, first_type
 from rafka.sql.views.dialect.differences import DATABASE_NAMES, Difference
-from rafka.sql.views.nodes import Constant, Expression
+from rafka.sql.views.dialect.repairs import Repair
+from rafka.sql.views.nodes import Constant, Expression, SortOrder, SyntaxNode
 
 _OPERATOR_WORDS = {" ~~ ": " LIKE ", " !~~ ": " NOT LIKE ", " ~~* ": " ILIKE ", " !~~* ": " NOT ILIKE "}
 
@@ -26,8 +27,8 @@ class Derived(StrEnum):
     """A `char(n)` that has been converted."""
     ZONED = "zoned"
     """A captured timestamp with a time zone."""
-    AMOUNT = "amount"
-    """A decimal that is computed from a column of decimals, and not only from literals."""
+    QUOTIENT = "quotient"
+    """A decimal that has its many places from a division, and not from a type that the user has chosen."""
     NUMERIC = "numeric"
     """A decimal in the database, although it is an integer or a float here."""
     NATURAL = "natural"
@@ -44,8 +45,6 @@ class SqlValue:
     sample: Expression
     """The expression with a NULL of the right type in place of each column, so that DuckDB can bind it alone."""
     traits: Traits = frozenset()
-    inexact: tuple[Difference, Expression] | None = None
-    """A quotient in it that is a float here, which makes a difference once it is rounded."""
 
     @cached_property
     def type_name(self) -> str:
@@ -76,9 +75,12 @@ class SqlValue:
     def with_traits(self, traits: Collection[str]) -> "SqlValue":
         return attrs.evolve(self, traits=frozenset(traits))
 
+    def with_type(self, type_name: str) -> "SqlValue":
+        return attrs.evolve(self, sample=typed_null(self.sql, type_name))
+
     def as_column(self) -> "SqlValue":
         """Return the value as another query sees it."""
-        return attrs.evolve(self, sample=typed_null(self.sql, self.type_name or "INTEGER"))
+        return self.with_type(self.type_name) if self.type_name else self
 
 
 def typed_null(sql: SqlBinder, type_name: str) -> Expression:
@@ -86,8 +88,8 @@ def typed_null(sql: SqlBinder, type_name: str) -> Expression:
     return sql.parse_expression(f"NULL::{type_name}")
 
 
-class DialectWarning(NamedTuple):
-    """One difference, and the expressions of a query that it applies to."""
+class DialectRefusal(NamedTuple):
+    """One difference that has no repair, and the expressions of a query that it applies to."""
 
     difference: Difference
     databases: list[str]
@@ -95,25 +97,38 @@ class DialectWarning(NamedTuple):
 
     def __str__(self) -> str:
         names = " and ".join(DATABASE_NAMES[name] for name in self.databases if name in DATABASE_NAMES)
-        problem = f"may give another answer than in {names}" if names else "may not be exact"
+        problem = f"could give another answer than in {names}" if names else "cannot be computed"
         listing = ", ".join(f"`{expression}`" for expression in self.expressions)
-        return f"{listing} {problem}, because {self.difference.behavior}: {self.difference.remedy}"
+        return f"{listing} {problem}, because here {self.difference.behavior}: {self.difference.remedy}"
 
 
 class DialectFindings:
-    """Collects the warnings for a query whose tables come from some `databases`."""
+    """Collects the repairs and the refusals for a query whose tables come from some `databases`."""
 
     def __init__(self, sql: SqlBinder, databases: Collection[str]) -> None:
         self._sql = sql
         self.databases = databases
-        self.warnings: dict[Difference, DialectWarning] = {}
+        self.refusals: dict[Difference, DialectRefusal] = {}
+        self.repairs: dict[SyntaxNode, dict[object, Repair]] = {}
+        """The repairs of each node in their order, by their reason, since a node may be visited twice."""
 
     def report(self, difference: Difference, expression: Expression, clause: str = "{}") -> None:
-        """Note a difference, if it applies to the databases. `clause` is a template that puts words around the SQL."""
+        """Refuse an expression, if a difference applies. `clause` is a template that puts words around the SQL."""
         if databases := [name for name in difference.databases if name in self.databases]:
-            warning = self.warnings.setdefault(difference, DialectWarning(difference, databases, []))
-            if (text := clause.format(self._as_written(expression))) not in warning.expressions:
-                warning.expressions.append(text)
+            refusal = self.refusals.setdefault(difference, DialectRefusal(difference, databases, []))
+            if (text := clause.format(self._as_written(expression))) not in refusal.expressions:
+                refusal.expressions.append(text)
+
+    def repair(self, difference: Difference, node: SyntaxNode, repair: Repair | None) -> bool:
+        """Repair a node if a difference applies to all databases, and return whether it does. Else report it."""
+        if repair and set(self.databases) <= set(difference.databases):
+            self.rewrite(difference, node, repair)
+            return True
+        self.report(difference, node.expression if isinstance(node, SortOrder) else cast("Expression", node))
+        return False
+
+    def rewrite(self, reason: object, node: SyntaxNode, repair: Repair) -> None:
+        self.repairs.setdefault(node, {})[reason] = repair
 
     def _as_written(self, expression: Expression) -> str:
         """Return an expression's SQL without the most confusing habits of DuckDB's printer."""

@@ -9,7 +9,7 @@ task commits with its input offsets. A *replica* is this instance's copy of a ta
 found when it was opened, until `_check_opening` clears it.
 """
 
-from collections.abc import Collection, Sequence
+from collections.abc import Collection
 from contextlib import suppress
 from typing import Final, NamedTuple
 
@@ -39,8 +39,6 @@ class TopicRoles(NamedTuple):
     """The sources whose tombstones the results depend on."""
     dead_letters: Collection[str] = ()
     """The topics for failed records. Such a record is missing from the result, and so marks the application."""
-    contradicted_guesses: Sequence[str] = ()
-    """The running topology appends a sentence when a source's field turns out to have another type than it assumes."""
     is_staged: bool = False
     """Whether it is a view's new version. Its mark can be accepted only after the switch, so it runs until then."""
 
@@ -68,8 +66,6 @@ class TaskChecks:
         """The round of checks that is running, if any."""
         self._next_round = MonoNs(0)
         self._has_started = False
-        self._reported_guesses = 0
-        """How many of the `contradicted_guesses` have been given to the guard."""
 
     @property
     def holds_commits(self) -> bool:
@@ -102,9 +98,6 @@ class TaskChecks:
                 self.guard.note_written(replica.outputs.topics)
             if self._roles.dead_letters:
                 self._check_failures(replica, now)
-        for cause in self._roles.contradicted_guesses[self._reported_guesses :]:
-            self._reported_guesses += 1
-            self.guard.report(DivergenceKind.GUESSED_TYPE, cause, cause)
         if self._round is not None:
             if not self._round.is_done:
                 return
