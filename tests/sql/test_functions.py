@@ -28,7 +28,7 @@ _SHARED = [
     *calls("left right repeat substr substring", "code, 2"),
     *calls("lpad rpad", "code, 5, 'xy'"),
     *(
-        "pi()",
+        "round(pi(), 6)",
         "position('s' IN code)",
         "replace(code, 'o', '')",
         "concat(code, id)",
