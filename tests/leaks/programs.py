@@ -52,7 +52,7 @@ class Step(NamedTuple):
 
 def _output(step, rows, name, *, is_renamed=True, can_exist=True):
     if step.has_own_output and can_exist:
-        rows.cluster.owner.admin.create_topic(name, 1)
+        rows.cluster.owner.admin.create_topic(name, 1, configs={"retention.ms": "-1"})
     column = f"c{name}" if is_renamed else rows.column
     return rows._replace(topic=name, column=column, ids=rows.ids[:-1] if step.fails else rows.ids)
 
