@@ -60,9 +60,7 @@ def test_the_letter_of_a_file_names_its_line(broker, tmp_path):
 
 def test_a_source_that_cannot_read_again_needs_plain_letters():
     text = (
-        LETTERS
-        + 'source = { type = "http", listen = "127.0.0.1:0" }\nsink = { type = "topic" }\n'
-        + HIDING
+        LETTERS + 'source = { type = "http", listen = "127.0.0.1:0" }\nsink = { type = "topic" }\n' + HIDING
     )
     with pytest.raises(PipelineError, match="set plain_letters = true at the top"):
         parsed(text)

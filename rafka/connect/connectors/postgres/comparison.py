@@ -172,7 +172,7 @@ class TableComparison:
                     f"{leaf.label} was attached to {table.label}; without snapshots its rows are left out"
                 )
 
-    def check_key(self, event: str, key: Sequence[str]) -> None:
+    def check_key(self, event: str, key: Sequence[object]) -> None:
         """Raise FatalError if a table has lost rows that the topic must lose too, but cannot for lack of a key."""
         if not key and self._settings.deletes_gone_rows and self._settings.format == "rows":
             raise FatalError(f"{event}, and {KEYLESS_ADVICE}")
