@@ -22,7 +22,7 @@ from tools import (
         generate_connector_settings,
         generate_metrics,
     ],
-    ids=["apis", "client", "combinations", "settings", "connectors", "metrics", "sql"],
+    ids=["apis", "client", "combinations", "settings", "connectors", "metrics"],
 )
 def test_a_generated_page_matches_the_source(tool):
     written = tool.PAGE.read_text("utf-8").splitlines()
