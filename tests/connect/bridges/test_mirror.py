@@ -13,7 +13,7 @@ from starlette.responses import JSONResponse
 from starlette.routing import Route
 
 import rafka.testing
-from rafka.client import Admin, Consumer, Producer, TopicPartition
+from rafka.client import Acl, AclOperation, Admin, Consumer, Producer, ResourceType, TopicPartition
 from rafka.client.batches.produce import new_identity
 from rafka.client.errors import BrokerError
 from rafka.connect import ConnectorContext, FatalError, RecordOrigin
@@ -270,6 +270,27 @@ def test_a_group_with_members_here_is_left_alone_and_none_is_moved_back(source, 
 def fails(broker, task, message):
     with pytest.raises(FatalError, match=message), running(broker, task) as run:
         wait_until(lambda: run.progress.state == "failed")
+
+
+def test_a_group_whose_offsets_may_not_be_copied_stops_the_mirror(source, mirror, name):
+    place, private = TopicPartition(name, 0), f"{name}-private"
+    source.produce(name, "a", "b", partition=0)
+    with Admin(source.bootstrap) as there:
+        there.alter_group_offsets(name, {place: 2})
+        there.alter_group_offsets(private, {place: 1})
+    authorized = {
+        "authorizer.class.name": "org.apache.kafka.metadata.authorizer.StandardAuthorizer",
+        "allow.everyone.if.no.acl.found": "true",
+    }
+    with rafka.testing.broker(settings=authorized) as target, Admin(target.bootstrap) as here:
+        here.create_acls([Acl("User:ada", AclOperation.READ, ResourceType.GROUP, private)])
+        with (
+            pytest.raises(FatalError, match=f"group '{private}'.*leave it out of `groups`"),
+            running(target, mirror()) as run,
+        ):
+            wait_until(lambda: run.progress.state == "failed")
+        with running(target, mirror(groups=name)):
+            wait_until(lambda: here.group_offsets(name) == {place: 2})
 
 
 def test_what_would_mix_two_logs_is_refused(source, broker, mirror, name):

@@ -77,7 +77,12 @@ POLL_RECORDS, POLL_BYTES = 20_000, 16 << 20
 CHECK_S = 1.0
 PRODUCER = "/producer"
 """The position that holds the producer id. Those of partitions are named "topic/number"."""
-GROUP_IN_USE = (ErrorCode.UNKNOWN_MEMBER_ID, ErrorCode.ILLEGAL_GENERATION, ErrorCode.REBALANCE_IN_PROGRESS)
+GROUP_IN_USE = (
+    ErrorCode.UNKNOWN_MEMBER_ID,
+    ErrorCode.ILLEGAL_GENERATION,
+    ErrorCode.REBALANCE_IN_PROGRESS,
+    ErrorCode.NON_EMPTY_GROUP,
+)
 
 
 @contextmanager
@@ -479,7 +484,7 @@ class MirrorSource(SourceConnector):
                 }
 
     def _advance_group(self, group: str, offsets: Mapping[TopicPartition, int]) -> bool:
-        """Move a group forward, never back; return False if it has members here, or is refused."""
+        """Move a group forward, never back; return False if that has to wait, as it has members here."""
         copies = ((self._copies[partition], offset) for partition, offset in offsets.items())
         wanted = {copy.place: self._writer.translate(copy, offset) for copy, offset in copies}
         try:
@@ -491,12 +496,15 @@ class MirrorSource(SourceConnector):
             }
             if ahead:
                 self._target.alter_group_offsets(group, ahead)
-        except CommitFailed:
+        except (CommitFailed, NotThere):  # the next refresh deals with a copy that was deleted
             return False
         except BrokerError as error:
-            if error.code not in GROUP_IN_USE:
-                self.context.log(f"the positions of the group {group!r} are not copied: {error}")
-            return False
+            if error.code in GROUP_IN_USE or is_retriable(error):
+                return False
+            raise FatalError(
+                f"the offsets of the group {group!r} cannot be copied: {error}."
+                " Give this user Read on the group and the copies, or leave it out of `groups`"
+            ) from error
         return True
 
     def lag(self) -> Mapping[str, int]:
