@@ -41,29 +41,35 @@ def writer_of(source: SchemaSource, message: str | None) -> Callable[[Any], byte
     return lambda value: schema.encode(load_json(JSON.encode(value), is_exact=True), message)
 
 
-def value_of_message(message: Any) -> Any:
-    """Return a message of Protobuf's library as Python's own values."""
+def value_of_message(message: Any, *, keeps_nanos: bool = False) -> Any:
+    """Return a message of Protobuf's library as Python's own values.
+
+    A datetime has only microseconds. With `keeps_nanos`, a finer Timestamp is ISO 8601 text instead.
+    """
     name = message.DESCRIPTOR.full_name
-    if name == "google.protobuf.Timestamp":
+    if name == "google.protobuf.Timestamp" and not (keeps_nanos and message.nanos % 1000):
         with suppress(ValueError, OverflowError):  # outside the years 1 to 9999
             return message.ToDatetime(UTC)
     if message.DESCRIPTOR.file.name == "google/protobuf/wrappers.proto":
         return message.value
     if name.startswith("google.protobuf."):
         return json_of_message(message, message.DESCRIPTOR.file.pool)
-    return {field.name: _of_field(message, field) for field in message.DESCRIPTOR.fields}
+    return {field.name: _of_field(message, field, keeps_nanos) for field in message.DESCRIPTOR.fields}
 
 
-def _of_field(message: Any, field: Any) -> Any:
+def _of_field(message: Any, field: Any, keeps_nanos: bool) -> Any:
     content = getattr(message, field.name)
     if (entry := map_value(field)) is not None:
-        return {key: _of_item(entry, content[key]) for key in sorted(content)}  # a map's own order varies
+        # A map's own order varies.
+        return {key: _of_item(entry, content[key], keeps_nanos) for key in sorted(content)}
     if is_repeated(field):
-        return [_of_item(field, element) for element in content]
-    return None if field.has_presence and not message.HasField(field.name) else _of_item(field, content)
+        return [_of_item(field, element, keeps_nanos) for element in content]
+    if field.has_presence and not message.HasField(field.name):
+        return None
+    return _of_item(field, content, keeps_nanos)
 
 
-def _of_item(field: Any, item: Any) -> Any:
+def _of_item(field: Any, item: Any, keeps_nanos: bool) -> Any:
     if field.message_type:
-        return value_of_message(item)
+        return value_of_message(item, keeps_nanos=keeps_nanos)
     return symbol(field, item) if field.enum_type else item

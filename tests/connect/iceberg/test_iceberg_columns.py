@@ -146,6 +146,25 @@ def test_avro_json_schema_and_protobuf_from_a_registry(broker, lake, tmp_path):
     assert [row["big"] for row in polars_rows(table_of(lake))] == [None, None, 2**64 - 1]
 
 
+@pytest.mark.parametrize("truncates", [False, True])
+def test_a_protobuf_time_loses_its_nanoseconds_only_if_the_file_says_so(broker, lake, tmp_path, truncates):
+    with served(registry_app(ClusterAccess(broker.bootstrap))) as client:
+        answer = client.post("/subjects/t/versions", json={"schemaType": PROTOBUF, "schema": PROTO})
+        schema = ProtobufSchema(SchemaSource(PROTOBUF, PROTO))
+        for seen in ("2026-05-01T12:00:00.123Z", "2026-05-01T12:00:00.123000999Z"):
+            broker.produce("t", b"\0" + answer.json()["id"].to_bytes(4) + schema.encode({"seen": seen}, None))
+        text = (
+            'dead_letters = "letters"\n'
+            f'[source]\ntype = "topic"\ntopic = "t"\nformat = "registry"\nregistry.url = "{client.base_url}"\n'
+            f'[sink]\ntype = "iceberg"\ntable = "{TABLE}"\nfolder = "."\ntruncate_times = {json.dumps(truncates)}\n'
+        )
+        drain(broker, *parse_pipeline(tmp_path / "p.toml", text).tasks)
+    assert [row["seen"] for row in rows_of(lake)] == [WHEN] * (2 if truncates else 1)
+    if not truncates:
+        (letter,) = broker.records("letters", details=True)
+        assert b"truncate_times" in dict(letter.headers)["__connect.errors.exception.message"]
+
+
 def test_fields_come_widen_and_go_at_any_depth(lake):
     def version(number, digits, **more):
         inner = struct_type({"n": number, **more})
@@ -197,7 +216,7 @@ def test_no_value_is_changed_and_no_bad_record_leaves_a_column(lake):
         b'{"ok": 1}': "field ok does not fit",
         b'{"x": 9007199254740993}': "it would be rounded",
         b'{"price": 1.234}': "field price does not fit",
-        b'{"at": "2026-05-01T12:00:00.1234567Z"}': "more than 6 digits",
+        b'{"at": "2026-05-01T12:00:00.1234567Z"}': "see truncate_times",
         b'{"text": "\\ud83d"}': "",
         b'{"N": 1}': "field N has the name of another column",
         b'{"": 1}': "cannot have the name ''",

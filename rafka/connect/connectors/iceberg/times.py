@@ -15,6 +15,7 @@ TIME_MS = range(-62_135_596_800_000, 253_402_300_800_000)
 _TO_MICROSECONDS = {"s": 6, "ms": 3, "us": 0, "ns": -3}
 """For each unit, the power of ten that turns a number into microseconds."""
 _BEYOND_MICROSECONDS = re.compile(r"(?<=[.,]\d{6})\d+", re.ASCII)
+_TOO_FINE = "it is finer than a microsecond; see truncate_times"
 
 
 class TimeRules:
@@ -42,12 +43,18 @@ class TimeRules:
             )
 
     def time_conversion(self, convert: Any) -> Callable[[Any], Any]:
-        """Extend a conversion of ISO 8601 texts, so that it truncates them to microseconds if the rules say so."""
+        """Extend a conversion of ISO 8601 texts, so that it truncates or refuses what is finer than a microsecond."""
 
         def truncating(content: Any) -> Any:
             return convert(_BEYOND_MICROSECONDS.sub("", content) if isinstance(content, str) else content)
 
-        return truncating if self._truncates else convert
+        def refusing(content: Any) -> Any:
+            finer = _BEYOND_MICROSECONDS.search(content) if isinstance(content, str) else None
+            if finer and finer[0].strip("0"):
+                raise ValueError(_TOO_FINE)
+            return convert(content)
+
+        return truncating if self._truncates else refusing
 
     def timestamp_conversion(self, path: str, convert: Any) -> Callable[[Any], Any]:
         """Like `time_conversion`, but the result also takes numbers, which count from the Unix epoch."""
@@ -76,5 +83,5 @@ class TimeRules:
             raise ValueError(f'in the unit "{unit}", it is not in the years 1 to 9999; see timestamp_units')
         whole = math.floor(exact)
         if whole != exact and not self._truncates:
-            raise ValueError("it is finer than a microsecond; see truncate_times")
+            raise ValueError(_TOO_FINE)
         return whole
