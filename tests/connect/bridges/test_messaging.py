@@ -534,12 +534,16 @@ class TestNats(SystemTests):
         assert found.key == subject
         assert found.headers[:-1] == (("A", b"1"), ("A", b"\xe9"), ("Ä", "é".encode()), ("%FF", b""))
 
-    def test_the_sink_drops_no_header_in_silence(self, channel):
-        headers = (("a", b"1"), ("a", b"2"), ("a b:", b"3"), ("Nats-Rollup", b"all"))
-        sink = channel.send([ConnectRecord("x", headers=headers)] * 2)
-        found = SourceHarness(NatsSource, channel.reading).read(2)[0]
-        assert found.headers[:-2] == (("a", b"1"), ("a", b"2"), ("a%20b%3A", b"3"))
-        assert ["'Nats-Rollup' is left out" in line for line in sink.log] == [True]
+    def test_the_sink_drops_no_header(self, channel):
+        reserved = (("Nats-Rollup", b"all"), ("Nats-Msg-Id", b"same"), ("Status", b"404"))
+        headers = (("a", b"1"), ("a", b"2"), ("a b:", b"3"), *reserved)
+        nameless = ConnectRecord("y", headers=(("", b"1"),))
+        sink = channel.send([nameless, *[ConnectRecord("x", headers=headers)] * 2])
+        first, second = SourceHarness(NatsSource, channel.reading).read(2)
+        escaped = (("%4Eats-Rollup", b"all"), ("%4Eats-Msg-Id", b"same"), ("%53tatus", b"404"))
+        expected = (("a", b"1"), ("a", b"2"), ("a%20b%3A", b"3"), *escaped)
+        assert first.headers[:-2] == second.headers[:-2] == expected
+        assert [letter.value for letter in sink.dead_letters] == [b"y"]
 
     def test_a_wider_filter_gets_what_waits_in_a_work_queue(self, service):
         class WorkQueue(NatsChannel):
@@ -787,11 +791,13 @@ class TestRabbit(SystemTests):
         found = SourceHarness(RabbitSource, channel.reading).read(len(cases))
         assert [(one.key, one.headers) for one in found] == [(key, headers) for *_, headers in cases]
 
-    def test_the_sink_drops_no_header_in_silence(self, channel):
+    def test_the_sink_drops_no_header(self, channel):
         reader = channel.reader()
-        sink = channel.send([ConnectRecord("x", headers=(("a", b"1"), ("a", b"2"), ("CC", b"other")))])
-        assert reader.read(1)[0].headers[:-1] == (("a", b'["1","2"]'),)
-        assert ["'CC' is left out" in line for line in sink.log] == [True]
+        headers = (("a", b"1"), ("a", b"2"), ("CC", b"other"), ("n" * 128, b"3"))
+        too_long = ConnectRecord("y", headers=(("n" * 129, b"1"),))
+        sink = channel.send([too_long, ConnectRecord("x", headers=headers)])
+        assert dict(reader.read(1)[0].headers[:-1]) == {"a": b'["1","2"]', "%43C": b"other", "n" * 128: b"3"}
+        assert [letter.value for letter in sink.dead_letters] == [b"y"]
 
     @pytest.mark.long
     def test_an_alarm_is_named_and_waited_out_without_repetitions(self, channel):

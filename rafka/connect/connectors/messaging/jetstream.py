@@ -68,8 +68,10 @@ from rafka.connect.connectors.messaging.messages import (
     OutgoingMessage,
     fitting,
     header_name,
+    inert_name,
     outgoing_messages,
     text_or_bytes,
+    unfit_header,
 )
 from rafka.connect.errors import rebuild_advice
 from rafka.connect.migrations import jetstream_position
@@ -78,7 +80,7 @@ from rafka.formats.address import join_address
 
 T = TypeVar("T")
 SUBJECT_RULE = AddressRule(r"[ *>]|^[$.]|^_INBOX\.|\.\.|\.$|^$", ".", 2048)
-RESERVED = re.compile(r"nats-.*|status|description|", re.IGNORECASE)
+RESERVED = re.compile(r"nats-.*|status|description", re.IGNORECASE)
 """The headers that would be commands to the server, or statuses to a client."""
 NAME_MARKS = "!#$%&'*+^`|"
 """What a header's name may have, beside the characters that are never percent-encoded."""
@@ -582,10 +584,11 @@ class NatsSink(SinkConnector):
         """Publish, and add the stream that has taken the message to `streams`."""
         headers: dict[str, str] = {}
         for name, texts in message.headers_by_name().items():
-            if RESERVED.fullmatch(name):
-                self._sender.note_omission(name)
-            else:  # the library strips names, so spaces let a dict hold one several times
-                headers |= {quote(name, NAME_MARKS) + " " * index: text for index, text in enumerate(texts)}
+            if not name:
+                return unfit_header("NATS has no headers without a name")
+            sent_name = quote(inert_name(name) if RESERVED.fullmatch(name) else name, NAME_MARKS)
+            # The library strips names, so spaces let a dict hold one several times.
+            headers |= {sent_name + " " * index: text for index, text in enumerate(texts)}
         try:
             answer = await link.streams.publish(
                 message.address, message.body, headers=headers | {"Nats-Msg-Id": message.name}

@@ -32,8 +32,6 @@ PLACEHOLDER = re.compile(r"\{(\w*)\}")
 ESCAPED = re.compile("[\udc80-\udcff]")
 """Matches the characters with which surrogateescape stands in for bytes that are not UTF-8."""
 HEADER_BYTES_MAX = 32 << 10
-OMISSIONS_MAX = 20
-"""The most names of left-out headers that are logged."""
 BACKOFF_S = Backoff(0.01, 2.0)
 CAREFUL_S = 60.0
 """For this long after a refusal, only one message per partition is in flight at a time."""
@@ -62,6 +60,16 @@ def text_or_bytes(text: str) -> str | bytes:
 def header_name(text: str) -> str:
     """Make a valid header name of text that was decoded with surrogateescape, by percent-encoding it if needed."""
     return header_text(sent_bytes(text)) if ESCAPED.search(text) else text
+
+
+def inert_name(name: str) -> str:
+    """Percent-encode the first letter of a header's name, so that the server does not act on the header."""
+    return f"%{ord(name[0]):02X}{name[1:]}"
+
+
+def unfit_header(problem: str) -> RejectedRecord:
+    """Return the refusal of a record with a header that no message can have."""
+    return RejectedRecord(f"{problem}: rename or remove the header in a `python` transform")
 
 
 @attrs.frozen(kw_only=True)
@@ -227,7 +235,6 @@ class MessageSender:
         self._publish = publish
         self.is_ordered = is_ordered
         self._careful_until = 0.0
-        self._omitted: set[str] = set()
 
     def send(self, messages: Iterable[OutgoingMessage], batch: SinkBatch) -> None:
         """Return when each message is taken or rejected."""
@@ -267,12 +274,6 @@ class MessageSender:
                 f"{overtakers:,} messages have overtaken refused ones: ordered = true prevents that"
             )
         return again, reason
-
-    def note_omission(self, name: str) -> None:
-        """Log that a header is left out, once for each of the first few names."""
-        if name not in self._omitted and len(self._omitted) < OMISSIONS_MAX:
-            self._omitted.add(name)
-            self._context.log(f"the header {name[:80]!r} is left out: a message cannot have it")
 
 
 def _heads(messages: list[OutgoingMessage]) -> tuple[list[OutgoingMessage], list[OutgoingMessage]]:

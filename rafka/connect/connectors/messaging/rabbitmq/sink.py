@@ -28,7 +28,9 @@ from rafka.connect.connectors.messaging.messages import (
     MessageRefusal,
     MessageSender,
     OutgoingMessage,
+    inert_name,
     outgoing_messages,
+    unfit_header,
 )
 from rafka.connect.connectors.messaging.rabbitmq.link import (
     BLOCKED_CHECK_S,
@@ -163,10 +165,10 @@ class RabbitSink(SinkConnector):
             return RejectedRecord(f"it is too large for the server, which takes {self._body_max:,} bytes")
         headers: dict[str, Any] = {}
         for name, texts in message.headers_by_name().items():
-            if len(name) > NAME_BYTES_MAX or name in ROUTING_HEADERS:
-                self._sender.note_omission(name)
-            else:
-                headers[name] = texts[0] if len(texts) == 1 else texts
+            if len(name) > NAME_BYTES_MAX:
+                return unfit_header(f"the name of its header {name[:40]!r}… has over {NAME_BYTES_MAX} bytes")
+            sent_name = inert_name(name) if name in ROUTING_HEADERS else name
+            headers[sent_name] = texts[0] if len(texts) == 1 else texts
         last_values = dict(message.headers)
         candidates = ((name, last_values.get(f"amqp.{name}", "")) for name in TEXT_PROPERTIES)
         properties: dict[str, Any] = {name: text for name, text in candidates if 0 < len(text) < 256}
