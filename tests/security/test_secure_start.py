@@ -1,5 +1,10 @@
 """`rafka run --secure`, and the test broker and cluster with secure=True."""
 
+import os
+import re
+import shutil
+import subprocess
+import sys
 from contextlib import closing
 from pathlib import Path
 
@@ -15,6 +20,7 @@ from rafka.client import Admin, AuthenticationFailed, NotAuthorized, Producer
 from rafka.io.secure_setup import prepare_secure_setup
 from rafka.tls.authority import hosts_of
 from rafka.tls.stores import key_pair_of, read_stores
+from tests.cli.process import ENVIRONMENT, running
 from tests.clients.support import PATIENCE
 from tests.security.support import command, secure_process
 
@@ -72,6 +78,37 @@ def test_existing_data_is_secured_and_a_changed_password_outlasts_a_restart(tmp_
         rafka, ["run", "--listen", "127.0.0.1:0", "--data-dir", str(tmp_path / "data")]
     )
     assert "has run with --secure" in forgotten.stderr
+
+
+@pytest.mark.long
+def test_the_manual_leads_back_in_after_the_loss_of_all_keys_and_passwords(tmp_path):
+    shop = tmp_path / "shop.properties"
+    with secure_process(tmp_path) as admin:
+        command("user create shop -o", shop, config=admin)
+        command("acl add --for shop all orders", config=admin)
+    shutil.rmtree(admin.parent)
+    with secure_process(tmp_path):
+        assert "Authentication failed" in command("user list", config=admin, code=1).stderr
+    heading, page = re.search(r'follow "(.+)" in (\S+\.md)', (tmp_path / "output").read_text()).groups()
+    section = (Path(__file__).parents[2] / page).read_text("utf-8").split(f"# {heading}\n")[1]
+    options, script = re.search(r"`rafka run (--set [^`]+)`.*?```text\n(.*?)```", section, re.DOTALL).groups()
+    with running(tmp_path / "data", *options.split()) as broker:
+        path = os.pathsep.join([str(Path(sys.executable).parent), os.environ["PATH"]])
+        variables = ENVIRONMENT | {"RAFKA_BOOTSTRAP": broker.bootstrap, "PATH": path}
+        subprocess.run(["bash", "-eo", "pipefail", "-c", script], cwd=tmp_path, env=variables, check=True)
+        assert broker.stop() == 0
+    with secure_process(tmp_path):
+        servers = read_config(str(admin))["bootstrap.servers"]
+        node = tmp_path / "node.properties"
+        secret = (admin.parent / "node.secret").read_text().strip()
+        node.write_text(
+            re.sub(r'"admin" password="[^"]+"', f'"rafka-node" password="{secret}"', admin.read_text())
+        )
+        assert "rafka-node" in node.read_text()
+        for config in (admin, node):
+            assert "shop" in command("user list", config=config).stdout
+        command("produce orders pear -b", servers, config=shop)
+        command("produce payments pear -b", servers, config=shop, code=1)
 
 
 def test_the_certificate_names_the_advertised_host(tmp_path):

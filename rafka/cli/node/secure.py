@@ -83,7 +83,10 @@ class SecureStart:
         }
         head = f"\nTLS, SCRAM and ACLs are on. Connect as {ADMIN}, and add users with `rafka user create`.\n"
         if setup.is_new and self._had_data:
-            head += "The password is new: it works only if the data directory had no SCRAM users before.\n"
+            head += (
+                "The password is new: it works only if the data directory had no SCRAM users before.\n"
+                'Otherwise pass the old --secure-dir, or follow "Getting back in" in docs/security/security.md.\n'
+            )
         head += "".join(
             f"warning: {warning}\n"
             for warning in setup.trust.warnings(split_address(servers.split(",", maxsplit=1)[0])[0])
