@@ -164,5 +164,5 @@ def unencrypted_text(topic: str, origin: str) -> str:
     """Describe a topic that stores the data of an encrypted origin in plain text, and name the remedy."""
     return (
         f"{topic} is not encrypted, but gets data from the encrypted topic {origin}: run `rafka topic config {topic}"
-        f" --set encryption.key=KEY`"
+        f" --set encryption.key=KEY`, with the encryption.key of {origin} as KEY"
     )

@@ -62,7 +62,8 @@ def test_a_pipeline_refuses_an_unencrypted_output(shop):
     (task,) = shop.pipeline("copier", "cards", "copy")
     with pytest.raises(FatalError, match="copy is not encrypted") as refusal:
         drain(shop.broker, task)
-    follow(shop, refusal.value)
+    setting, origin = re.search(r"the (\S+) of (\S+) as KEY", str(refusal.value)).groups()
+    follow(shop, str(refusal.value).replace("KEY", shop.admin.describe_configs(origin)[setting].value))
     drain(shop.broker, task)
     assert_copied_and_unreadable(shop)
 
