@@ -9,7 +9,7 @@ from pathlib import Path
 from attrs import evolve
 
 from rafka.cli.connect.commands import check_connection
-from rafka.cli.up.checks import check_project
+from rafka.cli.up.checks import check_broker_addresses, check_project
 from rafka.cli.up.file import ProjectFile
 from rafka.connect.pipeline.file import load_pipeline
 from rafka.connect.pipeline.old_rows import KEEP
@@ -44,6 +44,7 @@ def file_repairs(file: Path, bootstrap: str) -> list[str]:
     with chdir(file.parent), _restored_environment():
         project = ProjectFile(os.environ)
         os.environ.update(project.environment, RAFKA_BOOTSTRAP=bootstrap)
+        check_broker_addresses(project)
         check_project(project, is_local=False)
         return [
             repair

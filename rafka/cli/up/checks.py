@@ -20,7 +20,7 @@ def check_project(project: ProjectFile, *, is_local: bool) -> None:
     """Raise RafkaError, which names the line. `is_local` says that the project starts its own broker."""
     tables = project.tables
     if is_local:
-        _check_broker_addresses(project)
+        check_broker_addresses(project)
     check_contents(project, _checked_broker_settings(project) if is_local else None)
     if tables.views:
         with project.locating("views"):
@@ -33,7 +33,7 @@ def check_project(project: ProjectFile, *, is_local: bool) -> None:
         _check_topology(project, name, table)
 
 
-def _check_broker_addresses(project: ProjectFile) -> None:
+def check_broker_addresses(project: ProjectFile) -> None:
     """Refuse what `rafka run` would, in the words of the project's file."""
     table = project.tables.broker
     if table.secure and table.anonymous:

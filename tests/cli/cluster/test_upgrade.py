@@ -6,6 +6,7 @@ import pytest
 
 from rafka.balance.nodes.upgrade import UpgradeFacts, _with_fresh_quorum
 from rafka.cli.cluster import upgrade
+from rafka.cli.cluster.upgrade_files import file_repairs
 from rafka.client.script import Sleep
 from rafka.core.api.describe_quorum_response import (
     DescribeQuorumResponse,
@@ -13,6 +14,7 @@ from rafka.core.api.describe_quorum_response import (
     ReplicaState,
     TopicData,
 )
+from rafka.core.errors import RafkaError
 from rafka.core.metadata.features import PREVIOUS_RELEASE, RELEASE
 from tests.balance.nodes.cluster_facts import facts, partition, replica
 from tests.cli.command import in_process
@@ -111,3 +113,12 @@ def test_a_running_controller_that_is_too_old_is_refused_with_the_way_on(monkeyp
     assert (
         "node 4 runs Rafka 0.4.0, which 0.6.0 cannot work with: upgrade the cluster to 0.5.0" in done.stdout
     )
+
+
+def test_the_check_refuses_a_project_whose_broker_is_open_to_the_network(tmp_path):
+    project = tmp_path / "rafka.toml"
+    project.write_text('[broker]\nlisten = ":19092"\n')
+    with pytest.raises(RafkaError, match="anonymous = true"):
+        file_repairs(project, "127.0.0.1:1")
+    project.write_text(project.read_text() + "anonymous = true\n")
+    assert file_repairs(project, "127.0.0.1:1") == []
