@@ -22,7 +22,7 @@ CLIENT_DRIVERS = {
     f"rafka/client/{name}.py"
     for name in (
         "aio",
-        *(f"asynchronous/{name}" for name in ("admin", "base", "consumer", "producer")),
+        *(f"asynchronous/{name}" for name in ("admin", "base", "consumer", "producer", "view")),
         *(f"blocking/{name}" for name in ("admin", "base", "consumer", "producer")),
         "blocking/registrar",
         "blocking/worker",
@@ -223,7 +223,7 @@ def test_a_method_without_a_caller_is_found():
 PUBLIC_MODULES = {
     "rafka.testing.nodes",
     *(f"rafka.client.{name}" for name in ("aio", "on_trio", "errors", "outputs")),
-    *(f"rafka.client.blocking.{name}" for name in ("admin", "consumer", "producer")),
+    *(f"rafka.client.blocking.{name}" for name in ("admin", "consumer", "producer", "view")),
     *(f"rafka.native.{name}" for name in ("aio", "asynchronous", "blocking", "on_trio", "errors", "values")),
 }
 

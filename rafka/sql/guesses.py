@@ -14,7 +14,7 @@ from duckdb.sqltypes import DuckDBPyType
 from rafka.sql.carriers import parts_of
 from rafka.sql.columns import OPEN_SCALE, SpelledValue, quoted
 
-FieldPath = tuple[str, ...]
+NestedField = tuple[str, ...]
 """The names that lead to a position inside a field. "" stands for the elements of a list."""
 _DECIMAL = f"DECIMAL(38,{OPEN_SCALE})"
 _INTEGER_LIMITS = {"BIGINT": 1 << 63, "HUGEINT": 1 << 127}
@@ -32,7 +32,7 @@ _ALWAYS_HELD: dict[str, set[type]] = {"VARCHAR": {str}, "BOOLEAN": {bool}, "DOUB
 class TypeGuess:
     """The guessed type of a field, or of a position inside one."""
 
-    def __init__(self, kind: DuckDBPyType, blanks: Collection[FieldPath] = ()) -> None:
+    def __init__(self, kind: DuckDBPyType, blanks: Collection[NestedField] = ()) -> None:
         self.type_name = str(kind)
         self._is_blank = () in blanks and self.type_name == "VARCHAR"
         self._is_struct = kind.id == "struct"

@@ -40,7 +40,7 @@ from rafka.sql.statement import CHANGES, LATEST, MACROS, SqlStatement, topic_in
 from rafka.sql.typed_columns import cast_advice, try_literal_casts
 
 if TYPE_CHECKING:
-    from rafka.sql.views.dialect.translation import Translation
+    from rafka.sql.views.dialect.translation import TranslatedQuery
 
 THREAD_BYTES = 250_000_000
 """The memory that one of DuckDB's threads needs to read and sort, however little data there is."""
@@ -149,7 +149,7 @@ class SqlSession:
         self._is_compacted: dict[str, bool | None] = {}
         """Whether a topic's plain name means its current rows. None if the cluster does not say."""
         self._views: Mapping[str, ViewDefinition] = {}
-        self._translated: tuple[object, SqlStatement, Translation] | None = None
+        self._translated: tuple[object, SqlStatement, TranslatedQuery] | None = None
         """The last translation, after the tables that it was made for, and with the statement that it gives."""
 
     def topics_among(self, topics: Collection[str]) -> set[str]:

@@ -26,7 +26,7 @@ from rafka.sql.views.nodes import Expression, Select, Star, SyntaxNode, rewritte
 from rafka.sql.views.syntax import output_name
 
 
-class Translation(NamedTuple):
+class TranslatedQuery(NamedTuple):
     text: str | None
     """The rewritten query, or None if nothing had to be rewritten."""
     refusals: list[DialectRefusal]
@@ -55,7 +55,7 @@ def translate(
     schemas: Mapping[str, SourceSchemas],
     *,
     is_continuous: bool,
-) -> Translation:
+) -> TranslatedQuery:
     """Translate a query whose `sources` exist in the binder's database. The query need not be valid."""
     root = query_from_json(statement.root)
     check = DialectCheck(sql, statement.written_text, sources, schemas, is_continuous=is_continuous)
@@ -64,7 +64,9 @@ def translate(
     text = None
     if findings.repairs:
         text = sql.query_text(rewritten(root, SyntaxNode, _Repairer(sql, findings).repaired))
-    return Translation(text, list(findings.refusals.values()), check.database, traits, check.relies_on_keys)
+    return TranslatedQuery(
+        text, list(findings.refusals.values()), check.database, traits, check.relies_on_keys
+    )
 
 
 @attrs.frozen

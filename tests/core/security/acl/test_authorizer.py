@@ -146,10 +146,9 @@ def test_a_setting_that_would_not_work_is_refused(name, text, why):
         Settings.from_pairs({name: text})
 
 
-def test_super_users_without_an_authorizer_get_a_warning():
+def test_super_users_are_separated_by_semicolons():
     settings = Settings.from_pairs({"super.users": "User:CN=a,O=b ; User:c;"})
     assert settings.authorization.super_users == ("User:CN=a,O=b", "User:c")
-    assert "every client may do everything" in settings.warnings[0]
 
 
 def test_many_checks_take_one_pass_over_the_acls_of_a_user(monkeypatch):

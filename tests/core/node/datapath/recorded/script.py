@@ -28,6 +28,13 @@ from tests.core.node.datapath.recorded.sites import PARTITIONS, SHARE_SETTINGS, 
 DIGESTS = Path(__file__).with_name("digests.txt")
 STEPS = 80
 SEEDS = (1, 2)
+UNSENT_FIELDS = [
+    ("expected_offset", -1),
+    ("wants_all_committed", False),
+    ("keeps_failed", False),
+    ("kept_from_delivery", 0),
+]
+"""The tagged fields that the previous release lacks, with the defaults at which they take no bytes."""
 SCENARIOS = [f"{size}-{kind}" for size, (_, kinds) in SITES.items() for kind in kinds]
 
 
@@ -46,7 +53,9 @@ class Trimmer(ScriptedClient):
 def text_of(content):
     """Return a message as text, with a digest in place of any bytes."""
     if isinstance(content, Message):
-        return "(" + " ".join(f"{name}={text_of(getattr(content, name))}" for name in content.__slots__) + ")"
+        fields = ((name, getattr(content, name)) for name in content.__slots__)
+        shown = (f"{name}={text_of(value)}" for name, value in fields if (name, value) not in UNSENT_FIELDS)
+        return f"({' '.join(shown)})"
     if isinstance(content, list):
         return "[" + " ".join(map(text_of, content)) + "]"
     if isinstance(content, bytes | bytearray | memoryview):

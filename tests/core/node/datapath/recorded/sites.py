@@ -1,6 +1,7 @@
 """The brokers and topics that the scripts run against, and the changes that they undergo meanwhile."""
 
 import errno
+from importlib.util import find_spec
 from types import SimpleNamespace
 
 from rafka.client.security.acls import creation, deletion
@@ -33,6 +34,7 @@ from tests.core.tenant.tenant_world import AUTHORIZER, TenantWorld
 
 PARTITIONS = 3
 KEYS = "a=" + "a" * 64
+IS_PREVIOUS_RELEASE = find_spec("rafka.operations.strictness") is not None
 SETTINGS = {
     "plain": {},
     "unsynced": {"flush": "os"},
@@ -50,7 +52,7 @@ SETTINGS = {
     "compacted": {"cleanup.policy": "compact", "segment.ms": "500"},
     "encrypted": {"encryption.key": "a"},
     "receipts": {"receipts": "on"},
-    "held": {"legal.hold": "no-erasure"},
+    "held": {"legal.hold": "true" if IS_PREVIOUS_RELEASE else "no-erasure"},
     "tiered": {"remote.storage.enable": "true", "local.retention.bytes": "1", "segment.ms": "500"},
     "diskless": {"diskless.enable": "true"},
 }
