@@ -190,6 +190,10 @@ OURS: dict[str, list[Json]] = {
         {"name": "KeepsFailed", "type": "bool", "tag": 10_001},
     ],
     "ShareFetchResponse": [{"name": "KeptFromDelivery", "type": "int32", "tag": 10_000}],
+    "ShareFetchResponse.PartitionData": [
+        {"name": "DeletedStart", "type": "int64", "tag": 10_000},
+        {"name": "DeletedEnd", "type": "int64", "tag": 10_001},
+    ],
     "ShareGroupHeartbeatRequest": [
         {"name": "IsWaiting", "type": "bool", "tag": 10_000},
         {"name": "KnownTopics", "type": "[]KnownTopic", "tag": 10_001, "fields": KNOWN_TOPIC},

@@ -18,7 +18,7 @@ from typing import NamedTuple
 
 from rafka.client.capabilities import ask_is_rafka
 from rafka.client.dead_letters.letters import QUEUE_SETTING
-from rafka.client.errors import BrokerError, ClientError, NotAuthorized, RecordsDeleted, is_retriable
+from rafka.client.errors import BrokerError, ClientError, NotAuthorized, is_retriable
 from rafka.client.group.requests import find_coordinator
 from rafka.client.network.discovery import fetch_metadata
 from rafka.client.network.topology import Topology
@@ -48,6 +48,8 @@ class FirstStart(NamedTuple):
     known_topics: dict[Uuid, list[int]]
     """The topics that exist. One that the group has never read may have the end offsets of its partitions."""
     warnings: list[str]
+    deleted: dict[TopicPartition, range]
+    """The offsets that were deleted before the group had finished them."""
 
 
 class _TopicUse(NamedTuple):
@@ -92,8 +94,7 @@ def prepare_worker(
     ):
         harm = "discards failed jobs" if QUEUE_SETTING in missing else "gets the jobs of aborted transactions"
         warnings.append(f"share group {group} {harm}: run {_command(group, missing)}")
-    if deleted := (yield from _deleted_unfinished(topology, use)):
-        warnings.append(str(RecordsDeleted(deleted)))
+    deleted = yield from _deleted_unfinished(topology, use)
 
     known_topics: dict[Uuid, list[int]] = {
         topology.topic_id(topic): [] for topic in (*use.started, *use.unread)
@@ -102,7 +103,7 @@ def prepare_worker(
         with suppress(ClientError):  # a partition without a leader must not keep the worker from the others
             logs = yield from persist(partial(offset_ranges, topology, topic), limit_ms=PROBE_MS)
             known_topics[topology.topic_id(topic)] = [log.stop for log in logs.values()]
-    return FirstStart(known_topics, warnings)
+    return FirstStart(known_topics, warnings, deleted)
 
 
 def prepare_reader(topology: Topology, group: str, topics: Sequence[str]) -> Steps[None]:
@@ -145,8 +146,8 @@ def _command(group: str, settings: Mapping[str, str]) -> str:
     return f"`rafka group config {quote(group)} {options}`"
 
 
-def _deleted_unfinished(topology: Topology, use: _TopicUse) -> Steps[dict[tuple[str, int], range]]:
-    """Return the offsets between the group's start and the log's, which the broker passes without a word."""
+def _deleted_unfinished(topology: Topology, use: _TopicUse) -> Steps[dict[TopicPartition, range]]:
+    """Return the offsets between the group's start and the log's, which a Kafka broker passes without a word."""
     starts = {
         TopicPartition(topic, index): offset
         for topic, offsets in use.started.items()

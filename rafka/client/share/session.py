@@ -94,6 +94,8 @@ class ShareInbox:
     """An error for the next poll to raise."""
     failure: CommitFailed | None = None
     """The first failed acknowledgement, for the next commit to raise."""
+    deleted: list[tuple[TopicPartition, range]] = field(factory=list)
+    """The offsets that were deleted before the group had finished them. Brokers tell only a worker."""
 
     def fail(self, result: Pending[None], record: ShareRecord, kind: AcknowledgeKind, why: object) -> None:
         """Fail an acknowledgement. The caller of a renewal waits for it, so no commit reports that again."""
@@ -311,6 +313,9 @@ class ShareSessionClient:
                 key = Uuid(bytes(topic.topic_id)), data.partition_index
                 if key not in self._partitions:
                     continue
+                if data.deleted_end:
+                    deleted = range(data.deleted_start, data.deleted_end)
+                    self.inbox.deleted.append((self._partitions[key], deleted))
                 if data.error_code:
                     errors.append(
                         BrokerError(data.error_code, str(self._partitions[key]), data.error_message)

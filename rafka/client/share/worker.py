@@ -16,7 +16,8 @@ from enum import Enum, auto
 from typing import Final, NamedTuple
 
 from rafka.client.dead_letters.tracebacks import JobException
-from rafka.client.errors import ClientError, Closed
+from rafka.client.errors import ClientError, Closed, RecordsDeleted
+from rafka.client.offsets import TopicPartition
 from rafka.client.outputs import Pending
 from rafka.client.script import PROBE_MS, Steps, persist
 from rafka.client.settings import ClientSettings, ShareConsumerSettings
@@ -94,6 +95,8 @@ class WorkerMachine(ShareConsumerMachine):
         """Why the worker has stopped by itself."""
         self._on_startable = on_startable
         self._warnings: list[str] = []
+        self._last_deleted: dict[TopicPartition, range] = {}
+        """The last reported loss of each partition. The first fetch finds the one from the start again."""
         self._reporter = JobFailureReporter(self.cluster.topology, sharing.group_id)
         self._preparation: Pending[None] | None = None
         self._fetched: deque[LockedRecord] = deque()
@@ -158,6 +161,11 @@ class WorkerMachine(ShareConsumerMachine):
         """Return what has to be logged since the last call."""
         warnings = self._warnings.copy()
         self._warnings.clear()
+        for partition, offsets in self._inbox.deleted:
+            if offsets != self._last_deleted.get(partition):
+                self._last_deleted[partition] = offsets
+                warnings.append(str(RecordsDeleted({partition: offsets})))
+        self._inbox.deleted.clear()
         if failure := self.take_failure():
             warnings.append(str(failure))
         return warnings
@@ -245,6 +253,7 @@ class WorkerMachine(ShareConsumerMachine):
         self._member.known_topics = start.known_topics
         self._topic_ids = set(map(topology.topic_id, topics))
         self._warnings += start.warnings
+        self._inbox.deleted += start.deleted.items()
 
     def _follow_topics(self) -> None:
         """Send a heartbeat as soon as a topic appears, so that its first jobs do not wait for the next one."""

@@ -59,6 +59,8 @@ class PartitionData(Message):
         "current_leader",
         "records",
         "acquired_records",
+        "deleted_start",
+        "deleted_end",
     )
     VERSIONS = range(1, 3)
     FLEXIBLE_FROM = 0
@@ -71,6 +73,8 @@ class PartitionData(Message):
         ("current_leader", "struct", LeaderIdAndEpoch, "0+", "", "", (), False),
         ("records", "records", None, "0+", "0", "", None, False),
         ("acquired_records", "[]struct", AcquiredRecords, "0+", "", "", (), False),
+        ("deleted_start", "int64", None, "0+", "", "10000:0+", 0, False),
+        ("deleted_end", "int64", None, "0+", "", "10001:0+", 0, False),
     )
 
     def __init__(
@@ -84,6 +88,8 @@ class PartitionData(Message):
         current_leader: LeaderIdAndEpoch | None = None,
         records: Records | None = None,
         acquired_records: list[AcquiredRecords] | None = None,
+        deleted_start: int = 0,
+        deleted_end: int = 0,
     ) -> None:
         self.partition_index: int = partition_index
         self.error_code: int = error_code
@@ -97,6 +103,8 @@ class PartitionData(Message):
         self.acquired_records: list[AcquiredRecords] = (
             [] if acquired_records is None else acquired_records
         )
+        self.deleted_start: int = deleted_start
+        self.deleted_end: int = deleted_end
 
 
 class ShareFetchableTopicResponse(Message):

@@ -17,6 +17,7 @@ if TYPE_CHECKING:
     from rafka.core.api.share_fetch_response import ShareFetchResponse
 
 _KEPT_FROM_DELIVERY_TAG = 10_000
+_DELETED_START_TAG, _DELETED_END_TAG = 10_000, 10_001
 
 
 def encode_response(version: int, response: "ShareFetchResponse") -> list[Piece]:
@@ -43,6 +44,8 @@ def encode_response(version: int, response: "ShareFetchResponse") -> list[Piece]
                 pieces += [out, *records]
                 out = bytearray()
             _put_last_array(out, version, partition.acquired_records)
+            if partition.deleted_end:
+                _put_deleted(out, partition.deleted_start, partition.deleted_end)
         out.append(0)
     _put_last_array(out, version, response.node_endpoints)
     if response.kept_from_delivery:
@@ -57,6 +60,15 @@ def _put_error(out: bytearray, code: int, message: str | None) -> None:
     out += pack(">h", code)
     put_uvarint(out, 0 if message is None else len(text) + 1)
     out += text
+
+
+def _put_deleted(out: bytearray, start: int, end: int) -> None:
+    """Replace the empty tagged fields at the end of `out` by these offsets. The default, 0, is left out."""
+    out[-1] = 2 if start else 1
+    for tag, offset in ((_DELETED_START_TAG, start), (_DELETED_END_TAG, end)):
+        if offset:
+            put_uvarint(out, tag)
+            out += pack(">Bq", 8, offset)
 
 
 def _put_last_array(out: bytearray, version: int, items: Sequence[Message]) -> None:

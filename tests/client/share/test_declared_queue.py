@@ -2,6 +2,7 @@
 
 import json
 import re
+import threading
 
 import pytest
 
@@ -150,6 +151,29 @@ def test_a_worker_names_the_jobs_that_were_deleted_before_they_ran(live, live_ad
         live.wait_for_jobs(own, own)
         until(lambda: f"{own}-0 offsets 0 to 1" in caplog.text)
     assert done == [b"c"]
+    assert caplog.text.count("were deleted") == 1
+
+
+@pytest.mark.parametrize("deleted_until", [5, 6])
+def test_a_running_worker_names_the_jobs_that_retention_has_taken_from_it(
+    live, live_admin, own, caplog, deleted_until
+):
+    live.produce(own, *"012345", partition=0)
+    live_admin.delete_records({(own, 0): 1})  # before the group's time, and so not its loss
+    done, may_finish = [], threading.Event()
+
+    def handle(job):
+        done.append(job.offset)
+        may_finish.wait(60)
+
+    with worker_of(live, own, group_id=own, handler=handle, concurrency=1, prefetch=0):
+        until(lambda: done)
+        live_admin.delete_records({(own, 0): deleted_until})
+        may_finish.set()
+        live.wait_for_jobs(own, own)
+        until(lambda: f"{own}-0 offsets 2 to {deleted_until - 1}" in caplog.text)
+    assert done == [1, *range(deleted_until, 6)]
+    assert caplog.text.count("were deleted") == 1
 
 
 def test_a_group_may_choose_to_discard_failed_jobs(live, live_admin, own):

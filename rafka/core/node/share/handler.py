@@ -312,7 +312,12 @@ class ShareFetchHandler:
             self._keeps_failed(delayed.session),
         )
         for key in sizes:
-            if budget.records > 0 and (acquisition := sources[key].acquire(budget, now)).ranges:
+            if budget.records <= 0:
+                break
+            # Only a `Worker` sets `keeps_failed`. Other clients get Kafka's answer.
+            if delayed.session.keeps_failed and (deleted := sources[key].deleted_offsets()):
+                delayed.outcomes.setdefault(key, ShareOutcome()).add_deleted(deleted)
+            if (acquisition := sources[key].acquire(budget, now)).ranges:
                 delayed.outcomes.setdefault(key, ShareOutcome()).acquisition = acquisition
         has_acquired = not budget.is_untouched
         return None if has_acquired or must_respond else until

@@ -125,6 +125,11 @@ class SharePartitionLeader:
         # Offsets without a batch count as one byte, so that `acquire` is called and skips them.
         return max(cache.size_from(offset), 1)
 
+    def deleted_offsets(self) -> range:
+        """Return the deleted offsets that `acquire` will pass, from the first one that the group has not finished."""
+        offset = None if self.share is None else self.share.next_offset()
+        return range(0) if offset is None else range(offset, self.partition.log.earliest_offset)
+
     def acquire(self, budget: FetchBudget, now: Now) -> Acquisition:
         """Acquire records, after `prepare` has found some."""
         share, before = self.share, budget.records

@@ -23,6 +23,13 @@ class ShareOutcome:
     acknowledged: ShareError = SUCCESS
     fetched: ShareError = SUCCESS
     acquisition: Acquisition | None = None
+    deleted: range = range(0)
+    """The offsets that the fetch has passed, because they were deleted before the group had finished them."""
+
+    def add_deleted(self, offsets: range) -> None:
+        """Extend `deleted`, since a fetch that waits may pass deleted offsets more than once."""
+        start = min(self.deleted.start, offsets.start) if self.deleted else offsets.start
+        self.deleted = range(start, offsets.stop)
 
     @property
     def needs_hint(self) -> bool:
@@ -51,6 +58,8 @@ def share_fetch_response(
                 fetch.AcquiredRecords(first_offset=first, last_offset=last, delivery_count=count)
                 for first, last, _, count in acquisition.ranges
             ],
+            deleted_start=outcome.deleted.start,
+            deleted_end=outcome.deleted.stop,
         )
         data.current_leader.leader_id, data.current_leader.leader_epoch = _hint(key, outcome, hints)
         rows.append((key[0], data))

@@ -8,8 +8,10 @@ from rafka.net.kafka.share_fetch import encode_response
 
 
 @pytest.mark.parametrize("version", fetch.ShareFetchResponse.VERSIONS)
-@pytest.mark.parametrize("kept_from_delivery", [0, 12])
-def test_every_field_is_encoded(version, kept_from_delivery):
+@pytest.mark.parametrize(
+    ("kept_from_delivery", "deleted"), [(0, range(0)), (12, range(13)), (0, range(14, 15))]
+)
+def test_every_field_is_encoded(version, kept_from_delivery, deleted):
     full = fetch.PartitionData(
         partition_index=1,
         error_code=2,
@@ -19,6 +21,8 @@ def test_every_field_is_encoded(version, kept_from_delivery):
         current_leader=fetch.LeaderIdAndEpoch(leader_id=4, leader_epoch=5),
         records=[b"a" * 200, b"b"],
         acquired_records=[fetch.AcquiredRecords(first_offset=6, last_offset=7, delivery_count=8)] * 2,
+        deleted_start=deleted.start,
+        deleted_end=deleted.stop,
     )
     topic = fetch.ShareFetchableTopicResponse(
         topic_id=b"t" * 16, partitions=[full, fetch.PartitionData(records=b"")]
