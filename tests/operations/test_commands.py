@@ -23,8 +23,11 @@ def derive(broker, name, origin):
 
 
 def test_health_names_a_copy_that_lacks_the_key_of_its_origin():
-    with testing.broker(topics={"people": 1}, settings={"encryption.keys": "first=" + "a" * 64}) as broker:
-        derive(broker, "copy", "people")
+    settings = {"encryption.keys": "first=" + "a" * 64}
+    with testing.broker(topics={"people": 1, "copy": 1}, settings=settings) as broker:
+        # The controller would encrypt a derived topic together with its origin, but not one that existed before.
+        broker.produce("people", '{"city": "Oslo"}')
+        output_of("sql", "INSERT INTO copy SELECT city FROM people", "-b", broker.bootstrap)
         output_of("health", "--strict", "-b", broker.bootstrap)
         with Admin(broker.bootstrap) as admin:
             admin.alter_configs("people", {"encryption.key": "first"})
