@@ -213,7 +213,7 @@ class WorkerMachine(ShareConsumerMachine):
                 self._trim_at = MonoNs(now.mono + TRIM_MS * MS)
                 # An error only leaves the jobs for the next time.
                 trim = trim_finished_jobs(
-                    self.cluster.topology, self.sharing.group_id, self.working.topics, now.wall
+                    self.cluster.topology, self.sharing.group_id, self.working.topics, self._codecs, now.wall
                 )
                 self.scripts.run(trim, now, "deleting finished jobs", TRIM_MS)
             room = self.working.concurrency + self.working.prefetch - self.running - len(self._fetched)

@@ -1,14 +1,16 @@
 """The topics that Rafka creates for dead letters and jobs keep their records until somebody has dealt with them."""
 
 import time
+from contextlib import ExitStack
 from functools import partial
 
 import pytest
 
 from rafka import streams, testing
-from rafka.client import GROUP, Admin, Producer, Worker
+from rafka.client import GROUP, Admin, Consumer, Producer, Worker
 from rafka.client.dead_letters.topics import ensure_lasting_topic
 from rafka.client.share.finished_jobs import trim_finished_jobs
+from rafka.net.compression import Compression
 from tests.cli.command import CommandLine, in_process
 from tests.client.interfaces import QUICK_GROUPS, until
 
@@ -53,9 +55,10 @@ def test_jobs_and_letters_outlast_the_default_retention(node):
     [
         ("finished", b"cd"),
         ("slow reader", b"bcd"),
+        ("reader without a commit", b"abcd"),
+        ("reader of another topic", b"cd"),
         ("new group", b"abcd"),
         ("own topic", b"abcd"),
-        ("no copies", b"abcd"),
     ],
 )
 def test_only_old_jobs_that_no_group_needs_are_deleted_and_only_from_rafkas_topics(node, case, left):
@@ -70,15 +73,54 @@ def test_only_old_jobs_that_no_group_needs_are_deleted_and_only_from_rafkas_topi
             producer.send("emails", value, timestamp=now_ms - days * DAY_MS)
         node.wait_for_jobs("mailers", "emails")
     group = "newcomers" if case == "new group" else "mailers"
-    with Admin(node.bootstrap) as admin:
+    with Admin(node.bootstrap) as admin, ExitStack() as readers:
         if case == "slow reader":
             admin.alter_group_offsets("audit", {("emails", 0): 1})
-        elif case == "no copies":
-            admin.alter_configs(group, {"errors.deadletterqueue.copy.record.enable": "false"}, GROUP)
+        elif case.startswith("reader"):
+            node.produce("orders", "a")
+            topic = "orders" if case == "reader of another topic" else "emails"
+            reader = Consumer(node.bootstrap, topic, group_id="audit", enable_auto_commit=False)
+            assert readers.enter_context(reader).poll(30)
         admin.perform(
-            lambda cluster: trim_finished_jobs(cluster.topology, group, ["emails"], now_ms), "trimming"
+            lambda cluster: trim_finished_jobs(cluster.topology, group, ["emails"], Compression(), now_ms),
+            "trimming",
         )
     assert b"".join(value for _, value in node.records("emails")) == left
+
+
+@pytest.mark.parametrize("copies", ["true", "false"])
+def test_a_job_stays_while_its_letter_waits_so_that_a_redrive_has_its_headers(node, copies):
+    now_ms = int(time.time() * 1000)
+
+    def trim():
+        admin.perform(
+            lambda cluster: trim_finished_jobs(
+                cluster.topology, "mailers", ["emails"], Compression(), now_ms
+            ),
+            "trimming",
+        )
+
+    def stored():
+        with Consumer(node.bootstrap, "emails", auto_offset_reset="earliest") as consumer:
+            return [(job.offset, list(job.headers)) for job in consumer.poll(30)]
+
+    with Admin(node.bootstrap) as admin, Producer(node.bootstrap) as producer:
+        admin.alter_configs("mailers", {"errors.deadletterqueue.copy.record.enable": copies}, GROUP)
+        with Worker(
+            node.bootstrap,
+            "emails",
+            group_id="mailers",
+            handler=lambda job: int(job.value),
+            reject_on=ValueError,
+        ):
+            for value in ("0", "no number", "2"):
+                producer.send("emails", value, headers={"task": value}, timestamp=now_ms - 9 * DAY_MS)
+            node.wait_for_jobs("mailers", "emails")
+        trim()
+        assert [value for _, value in node.records("emails")] == [b"no number", b"2"]
+        CommandLine(node.bootstrap)("dead-letters redrive dlq.mailers --yes")
+        trim()
+        assert stored() == [(3, [("task", b"no number")])]
 
 
 def test_a_worker_deletes_its_old_finished_jobs(node):
