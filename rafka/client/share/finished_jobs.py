@@ -8,7 +8,7 @@ from rafka.client.dead_letters.letters import QUEUE_SETTING
 from rafka.client.dead_letters.progress import read_progress
 from rafka.client.dead_letters.reader import read_letters
 from rafka.client.dead_letters.trimming import KEPT_MS, trim_before
-from rafka.client.errors import check
+from rafka.client.errors import NotAuthorized, check
 from rafka.client.network.topology import Topology, metadata_request
 from rafka.client.offsets import TopicPartition
 from rafka.client.reports.groups import SHARE, describe_any_group
@@ -88,7 +88,10 @@ def _first_needed(
 
 def _is_assigned(node: int, group_id: str, partitions: Collection[TopicPartition]) -> Steps[bool]:
     """Return whether a group's members have any of the partitions, which shows a reader before its first commit."""
-    group = yield from describe_any_group(node, group_id)
+    try:
+        group = yield from describe_any_group(node, group_id)
+    except NotAuthorized:
+        return False  # it reads a hidden topic, and most such groups have nothing to do with these jobs
     return group is not None and any(set(member.partitions) & set(partitions) for member in group.members)
 
 
