@@ -193,6 +193,23 @@ def test_a_follower_gets_the_rows_and_then_their_changes(broker):
         assert next(changes) == ({"item": "a", "count": 2}, None)
 
 
+def test_the_rows_of_a_new_version_are_never_read_with_the_old_key_and_types(broker, monkeypatch):
+    sent = send(broker, "tips", who="ann", shop=1, amount=5)
+    sql(broker, TOTALS.format("tipped", "tips"))
+    with View(broker.bootstrap, "tipped") as view:
+        view.wait_for(sent)
+        changes = view.follow()
+        assert next(changes).new == view.get("ann", 1).row == {"who": "ann", "shop": 1, "total": 5}
+        monkeypatch.setattr(reader, "SURVEY_MS", 3_600_000)
+        sql(
+            broker,
+            "CREATE OR REPLACE MATERIALIZED VIEW tipped AS "
+            "SELECT who, CAST(sum(amount) / 50 AS DECIMAL(9, 2)) AS total FROM tips GROUP BY ALL",
+        )
+        row = next(change.new for change in changes if change.new)
+        assert row == view.get("ann").row == {"who": "ann", "total": Decimal("0.10")}
+
+
 def test_failed_records_are_counted_and_take_no_reader_down(broker, http):
     broker.create_topic("mixed")
     send(broker, "mixed", who="ann", shop=1, amount=1)

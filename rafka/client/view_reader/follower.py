@@ -60,6 +60,8 @@ class TopicFollower:
         """Empty if the topic must be read from its start. A new reading gets a new dict."""
         self._needs_metadata = False
         self._advanced_ms = 0
+        self.headers_changed_ms = 0
+        """When a row last had other headers than the one before it, as the first row of a view's new version has."""
 
     @property
     def index(self) -> RowIndex:
@@ -183,7 +185,10 @@ class TopicFollower:
             return
         records = [row for batch in batches for row in batch.rows(codecs, cursor.offset, next_offset)]
         if records:
+            headers = self.index.last_headers
             self.index.apply(position.place.partition, records)
+            if self.index.last_headers != headers:
+                self.headers_changed_ms = self._now_ms()
         cursor.offset = next_offset
         cursor.last_epoch = batches[-1].header.leader_epoch if batches else cursor.last_epoch
         cursor.is_behind = next_offset < data.last_stable_offset

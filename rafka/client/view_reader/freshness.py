@@ -61,6 +61,8 @@ class ViewSurvey(NamedTuple):
     """The definitions of the view, and of the continuous queries upstream of it. Empty if the view's is hidden."""
     captures: Mapping[str, str] = {}
     """The address of the PostgreSQL server that each pipeline upstream of the view reads."""
+    began_ms: int = 0
+    """The time of the reader's monotonic clock."""
 
     def refusal(self) -> NotAuthorized | ViewNotReadable:
         """Return the error for a caller who has not allowed stale rows."""

@@ -92,9 +92,10 @@ class ViewReader:
         """Return a recent survey. Unless stale rows are allowed, refuse a view whose rows cannot be trusted."""
         survey = self._survey
         if survey is None or self._now_ms() - self._surveyed_ms >= SURVEY_MS:
-            self._surveyed_ms = self._now_ms()  # concurrent look-ups use the last survey meanwhile
+            began_ms = self._surveyed_ms = self._now_ms()  # concurrent look-ups use the last survey meanwhile
             try:
-                survey = self._survey = yield from self._check.run(topology, self._codecs, self._clock().wall)
+                survey = yield from self._check.run(topology, self._codecs, self._clock().wall)
+                survey = self._survey = survey._replace(began_ms=began_ms)
             except BaseException:
                 self._survey = None
                 raise
@@ -139,6 +140,11 @@ class ViewReader:
         if view and not view.is_view:
             raise Unsupported(f"{self.name} is written by an INSERT, and is no view: read it with a consumer")
         is_current = yield from follower.advance(topology, self._codecs, wait_ms)
+        if survey.began_ms < follower.headers_changed_ms:
+            # The view may have been replaced since, by one with other columns or another key.
+            if self._survey is survey:
+                self._survey = None
+            return None
         if view:
             return TableHeader(view.columns, tuple(view.primary_key)) if is_current else None
         # The definition is hidden, but the headers of the rows describe them.
