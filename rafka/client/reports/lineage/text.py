@@ -135,7 +135,7 @@ def divergence_text(part: LineageNode) -> str:
     elif part.kind == TRANSFORM:
         repair = "Delete it with its output topics and deploy it again"
     elif not part.is_rebuildable:
-        repair = "Empty its output and run it under a new name"
+        repair = f"Run `rafka lineage --forget {part.name}`, empty its output and run it under a new name"
     elif all(divergence.kind in NEEDS_NEW_QUERY for divergence in part.divergences):
         statement = "CREATE OR REPLACE" if part.kind == VIEW else "DROP INSERT INTO and a new INSERT"
         repair = f"Correct its query or its types (--column) with {statement}"
