@@ -105,7 +105,7 @@ def test_a_views_rows_need_read_on_its_topic(broker, access, http, user):
 
 
 def test_a_view_whose_state_is_hidden_is_refused_until_the_named_rights_are_granted(
-    broker, config, http, user
+    broker, config, http, user, tmp_path
 ):
     def as_admin(*words):
         result = CliRunner().invoke(command, [*words, "--command-config", config])
@@ -123,6 +123,9 @@ def test_a_view_whose_state_is_hidden_is_refused_until_the_named_rights_are_gran
     assert ok(ask(reader, allow_stale="true"))["state"] == "unknown"
     as_admin("acl", "add", "--for", "app", "describe", "group:_rafka_view-totals-", "--prefix")
     until(lambda: "has not run yet" in ask(reader).text, "the state is seen")
+    with Background(broker, "sql", "--run", "--state-dir", str(tmp_path), "--command-config", config):
+        until(lambda: ask(reader).json().get("total") == 1, "the rows are served")
+        assert (ok(ask(reader))["state"], ok(ask(reader)).get("lag")) == ("running", None)
     # The index that the first user has filled gives nothing to a user who may only describe the topic.
     assert ask(user("writer", "acl add --for {} produce totals"), allow_stale="true").status_code == 403
 

@@ -9,7 +9,7 @@ from typing import Final
 
 import attrs
 
-from rafka.client.errors import NotAuthorized, NotThere
+from rafka.client.errors import NotAuthorized, NotThere, check
 from rafka.client.group.requests import find_coordinator, offset_fetch_request, read_offsets
 from rafka.client.network.discovery import fetch_metadata
 from rafka.client.network.topology import Topology
@@ -21,8 +21,11 @@ from rafka.client.reports.lineage.report import diverged_topics
 from rafka.client.reports.usage import TopicUsage, topic_usage
 from rafka.client.script import Steps, call
 from rafka.client.views import CatalogContents, ReplacementPhase, ViewDefinition, read_last_failure
+from rafka.core.api.list_groups_request import ListGroupsRequest
+from rafka.core.api.list_groups_response import ListGroupsResponse
 from rafka.core.api.metadata_response import MetadataResponseTopic
 from rafka.core.api.offset_fetch_response import OffsetFetchResponse
+from rafka.core.errors import ErrorCode
 from rafka.core.record.compression import Codecs
 
 REBUILDING: Final = "rebuilding"
@@ -129,10 +132,10 @@ def _status(
     status = ViewStatus(view, "stopped", is_hidden=True)
     with suppress(NotAuthorized):
         node = yield from find_coordinator(topology, view.application)
-        group = yield from describe_any_group(node, view.application)
-        state = _STATES_BY_GROUP.get(group.state.lower() if group else "empty", "running")
-        lag = yield from _lag(topology, node, view, usage)
-        status = ViewStatus(view, state, lag=lag, has_run=group is not None and group.state.lower() != "dead")
+        group_state, sees_all_topics = yield from _group_state(node, view.application)
+        state = _STATES_BY_GROUP.get(group_state, "running")
+        lag = (yield from _lag(topology, node, view, usage)) if sees_all_topics else None
+        status = ViewStatus(view, state, lag=lag, has_run=group_state != "dead")
         if record := (yield from read_record(topology, view.application)):
             has_failed = record.state == "failed" or (record.state == "restarting" and state == "running")
             status = attrs.evolve(status, state="failed" if has_failed else state, error=record.error)
@@ -144,6 +147,22 @@ def _status(
         if _is_internal(name, view) and name.endswith("-changelog")
     ]
     return attrs.evolve(status, state_bytes=None if is_brief or None in sizes else sum(filter(None, sizes)))
+
+
+def _group_state(node: int, group_id: str) -> Steps[tuple[str, bool]]:
+    """Return a group's state, which is "dead" if there is none, and whether the user may describe all its topics."""
+    try:
+        group = yield from describe_any_group(node, group_id)
+    except NotAuthorized as error:
+        if error.code != ErrorCode.TOPIC_AUTHORIZATION_FAILED:
+            raise
+    else:
+        return group.state.lower() if group else "dead", True
+    # A description names the group's topics, so it needs Describe on them. A listing does not.
+    listing = yield from call(ListGroupsRequest(), ListGroupsResponse, node=node)
+    check(listing.error_code, "listing the groups")
+    states = {listed.group_id: listed.group_state.lower() for listed in listing.groups}
+    return states.get(group_id, "dead"), False
 
 
 def _is_internal(topic: str, view: ViewDefinition) -> bool:
