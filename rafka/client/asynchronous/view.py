@@ -9,7 +9,7 @@ from rafka.client.outputs import Pending
 
 if TYPE_CHECKING:
     from rafka.client.view_reader.reader import ViewAnswer, ViewChange
-    from rafka.client.view_reader.waiting import WrittenRecord
+    from rafka.client.view_reader.waiting import StoredWrite
 
 T = TypeVar("T")
 
@@ -34,7 +34,7 @@ class View(AsyncClient[AdminMachine]):
         """Look up the `rows` whose columns equal the values in `where`. `after` is the `next` of an earlier answer."""
         return await self._complete(lambda: self._operations.find(where or {}, limit, after))
 
-    async def wait_for(self, write: "WrittenRecord | str", timeout_s: float = 30.0) -> None:
+    async def wait_for(self, write: "StoredWrite | str", timeout_s: float = 30.0) -> None:
         """Wait until the view includes a write. Raises TimedOut.
 
         `write` is the result of `Producer.send`, or what `pg_current_wal_lsn()` has returned after a commit.

@@ -11,7 +11,7 @@ from rafka.client.outputs import Pending
 from rafka.client.settings import ClientOptions
 from rafka.client.view_reader.operations import ViewOperations
 from rafka.client.view_reader.reader import ViewAnswer, ViewChange
-from rafka.client.view_reader.waiting import WrittenRecord
+from rafka.client.view_reader.waiting import StoredWrite
 
 T = TypeVar("T")
 
@@ -51,7 +51,7 @@ class View(BlockingClient[AdminMachine]):
         """Look up the `rows` whose columns equal the values in `where`. `after` is the `next` of an earlier answer."""
         return self._complete(lambda: self._operations.find(where or {}, limit, after))
 
-    def wait_for(self, write: WrittenRecord | str, timeout_s: float = 30.0) -> None:
+    def wait_for(self, write: StoredWrite | str, timeout_s: float = 30.0) -> None:
         """Wait until the view includes a write. Raises TimedOut.
 
         `write` is the result of `Producer.send`, or what `pg_current_wal_lsn()` has returned after a commit.

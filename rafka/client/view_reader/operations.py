@@ -11,7 +11,7 @@ from rafka.client.outputs import Pending
 from rafka.client.script import Steps, persist
 from rafka.client.view_reader.follower import TopicFollower
 from rafka.client.view_reader.reader import ViewAnswer, ViewChange, ViewLookup, ViewReader
-from rafka.client.view_reader.waiting import RecordPlace, WrittenRecord
+from rafka.client.view_reader.waiting import AwaitedRecord, StoredWrite
 
 T = TypeVar("T")
 
@@ -49,9 +49,9 @@ class ViewOperations:
             lambda topology: self._reader.changes(topology, follower, allow_stale=self._allow_stale)
         )
 
-    def wait_for(self, write: WrittenRecord | str, timeout_s: float) -> Pending[None]:
+    def wait_for(self, write: StoredWrite | str, timeout_s: float) -> Pending[None]:
         if not isinstance(write, str):  # an object of another kind must fail here, and not in the machine
-            write = RecordPlace(write.topic, int(write.partition), int(write.offset))
+            write = AwaitedRecord(write.topic, int(write.partition), int(write.offset))
         return self._run(
             lambda topology: self._reader.wait_for(topology, write), "waiting for", int(timeout_s * 1000)
         )

@@ -12,7 +12,7 @@ from rafka.client.network.topology import Topology
 from rafka.client.script import Steps
 from rafka.client.view_reader.follower import TopicFollower
 from rafka.client.view_reader.freshness import UNKNOWN, FreshnessCheck, ViewFreshness, ViewSurvey
-from rafka.client.view_reader.waiting import ViewReplaced, WriteWait, WrittenRecord
+from rafka.client.view_reader.waiting import StoredWrite, ViewReplaced, WriteWait
 from rafka.client.views import AVRO_FORMAT, ViewLineage
 from rafka.core.errors import ErrorCode
 from rafka.formats.strict_json import load_json
@@ -25,14 +25,14 @@ SURVEY_MS: Final = 1000
 CHANGES_MAX: Final = 1000
 FOLLOW_WAIT_MS: Final = 200
 
-Row = dict[str, Any]
+ViewRow = dict[str, Any]
 
 
 @attrs.frozen
 class ViewAnswer:
     """Some rows of a view, and how current they are."""
 
-    rows: list[Row]
+    rows: list[ViewRow]
     """Decimals, dates and times have Python's classes."""
     freshness: ViewFreshness
     total: int
@@ -43,7 +43,7 @@ class ViewAnswer:
     """The rows as JSON, exactly as they are stored."""
 
     @property
-    def row(self) -> Row | None:
+    def row(self) -> ViewRow | None:
         """The first row, or None if none matches."""
         return self.rows[0] if self.rows else None
 
@@ -51,8 +51,8 @@ class ViewAnswer:
 class ViewChange(NamedTuple):
     """A change of one row. `old` is None for a new row, and `new` is None for a deleted one."""
 
-    old: Row | None
-    new: Row | None
+    old: ViewRow | None
+    new: ViewRow | None
 
 
 class ViewLookup(NamedTuple):
@@ -112,7 +112,7 @@ class ViewReader:
             return None
         kinds = _kinds_of(table)
         last_key = b""
-        rows: list[Row] = []
+        rows: list[ViewRow] = []
         values: list[bytes] = []
         for key, value, row in self._matches(follower, table, kinds, lookup):
             if len(rows) == lookup.limit:
@@ -155,7 +155,7 @@ class ViewReader:
 
     def _matches(
         self, follower: TopicFollower, table: TableHeader, kinds: Mapping[str, CellKind], lookup: ViewLookup
-    ) -> Iterator[tuple[bytes, bytes, Row]]:
+    ) -> Iterator[tuple[bytes, bytes, ViewRow]]:
         wanted = self._wanted_cells(table, kinds, lookup)
         if isinstance(lookup.key, bytes) and not table.key:
             candidates = follower.index.with_key(lookup.key)
@@ -186,7 +186,7 @@ class ViewReader:
         except ValueError as error:
             raise BadLookup(f"the view {self.name}: {error}") from None
 
-    def _row(self, value: bytes, kinds: Mapping[str, CellKind]) -> Row:
+    def _row(self, value: bytes, kinds: Mapping[str, CellKind]) -> ViewRow:
         try:
             return typed_row(value, kinds)
         except ValueError:
@@ -209,7 +209,7 @@ class ViewReader:
             if old != new
         ]
 
-    def wait_for(self, topology: Topology, write: WrittenRecord | str) -> Steps[None]:
+    def wait_for(self, topology: Topology, write: StoredWrite | str) -> Steps[None]:
         """Wait until the view's rows include a record, or all transactions before a position in PostgreSQL's log."""
 
         def survey_again() -> Steps[ViewSurvey]:
@@ -232,7 +232,7 @@ def _kinds_of(table: TableHeader) -> dict[str, CellKind]:
     return {column: cell_kind(type_name) for column, type_name in table.columns.items()}
 
 
-def _key_cells(columns: Sequence[str], key: Sequence[Any] | bytes, where: Mapping[str, Any]) -> Row:
+def _key_cells(columns: Sequence[str], key: Sequence[Any] | bytes, where: Mapping[str, Any]) -> ViewRow:
     """Return the values of a look-up's key by column. Raises ValueError unless the whole primary key is given."""
     if isinstance(key, bytes):
         if not columns:

@@ -33,7 +33,7 @@ _POSITION_OFFSETS: Final = 64
 Ends = dict[TopicPartition, int]
 
 
-class WrittenRecord(Protocol):
+class StoredWrite(Protocol):
     """The place of a record, such as the result of `Producer.send`."""
 
     @property
@@ -44,7 +44,7 @@ class WrittenRecord(Protocol):
     def offset(self) -> int: ...
 
 
-class RecordPlace(NamedTuple):
+class AwaitedRecord(NamedTuple):
     topic: str
     partition: int
     offset: int
@@ -77,7 +77,7 @@ class WriteWait:
         self._survey = survey
         self._survey_again = survey_again
 
-    def run(self, name: str, write: WrittenRecord | str) -> Steps[None]:
+    def run(self, name: str, write: StoredWrite | str) -> Steps[None]:
         """Wait for a record, or for a position in PostgreSQL's log. Raises ClientError and ViewReplaced."""
         if isinstance(write, str):
             ends = yield from self._captured_ends(name, write)
@@ -85,7 +85,7 @@ class WriteWait:
             ends = yield from self._end_of(name, write)
         yield from self._pass(self._survey.queries[name], ends)
 
-    def _end_of(self, name: str, record: WrittenRecord) -> Steps[Ends]:
+    def _end_of(self, name: str, record: StoredWrite) -> Steps[Ends]:
         sources = {topic for query in self._survey.queries.values() for topic in query.source_topics}
         if record.topic not in sources:
             raise BadLookup(

@@ -8,7 +8,7 @@ import re
 from rafka.client.errors import BadLookup, NotThere, Unsupported
 from rafka.client.script import persist
 from rafka.client.view_reader.reader import ViewLookup
-from rafka.client.view_reader.waiting import RecordPlace
+from rafka.client.view_reader.waiting import AwaitedRecord
 from rafka.client.views import read_definitions
 from rafka.formats.http_error import HttpError
 from rafka.formats.json_fields import JsonObject
@@ -67,7 +67,7 @@ async def read_rows(call: RestCall) -> JsonObject:
     try:
         if write := query.get("wait_for"):
             place = _RECORD_PLACE.fullmatch(write)
-            awaited = RecordPlace(place[1], int(place[2]), int(place[3])) if place else write
+            awaited = AwaitedRecord(place[1], int(place[2]), int(place[3])) if place else write
             await admin.run(persist(lambda: reader.wait_for(admin.topology, awaited)), "waiting for the view")
         follower = call.views.follower(admin, name)
         answer = await read_whole(

@@ -166,7 +166,9 @@ def test_a_port_in_use_is_named_and_the_directory_not_made(tmp_path, make_variab
 
 @pytest.mark.parametrize("address", ["192.0.2.1:0", "nowhere.invalid:0"])
 def test_an_address_that_is_not_ours_is_refused_before_the_directory_is_made(tmp_path, address):
-    assert refused(tmp_path / "data", "--listen", address).startswith(f"cannot listen at {address}: ")
+    assert refused(tmp_path / "data", "--listen", address, "--anonymous").startswith(
+        f"cannot listen at {address}: "
+    )
     assert tree(tmp_path) == {}
 
 

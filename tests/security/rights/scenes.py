@@ -174,6 +174,7 @@ class Scene(Shop):
 def empty(scene):
     """Nothing but the files that some commands read."""
     scene.files["contents.toml"] = '[topics."@orders"]\npartitions = 2\n'
+    scene.files["settings.toml"] = '[topics."@orders"]\nsettings."max.message.bytes" = 5000\n'
     prices = ("disk_gib_month", "store_gib_month", "thousand_puts", "thousand_gets", "cross_zone_gib")
     scene.files["prices.toml"] = "".join(f"{price} = 1\n" for price in prices)
     scene.files["password"] = "a made-up password"

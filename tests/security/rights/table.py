@@ -130,7 +130,7 @@ TOPICS_AND_GROUPS = [
         scenes.transaction,
     ),
     changes("erase @people --key p1 --dry-run", r"topic @\w+", "read delete: @people", scenes.people),
-    reads("plan {folder}/contents.toml", r"@orders.*", "describe describe_configs: @orders"),
+    reads("plan {folder}/settings.toml", r"@orders.*", "describe describe_configs: @orders"),
     changes(
         "apply {folder}/contents.toml",
         r"@orders.*",
