@@ -17,6 +17,7 @@ CODES = (
     (native.WrongHash, "INTEGRITY"),
     (native.InvalidProof, "INTEGRITY"),
     (native.Unproven, "UNPROVEN"),
+    (native.RecordsDeleted, "DELETED"),
 )
 
 

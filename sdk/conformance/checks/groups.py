@@ -1,5 +1,6 @@
 """Members of consumer groups and share groups."""
 
+from collections.abc import Sequence
 from typing import Final
 
 from sdk.conformance.expectations import require, require_equal, rounds
@@ -14,7 +15,7 @@ class _Coordinator:
     """A script for a consumer group whose partitions all have the records of `log`. A check sends the assignments."""
 
     def __init__(self, positions: dict[str, str]) -> None:
-        self.log: list[Record] = LOG[:4]
+        self.log: Sequence[Record | str] = LOG[:4]
         self.positions = positions
         self.assignment = "(orders/0)"
         self.joins: list[Command] = []
@@ -63,6 +64,22 @@ def check_a_member_reads_from_the_stored_position_and_stores_what_is_taken(kit: 
     reader.close()
     join = group.joins[-1]
     coordinator.wait(lambda: join.is_complete or join.peer.has_left, "the member to leave")
+
+
+def check_a_member_reports_deleted_records_and_stores_the_position_after_them(kit: Kit) -> None:
+    group = _Coordinator({"orders/0": LOG[0].position})
+    group.log = [LOG[0], "VANISHED 1 2 DELETED", LOG[3]]
+    coordinator = kit.broker(group)
+
+    def other_broker(broker: ScriptedBroker) -> None:
+        for command in broker.commands("JOIN", "POSITION", "STORE", "IDLE"):
+            command.complete(coordinator.referral)
+
+    reader = kit.client(other_broker).join("billing")
+    with refused("a member that retention has overtaken", "DELETED"):
+        reader.take(1)
+    coordinator.wait(lambda: group.positions == {"orders/0": "3"}, "the position after the deleted records")
+    require_equal(reader.take(1), [LOG[3].as_received()], "the records after the error")
 
 
 def check_a_member_gives_up_a_partition(kit: Kit) -> None:

@@ -145,6 +145,20 @@ def check_subscribe_resumes_where_it_began_and_after_a_gap(kit: Kit) -> None:
     require_equal(kit.client(script).subscribe("*").take(2), _received([LOG[5], LOG[8]]), "the records")
 
 
+def check_subscribe_reports_deleted_records_and_goes_on(kit: Kit) -> None:
+    def script(broker: ScriptedBroker) -> None:
+        idle = broker.expect("IDLE orders/0 0")
+        idle.data("READY 0")
+        idle.push(["VANISHED 0 1 DELETED", LOG[2], "VANISHED 3 5 DELETED", "VANISHED 6 6 COMPACTED", LOG[7]])
+
+    reader = kit.client(script).subscribe()
+    with refused("a subscription that retention has overtaken", "DELETED") as refusals:
+        reader.take(2)
+    require_equal(refusals[0].records, _received([LOG[2]]), "the records before the error")
+    require("3 to 5" in str(refusals[0]), f"the error does not name the offsets 3 to 5: {refusals[0]}")
+    require_equal(reader.take(1), _received([LOG[7]]), "the records after the error")
+
+
 def check_subscribe_ends_if_the_log_has_diverged(kit: Kit) -> None:
     def script(broker: ScriptedBroker) -> None:
         idle = broker.expect(f"IDLE orders/0 {LOG[0].position}")

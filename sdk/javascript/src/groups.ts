@@ -132,6 +132,25 @@ export class GroupMember extends Reader {
     });
   }
 
+  /** Before it throws `DELETED`, it stores that partition's position, so that a restart does not fail again. */
+  override async receive(options: { signal?: AbortSignal } = {}): Promise<StoredRecord> {
+    try {
+      return await super.receive(options);
+    } catch (error) {
+      if (hasCode(error, "DELETED")) await this.#storeAfterLoss(error.details[0] as string);
+      throw error;
+    }
+  }
+
+  async #storeAfterLoss(name: string): Promise<void> {
+    const progress = this.#progress.get(name);
+    if (!progress) return;
+    const position = progress.taken;
+    // If this fails, the loss is only reported again.
+    this.#storing = this.#storing.then(() => this.#store(name, progress, position)).catch(() => {});
+    await this.#storing;
+  }
+
   /**
    * Stores the positions after all records that were handed out. It returns false if the member has lost a
    * partition before that, whose records will then be read again.

@@ -2,10 +2,10 @@
 
 import type { Brokers } from "./brokers.js";
 import type { Connection, Standing } from "./connection.js";
-import { hasCode, protocolError, RafkaError } from "./errors.js";
+import { deletedError, hasCode, protocolError, RafkaError } from "./errors.js";
 import { type Cursor, type IncomingRecord, isOfTheLog, type StoredRecord } from "./records.js";
 import { abortable, Deferred } from "./waiting.js";
-import { asInteger, type Data, type Item } from "./wire.js";
+import { asInteger, asText, type Data, type Item } from "./wire.js";
 
 export interface ReaderOptions {
   /** Ends the reader, whose loop then throws the signal's reason. */
@@ -25,6 +25,8 @@ interface Account {
 /** A RECORD or VANISHED that waits. */
 interface Arrival {
   record: IncomingRecord | undefined;
+  /** Thrown when the line's turn comes. */
+  loss?: RafkaError | undefined;
   /** Aborted when the line must no longer be handed out. */
   source: AbortSignal;
   onTaken?: () => void;
@@ -102,10 +104,14 @@ export class Inbox {
           onReady?.();
         }
         if (!isOfTheLog(data)) return undefined;
+        const first = cursor.offset;
         const record = cursor.advance(data);
+        // Offset 0 stands for the oldest record that is left.
+        const isLoss = !record && first > 0n && asText(data.items[2]).toUpperCase() === "DELETED";
+        const loss = isLoss ? deletedError(cursor.name, first, cursor.offset - 1n) : undefined;
         const { position } = cursor;
         untaken++;
-        return { record, source, onTaken: () => take(position) };
+        return { record, loss, source, onTaken: () => take(position) };
       });
     // A new connection has new credit, so the lines of the last one must be taken first.
     const onEnd = () => {
@@ -143,6 +149,7 @@ export class Inbox {
       this.#waiting.shift();
       this.#repay(first);
       first.onTaken?.();
+      if (first.loss) throw first.loss;
       if (first.record) return first.record;
     }
   }
@@ -184,7 +191,10 @@ export abstract class Reader<T extends StoredRecord = StoredRecord> implements A
     this.#inbox = inbox;
   }
 
-  /** Waits for the next record. The signal ends only this wait, and no record is lost by it. */
+  /**
+   * Waits for the next record. The signal ends only this wait, and no record is lost by it.
+   * It throws `DELETED` if records were deleted unread. The next call goes on after them.
+   */
   receive(options: { signal?: AbortSignal } = {}): Promise<T> {
     return this.#inbox.take(options.signal) as Promise<StoredRecord> as Promise<T>;
   }

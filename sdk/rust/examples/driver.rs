@@ -208,6 +208,7 @@ fn failure(error: Error) -> Value {
         Error::Authentication(_) => "AUTHENTICATIONFAILED",
         Error::HashMismatch { .. } | Error::Proof(_) => "INTEGRITY",
         Error::Unproven { .. } => "UNPROVEN",
+        Error::Deleted { .. } => "DELETED",
         Error::InvalidInput(_) => "INVALID",
         _ => "UNAVAILABLE",
     };

@@ -1,9 +1,10 @@
 //! What can go wrong.
 
 use std::fmt;
+use std::ops::Range;
 
-use crate::Appended;
 use crate::proof::ProofError;
+use crate::{Appended, Partition};
 
 /// The result of this crate's operations.
 pub type Result<T> = std::result::Result<T, Error>;
@@ -45,6 +46,13 @@ pub enum Error {
         appended: Box<Appended>,
         /// Why there is no receipt.
         reason: String,
+    },
+    /// Records were deleted before a reader took them. The reader goes on after them.
+    Deleted {
+        /// Where they were.
+        partition: Partition,
+        /// Their offsets.
+        offsets: Range<u64>,
     },
     /// The caller passed something that cannot be sent.
     InvalidInput(String),
@@ -179,6 +187,13 @@ impl fmt::Display for Error {
             Error::Proof(error) => error.fmt(f),
             Error::MaybeStored(cause) => write!(f, "the records may or may not be stored: {cause}"),
             Error::Unproven { reason, .. } => write!(f, "the records are stored, but have no receipt: {reason}"),
+            Error::Deleted { partition, offsets } => write!(
+                f,
+                "the offsets {} to {} of {partition} were deleted before they were read. \
+                 To avoid this, raise the topic's retention or read sooner",
+                offsets.start,
+                offsets.end.saturating_sub(1)
+            ),
             Error::InvalidInput(why) => f.write_str(why),
             Error::Closed => f.write_str("the client is closed"),
         }

@@ -1,6 +1,7 @@
 //! Keeps one `IDLE` running for each partition of a reader, and queues what they push.
 
 use std::convert::Infallible;
+use std::ops::Range;
 use std::sync::Arc;
 
 use tokio::sync::mpsc;
@@ -28,6 +29,7 @@ pub struct Entry {
 pub enum News {
     Ready(Position),
     Pushed(Box<Pushed>),
+    Deleted(Partition, Range<u64>),
 }
 
 pub struct Pushed {
@@ -162,7 +164,16 @@ impl Follower {
         loop {
             let mut data = idle.push().await?;
             let (record, deliveries) = match &mut self.source {
-                Source::At(position) => (advance(position, &mut data, &self.partition)?, 1),
+                Source::At(position) => {
+                    let first = position.offset;
+                    let record = advance(position, &mut data, &self.partition)?;
+                    // Offset 0 stands for the oldest record that is left.
+                    if data.name == "VANISHED" && first > 0 && data.items.text()?.eq_ignore_ascii_case("DELETED") {
+                        let offsets = first..position.offset;
+                        self.send(News::Deleted(self.partition.clone(), offsets)).await?;
+                    }
+                    (record, 1)
+                }
                 _ if data.name == "RECORD" => (Some(record_in(&mut data.items, &self.partition)?), data.items.parse()?),
                 _ => continue,
             };

@@ -12,7 +12,7 @@ use crate::net::command::Command;
 use crate::net::connection::{Connection, Request};
 use crate::net::tasks::Task;
 use crate::net::{lock, random};
-use crate::{Code, Partition, Position, Result};
+use crate::{Code, Error, Partition, Position, Result};
 
 /// Half the `IDLE`s that a connection may have, because those of lost partitions may still be ending.
 const IDLES: usize = 500;
@@ -65,9 +65,16 @@ impl Membership {
     pub async fn next(&mut self) -> Result<Box<Pushed>> {
         loop {
             let (claim, news) = self.feed.next(|claim| lock(&self.assignment).claims.contains_key(&claim)).await?;
-            if let (News::Pushed(pushed), Some(claim)) = (news, lock(&self.assignment).claims.get_mut(&claim)) {
-                claim.unstored = Some(pushed.record.next_position());
-                return Ok(pushed);
+            match (news, lock(&self.assignment).claims.get_mut(&claim)) {
+                (News::Pushed(pushed), Some(claim)) => {
+                    claim.unstored = Some(pushed.record.next_position());
+                    return Ok(pushed);
+                }
+                (News::Deleted(partition, offsets), Some(claim)) => {
+                    claim.unstored = Some(offsets.end.into());
+                    return Err(Error::Deleted { partition, offsets });
+                }
+                _ => {}
             }
         }
     }

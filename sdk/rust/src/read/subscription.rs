@@ -6,7 +6,7 @@ use std::sync::Arc;
 use super::feed::{Feed, Follower, News, Source, WINDOW};
 use crate::net::cluster::{Cluster, Pool};
 use crate::net::tasks::Task;
-use crate::{Partition, Position, Record, Result};
+use crate::{Error, Partition, Position, Record, Result};
 
 /// Where a subscription begins. An offset or a [`Position`] converts into this.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -53,13 +53,20 @@ impl Subscription {
 
     /// Waits for the next record. Cancelling the wait loses nothing.
     ///
-    /// [`Error::Timeout`](crate::Error::Timeout) says that no broker has served the partition for the client's
-    /// timeout; the subscription goes on trying. Any other error ends it.
+    /// [`Error::Timeout`] says that no broker has served the partition for the client's timeout, and
+    /// [`Error::Deleted`] that records were deleted unread. The subscription goes on after both. Other errors end it.
     pub async fn next(&mut self) -> Result<Record> {
         loop {
-            if let (_, News::Pushed(pushed)) = self.feed.next(|_| true).await? {
-                self.position = pushed.record.next_position();
-                return Ok(pushed.record);
+            match self.feed.next(|_| true).await?.1 {
+                News::Ready(_) => {}
+                News::Pushed(pushed) => {
+                    self.position = pushed.record.next_position();
+                    return Ok(pushed.record);
+                }
+                News::Deleted(partition, offsets) => {
+                    self.position = offsets.end.into();
+                    return Err(Error::Deleted { partition, offsets });
+                }
             }
         }
     }

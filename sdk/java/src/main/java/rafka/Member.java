@@ -20,9 +20,21 @@ public final class Member implements AutoCloseable {
         this.membership = membership;
     }
 
-    /** Returns the next record, or nothing if none came in time. Errors are as for {@link Subscription#poll}. */
+    /**
+     * Returns the next record, or nothing if none came in time. Errors are as for {@link Subscription#poll}. Before it
+     * throws {@link RafkaException.Deleted}, it stores that partition's position, so a restart does not fail again.
+     */
     public Optional<StoredRecord> poll(Duration wait) {
-        return membership.feed().poll(wait).map(Feed.Pushed::record);
+        try {
+            return membership.feed().poll(wait).map(Feed.Pushed::record);
+        } catch (RafkaException.Deleted loss) {
+            try {
+                membership.store(loss.partition()::equals);
+            } catch (RafkaException error) {
+                loss.addSuppressed(error);
+            }
+            throw loss;
+        }
     }
 
     /** {@return the partitions that the member has now} */
@@ -37,7 +49,7 @@ public final class Member implements AutoCloseable {
      *     records are read again.
      */
     public void store() {
-        membership.store();
+        membership.store(partition -> true);
     }
 
     /** Leaves the group, without storing. */

@@ -46,6 +46,8 @@ public class RafkaException extends RuntimeException {
         INTEGRITY,
         /** The records are stored, but their receipt is missing: see {@link Unproven}. */
         UNPROVEN,
+        /** Records were deleted before a reader took them: see {@link Deleted}. */
+        DELETED,
         /** The broker's certificate is not trusted, or is for another host. */
         TLS,
         /** The connection failed during a command that is not safe to repeat. It may or may not have taken effect. */
@@ -124,6 +126,40 @@ public class RafkaException extends RuntimeException {
         /** {@return the offset at which the log does end} */
         public long end() {
             return end;
+        }
+    }
+
+    /** Records were deleted before a reader took them. The next poll goes on after them. */
+    public static final class Deleted extends RafkaException {
+        private static final long serialVersionUID = 1;
+        private final transient Partition partition;
+        private final long first;
+        private final long last;
+
+        /** Makes the exception for the offsets from {@code first} to {@code last}. */
+        public Deleted(Partition partition, long first, long last) {
+            super(
+                    Code.DELETED,
+                    "the offsets " + first + " to " + last + " of " + partition + " were deleted before they were read."
+                            + " To avoid this, raise the topic's retention or read sooner");
+            this.partition = partition;
+            this.first = first;
+            this.last = last;
+        }
+
+        /** {@return where the records were} */
+        public Partition partition() {
+            return partition;
+        }
+
+        /** {@return the first deleted offset} */
+        public long first() {
+            return first;
+        }
+
+        /** {@return the last deleted offset} */
+        public long last() {
+            return last;
         }
     }
 

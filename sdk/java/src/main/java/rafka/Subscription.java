@@ -32,8 +32,9 @@ public final class Subscription implements AutoCloseable {
     /**
      * Returns the next record, or nothing if none came within the time.
      *
-     * @throws RafkaException with {@code TIMEOUT} if no broker has served the partition for the client's timeout;
-     *     the next poll tries again. Any other code but {@code INTERRUPTED} ends the subscription.
+     * @throws RafkaException with {@code TIMEOUT} if no broker has served the partition for the client's timeout,
+     *     or {@code DELETED} if records were deleted unread; the next poll goes on. Any other code but
+     *     {@code INTERRUPTED} ends the subscription.
      */
     public Optional<StoredRecord> poll(Duration wait) {
         return feed.poll(wait).map(Feed.Pushed::record);

@@ -130,6 +130,17 @@ public final class Follower {
         return ready;
     }
 
+    private void reportDeleted(long first, Position next, Runnable release) {
+        feed.add(() -> {
+            release.run();
+            if (isStopped) {
+                return null;
+            }
+            taken = next;
+            throw new RafkaException.Deleted(partition, first, next.offset() - 1);
+        });
+    }
+
     private void receive(Response data, CompletableFuture<Void> ready) {
         Connection.Request source = idle;
         StoredRecord record = null;
@@ -141,7 +152,13 @@ public final class Follower {
         } else if (!ready.isDone() && (data.isData("RECORD") || data.isData("VANISHED"))) {
             throw Items.broken("an IDLE pushes before it is READY");
         } else if (cursor != null) {
+            long first = cursor.position().offset();
             record = cursor.advance(data);
+            // Offset 0 stands for the oldest record that is left.
+            if (data.isData("VANISHED") && first > 0 && data.items().text().equalsIgnoreCase("DELETED")) {
+                reportDeleted(first, cursor.position(), () -> source.connection().release(data));
+                return;
+            }
         } else if (data.isData("RECORD")) {
             record = Cursor.recordIn(data.items(), partition);
         }

@@ -147,16 +147,16 @@ public final class Membership {
         }
     }
 
-    /** Stores the positions after the records taken, and waits for that. */
-    public void store() {
+    /** Stores the positions after the records taken in some partitions, and waits for that. */
+    public void store(Predicate<Partition> isChosen) {
         cluster.loop().await(() -> {
             if (isClosed) {
                 throw Loop.closed();
             }
             Attempts stores = pools.get(0).attempts(Target.coordinator(group));
             CompletableFuture<Void> result = stores.bounded(new CompletableFuture<>());
-            Stream<Follower> moved =
-                    followers.values().stream().filter(one -> !Objects.equals(one.taken(), one.stored));
+            Stream<Follower> moved = followers.values().stream()
+                    .filter(one -> isChosen.test(one.partition) && !Objects.equals(one.taken(), one.stored));
             CompletableFuture.allOf(moved.map(one -> store(one, one.taken(), stores, result))
                             .toArray(CompletableFuture<?>[]::new))
                     .whenComplete((none, error) -> Loop.complete(result, none, error));
