@@ -1,5 +1,9 @@
-"""Turns SIGTERM and Ctrl-C into a request to stop, for all workers that run in the main thread."""
+"""Turns SIGTERM and Ctrl-C into a request to stop, for the workers and stream applications of the main thread.
 
+A forked child has none of them, so it gets the earlier handlers back, and `terminate()` ends it.
+"""
+
+import os
 import signal
 import threading
 from collections.abc import Callable, Iterator
@@ -24,10 +28,10 @@ class _StopHandler:
             signal.signal(number, previous)
             signal.raise_signal(number)
             return
-        for listener in self.listeners:
-            listener(number)
         if number == signal.SIGINT:
             signal.signal(number, previous)  # a second Ctrl-C does what it did before
+        for listener in self.listeners:
+            listener(number)
         # A handler for SIGINT alone is that of Python or of the event loop, and would cancel the running jobs.
         if self._tells_application and callable(previous) and previous == self.previous[signal.SIGTERM]:
             previous(number, frame)
@@ -61,3 +65,35 @@ def listening_for_stop(listener: Callable[[int], None], *, tells_application: bo
         handler.listeners.remove(listener)
         if not handler.listeners:
             handler.uninstall()
+
+
+_MASKS_BEFORE_FORK: dict[int, set[int | signal.Signals]] = {}
+"""The blocked signals of each thread that is forking while a handler is installed."""
+
+
+def _installed_handlers() -> list[_StopHandler]:
+    return [handler for handler in map(signal.getsignal, _SIGNALS) if isinstance(handler, _StopHandler)]
+
+
+def _before_fork() -> None:
+    """Hold the signals back, because Python drops those that a child handles before its fork hooks have run."""
+    if _installed_handlers():
+        _MASKS_BEFORE_FORK[threading.get_ident()] = signal.pthread_sigmask(signal.SIG_BLOCK, _SIGNALS)
+
+
+def _restore_mask() -> None:
+    if (mask := _MASKS_BEFORE_FORK.pop(threading.get_ident(), None)) is not None:
+        signal.pthread_sigmask(signal.SIG_SETMASK, mask)
+
+
+def _after_fork_in_child() -> None:
+    for handler in _installed_handlers():
+        handler.uninstall()
+    _restore_mask()
+    _MASKS_BEFORE_FORK.clear()
+
+
+if hasattr(os, "register_at_fork"):
+    os.register_at_fork(
+        before=_before_fork, after_in_parent=_restore_mask, after_in_child=_after_fork_in_child
+    )

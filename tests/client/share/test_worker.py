@@ -242,6 +242,31 @@ def test_a_worker_does_all_jobs_of_three_brokers_while_their_leaders_move():
         assert (len(done), admin.group_lag("jobs").total) == (150, 0)
 
 
+@pytest.mark.parametrize("prefix", ["", "async "])
+def test_a_child_that_a_job_forks_can_be_terminated(live, jobs, prefix):
+    live.produce(jobs, "a", partition=0)
+    ended = run_program(
+        live,
+        jobs,
+        f"""
+        import multiprocessing
+
+        {prefix}def handle(_):
+            for delay_s in (0, 0, 0, 0.2):  # the signal may come before the child has run any Python
+                child = multiprocessing.get_context("fork").Process(target=time.sleep, args=[3])
+                child.start()
+                time.sleep(delay_s)
+                child.terminate()
+                child.join()
+                print(child.exitcode, flush=True)
+            os.kill(os.getpid(), signal.SIGTERM)
+
+        Worker(handler=handle).run()
+    """,
+    )
+    assert (ended.returncode, ended.stdout.split()) == (0, [str(-signal.SIGTERM)] * 4)
+
+
 def test_a_stopped_worker_says_that_it_runs_no_more(live, jobs, caplog):
     worker = worker_of(live, jobs, print)
     worker.stop()
