@@ -284,7 +284,7 @@ def check_backup(folder: Path) -> None:
     shutil.copytree(folder / "store", new / "store")
     shutil.copy(folder / "keys", new)
     command_of(ROOT, "backup", "verify", "--store", new / "store")
-    command_of(ROOT, "restore", "--store", new / "store", "--data-dir", new / "data")
+    command_of(ROOT, "restore", "--store", new / "store", "--data-dir", new / "data", "--keep-expired")
     node = Node(new / "data").with_services()
     with serving(node):
         compare_single(node, contents)

@@ -13,6 +13,7 @@ from rafka.client import Admin, Consumer, Producer
 from rafka.hosting.ports import steady_port
 from tests.cli.process import ENVIRONMENT, running, until
 from tests.frozen.programs import inputs
+from tests.releases import ROOT
 
 APPLICATION = Path(__file__).with_name("shop.py")
 APPLICATIONS = ("counts", "tagged", "untagged")
@@ -147,7 +148,11 @@ class Deployment:
         pipelines = pipelines or PIPELINES
         for name, (source, sink) in pipelines.items():
             source = source.replace("{port}", str(self.http_port)).replace("{origin}", self.origin)
-            (self.folder / f"{name}.toml").write_text(f"source = {{ {source} }}\nsink = {{ {sink} }}\n")
+            # Today's source would stop at the table that was made anew.
+            consent = 'gaps = "skip"\n' if (name, self.source) == ("from-refilled", ROOT) else ""
+            (self.folder / f"{name}.toml").write_text(
+                f"{consent}source = {{ {source} }}\nsink = {{ {sink} }}\n"
+            )
         return self.background("pipelines", "connect", "run", *(f"{name}.toml" for name in pipelines))
 
     def views(self):
