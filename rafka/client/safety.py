@@ -9,6 +9,9 @@ from collections.abc import Sequence
 from rafka.core.config.security.authorization import NODE_USER
 from rafka.core.errors import RafkaError
 from rafka.core.metadata.topics.names import CONSUMER_OFFSETS, is_internal
+from rafka.core.security.acl.model import WILDCARD, Acl, AclOperation, AclPermission, ResourceType
+
+OWN_CATALOGUE_ADVICE = "Give the team a catalogue of its own with RAFKA_CATALOG"
 
 
 class UnsafeChange(RafkaError):
@@ -34,6 +37,23 @@ def danger_of_adding_partitions(topic: str) -> str | None:
         if is_internal(topic)
         else None
     )
+
+
+def dangers_of_granting(acl: Acl) -> list[str]:
+    """Return what an ACL lends: any client can store a definition in a shared catalogue that skips the checks."""
+    from rafka.client.reports.pipelines import TRANSFORMS_TOPIC
+    from rafka.client.views import VIEWS_TOPIC
+
+    # Whoever may do everything with all topics has nothing to gain.
+    may_write = acl.operation == AclOperation.WRITE or (
+        acl.operation == AclOperation.ALL and acl.name != WILDCARD
+    )
+    if not may_write or (acl.permission, acl.resource_type) != (AclPermission.ALLOW, ResourceType.TOPIC):
+        return []
+    return [
+        f"Write on the shared catalogue {catalogue} lets a user read and write all that its worker may"
+        for catalogue in filter(acl.covers, (VIEWS_TOPIC, TRANSFORMS_TOPIC))
+    ]
 
 
 def danger_of_changing_login(user: str) -> str | None:

@@ -143,6 +143,16 @@ def test_the_callers_acls_apply(http, user):
     assert code(http.delete(f"{TOPICS}/open", auth=auth)) == 40301
 
 
+def test_write_on_a_shared_catalogue_is_not_granted_unasked(http, broker):
+    admin = "admin", broker.client_settings()["sasl.password"]
+    rule = {"resource_type": "TOPIC", "pattern_type": "LITERAL", "resource_name": "_rafka_views", "host": "*"}
+    rule |= {"principal": "User:lent", "operation": "WRITE", "permission": "ALLOW"}
+    assert "add ?force=true" in http.post("/v3/clusters/-/acls", json=rule, auth=admin).text
+    assert ok(http.get("/v3/clusters/-/acls", params={"principal": "User:lent"}, auth=admin))["data"] == []
+    assert http.post("/v3/clusters/-/acls?force=true", json=rule, auth=admin).status_code == 201
+    ok(http.delete("/v3/clusters/-/acls", params=rule, auth=admin))
+
+
 def test_acls_are_added_listed_and_deleted_by_those_who_may(http, broker, user):
     admin, eve = ("admin", broker.client_settings()["sasl.password"]), user("eve")
     path, types = "/v3/clusters/-/acls", {"resource_type": "TOPIC", "pattern_type": "LITERAL"}

@@ -35,7 +35,7 @@ from rafka.cli.tenant.membership import with_tenant
 from rafka.cli.terminal.output import show_json, show_listing
 from rafka.cli.terminal.text import printable
 from rafka.cli.timestamps import read_moment
-from rafka.client.safety import refuse
+from rafka.client.safety import OWN_CATALOGUE_ADVICE, dangers_of_granting, refuse
 from rafka.client.security.matching import operations_of, word_of
 from rafka.core.errors import RafkaError
 from rafka.core.security.acl.model import (
@@ -160,7 +160,7 @@ def add(
         for new_acl in acls:
             check_effective(new_acl)
             if not force:
-                _refuse_shared_catalogue(new_acl)
+                refuse(dangers_of_granting(new_acl), f"{OWN_CATALOGUE_ADVICE}, or add --force")
         # A right to a subject works only together with Describe on the schema registry's topic.
         wanted[principal_in(user)] = acls if deny else with_registries(acls)
     with acl_scopes(bootstrap, tenant, wanted) as scopes:
@@ -176,26 +176,6 @@ def add(
         click.echo(printable(doubt), err=True)
     if doubts:
         raise click.exceptions.Exit(3)
-
-
-def _refuse_shared_catalogue(new_acl: Acl) -> None:
-    """Refuse Write on a shared catalogue, since any client can store a definition there that skips the checks."""
-    from rafka.client.reports.pipelines import TRANSFORMS_TOPIC
-    from rafka.client.views import VIEWS_TOPIC
-
-    if (new_acl.permission, new_acl.resource_type) != (AclPermission.ALLOW, ResourceType.TOPIC):
-        return
-    # Whoever may do everything with all topics has nothing to gain.
-    if new_acl.operation == AclOperation.WRITE or (
-        new_acl.operation == AclOperation.ALL and new_acl.name != WILDCARD
-    ):
-        refuse(
-            [
-                f"Write on the shared catalogue {catalogue} lets a user read and write all that its worker may"
-                for catalogue in filter(new_acl.covers, (VIEWS_TOPIC, TRANSFORMS_TOPIC))
-            ],
-            "Give the team a catalogue of its own with RAFKA_CATALOG, or add --force",
-        )
 
 
 @acl.command(

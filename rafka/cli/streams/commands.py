@@ -21,6 +21,7 @@ _OWN_OPTIONS = (
     "http",
     "http_host",
     "http_token",
+    "trust_network",
     "name",
     "target",
     "topology",
@@ -75,7 +76,7 @@ def streams() -> None:
     "--http",
     metavar="[HOST:]PORT",
     help="Serve state queries at this address; further workers use the next ports. A HOST beyond loopback "
-    "needs a token.",
+    "needs a token, and --trust-network.",
 )
 @click.option(
     "--http-host", metavar="HOST", help="The name by which instances on other machines reach this one."
@@ -86,6 +87,9 @@ def streams() -> None:
     envvar="RAFKA_STREAMS_HTTP_TOKEN",
     show_envvar=True,
     help="The bearer token that queries must send.",
+)
+@click.option(
+    "--trust-network", is_flag=True, help="Serve queries beyond loopback, although they have no TLS."
 )
 @click.option(
     "--set", "pairs", multiple=True, metavar="KEY=VALUE", help="A setting of the engine. Repeatable."

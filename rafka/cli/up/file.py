@@ -96,6 +96,7 @@ class TopologyTable:
     target: str
     workers: int = 1
     http: str | None = None
+    trust_network: bool = False
     settings: dict[str, int | str] = attrs.Factory(dict)
 
     def __attrs_post_init__(self) -> None:

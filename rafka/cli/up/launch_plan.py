@@ -170,6 +170,8 @@ class LaunchPlan:
         arguments = ["--name", name, "--workers", table.workers, "--state-dir", self.state_dir / "state"]
         if table.http:
             arguments += ["--http", self._claim_address(table.http, "topologies", name, "http")[0]]
+        if table.trust_network:
+            arguments.append("--trust-network")
         for key, setting in table.settings.items():
             arguments += ["--set", f"{key}={setting}"]
         return self._rafka(name, "streams", "run", table.target, *arguments)

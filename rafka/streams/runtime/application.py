@@ -44,7 +44,8 @@ class Application:
     work.
 
     `http` is a port or HOST:PORT on which to answer queries; 0 takes any free port. `http_host` is the name by
-    which other instances reach this one. `options` are the fields of StreamsSettings, and the settings that all
+    which other instances reach this one. Queries have no TLS, so an address beyond loopback needs `http_token` and
+    `trust_network`. `options` are the fields of StreamsSettings, and the settings that all
     clients have. Raises ConfigError.
 
     An instance needs memory for two transactions, for `buffer_bytes`, and for caches: 64 MiB for SQLite, and up to 16
@@ -62,6 +63,7 @@ class Application:
         http: str | int | None = None,
         http_host: str | None = None,
         http_token: str | None = None,
+        trust_network: bool = False,
         **options: Any,
     ) -> None:
         given: object = topology
@@ -91,6 +93,7 @@ class Application:
         self._http = None if http is None else listen_address(http)
         self._http_host = http_host
         self._http_token = http_token
+        self._trust_network = trust_network
         self._resources = ExitStack()
         self._started: tuple[StreamsEngine, EngineTurns, QueryRouter] | None = None
 
@@ -108,10 +111,11 @@ class Application:
         with ExitStack() as stack:
             storage, instance_id = claim_storage(self._state_dir, self._plan.application)
             stack.callback(storage.close)
-            server = (
-                None if self._http is None else QueryServer(self._http, self._http_host, self._http_token)
-            )
-            if server is not None:
+            server = None
+            if self._http is not None:
+                server = QueryServer(
+                    self._http, self._http_host, self._http_token, trust_network=self._trust_network
+                )
                 stack.callback(server.close)
             identity = EngineIdentity(instance_id, None if server is None else server.endpoint)
             new_task = partial(StreamTask, wall_ms=lambda: now().wall)

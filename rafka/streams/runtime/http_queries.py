@@ -49,10 +49,22 @@ class QueryServer:
     _router: QueryRouter
     _status: Callable[[], InstanceStatus]
 
-    def __init__(self, address: tuple[str, int], advertised_host: str | None, token: str | None) -> None:
+    def __init__(
+        self,
+        address: tuple[str, int],
+        advertised_host: str | None,
+        token: str | None,
+        *,
+        trust_network: bool = False,
+    ) -> None:
         host, port = address
         if not token and not is_loopback_host(host):
             raise ConfigError("http", host, "other machines could read all state", "set http_token too")
+        if not (trust_network or is_loopback_host(host)):
+            advice = "loopback, or trust_network (--trust-network) if nobody else can listen in"
+            raise ConfigError(
+                "http", host, "the token and the state would cross the network unencrypted", advice
+            )
         if token and not re.fullmatch(r"[!-~]+", token):
             raise ConfigError(
                 "http_token", HIDDEN, "no header can hold it", "ASCII without spaces or line ends"

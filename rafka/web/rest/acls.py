@@ -7,6 +7,7 @@ from urllib.parse import urlencode
 
 from starlette.responses import Response
 
+from rafka.client.safety import OWN_CATALOGUE_ADVICE, dangers_of_granting
 from rafka.client.script import persist
 from rafka.client.security.matching import why_ineffective_here
 from rafka.core.security.acl.model import (
@@ -45,6 +46,8 @@ async def create_acl(call: RestCall) -> Response:
     admin = call.caller.admin
     if why := await admin.run(persist(lambda: why_ineffective_here(admin.topology, acl)), "checking the ACL"):
         raise HttpError(422, f"The ACL would have no effect: {why}.")
+    if (dangers := dangers_of_granting(acl)) and call.request.query_params.get("force") != "true":
+        raise HttpError(403, f"{'; '.join(dangers)}. {OWN_CATALOGUE_ADVICE}, or add ?force=true.")
     await admin.create_acls([acl])
     return Response(status_code=201, headers={"location": _shown(call, acl)["metadata"]["self"]})
 

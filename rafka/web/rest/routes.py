@@ -87,7 +87,7 @@ ROUTES = (
     RestRoute("POST", _CLUSTER + "/topics", topics.create_topic, "Topic", "NewTopic", 201),
     RestRoute("GET", _TOPIC, topics.get_topic, "Topic"),
     RestRoute("PATCH", _TOPIC, topics.add_partitions, "Topic", "PartitionCount"),
-    RestRoute("DELETE", _TOPIC, topics.delete_topic, query=topics.DELETION_QUERY),
+    RestRoute("DELETE", _TOPIC, topics.delete_topic, query=topics.FORCE_QUERY),
     *_config_routes(_TOPIC + "/configs", "topic"),
     *_config_routes(_CLUSTER + "/brokers/{broker_id}/configs", "broker"),
     *_config_routes(_CLUSTER + "/broker-configs", "cluster"),
@@ -124,7 +124,9 @@ ROUTES = (
     RestRoute("GET", _CLUSTER + "/views", views.list_views, "ViewList"),
     RestRoute("GET", _CLUSTER + "/views/{topic_name}/rows", views.read_rows, "ViewRows", query=VIEW_QUERY),
     RestRoute("GET", _CLUSTER + "/acls", acls.list_acls, "AclList", query=ACL_FIELDS),
-    RestRoute("POST", _CLUSTER + "/acls", acls.create_acl, takes="NewAcl", status=201),
+    RestRoute(
+        "POST", _CLUSTER + "/acls", acls.create_acl, takes="NewAcl", status=201, query=topics.FORCE_QUERY
+    ),
     RestRoute("DELETE", _CLUSTER + "/acls", acls.delete_acls, "DeletedAcls", query=ACL_FIELDS),
 )
 

@@ -36,7 +36,7 @@ from rafka.web.rest.call import RestCall
 from rafka.web.rest.configs import setting_text
 from rafka.web.rest.shapes import fields_of
 
-DELETION_QUERY: Final = {"force": {"type": "boolean", "default": False}}
+FORCE_QUERY: Final = {"force": {"type": "boolean", "default": False}}
 
 
 async def list_topics(call: RestCall) -> JsonObject:

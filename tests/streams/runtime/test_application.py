@@ -154,6 +154,10 @@ def test_queries_refuse_mistakes_strangers_and_what_is_not_there_yet(site):
         ]
     with pytest.raises(ConfigError, match="http_token"):
         site.app(http="0.0.0.0:0").start()
+    with pytest.raises(ConfigError, match=r"unencrypted.*trust_network"):
+        site.app(http="192.0.2.1:0", http_token="sesame").start()
+    with pytest.raises(RafkaError, match="cannot serve queries on 192"):  # no machine has that address
+        site.app(http="192.0.2.1:0", http_token="sesame", trust_network=True).start()
     with pytest.raises(ConfigError, match="commit_interval_ms"):
         site.app(commit_interval=5)
 

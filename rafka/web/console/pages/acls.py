@@ -6,6 +6,7 @@ from starlette.responses import Response
 
 from rafka.client.errors import BrokerError
 from rafka.client.reports.tenants import tenant_of
+from rafka.client.safety import dangers_of_granting
 from rafka.client.security.matching import why_ineffective_here
 from rafka.core.errors import ErrorCode
 from rafka.core.security.acl.model import (
@@ -71,7 +72,8 @@ async def create(page: PageRequest) -> Response:
     if why := await page.admin.perform(why_ineffective_here, acl):
         raise PageError(f"The rule would have no effect: {why}.")
     if not page.is_confirmed:
-        return page.confirm("Add ACL", f"This rule applies at once: {acl}.", url("/acls"))
+        dangers = "".join(f" {danger}." for danger in dangers_of_granting(acl))
+        return page.confirm("Add ACL", f"This rule applies at once: {acl}.{dangers}", url("/acls"))
     await page.admin.create_acls([acl])
     return page.done(f"Added the rule: {acl}.", url("/acls"))
 
