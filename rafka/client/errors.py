@@ -1,7 +1,7 @@
 """The client's exceptions, the error codes that are retriable, and what the codes mean to a person."""
 
 from collections.abc import Mapping
-from typing import Final, Self
+from typing import Final, NoReturn, Self
 
 from rafka.core.errors import ErrorCode, RafkaError
 
@@ -312,3 +312,8 @@ def meaning(error_code: int) -> str:
         return f"error {error_code}"
     code = ErrorCode(error_code)
     return _MEANINGS.get(code, code.name)
+
+
+def refuse_reopening() -> NoReturn:
+    """Raise the error for a closed client that begins another `with` block."""
+    raise Closed("a closed client cannot be opened again: create a new client for each `with` block")

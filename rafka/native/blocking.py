@@ -17,7 +17,7 @@ from typing import Generic, Self, TypeVar, Unpack
 
 from rafka.client.drivers.lifetime import EXIT_FLUSH_S, ClientRuntime
 from rafka.client.drivers.system import SYSTEM, ClientEnvironment, seconds_left
-from rafka.client.errors import ClientError, Closed
+from rafka.client.errors import ClientError, Closed, refuse_reopening
 from rafka.client.offsets import TopicPartition
 from rafka.client.outputs import Pending, WriteResult
 from rafka.client.poll_progress import HELD_BACK, PollProgress
@@ -93,7 +93,8 @@ class Client:
         self._calls = _Calls(machine, environment.now, lambda _: make_native(servers, options, environment))
 
     def __enter__(self) -> Self:
-        self._calls.driver.log.report_reuse()
+        if self._calls.machine.is_closed:
+            refuse_reopening()
         return self
 
     def __exit__(

@@ -9,7 +9,7 @@ from typing import Generic, NoReturn, Self, TypeVar
 
 from rafka.client.drivers.lifetime import ApplicationDriver, ClientRuntime
 from rafka.client.drivers.system import SYSTEM, ClientClock
-from rafka.client.errors import ClientError
+from rafka.client.errors import ClientError, refuse_reopening
 from rafka.client.machine import ClientMachine
 from rafka.client.outputs import Pending
 
@@ -50,7 +50,8 @@ class BlockingClient(Generic[M]):
         return self._runtime.driver
 
     def __enter__(self) -> Self:
-        self._last_driver.log.report_reuse()
+        if self._runtime.machine.is_closed:
+            refuse_reopening()
         return self
 
     def __exit__(

@@ -1,6 +1,5 @@
 """Runs a function on the jobs of a queue. The share group's settings decide on retries and dead letters."""
 
-import logging
 import signal
 import threading
 from collections.abc import AsyncIterator, Callable, Iterator, Sequence
@@ -12,6 +11,7 @@ from typing import TYPE_CHECKING, Any, Final, Self, Unpack
 from rafka.client.blocking.worker_run import NOT_A_HANDLER, WorkerRun, WorkerSpec
 from rafka.client.drivers.stop_signals import listening_for_stop
 from rafka.client.drivers.system import SYSTEM, ClientEnvironment
+from rafka.client.errors import ClientError, Closed
 from rafka.client.settings import ShareConsumerOptions, topic_names
 from rafka.client.share.records import ShareRecord
 from rafka.client.share.worker import WorkerSettings
@@ -22,7 +22,6 @@ if TYPE_CHECKING:
 START_S: Final = 5.0
 """How long a `with` block waits for the worker's start. During an outage, the application then starts without it."""
 LOOK_S: Final = 0.01
-_LOG = logging.getLogger("rafka.client")
 
 
 class Worker:
@@ -71,6 +70,7 @@ class Worker:
             iscoroutinefunction(handler) or iscoroutinefunction(type(handler).__call__),
             (reject_on,) if isinstance(reject_on, type) else tuple(reject_on),
         )
+        self._last_run: WorkerRun | None = None
         self._blocks = ExitStack()
         self._async_blocks = AsyncExitStack()
 
@@ -78,7 +78,8 @@ class Worker:
         """Process records until `stop`, or in the main thread until SIGTERM or Ctrl-C. Running jobs are finished.
 
         An `async def` handler gets a new event loop of asyncio.
-        Raises ClientError if the group cannot be read, or would skip or discard a job.
+        Raises ClientError if the group cannot be read, or would skip or discard a job, and Closed if the worker
+        has already run and been stopped.
         """
         with listening_for_stop(self._on_signal, tells_application=False):
             if self._spec.is_async:
@@ -119,9 +120,16 @@ class Worker:
         await self._async_blocks.__aexit__(*exception)
 
     def _begin(self, wake: Callable[[], None] = lambda: None) -> WorkerRun:
-        if self._spec.is_stopped:
-            _LOG.warning("this worker has been stopped, and runs no more jobs: create a new one")
-        return WorkerRun(self._spec, wake)
+        # A stop may overtake the first run, which then ends at once.
+        if self._last_run is not None and self._spec.is_stopped:
+            raise Closed("this worker has been stopped, and runs no more jobs: create a new one")
+        if self._last_run is not None and self._last_run.is_active:
+            raise ClientError(
+                "this worker, or a job of its last run, is still running: "
+                "to run more jobs at once, raise its concurrency"
+            )
+        self._last_run = WorkerRun(self._spec, wake)
+        return self._last_run
 
     @contextmanager
     def _in_thread(self) -> Iterator[None]:

@@ -92,6 +92,8 @@ class WorkerRun(BlockingClient[WorkerMachine]):
         self._spec = spec
         self._wake = wake
         self._threads: list[threading.Thread] = []
+        self._busy_threads: set[int] = set()
+        """The ids of the threads that are in the handler."""
         self._threads_lock = threading.Lock()
         self._is_caller_daemon = threading.current_thread().daemon
         self._pid = process_id()
@@ -108,6 +110,11 @@ class WorkerRun(BlockingClient[WorkerMachine]):
     def is_starting(self) -> bool:
         """Whether the worker has neither begun to work, nor ended."""
         return self.machine.phase is not WorkerPhase.WORKING and not self.has_ended
+
+    @property
+    def is_active(self) -> bool:
+        """Whether the run goes on in this process, or has abandoned a job that still runs in its thread."""
+        return self._pid == process_id() and (not self.has_ended or bool(self._busy_threads))
 
     def serve(self) -> None:
         """Work until the run is stopped or fails, and close the client. A failure is left in `error`."""
@@ -186,7 +193,7 @@ class WorkerRun(BlockingClient[WorkerMachine]):
 
     def _run_job(self, job: ShareRecord) -> None:
         try:
-            result = self._spec.handler(job)
+            result = self._call_handler(job)
         except BaseException as error:  # noqa: BLE001 – not even sys.exit() in one job may stop the others
             self._fail(job, error)
             return
@@ -196,6 +203,14 @@ class WorkerRun(BlockingClient[WorkerMachine]):
             self._fail(job, self.error)
         else:
             self._finish(job)
+
+    def _call_handler(self, job: ShareRecord) -> object:
+        thread = threading.get_ident()
+        self._busy_threads.add(thread)
+        try:
+            return self._spec.handler(job)
+        finally:
+            self._busy_threads.remove(thread)
 
     def _finish(self, job: ShareRecord) -> None:
         def finish() -> None:
@@ -270,6 +285,8 @@ def _described(error: BaseException) -> JobException:
     message = ""
     with suppress(Exception):
         message = str(error)
-    handler_frames = error.__traceback__ and error.__traceback__.tb_next
+    handler_frames = error.__traceback__
+    while handler_frames is not None and handler_frames.tb_frame.f_globals is globals():
+        handler_frames = handler_frames.tb_next
     lines = traceback.format_exception(kind, error, handler_frames, limit=-FRAMES_MAX)
     return JobException(module + kind.__qualname__, message, "".join(lines))

@@ -35,11 +35,6 @@ class ClientLog:
         if error is not None:
             self.warning(f"{count} enqueued write(s) were not acknowledged, and may be lost: {error}")
 
-    def report_reuse(self) -> None:
-        """Warn if a closed client begins another `with` block. Its errors would look like those of an outage."""
-        if self._machine.is_closed:
-            self.warning("it is closed and cannot be opened again: create a new client for each `with` block")
-
     def warning(self, message: str) -> None:
         """Log a warning. The caller must not hold a driver's lock, because a log handler may use the client."""
         if client_logging.is_enabled:

@@ -8,7 +8,7 @@ from unittest import mock
 import pytest
 
 from rafka import native
-from rafka.client import ClientError, Consumer, Producer, make_admin
+from rafka.client import ClientError, Closed, Consumer, Producer, make_admin
 from rafka.client.drivers.log import REPEAT_NS, ClientLog
 from rafka.core.types import Now
 from rafka.testing.waits import attempts
@@ -103,7 +103,7 @@ def test_the_machine_of_a_client_can_be_assigned_and_patched(live, own):
 
 
 @pytest.mark.parametrize("kind", ["Producer", "Admin"])
-def test_a_closed_client_that_is_opened_again_says_so(interface, live, kind, caplog):
+def test_a_closed_client_cannot_be_opened_again(interface, live, kind):
     client = getattr(interface, kind)(live.bootstrap)
 
     async def lifespan():
@@ -111,6 +111,12 @@ def test_a_closed_client_that_is_opened_again_says_so(interface, live, kind, cap
             pass
 
     interface.run(lifespan)
-    assert "cannot be opened again" not in caplog.text
-    interface.run(lifespan)
-    assert "cannot be opened again" in caplog.text
+    with pytest.raises(Closed, match="create a new client"):
+        interface.run(lifespan)
+
+
+def test_a_closed_native_client_cannot_be_opened_again():
+    with native.Client("127.0.0.1:1") as client:  # it connects only when it is used
+        pass
+    with pytest.raises(Closed, match="create a new client"), client:
+        pass

@@ -9,7 +9,7 @@ from functools import partial
 import anyio
 import pytest
 
-from rafka.client import Worker
+from rafka.client import ClientError, Worker
 
 REQUEST = contextvars.ContextVar("request")
 
@@ -115,6 +115,23 @@ def test_a_cancellation_ends_the_jobs_and_gives_them_back(live, own, run, worker
     with worker_of(handler=lambda job: events.append(job.delivery_count)):
         live.wait_for_jobs(own, own, skip_pauses=True)
     assert events == ["cleaned up", "returned", 2]
+
+
+def test_a_cancelled_worker_does_not_start_again_beside_its_abandoned_thread(live, own, run, worker_of):
+    live.produce(own, "a", partition=0)
+    started, may_end = threading.Event(), threading.Event()
+    worker = worker_of(handler=lambda _: (started.set(), may_end.wait(60)))
+
+    async def application():
+        async with anyio.create_task_group() as tasks:
+            tasks.start_soon(worker.run_async)
+            await anyio.to_thread.run_sync(started.wait)
+            tasks.cancel_scope.cancel()
+
+    run(application)
+    with pytest.raises(ClientError, match="still running"), worker:
+        may_end.set()
+    may_end.set()
 
 
 def test_a_blocking_handler_runs_beside_the_loop(live, own, run, worker_of, all_done):

@@ -1,5 +1,6 @@
 """The worker helper on a real broker."""
 
+import asyncio
 import signal
 import subprocess
 import sys
@@ -11,7 +12,7 @@ from contextlib import contextmanager
 import pytest
 
 from rafka import testing
-from rafka.client import GROUP, Admin, ShareConsumer, Worker
+from rafka.client import GROUP, Admin, ClientError, Closed, ShareConsumer, Worker
 from rafka.client.dead_letters.letters import QUEUE_ENABLED, QUEUE_SETTING, origin_of
 from rafka.core.errors import ConfigError
 from tests.client.interfaces import QUICK_GROUPS, until
@@ -267,11 +268,18 @@ def test_a_child_that_a_job_forks_can_be_terminated(live, jobs, prefix):
     assert (ended.returncode, ended.stdout.split()) == (0, [str(-signal.SIGTERM)] * 4)
 
 
-def test_a_stopped_worker_says_that_it_runs_no_more(live, jobs, caplog):
+def test_a_stopped_worker_refuses_another_run(live, jobs):
     worker = worker_of(live, jobs, print)
     worker.stop()
-    worker.run()
-    assert "has been stopped" in caplog.text
+    worker.run()  # a stop may overtake the first run, as a signal at the start does
+    for run in (worker.run, worker.__enter__, lambda: asyncio.run(worker.run_async())):
+        with pytest.raises(Closed, match="create a new"):
+            run()
+
+
+def test_a_worker_has_one_run_at_a_time(live, jobs):
+    with worker_of(live, jobs, print) as worker, pytest.raises(ClientError, match="still running"), worker:
+        pass
 
 
 def test_a_thread_that_a_job_starts_outlives_the_worker(live, jobs):
