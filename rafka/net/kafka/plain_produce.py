@@ -174,7 +174,9 @@ def _head(version: int, client_id: str | None, body: Message) -> PlainHead | Non
         return None
     topic = body.topic_data[0]
     partitions = topic.partition_data
-    if not 0 < len(partitions) <= PLAIN_PARTITIONS_MAX or any(data.records is None for data in partitions):
+    if not 0 < len(partitions) <= PLAIN_PARTITIONS_MAX:
+        return None
+    if any(data.records is None or data.expected_offset != -1 for data in partitions):
         return None
     return PlainHead(
         version,

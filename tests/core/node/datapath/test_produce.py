@@ -40,6 +40,18 @@ def test_offsets_are_given_in_order(version, acks):
     ]
 
 
+def test_a_batch_with_an_expected_offset_is_appended_only_there():
+    world = World()
+    topic, client = world.create("t"), world.connect()
+
+    def code_at(offset):
+        request = producing(topic, batch(b"a"))
+        request.topic_data[0].partition_data[0].expected_offset = offset
+        return only(client.ask(request)).error_code
+
+    assert [code_at(0), code_at(0), code_at(1)] == [0, ErrorCode.OFFSET_OUT_OF_RANGE, 0]
+
+
 @pytest.mark.parametrize(
     ("acks", "flush", "waits"), [(-1, "fsync", True), (1, "fsync", True), (-1, "os", False)]
 )
