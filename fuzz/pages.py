@@ -50,6 +50,7 @@ class Answers:
     """Pages that always succeed."""
 
     login = None
+    refusal = ""
 
     def answer(self, request: HttpRequest, now: Now, process: object) -> CpuSteps[HttpResponse]:
         del now, process

@@ -71,7 +71,7 @@ def test_a_broker_starts_without_the_parts_that_a_first_record_does_not_need():
     unused = {f"rafka.core.{name}" for name in parts.split()}
     libraries = {"asyncio", "attrs", "cryptography", "hashlib", "logging", "pickle", "ssl", "subprocess"}
     statement = "import rafka.cli.node.run, rafka.cli.web.activation, rafka.io.broker"
-    imported = imported_by(f"{statement}; rafka.cli.node.run.read_settings(['env:'], (), print)")
+    imported = imported_by(f"{statement}; rafka.cli.node.run.merge_sources(['env:'], (), print)")
     assert imported & (unused | libraries | {"pathlib", "rafka.io.kafka_directory"}) == set()
     # A start imports about 375 modules, at a quarter of a millisecond each. Twice as many mean that optional parts
     # are no longer imported at their first use.
