@@ -44,6 +44,7 @@ class Broker:
 class Pages:
     def __init__(self, login: str | None) -> None:
         self.login = login
+        self.refusal = ""
         self.is_broken = False
         self.steps_ns: list[int] = []
 

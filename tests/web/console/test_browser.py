@@ -308,7 +308,7 @@ def test_a_secure_cluster_from_the_login_to_its_outage(person):
             person.press("New ACL")
             person.field("Principal").fill("alice")
             person.press("Continue")
-            person.sees("Give a name")
+            person.sees("the resource's name is empty")
             person.field("Name").fill("orders")
             person.press("Continue")
             person.press("Add ACL")
