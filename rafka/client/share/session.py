@@ -8,7 +8,7 @@ Sources: KIP-932, KIP-1206 (acquire modes), KIP-1222 (renewal).
 
 from bisect import bisect_left
 from collections import deque
-from collections.abc import Iterable, Mapping
+from collections.abc import Callable, Iterable, Mapping
 from operator import itemgetter
 from typing import Final
 
@@ -96,6 +96,8 @@ class ShareInbox:
     """The first failed acknowledgement, for the next commit to raise."""
     deleted: list[tuple[TopicPartition, range]] = field(factory=list)
     """The offsets that were deleted before the group had finished them. Brokers tell only a worker."""
+    on_unaccepted: Callable[[ShareRecord], None] | None = None
+    """Called with each record whose acceptance has failed."""
 
     def fail(self, result: Pending[None], record: ShareRecord, kind: AcknowledgeKind, why: object) -> None:
         """Fail an acknowledgement. The caller of a renewal waits for it, so no commit reports that again."""
@@ -104,6 +106,8 @@ class ShareInbox:
         self.out.fail(result, failure)
         if kind is not AcknowledgeKind.RENEW:
             self.failure = self.failure or failure
+        if kind is AcknowledgeKind.ACCEPT and self.on_unaccepted is not None:
+            self.on_unaccepted(record)
 
 
 @mutable

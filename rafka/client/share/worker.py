@@ -8,9 +8,13 @@ A *job* is a record for the handler. The caller runs the handlers, in threads or
 
 The worker holds at most `concurrency + prefetch` jobs. A fetch carries the acknowledgements of the finished jobs, and a
 broker stores those before it locks further records. So a crash repeats at most that many jobs from each broker.
+
+A job can lose its lock while it runs: a broker restarts, a connection breaks, or the job keeps the interpreter from
+renewing it. The broker then delivers the job again. If that delivery comes to the same worker, it starts nothing: the
+running job takes over the new lock, and a job that has succeeded meanwhile is accepted.
 """
 
-from collections import deque
+from collections import OrderedDict, deque
 from collections.abc import Callable
 from enum import Enum, auto
 from typing import Final, NamedTuple
@@ -38,6 +42,10 @@ TRIM_MS: Final = 3_600_000
 """How often the finished jobs are deleted, beginning at the start."""
 GATHER_MS: Final = 2
 """How long a fetch waits for the jobs of the previous one, so that short jobs share a request."""
+UNACCEPTED_MAX: Final = 10_000
+"""How many jobs are remembered that have succeeded, but that the broker may deliver again."""
+
+_JobId = tuple[str, int, int, int]
 
 
 class WorkerSettings(NamedTuple):
@@ -87,8 +95,6 @@ class WorkerMachine(ShareConsumerMachine):
         super().__init__(settings, sharing, entropy, codecs)
         self.working = working
         self.phase = WorkerPhase.PREPARING
-        self.running = 0
-        """The number of jobs that have started, and are not acknowledged yet."""
         self.drained = Pending[None]()
         """Done when the worker has stopped, and no job runs any more."""
         self.error: ClientError | None = None
@@ -100,19 +106,28 @@ class WorkerMachine(ShareConsumerMachine):
         self._reporter = JobFailureReporter(self.cluster.topology, sharing.group_id)
         self._preparation: Pending[None] | None = None
         self._fetched: deque[LockedRecord] = deque()
+        self._started: dict[_JobId, MonoNs] = {}
+        """The start times of the jobs that are not acknowledged yet, oldest first."""
+        self._unaccepted: OrderedDict[_JobId, None] = OrderedDict()
+        """The jobs that have succeeded, but whose acceptance has failed, oldest first."""
+        self._inbox.on_unaccepted = self._remember_unaccepted
         self._reports: list[_Report] = []
         self._review_at = self._gather_until = self._trim_at = MonoNs(0)
         self._topic_ids: set[Uuid] = set()
         """The ids that the topics had at the last tick."""
 
+    @property
+    def running(self) -> int:
+        """The number of jobs that have started, and are not acknowledged yet."""
+        return len(self._started)
+
     def start_job(self, now: Now) -> ShareRecord | None:
         """Return the next job, if one may start. The caller must end it with `finish_job` or `fail_job`."""
         while self._fetched and self.running < self.working.concurrency and not self.is_closed:
             locked = self._fetched.popleft()
-            if locked.is_lost(now):
-                self._forget(locked)
+            if not self._still_holds(locked, now):
                 continue
-            self.running += 1
+            self._started[_job_id(locked.record)] = now.mono
             if self._is_hungry and self._gather_until <= now.mono:
                 self._needs_tick = True
             self._offer_jobs()
@@ -133,6 +148,7 @@ class WorkerMachine(ShareConsumerMachine):
         """
         if self.is_closed:
             return
+        job = self._latest_delivery(job)
         locked = self._given.get(record_key(job))
         limit = 0 if locked is None else locked.session.kept_from_delivery
         if limit and (is_rejected or job.delivery_count >= limit):
@@ -154,7 +170,8 @@ class WorkerMachine(ShareConsumerMachine):
         if self._preparation is not None:
             self.scripts.stop(self._preparation, Closed("the worker has stopped"))
         while self._fetched:
-            self._acknowledge(self._fetched.popleft().record, AcknowledgeKind.RELEASE, now)
+            if self._still_holds(locked := self._fetched.popleft(), now):
+                self._acknowledge(locked.record, AcknowledgeKind.RELEASE, now)
         self.subscribe([], now)  # this also releases the records of a fetch that is still in flight
 
     def take_warnings(self) -> list[str]:
@@ -185,15 +202,30 @@ class WorkerMachine(ShareConsumerMachine):
             self._on_startable()
 
     def _end_job(self, job: ShareRecord, kind: AcknowledgeKind, now: Now) -> None:
-        self.running -= 1
-        self._acknowledge(job, kind, now)
+        del self._started[_job_id(job)]
+        self._acknowledge(self._latest_delivery(job), kind, now)
         self._offer_jobs()
 
-    def _forget(self, locked: LockedRecord) -> None:
-        """Drop a job whose lock was lost before it started. The broker delivers it again."""
+    def _latest_delivery(self, job: ShareRecord) -> ShareRecord:
+        locked = self._given.get(record_key(job))
+        if locked is None or locked.record is job or _job_id(locked.record) != _job_id(job):
+            return job
+        return locked.record
+
+    def _remember_unaccepted(self, job: ShareRecord) -> None:
+        self._unaccepted[_job_id(job)] = None
+        if len(self._unaccepted) > UNACCEPTED_MAX:
+            self._unaccepted.popitem(last=False)
+
+    def _still_holds(self, locked: LockedRecord, now: Now) -> bool:
+        """Return whether a job that has not started still has its lock. If not, forget this delivery."""
         key = record_key(locked.record)
-        if self._given.get(key) is locked:
+        if self._given.get(key) is not locked:  # a later delivery has replaced it
+            return False
+        if locked.is_lost(now):
             del self._given[key]
+            return False
+        return True
 
     # ---- periodic work -------------------------------------------------------------------------------
 
@@ -277,6 +309,16 @@ class WorkerMachine(ShareConsumerMachine):
         while self._has_records(now):
             locked = self._inbox.records.popleft()
             self._given[record_key(locked.record)] = locked
-            self._fetched.append(locked)
+            job_id = _job_id(locked.record)
+            if job_id in self._unaccepted:
+                del self._unaccepted[job_id]
+                self._acknowledge(locked.record, AcknowledgeKind.ACCEPT, now)
+            elif job_id not in self._started:
+                self._fetched.append(locked)
         self._gather_until = MonoNs(now.mono + GATHER_MS * MS)
         self._offer_jobs()
+
+
+def _job_id(job: ShareRecord) -> _JobId:
+    """Return what all deliveries of a job have in common. In a truncated or new topic, another job gets its offset."""
+    return job.topic, job.partition, job.offset, hash((job.timestamp, job.key, job.value, job.headers))
