@@ -65,12 +65,16 @@ class InFlightRanges:
         self.archiving: list[InFlightRange] = []
         self.complete_count = 0
         """The number of offsets in complete ranges."""
+        self.waiting_count = 0
+        """The number of offsets in `waiting`."""
 
     def set_state(self, span: InFlightRange, state: int, *, is_waiting: bool = False) -> None:
         """Change the state of an incomplete range."""
         old_list = self._list_of(span)
         assert old_list is not None
         del old_list[bisect_left(old_list, span.first_offset, key=_FIRST_OFFSET)]
+        if is_waiting != span.is_waiting:
+            self.waiting_count += span.size if is_waiting else -span.size
         span.state, span.is_waiting = state, is_waiting
         if (new_list := self._list_of(span)) is None:
             self.complete_count += span.size

@@ -11,7 +11,7 @@ count. Acquisitions are not stored.
 
 With a retry backoff, a released record *waits* before it can be acquired again. The wait is not stored: to the share
 coordinator the record is simply available, and a new leader begins the pause again. A waiting record holds the start
-offset back for long, so the in-flight limit then counts only the incomplete records.
+offset back for long, so the in-flight limit then counts only the incomplete records that do not wait.
 
 In this module, `span` is an `InFlightRange`: consecutive offsets that are in the same state. Its `first_size` is the
 number of records with which it was first delivered. The last range has the offsets that were never delivered.
@@ -45,6 +45,8 @@ from rafka.core.share.state import (
 )
 from rafka.core.time_units import MS
 
+INCOMPLETE_MAX: Final = 20_000
+"""The limit on incomplete records, including those that wait. Each can add two ranges to every stored snapshot."""
 LAST_OFFSET: Final = attrgetter("last_offset")
 _FIRST_OFFSET: Final = attrgetter("first_offset")
 
@@ -191,7 +193,8 @@ class SharePartition:
         # The offset is usually that of the last range, so there are few later ranges to visit.
         later = self.in_flight.overlapping(offset, self.end_offset)
         complete_before = self.in_flight.complete_count - sum(span.size for span in later if span.is_complete)
-        return self.rules.max_record_locks - (offset - self.start_offset - complete_before)
+        limit = min(self.rules.max_record_locks + self.in_flight.waiting_count, INCOMPLETE_MAX)
+        return limit - (offset - self.start_offset - complete_before)
 
     def _skip(self, span: InFlightRange, end: int) -> None:
         """Archive the offsets of a range that are below `end`, because they have no record to deliver."""

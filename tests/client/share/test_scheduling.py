@@ -55,3 +55,11 @@ def test_another_job_at_the_same_offset_is_not_taken_for_the_one_without_a_lock(
     queue.site.admin("create_topic", "jobs")
     queue.send("new 0")
     queue.run_until(lambda: "new" in queue.done, 40_000)
+
+
+def test_jobs_that_wait_for_a_retry_hold_up_no_other():
+    queue = QueueWithWorkers(group_share_partition_max_record_locks=100)
+    queue.add_workers(concurrency=50)
+    queue.send(*["failing 0"] * 150, "healthy 0")
+    queue.run_until(lambda: queue.done)
+    assert queue.deliveries("failing") == [1] * 150

@@ -23,6 +23,8 @@ from rafka.core.time_units import MS
 from rafka.core.types import MonoNs, Now, Ticket
 
 RETRY_STEP_NS: Final = 20 * MS
+"""How much later a pause may end, for every `RANGES_PER_STEP` ranges that wait."""
+RANGES_PER_STEP: Final = 2000
 UNCOUNTED_BYTES: Final = 1 << 31
 """The size that is reported while the log has more records than were scanned. It satisfies any min_bytes."""
 
@@ -180,7 +182,8 @@ class SharePartitionLeader:
     def _set_retry_alarm(self, share: SharePartition) -> None:
         if share.next_retry is not None:
             # Each alarm visits all ranges, so pauses that end close together share one.
-            rounded_up = share.next_retry + -share.next_retry % RETRY_STEP_NS
+            step_ns = RETRY_STEP_NS * (1 + len(share.in_flight.waiting) // RANGES_PER_STEP)
+            rounded_up = share.next_retry + -share.next_retry % step_ns
             self._context.out.alarms.set(self._end_pauses, MonoNs(rounded_up))
 
     def _start_work(self, now: Now) -> None:

@@ -74,8 +74,19 @@ def test_any_number_of_records_pass_a_waiting_one_and_its_state_stays_small(back
     assert worker.fetch((0, 0, ACCEPT)) == {501: 1}
 
 
-def test_waiting_records_count_towards_the_limit_on_locks():
+def test_waiting_records_hold_no_lock():
     queue, worker = delaying(100, share_partition_max_record_locks="100")
-    queue.add(5)
-    assert worker.fetch((0, 98, RELEASE)) == {}
-    assert worker.fetch((99, 99, ACCEPT), share_acquire_mode=1) == {100: 1}
+    queue.add(150)
+    assert list(worker.fetch((0, 98, RELEASE), share_acquire_mode=1)) == list(range(100, 199))
+    assert worker.fetch(share_acquire_mode=1) == {}
+
+
+def test_a_partition_pauses_once_too_many_records_wait():
+    queue, worker = delaying(500, 600_000)
+    for _ in range(20):
+        queue.add(1000)
+    failed = list(range(500))
+    while failed:
+        last_failed = failed[-1]
+        failed = list(worker.fetch((failed[0], last_failed, RELEASE), share_acquire_mode=1))
+    assert last_failed == 19_999
