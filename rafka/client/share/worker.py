@@ -17,6 +17,7 @@ running job takes over the new lock, and a job that has succeeded meanwhile is a
 from collections import OrderedDict, deque
 from collections.abc import Callable
 from enum import Enum, auto
+from hashlib import sha256
 from typing import Final, NamedTuple
 
 from rafka.client.dead_letters.tracebacks import JobException
@@ -45,7 +46,7 @@ GATHER_MS: Final = 2
 UNACCEPTED_MAX: Final = 10_000
 """How many jobs are remembered that have succeeded, but that the broker may deliver again."""
 
-_JobId = tuple[str, int, int, int]
+_JobId = tuple[object, ...]
 
 
 class WorkerSettings(NamedTuple):
@@ -108,8 +109,8 @@ class WorkerMachine(ShareConsumerMachine):
         self._fetched: deque[LockedRecord] = deque()
         self._started: dict[_JobId, MonoNs] = {}
         """The start times of the jobs that are not acknowledged yet, oldest first."""
-        self._unaccepted: OrderedDict[_JobId, None] = OrderedDict()
-        """The jobs that have succeeded, but whose acceptance has failed, oldest first."""
+        self._unaccepted: OrderedDict[tuple[str, int, int], bytes] = OrderedDict()
+        """The digests of the jobs that have succeeded, but whose acceptance has failed, oldest first."""
         self._inbox.on_unaccepted = self._remember_unaccepted
         self._reports: list[_Report] = []
         self._review_at = self._gather_until = self._trim_at = MonoNs(0)
@@ -213,7 +214,7 @@ class WorkerMachine(ShareConsumerMachine):
         return locked.record
 
     def _remember_unaccepted(self, job: ShareRecord) -> None:
-        self._unaccepted[_job_id(job)] = None
+        self._unaccepted[record_key(job)] = _digest(job)
         if len(self._unaccepted) > UNACCEPTED_MAX:
             self._unaccepted.popitem(last=False)
 
@@ -308,12 +309,11 @@ class WorkerMachine(ShareConsumerMachine):
             return
         while self._has_records(now):
             locked = self._inbox.records.popleft()
-            self._given[record_key(locked.record)] = locked
-            job_id = _job_id(locked.record)
-            if job_id in self._unaccepted:
-                del self._unaccepted[job_id]
+            key = record_key(locked.record)
+            self._given[key] = locked
+            if key in self._unaccepted and self._unaccepted.pop(key) == _digest(locked.record):
                 self._acknowledge(locked.record, AcknowledgeKind.ACCEPT, now)
-            elif job_id not in self._started:
+            elif _job_id(locked.record) not in self._started:
                 self._fetched.append(locked)
         self._gather_until = MonoNs(now.mono + GATHER_MS * MS)
         self._offer_jobs()
@@ -321,4 +321,8 @@ class WorkerMachine(ShareConsumerMachine):
 
 def _job_id(job: ShareRecord) -> _JobId:
     """Return what all deliveries of a job have in common. In a truncated or new topic, another job gets its offset."""
-    return job.topic, job.partition, job.offset, hash((job.timestamp, job.key, job.value, job.headers))
+    return job.topic, job.partition, job.offset, job.timestamp, job.key, job.value, job.headers
+
+
+def _digest(job: ShareRecord) -> bytes:
+    return sha256(repr(_job_id(job)).encode()).digest()
