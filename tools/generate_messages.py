@@ -77,6 +77,8 @@ GROUP_REBALANCE: list[Json] = [
 WITH_REBALANCES = {"name": "WithRebalances", "type": "bool", "tag": 10_000}
 REBALANCES = {"name": "Rebalances", "type": "[]GroupRebalance", "tag": 10_000, "fields": GROUP_REBALANCE}
 LOG_EPOCH = {"name": "LogEpoch", "type": "int32", "tag": 10_000, "default": "-1"}
+IS_PLACED = {"name": "IsPlaced", "type": "bool", "tag": 10_000}
+WITH_PLACED = {"name": "WithPlaced", "type": "bool", "tag": 10_000}
 EPOCH_START: list[Json] = [
     {"name": "LeaderEpoch", "type": "int32", "versions": "0+"},
     {"name": "StartOffset", "type": "int64", "versions": "0+"},
@@ -171,6 +173,14 @@ OURS: dict[str, list[Json]] = {
             "ignorable": True,
         }
     ],
+    "OffsetCommitValue": [{**IS_PLACED, "versions": "4+", "ignorable": True}],
+    "OffsetFetchRequestGroup": [{**WITH_PLACED, "versions": "8+", "ignorable": True}],
+    "OffsetFetchResponsePartitions": [{**IS_PLACED, "versions": "8+", "ignorable": True}],
+    "AlterShareGroupOffsetsRequest": [IS_PLACED],
+    "InitializeShareGroupStateRequest.PartitionData": [IS_PLACED],
+    "ReadShareGroupStateSummaryResponse.PartitionResult": [IS_PLACED],
+    "DescribeShareGroupOffsetsRequestGroup": [WITH_PLACED],
+    "DescribeShareGroupOffsetsResponsePartition": [IS_PLACED],
     "PartitionProduceData": [
         {
             "name": "ExpectedOffset",
@@ -199,7 +209,10 @@ OURS: dict[str, list[Json]] = {
         {"name": "KnownTopics", "type": "[]KnownTopic", "tag": 10_001, "fields": KNOWN_TOPIC},
     ],
     "WriteShareGroupStateRequest.PartitionData": [LOG_EPOCH],
-    "ShareSnapshotValue": [LOG_EPOCH],
+    "ShareSnapshotValue": [
+        LOG_EPOCH,
+        {"name": "PlacedOffset", "type": "int64", "tag": 10_001, "default": "-1"},
+    ],
     "ShareUpdateValue": [LOG_EPOCH],
     "SaslAuthenticateResponse": [
         {"name": "RevokedAtMs", "type": "int64", "tag": 10_000, "versions": "2+", "ignorable": True}

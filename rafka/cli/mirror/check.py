@@ -29,14 +29,15 @@ from rafka.client.mirrors.findings import (
     program_findings,
 )
 from rafka.client.mirrors.forecast import compare_after_reversal
-from rafka.client.mirrors.inventory import ClusterInventory, ItemKind, take_inventory
-from rafka.client.mirrors.procedure import MirrorSide
+from rafka.client.mirrors.inventory import ClusterInventory, ItemKind, group_progress, take_inventory
+from rafka.client.mirrors.procedure import MirrorSide, at
 from rafka.client.mirrors.reversal import reversal_findings
 from rafka.client.mirrors.status import MirrorStatus
 from rafka.core.config.topic import MIRRORING
 from rafka.core.errors import RafkaError
 from rafka.core.grouping import grouped
 from rafka.core.metadata.mirrors.model import Mirror
+from rafka.core.shape import evolve
 from rafka.operations.promotion import erasure_findings
 
 ANSWER_TIMEOUT_S: Final = 5
@@ -67,6 +68,10 @@ def move_findings(
     target = _target_inventory(clusters, [topic.name for topic in moved.values()])
     copied = {topic.name.removeprefix(mirror.prefix) for topic in status.topics}
     comparison = MoveComparison(mirror, moved, copied, source, target, is_whole=not topics, waits=waits)
+    if rewound := comparison.rewound_groups():
+        # These groups may merely have made progress, which was copied after the source had been read.
+        later = clusters.run(at(MirrorSide.SOURCE, group_progress, rewound), ANSWER_TIMEOUT_S)
+        comparison = evolve(comparison, later_groups=later)
     return [*mirror_findings(status), *erasures, *_with_programs(clusters, comparison)]
 
 

@@ -86,14 +86,20 @@ def offset_fetch_request(
     partitions: Iterable[tuple[str, int]] | None,
     *,
     require_stable: bool = False,
+    with_placed: bool = False,
 ) -> OffsetFetchRequest:
-    """Return the request for the committed offsets of these partitions; None: of all."""
+    """Return the request for the committed offsets of these partitions; None: of all.
+
+    With `with_placed`, Rafka says which of the offsets a mirror has copied from another cluster.
+    """
     topics: dict[str, OffsetFetchRequestTopics] = {}
     for name, index in partitions or ():
         topic = topics.setdefault(name, OffsetFetchRequestTopics(name=name, topic_id=topology.topic_id(name)))
         topic.partition_indexes.append(index)
     group = OffsetFetchRequestGroup(
-        group_id=group_id, topics=None if partitions is None else list(topics.values())
+        group_id=group_id,
+        topics=None if partitions is None else list(topics.values()),
+        with_placed=with_placed,
     )
     return OffsetFetchRequest(groups=[group], require_stable=require_stable)
 

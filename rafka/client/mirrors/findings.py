@@ -21,7 +21,7 @@ from rafka.core.metadata.mirrors.acls import renamed_acl
 from rafka.core.metadata.mirrors.model import SAVED_SUFFIX, Mirror
 from rafka.core.record.schema_id import SCHEMAS_TOPIC
 from rafka.core.security.acl.model import ResourceType
-from rafka.core.shape import value
+from rafka.core.shape import field, value
 from rafka.formats.units import counted
 
 _PROTECTIONS: Final = ("encryption.key", "legal.hold")
@@ -78,6 +78,12 @@ class MoveComparison:
     """Whether the whole mirror moves. Otherwise, the topics that it does not copy are of no interest."""
     waits: bool
     """Whether the move waits for the mirror to catch up, as a promotion does."""
+    later_groups: Mapping[str, InventoriedGroup] = field(factory=dict)
+    """Groups of the source that were read again after the target, whose copies may be newer than `source`."""
+
+    def rewound_groups(self) -> list[str]:
+        """Return the groups whose copied offsets are ahead of the source's."""
+        return [group_id for group_id, local in self.target.groups.items() if self._skipping(group_id, local)]
 
     def findings(self) -> Iterator[MoveFinding]:
         """Yield the findings of all kinds."""
@@ -161,6 +167,34 @@ class MoveComparison:
             elif offsets:
                 outcome, detail = self._group_outcome(group_id, group, offsets)
                 yield MoveFinding(ItemKind.GROUP, group_id, outcome, f"{group.group_type} group{detail}")
+        for group_id, local in sorted(self.target.groups.items()):
+            theirs = self.source.groups.get(group_id)
+            is_compared = theirs is not None and (
+                theirs.is_hidden or any(partition.topic in self.moved for partition in theirs.offsets)
+            )
+            if not is_compared and (skipping := self._skipping(group_id, local)):
+                yield MoveFinding(ItemKind.GROUP, group_id, STAYS, f"{local.group_type} group{skipping}")
+
+    def _skipping(self, group_id: str, local: InventoriedGroup) -> str:
+        """Return the end of a sentence about the copied offsets that the source has taken back; empty if none are."""
+        if not self.mirror.groups.selects(group_id) or (self.mirror.prefix and local.has_had_members):
+            return ""
+        moved = {self.mirror.prefix + topic for topic in self.moved}
+        theirs = self.later_groups.get(group_id) or self.source.groups.get(group_id)
+        offsets = theirs.offsets if theirs else {}
+        source_offsets = {self._here(partition): offset for partition, offset in offsets.items()}
+        skipped = sum(
+            local.offsets[partition] - source_offsets.get(partition, 0)
+            for partition in local.taken_back(source_offsets)
+            if partition.topic in moved
+        )
+        if not skipped:
+            return ""
+        remedy = "stop its consumers here" if local.has_members else "the mirror has yet to copy that"
+        return (
+            f" that the source has reset or deleted, or hides from you. It would skip up to "
+            f"{counted(skipped, 'offset')} here: {remedy}"
+        )
 
     def _group_outcome(
         self, group_id: str, group: InventoriedGroup, offsets: Mapping[TopicPartition, int]
@@ -176,6 +210,8 @@ class MoveComparison:
                 STAYS,
                 " without offsets here: it is new, or hidden from the mirror's user, or its name is taken",
             )
+        if skipping := self._skipping(group_id, local):
+            return STAYS, skipping
         behind = sum(
             max(offset - local.offsets.get(self._here(partition), 0), 0)
             for partition, offset in offsets.items()
@@ -198,6 +234,15 @@ class MoveComparison:
                 REPEATS,
                 f" that gets up to {counted(finished, 'finished record')} after its start offsets again",
             )
+        ahead = sum(
+            max(local.offsets.get(self._here(partition), 0) - offset, 0)
+            for partition, offset in offsets.items()
+            if self._here(partition) not in local.placed
+        )
+        if ahead:
+            # Consumers may move before their producers. Without consumers, nothing here has read those records.
+            detail = f" that keeps its own offsets, {counted(ahead, 'offset')} ahead of the source's"
+            return FOLLOWS if local.has_had_members else STAYS, detail
         if group.has_members:
             return FOLLOWS, " with members at the source, whose commits after the move do not follow"
         return FOLLOWS, ""

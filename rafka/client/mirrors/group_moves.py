@@ -37,6 +37,7 @@ def await_groups(mirror: Mirror, topics: Collection[str]) -> MirrorProcedure[boo
 
     The brokers cannot copy the offsets of a group with members. Such a group catches up by consuming, or follows
     once its members are gone. A member that died with its cluster stays listed until its session expires.
+    Also wait until no such group has a copied offset that the source has taken back, with which it would skip records.
     Return whether there was anything to wait for.
     """
     # A mirror that prefixes its topics' names leaves alone the groups that have had members here.
@@ -48,20 +49,47 @@ def await_groups(mirror: Mirror, topics: Collection[str]) -> MirrorProcedure[boo
     ]
     if not group_ids:
         return False
+    local = {group_id: local[group_id] for group_id in group_ids}
     first = latest = yield from at(SOURCE, group_progress, group_ids)
     ends = yield from at(SOURCE, offsets_of, topics)
     has_waited = False
     # Comparing with the latest offsets too lets the wait end if a group is reset or deleted at the source.
-    while behind := _behind(local, first, ends).keys() & _behind(local, latest, ends).keys():
-        group_id, has_waited = min(behind), True
+    while True:
+        if behind := _behind(local, first, ends).keys() & _behind(local, latest, ends).keys():
+            group_id = min(behind)
+            why = f"is behind the source in {_behind(local, first, ends)[group_id]}, and would repeat work"
+        elif ahead := (yield from _taken_back(local, latest, ends)):
+            group_id = min(ahead)
+            why = f"was reset or deleted at the source, and would skip records of {ahead[group_id]}"
+        else:
+            return has_waited
+        has_waited = True
         yield Patience(
-            f"the group {group_id} is behind the source in {_behind(local, first, ends)[group_id]}, and would repeat "
-            "work. Stop its consumers here and let their sessions expire, or add the group to groups.exclude",
+            f"the group {group_id} {why}. Stop its consumers here and let their sessions expire, "
+            "or add the group to groups.exclude",
             GROUP_POLL_MS,
         )
         local = yield from at(TARGET, group_progress, group_ids)
         latest = yield from at(SOURCE, group_progress, group_ids)
-    return has_waited
+
+
+def _taken_back(
+    local: Mapping[str, InventoriedGroup],
+    source: Mapping[str, InventoriedGroup],
+    ends: Mapping[TopicPartition, int],
+) -> MirrorProcedure[dict[str, TopicPartition]]:
+    """Return the groups whose copied offsets the source has lowered or deleted, each with such a partition."""
+    partitions = {
+        group_id: partition
+        for group_id, group in local.items()
+        if group_id not in source or not source[group_id].is_hidden
+        for partition in group.taken_back(source[group_id].offsets if group_id in source else {})
+        if partition in ends
+    }
+    # The source does not list a group that the user may not describe.
+    unlisted = sorted(partitions.keys() - source.keys())
+    deleted = (yield from at(SOURCE, describable_groups, unlisted)) if unlisted else []
+    return {name: partition for name, partition in partitions.items() if name in source or name in deleted}
 
 
 def _behind(

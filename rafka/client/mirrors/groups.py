@@ -43,6 +43,8 @@ class CommittedGroup:
     has_members: bool = False
     has_had_members: bool = False
     """False for a group that has only had its offsets committed, for example by a mirror."""
+    placed: frozenset[TopicPartition] = frozenset()
+    """The partitions whose offsets a mirror has copied here, and nobody has changed since."""
 
 
 def need_coordinators() -> Steps[None]:
@@ -74,7 +76,7 @@ def committed_groups(
         check(listed.error_code, "the groups")
         for group in (group for group in listed.groups if group.group_type != "share"):
             try:
-                commits = yield from _commits_of(topology, node, group.group_id)
+                commits, placed = yield from _commits_of(topology, node, group.group_id)
             except NotAuthorized:
                 if skips_hidden:
                     continue
@@ -83,6 +85,7 @@ def committed_groups(
                 {partition: commit for partition, commit in commits.items() if partition.topic in topics},
                 has_members=group.group_state not in _WITHOUT_MEMBERS,
                 has_had_members=bool(group.protocol_type),
+                placed=placed,
             )
     return groups
 
@@ -97,17 +100,32 @@ def describable_groups(_topology: Topology, group_ids: Collection[str]) -> Steps
     return describable
 
 
-def _commits_of(topology: Topology, node: int, group_id: str) -> Steps[GroupCommits]:
-    response = yield from call(offset_fetch_request(topology, group_id, None), OffsetFetchResponse, node=node)
+def _commits_of(
+    topology: Topology, node: int, group_id: str
+) -> Steps[tuple[GroupCommits, frozenset[TopicPartition]]]:
+    request = offset_fetch_request(topology, group_id, None, with_placed=True)
+    response = yield from call(request, OffsetFetchResponse, node=node)
     positions = read_offsets(topology, response, group_id)
     metadata = {
         (topology.name_of(topic.name, topic.topic_id), partition.partition_index): partition.metadata or ""
         for topic in response.groups[0].topics
         for partition in topic.partitions
     }
-    return {
+    commits = {
         partition: GroupCommit(*position, metadata[partition]) for partition, position in positions.items()
     }
+    return commits, placed_in(topology, response)
+
+
+def placed_in(topology: Topology, response: OffsetFetchResponse) -> frozenset[TopicPartition]:
+    """Return the partitions whose offsets a mirror has committed, from the response about one group."""
+    return frozenset(
+        TopicPartition(name, partition.partition_index)
+        for topic in response.groups[0].topics
+        if (name := topology.name_of(topic.name, topic.topic_id))
+        for partition in topic.partitions
+        if partition.is_placed
+    )
 
 
 def within_cuts(commits: GroupCommits, cuts: Mapping[TopicPartition, int]) -> GroupCommits:

@@ -11,6 +11,7 @@ from typing import Final, TypeVar
 from rafka.client.configs import config_values, skip_refused
 from rafka.client.errors import BrokerError, NotAuthorized, Unsupported, check
 from rafka.client.group.requests import offset_fetch_request, read_offsets
+from rafka.client.mirrors.groups import placed_in
 from rafka.client.mirrors.procedure import MirrorProcedure, MirrorSide, at, offsets_of
 from rafka.client.network.discovery import fetch_metadata
 from rafka.client.network.topology import Topology
@@ -20,7 +21,7 @@ from rafka.client.reports.quotas import list_quotas
 from rafka.client.reports.tenants import tenant_names
 from rafka.client.script import Steps, call
 from rafka.client.security.acls import describe_acls
-from rafka.client.share.offsets import start_offsets
+from rafka.client.share.offsets import started_partitions
 from rafka.core.api.api_versions_response import ApiVersionsResponse
 from rafka.core.api.describe_user_scram_credentials_request import DescribeUserScramCredentialsRequest
 from rafka.core.api.describe_user_scram_credentials_response import DescribeUserScramCredentialsResponse
@@ -81,6 +82,21 @@ class InventoriedGroup:
     """For a share group: the number of records from the start offset on that it has yet to finish, if known."""
     is_hidden: bool = False
     """Whether the user may not read the group's offsets."""
+    placed: frozenset[TopicPartition] = frozenset()
+    """The partitions whose offsets a mirror has copied here, and nobody has changed since."""
+
+    def taken_back(self, source_offsets: Mapping[TopicPartition, int]) -> list[TopicPartition]:
+        """Return the partitions whose copied offsets the source has lowered or deleted since.
+
+        A deletion does not count in a topic in which the group has an offset of its own, because it has moved here.
+        """
+        own_topics = {partition.topic for partition in self.offsets.keys() - self.placed}
+        return [
+            partition
+            for partition, offset in sorted(self.offsets.items())
+            if partition in self.placed and source_offsets.get(partition, -1) < offset
+            if partition in source_offsets or partition.topic not in own_topics
+        ]
 
 
 @value
@@ -177,19 +193,21 @@ def _progress_of(topology: Topology, node: int, group: ListedGroup) -> Steps[Inv
     )
     try:
         if is_share:
-            starts = yield from start_offsets(node, group_id)
+            starts = yield from started_partitions(node, group_id)
             return evolve(
                 progress,
-                offsets={partition: start for partition, (start, _) in starts.items()},
-                unfinished={partition: lag for partition, (_, lag) in starts.items() if lag >= 0},
+                offsets={partition: start.start_offset for partition, start in starts.items()},
+                unfinished={partition: start.lag for partition, start in starts.items() if start.lag >= 0},
+                placed=frozenset(partition for partition, start in starts.items() if start.is_placed),
             )
         response = yield from call(
-            offset_fetch_request(topology, group_id, None), OffsetFetchResponse, node=node
+            offset_fetch_request(topology, group_id, None, with_placed=True), OffsetFetchResponse, node=node
         )
         positions = read_offsets(topology, response, group_id)
     except NotAuthorized:  # whoever may describe the cluster is shown all groups, but not their offsets
         return evolve(progress, is_hidden=True)
-    return evolve(progress, offsets={partition: position.offset for partition, position in positions.items()})
+    offsets = {partition: position.offset for partition, position in positions.items()}
+    return evolve(progress, offsets=offsets, placed=placed_in(topology, response))
 
 
 def cluster_acls(_topology: Topology) -> Steps[frozenset[Acl]]:

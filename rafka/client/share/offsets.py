@@ -18,20 +18,29 @@ from rafka.core.api.describe_share_group_offsets_request import (
 )
 from rafka.core.api.describe_share_group_offsets_response import (
     DescribeShareGroupOffsetsResponse,
+    DescribeShareGroupOffsetsResponsePartition,
     DescribeShareGroupOffsetsResponseTopic,
 )
 
 
 def start_offsets(node: int, group_id: str) -> Steps[dict[TopicPartition, tuple[int, int]]]:
     """Return the start offset and the lag (-1 if unknown) of each partition that has a start offset."""
-    offsets = {}
+    entries = yield from started_partitions(node, group_id)
+    return {partition: (entry.start_offset, entry.lag) for partition, entry in entries.items()}
+
+
+def started_partitions(
+    node: int, group_id: str
+) -> Steps[dict[TopicPartition, DescribeShareGroupOffsetsResponsePartition]]:
+    """Return the description of each partition that has a start offset."""
+    entries = {}
     for topic in (yield from _describe(node, group_id, None)):
         for entry in topic.partitions:
             partition = TopicPartition(topic.topic_name, entry.partition_index)
             check(entry.error_code, str(partition), entry.error_message)
             if entry.start_offset >= 0:
-                offsets[partition] = entry.start_offset, entry.lag
-    return offsets
+                entries[partition] = entry
+    return entries
 
 
 def started_topics(
@@ -58,7 +67,7 @@ def _describe(
     node: int, group_id: str, topics: list[DescribeShareGroupOffsetsRequestTopic] | None
 ) -> Steps[list[DescribeShareGroupOffsetsResponseTopic]]:
     request = DescribeShareGroupOffsetsRequest(
-        groups=[DescribeShareGroupOffsetsRequestGroup(group_id=group_id, topics=topics)]
+        groups=[DescribeShareGroupOffsetsRequestGroup(group_id=group_id, topics=topics, with_placed=True)]
     )
     (group,) = (yield from call(request, DescribeShareGroupOffsetsResponse, node=node)).groups
     check(group.error_code, f"the offsets of group {group_id}", group.error_message, group_id)

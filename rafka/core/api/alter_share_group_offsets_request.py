@@ -48,13 +48,14 @@ class AlterShareGroupOffsetsRequestTopic(Message):
 
 
 class AlterShareGroupOffsetsRequest(Message):
-    __slots__ = ("group_id", "topics")
+    __slots__ = ("group_id", "topics", "is_placed")
     API_KEY: ClassVar[int] = 91
     VERSIONS = range(0, 1)
     FLEXIBLE_FROM = 0
     SCHEMA: ClassVar[Schema] = (
         ("group_id", "string", None, "0+", "", "", "", False),
         ("topics", "[]struct", AlterShareGroupOffsetsRequestTopic, "0+", "", "", (), False),
+        ("is_placed", "bool", None, "0+", "", "10000:0+", False, False),
     )
 
     def __init__(
@@ -62,6 +63,8 @@ class AlterShareGroupOffsetsRequest(Message):
         *,
         group_id: str = "",
         topics: list[AlterShareGroupOffsetsRequestTopic] | None = None,
+        is_placed: bool = False,
     ) -> None:
         self.group_id: str = group_id
         self.topics: list[AlterShareGroupOffsetsRequestTopic] = [] if topics is None else topics
+        self.is_placed: bool = is_placed

@@ -27,12 +27,13 @@ class DescribeShareGroupOffsetsRequestTopic(Message):
 
 
 class DescribeShareGroupOffsetsRequestGroup(Message):
-    __slots__ = ("group_id", "topics")
+    __slots__ = ("group_id", "topics", "with_placed")
     VERSIONS = range(0, 2)
     FLEXIBLE_FROM = 0
     SCHEMA: ClassVar[Schema] = (
         ("group_id", "string", None, "0+", "", "", "", False),
         ("topics", "[]struct", DescribeShareGroupOffsetsRequestTopic, "0+", "0+", "", (), False),
+        ("with_placed", "bool", None, "0+", "", "10000:0+", False, False),
     )
 
     def __init__(
@@ -40,11 +41,13 @@ class DescribeShareGroupOffsetsRequestGroup(Message):
         *,
         group_id: str = "",
         topics: list[DescribeShareGroupOffsetsRequestTopic] | None | Unset = UNSET,
+        with_placed: bool = False,
     ) -> None:
         self.group_id: str = group_id
         self.topics: list[DescribeShareGroupOffsetsRequestTopic] | None = (
             [] if isinstance(topics, Unset) else topics
         )
+        self.with_placed: bool = with_placed
 
 
 class DescribeShareGroupOffsetsRequest(Message):

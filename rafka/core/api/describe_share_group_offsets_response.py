@@ -16,6 +16,7 @@ class DescribeShareGroupOffsetsResponsePartition(Message):
         "lag",
         "error_code",
         "error_message",
+        "is_placed",
     )
     VERSIONS = range(0, 2)
     FLEXIBLE_FROM = 0
@@ -26,6 +27,7 @@ class DescribeShareGroupOffsetsResponsePartition(Message):
         ("lag", "int64", None, "1+", "", "", -1, True),
         ("error_code", "int16", None, "0+", "", "", 0, False),
         ("error_message", "string", None, "0+", "0+", "", None, False),
+        ("is_placed", "bool", None, "0+", "", "10000:0+", False, False),
     )
 
     def __init__(
@@ -37,6 +39,7 @@ class DescribeShareGroupOffsetsResponsePartition(Message):
         lag: int = -1,
         error_code: int = 0,
         error_message: str | None = None,
+        is_placed: bool = False,
     ) -> None:
         self.partition_index: int = partition_index
         self.start_offset: int = start_offset
@@ -44,6 +47,7 @@ class DescribeShareGroupOffsetsResponsePartition(Message):
         self.lag: int = lag
         self.error_code: int = error_code
         self.error_message: str | None = error_message
+        self.is_placed: bool = is_placed
 
 
 class DescribeShareGroupOffsetsResponseTopic(Message):

@@ -9,13 +9,14 @@ from rafka.core.types import ZERO_UUID, Uuid
 
 
 class PartitionData(Message):
-    __slots__ = ("partition", "state_epoch", "start_offset")
+    __slots__ = ("partition", "state_epoch", "start_offset", "is_placed")
     VERSIONS = range(0, 1)
     FLEXIBLE_FROM = 0
     SCHEMA: ClassVar[Schema] = (
         ("partition", "int32", None, "0+", "", "", 0, False),
         ("state_epoch", "int32", None, "0+", "", "", 0, False),
         ("start_offset", "int64", None, "0+", "", "", 0, False),
+        ("is_placed", "bool", None, "0+", "", "10000:0+", False, False),
     )
 
     def __init__(
@@ -24,10 +25,12 @@ class PartitionData(Message):
         partition: int = 0,
         state_epoch: int = 0,
         start_offset: int = 0,
+        is_placed: bool = False,
     ) -> None:
         self.partition: int = partition
         self.state_epoch: int = state_epoch
         self.start_offset: int = start_offset
+        self.is_placed: bool = is_placed
 
 
 class InitializeStateData(Message):

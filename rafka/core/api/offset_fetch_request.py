@@ -50,7 +50,7 @@ class OffsetFetchRequestTopics(Message):
 
 
 class OffsetFetchRequestGroup(Message):
-    __slots__ = ("group_id", "member_id", "member_epoch", "topics")
+    __slots__ = ("group_id", "member_id", "member_epoch", "topics", "with_placed")
     VERSIONS = range(1, 11)
     FLEXIBLE_FROM = 6
     SCHEMA: ClassVar[Schema] = (
@@ -58,6 +58,7 @@ class OffsetFetchRequestGroup(Message):
         ("member_id", "string", None, "9+", "9+", "", None, True),
         ("member_epoch", "int32", None, "9+", "", "", -1, True),
         ("topics", "[]struct", OffsetFetchRequestTopics, "8+", "8+", "", (), False),
+        ("with_placed", "bool", None, "8+", "", "10000:8+", False, True),
     )
 
     def __init__(
@@ -67,6 +68,7 @@ class OffsetFetchRequestGroup(Message):
         member_id: str | None = None,
         member_epoch: int = -1,
         topics: list[OffsetFetchRequestTopics] | None | Unset = UNSET,
+        with_placed: bool = False,
     ) -> None:
         self.group_id: str = group_id
         self.member_id: str | None = member_id
@@ -74,6 +76,7 @@ class OffsetFetchRequestGroup(Message):
         self.topics: list[OffsetFetchRequestTopics] | None = (
             [] if isinstance(topics, Unset) else topics
         )
+        self.with_placed: bool = with_placed
 
 
 class OffsetFetchRequest(Message):

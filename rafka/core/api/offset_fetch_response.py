@@ -70,6 +70,7 @@ class OffsetFetchResponsePartitions(Message):
         "committed_leader_epoch",
         "metadata",
         "error_code",
+        "is_placed",
     )
     VERSIONS = range(1, 11)
     FLEXIBLE_FROM = 6
@@ -79,6 +80,7 @@ class OffsetFetchResponsePartitions(Message):
         ("committed_leader_epoch", "int32", None, "8+", "", "", -1, True),
         ("metadata", "string", None, "8+", "8+", "", "", False),
         ("error_code", "int16", None, "8+", "", "", 0, False),
+        ("is_placed", "bool", None, "8+", "", "10000:8+", False, True),
     )
 
     def __init__(
@@ -89,12 +91,14 @@ class OffsetFetchResponsePartitions(Message):
         committed_leader_epoch: int = -1,
         metadata: str | None = "",
         error_code: int = 0,
+        is_placed: bool = False,
     ) -> None:
         self.partition_index: int = partition_index
         self.committed_offset: int = committed_offset
         self.committed_leader_epoch: int = committed_leader_epoch
         self.metadata: str | None = metadata
         self.error_code: int = error_code
+        self.is_placed: bool = is_placed
 
 
 class OffsetFetchResponseTopics(Message):

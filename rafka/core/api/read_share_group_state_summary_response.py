@@ -17,6 +17,7 @@ class PartitionResult(Message):
         "leader_epoch",
         "start_offset",
         "delivery_complete_count",
+        "is_placed",
     )
     VERSIONS = range(0, 2)
     FLEXIBLE_FROM = 0
@@ -28,6 +29,7 @@ class PartitionResult(Message):
         ("leader_epoch", "int32", None, "0+", "", "", 0, False),
         ("start_offset", "int64", None, "0+", "", "", 0, False),
         ("delivery_complete_count", "int32", None, "1+", "", "", -1, True),
+        ("is_placed", "bool", None, "0+", "", "10000:0+", False, False),
     )
 
     def __init__(
@@ -40,6 +42,7 @@ class PartitionResult(Message):
         leader_epoch: int = 0,
         start_offset: int = 0,
         delivery_complete_count: int = -1,
+        is_placed: bool = False,
     ) -> None:
         self.partition: int = partition
         self.error_code: int = error_code
@@ -48,6 +51,7 @@ class PartitionResult(Message):
         self.leader_epoch: int = leader_epoch
         self.start_offset: int = start_offset
         self.delivery_complete_count: int = delivery_complete_count
+        self.is_placed: bool = is_placed
 
 
 class ReadStateSummaryResult(Message):

@@ -139,6 +139,9 @@ MIRRORED_OFFSETS: Final = Channel(
         "DescribeMirrors",
         "DescribeShareGroupOffsets",
         "AlterShareGroupOffsets",
+        "OffsetDelete",
+        "DeleteShareGroupOffsets",
+        "DeleteGroups",
     ),
     timeout_ms=10_000,
 )
@@ -146,7 +149,9 @@ EXTENTS: Final = Channel("extents", INTER_BROKER, ("UpdateExtents",), timeout_ms
 """Reads and changes a tiered partition's list of objects, which are called extents."""
 KEY_USAGE: Final = Channel("key-usage", INTER_BROKER, ("DescribeStorage",), timeout_ms=10_000)
 # To cut a partition is to fix its end in a backup's restore point, or for a mirror (`backup/steps.py`).
-CUT_OFFSETS: Final = Channel("cut-offsets", INTER_BROKER, ("ListGroups", "OffsetFetch"), timeout_ms=10_000)
+CUT_OFFSETS: Final = Channel(
+    "cut-offsets", INTER_BROKER, ("ListGroups", "OffsetFetch", "DescribeShareGroupOffsets"), timeout_ms=10_000
+)
 BACKUP_CUTS: Final = Channel("backup-cuts", INTER_BROKER, ("BackUpLogs",), timeout_ms=10_000)
 BACKUP_COPIES: Final = Channel("backup-copies", INTER_BROKER, ("BackUpLogs",), timeout_ms=120_000)
 BACKUP_SEGMENTS: Final = Channel("backup-segments", INTER_BROKER, ("BackUpLogs",), timeout_ms=10_000)

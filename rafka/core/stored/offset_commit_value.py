@@ -16,6 +16,7 @@ class OffsetCommitValue(Message):
         "commit_timestamp",
         "expire_timestamp",
         "topic_id",
+        "is_placed",
     )
     API_KEY: ClassVar[int] = 1
     VERSIONS = range(0, 5)
@@ -27,6 +28,7 @@ class OffsetCommitValue(Message):
         ("commit_timestamp", "int64", None, "0+", "", "", 0, False),
         ("expire_timestamp", "int64", None, "1", "", "", -1, True),
         ("topic_id", "uuid", None, "4+", "", "0:4+", ZERO_UUID, True),
+        ("is_placed", "bool", None, "4+", "", "10000:4+", False, True),
     )
 
     def __init__(
@@ -38,6 +40,7 @@ class OffsetCommitValue(Message):
         commit_timestamp: int = 0,
         expire_timestamp: int = -1,
         topic_id: Uuid = ZERO_UUID,
+        is_placed: bool = False,
     ) -> None:
         self.offset: int = offset
         self.leader_epoch: int = leader_epoch
@@ -45,3 +48,4 @@ class OffsetCommitValue(Message):
         self.commit_timestamp: int = commit_timestamp
         self.expire_timestamp: int = expire_timestamp
         self.topic_id: Uuid = topic_id
+        self.is_placed: bool = is_placed

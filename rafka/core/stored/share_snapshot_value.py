@@ -43,6 +43,7 @@ class ShareSnapshotValue(Message):
         "write_timestamp",
         "state_batches",
         "log_epoch",
+        "placed_offset",
     )
     API_KEY: ClassVar[int] = 0
     VERSIONS = range(0, 1)
@@ -57,6 +58,7 @@ class ShareSnapshotValue(Message):
         ("write_timestamp", "int64", None, "0+", "", "", 0, False),
         ("state_batches", "[]struct", StateBatch, "0+", "", "", (), False),
         ("log_epoch", "int32", None, "0+", "", "10000:0+", -1, False),
+        ("placed_offset", "int64", None, "0+", "", "10001:0+", -1, False),
     )
 
     def __init__(
@@ -71,6 +73,7 @@ class ShareSnapshotValue(Message):
         write_timestamp: int = 0,
         state_batches: list[StateBatch] | None = None,
         log_epoch: int = -1,
+        placed_offset: int = -1,
     ) -> None:
         self.snapshot_epoch: int = snapshot_epoch
         self.state_epoch: int = state_epoch
@@ -81,3 +84,4 @@ class ShareSnapshotValue(Message):
         self.write_timestamp: int = write_timestamp
         self.state_batches: list[StateBatch] = [] if state_batches is None else state_batches
         self.log_epoch: int = log_epoch
+        self.placed_offset: int = placed_offset

@@ -68,6 +68,7 @@ def distinct_groups(request: OffsetFetchRequest) -> list[OffsetFetchRequestGroup
                 group_id=asked.group_id,
                 member_id=asked.member_id,
                 member_epoch=asked.member_epoch,
+                with_placed=asked.with_placed,
                 topics=None if asked.topics is None else list(asked.topics),
             )
         elif (topics := entries[key].topics) is not None:
@@ -102,6 +103,8 @@ def _group(
             else:
                 committed = committed_in_topic(asked.group_id, name or "", index, offsets, topics)
                 rows.append(_partition(index, committed, code))
+                if asked.with_placed and committed is not None:
+                    rows[-1].is_placed = committed.is_placed
         answers.append(
             OffsetFetchResponseTopics(
                 name="" if version >= 10 else topic.name,

@@ -48,6 +48,11 @@ def offset_row(group_id: str, topic: str, partition: int, committed: OffsetCommi
     return framed(OFFSET_KEY, key, 0), framed(version, committed, version)
 
 
+def is_by_mirror(partition: OffsetCommitRequestPartition) -> bool:
+    """Whether a commit copies another cluster's offset. Only a mirror says which offset it expects to replace."""
+    return partition.expected_offset >= -1
+
+
 def commit_rows(
     group_id: str, topic: str, topic_id: Uuid, offsets: Iterable[OffsetCommitRequestPartition], wall_ms: int
 ) -> list[ShardRecord]:
@@ -57,6 +62,17 @@ def commit_rows(
     suffix = _AFTER_METADATA.pack(wall_ms, _TOPIC_ID_TAG, topic_id)
     rows: list[ShardRecord] = []
     for partition in offsets:
+        if is_by_mirror(partition):
+            placed = OffsetCommitValue(
+                offset=partition.committed_offset,
+                leader_epoch=partition.committed_leader_epoch,
+                metadata=partition.committed_metadata or "",
+                commit_timestamp=wall_ms,
+                topic_id=topic_id,
+                is_placed=True,
+            )
+            rows.append(offset_row(group_id, topic, partition.partition_index, placed))
+            continue
         metadata = (partition.committed_metadata or "").encode()
         value = bytearray(
             _BEFORE_METADATA.pack(

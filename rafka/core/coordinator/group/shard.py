@@ -53,6 +53,7 @@ from rafka.core.coordinator.group.rebalance import GroupUpdate, Rebalancer, join
 from rafka.core.coordinator.group.records import (
     group_row,
     group_value,
+    is_by_mirror,
     key_of,
     offset_row,
     offset_value,
@@ -248,8 +249,7 @@ class GroupShard:
                 old_offset = None if committed is None else committed.offset
                 is_backwards = old_offset is not None and new_offset < old_offset
                 is_reset = is_backwards or (had_members and new_offset != old_offset)
-                is_by_mirror = partition.expected_offset >= -1  # see `_is_as_expected`
-                if not is_reset or is_by_mirror:
+                if not is_reset or is_by_mirror(partition):
                     continue
                 record_key, _ = offset_row(group_id, name, index, None)
                 if record_key in written_keys:
@@ -267,7 +267,7 @@ class GroupShard:
         group_id = request.group_id
         for topic in request.topics:
             for partition in topic.partitions:
-                if partition.expected_offset < -1:
+                if not is_by_mirror(partition):
                     continue
                 name = topic.name or self.topics.name_of(topic.topic_id) or ""
                 index = partition.partition_index

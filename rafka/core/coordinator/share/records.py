@@ -51,6 +51,13 @@ class StoredShareState(NamedTuple):
 
     No record of a later epoch has been delivered, whatever its offset.
     """
+    placed_offset: int = NO_START_OFFSET
+    """The start offset with which a mirror has initialized the state, if one has. Kafka lacks this tagged field."""
+
+    @property
+    def is_placed(self) -> bool:
+        """Whether the start offset is a copy of another cluster's, and not the progress of consumers here."""
+        return self.start_offset == self.placed_offset != NO_START_OFFSET
 
 
 def snapshot_record(key: SharePartitionKey, state: StoredShareState | None, wall_ms: int) -> ShardRecord:
@@ -64,6 +71,7 @@ def snapshot_record(key: SharePartitionKey, state: StoredShareState | None, wall
         start_offset=state.start_offset,
         delivery_complete_count=state.delivery_complete_count,
         log_epoch=state.log_epoch,
+        placed_offset=state.placed_offset,
         create_timestamp=wall_ms,
         write_timestamp=wall_ms,
         state_batches=[
@@ -132,6 +140,7 @@ def _restored(snapshot: ShareSnapshotValue) -> StoredShareState:
         combine(state_ranges(snapshot.state_batches), snapshot.start_offset),
         snapshot_start_offset=snapshot.start_offset,
         log_epoch=snapshot.log_epoch,
+        placed_offset=snapshot.placed_offset,
     )
 
 

@@ -204,7 +204,7 @@ class ShareShard:
         fresh = StoredShareState(
             state.snapshot_epoch, data.state_epoch, state.leader_epoch, data.start_offset, complete, []
         )
-        self._snapshot(key, fresh, now)
+        self._snapshot(key, fresh._replace(placed_offset=data.start_offset) if data.is_placed else fresh, now)
 
     def _read(self, key: SharePartitionKey, state: StoredShareState, data: ReadData, now: Now) -> Message:
         """Return a share partition's state. A higher leader epoch is stored, which fences the earlier leaders."""
@@ -414,4 +414,5 @@ def _summary(key: SharePartitionKey, state: StoredShareState) -> Message:
         leader_epoch=state.leader_epoch,
         start_offset=state.start_offset,
         delivery_complete_count=state.delivery_complete_count,
+        is_placed=state.is_placed,
     )

@@ -28,6 +28,7 @@ keeps one `MirrorLink` for each mirror. The link owns everything in the middle c
     users and quotas
     group offsets ───────▶ GroupRounds ──────────────────────────────────────────▶ group coordinators
     share groups ────────▶ ShareGroupRounds ─────────────────────────────────────▶ group coordinators
+    deleted offsets ─────▶ DeletionRounds ───────────────────────────────────────▶ group coordinators
 
 A fact is a finding about a partition that the controller records in the metadata, such as a divergence from the
 source. A round is one pass of periodic work. docs/recovery/mirrors.md is the manual.

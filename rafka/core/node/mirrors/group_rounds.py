@@ -8,8 +8,9 @@ Each round (see `rounds.py`) has these stages. "Here" is the target cluster.
 The rules:
 
 - An offset is never copied beyond the high watermark here.
-- An offset that this broker has committed here (a "placed" offset) follows the source forwards and backwards. Any
-  other offset may be the progress of a consumer here, so it is never moved back.
+- An offset that a mirror has committed here is stored as "placed", and follows the source forwards and backwards. Any
+  other offset may be the progress of a consumer here, so it is never moved back. `deletion_rounds.py` removes the
+  placed offsets that the source no longer has.
 - A group that has members here keeps all its offsets, because its coordinator refuses the commit. The coordinator
   also refuses a commit if the offset has changed since this round read it.
 - A mirror with a topic prefix leaves a group alone once consumers have joined it here. Each region may run its own
@@ -46,7 +47,11 @@ from rafka.core.api.offset_commit_request import (
 )
 from rafka.core.api.offset_commit_response import OffsetCommitResponse
 from rafka.core.api.offset_fetch_request import OffsetFetchRequest, OffsetFetchRequestGroup
-from rafka.core.api.offset_fetch_response import OffsetFetchResponse, OffsetFetchResponseTopics
+from rafka.core.api.offset_fetch_response import (
+    OffsetFetchResponse,
+    OffsetFetchResponsePartitions,
+    OffsetFetchResponseTopics,
+)
 from rafka.core.config.topic import MIRROR_SOURCE, MIRROR_STATE, MIRRORING
 from rafka.core.errors import ErrorCode
 from rafka.core.grouping import grouped
@@ -65,7 +70,7 @@ RENEW_NS: Final = 600_000_000_000
 GROUPS_A_REQUEST: Final = 200
 COMMITS_A_ROUND: Final = 500
 LATEST: Final = -1
-_WITHOUT_MEMBERS: Final = ("", "Empty", "Dead")
+WITHOUT_MEMBERS: Final = ("", "Empty", "Dead")
 _HAS_MEMBERS: Final = (
     ErrorCode.UNKNOWN_MEMBER_ID,
     ErrorCode.ILLEGAL_GENERATION,
@@ -76,27 +81,25 @@ CopiedOffsetKey = tuple[str, Uuid, int]
 """The key of a committed offset: group id, this cluster's topic id, and partition index."""
 _Commit = tuple[int, int, str]
 """Offset, leader epoch and metadata."""
-PlacedOffsets = dict[CopiedOffsetKey, int]
-"""The offsets that this broker has committed here. They survive a change of the mirror's settings, not a restart."""
+_NO_OFFSET: Final = OffsetFetchResponsePartitions(committed_offset=-1)
 
 
 class GroupRounds(Rounds):
     """The periodic copying of group offsets, on the one broker that follows the source's metadata."""
 
-    def __init__(self, node: NodeContext, source: SourceCluster, placed: PlacedOffsets) -> None:
+    def __init__(self, node: NodeContext, source: SourceCluster) -> None:
         super().__init__(node, source, "groups")
         self.share_groups: list[tuple[Receiver, str]] | None = None
         """The source's selected share groups with their coordinators, for `share_rounds.py`; None until all are known.
 
         A mirror with a prefix selects none, because it cannot tell whether a share group has ever run in this region.
         """
-        self._placed = placed
         self._copied: dict[CopiedOffsetKey, _Commit] = {}
         """The source's commits that need no more copying."""
         self._renew_at = 0
         self._wanted: dict[CopiedOffsetKey, _Commit] = {}
         """The source's commits that this round compares with the offsets here."""
-        self._listed: set[CopiedOffsetKey] = set()
+        self.listed: set[CopiedOffsetKey] = set()
         """The keys of all commits that the source had in the last round."""
         self._joined: set[str] = set()
         """The groups that have had members at the source, if the mirror has a prefix. Only they have a protocol
@@ -116,9 +119,6 @@ class GroupRounds(Rounds):
         """Ask each broker of the source for its groups."""
         source = self.source
         if now.mono >= self._renew_at:
-            if self._listed:  # forget the offsets that the source no longer has
-                for key in self._placed.keys() - self._listed:
-                    del self._placed[key]
             self._copied = {}
             self._renew_at = now.mono + RENEW_NS
         if source.problem or not source.brokers:
@@ -172,7 +172,7 @@ class GroupRounds(Rounds):
                     selected.append(group.group_id)
                 elif not self.source.mirror.prefix:
                     share_groups.append((receiver, group.group_id))
-            requests += ((receiver, request) for request in _offset_fetches(selected))
+            requests += ((receiver, request) for request in offset_fetches(selected))
             if self.source.mirror.prefix:
                 self._joined.update(group.group_id for group in response.groups if group.protocol_type)
         if not self._failures:
@@ -267,7 +267,7 @@ class GroupRounds(Rounds):
         self._returned = {local.topic_id for local in returned.values()}
         source_commits = self._source_commits(returned)
         self._fetched = []
-        self._listed = set(source_commits)
+        self.listed = set(source_commits)
         self._copied = {
             key: source_commit
             for key, source_commit in self._copied.items()
@@ -293,7 +293,7 @@ class GroupRounds(Rounds):
         fetches = [
             (node_id, request)
             for node_id, group_ids in by_node.items()
-            for request in _offset_fetches(group_ids)
+            for request in offset_fetches(group_ids)
         ]
         listings = [(node_id, ListGroupsRequest()) for node_id in by_node]
         self.ask([*end_lookups(image, self._wanted), *listings, *fetches], self._commit, now)
@@ -315,7 +315,7 @@ class GroupRounds(Rounds):
         """Decide for each wanted offset whether to commit it here, or to leave it and tell the operator why."""
         image, ends = self.node.image, ends_in(outcomes)
         local_offsets = {
-            (group, topic.topic_id, partition.partition_index): partition.committed_offset
+            (group, topic.topic_id, partition.partition_index): partition
             for group, topic in self._topics_in(outcomes)
             for partition in topic.partitions
         }
@@ -330,7 +330,9 @@ class GroupRounds(Rounds):
             topic = image.topic_by_id(topic_id)
             if topic is None or group not in local_groups or not self._is_copied(topic, index):
                 continue
-            if key in self._copied and local_offsets.get(key) == source_offset:
+            local = local_offsets.get(key, _NO_OFFSET)
+            local_offset = local.committed_offset
+            if key in self._copied and local.is_placed and local_offset == source_offset:
                 continue
             self._copied.pop(key, None)
             if (end := ends.get((topic.name, index))) is None:
@@ -339,8 +341,7 @@ class GroupRounds(Rounds):
             high_watermark, end_epoch = end
             offset, epoch = (source_offset, source_epoch) if source_offset <= high_watermark else end
             is_epoch_reached = epoch <= max(end_epoch, topic.partitions[index].leader_epoch)
-            local_offset = local_offsets.get(key, -1)
-            notice = self._why_kept(key, topic.name, local_groups[group], local_offset, offset)
+            notice = self._why_kept(key, topic.name, local_groups[group], local, offset)
             if notice is not None:
                 if notice:
                     notices.setdefault(group, notice)
@@ -369,7 +370,12 @@ class GroupRounds(Rounds):
         )
 
     def _why_kept(
-        self, key: CopiedOffsetKey, topic: str, local_group: ListedGroup, local_offset: int, offset: int
+        self,
+        key: CopiedOffsetKey,
+        topic: str,
+        local_group: ListedGroup,
+        local: OffsetFetchResponsePartitions,
+        offset: int,
     ) -> str | None:
         """Return None if the local offset may be replaced by `offset`.
 
@@ -377,8 +383,9 @@ class GroupRounds(Rounds):
         """
         _, _, index = key
         source_offset, _, _ = self._wanted[key]
-        if local_group.group_state not in _WITHOUT_MEMBERS:
-            if local_offset >= offset:
+        local_offset = local.committed_offset
+        if local_group.group_state not in WITHOUT_MEMBERS:
+            if local_offset >= offset and not (local.is_placed and local_offset > source_offset):
                 return ""
             return f"has members here, so its offsets in {topic} do not follow"
         where = f"in {topic}-{index}, where the source has {source_offset}"
@@ -388,7 +395,7 @@ class GroupRounds(Rounds):
                 return ""
             kept = f"keeps its own offset {local_offset}" if local_offset >= 0 else "has no offset"
             return f"{kept} {where}: delete the group here if it is to follow"
-        if self._is_own(key, local_offset, source_offset):
+        if self._is_own(local, source_offset):
             return f"keeps its own offset {local_offset} {where}: reset it here if it is to follow"
         return None
 
@@ -409,9 +416,9 @@ class GroupRounds(Rounds):
             if not group.error_code
         }
 
-    def _is_own(self, key: CopiedOffsetKey, local_offset: int, source_offset: int) -> bool:
-        """Whether the local offset must stay: it is ahead of the source's, and this broker did not commit it."""
-        return local_offset > source_offset and local_offset != self._placed.get(key)
+    def _is_own(self, local: OffsetFetchResponsePartitions, source_offset: int) -> bool:
+        """Whether the local offset must stay: it is ahead of the source's, and no mirror has committed it."""
+        return local.committed_offset > source_offset and not local.is_placed
 
     def _is_copied(self, topic: TopicImage, index: int) -> bool:
         """Whether a partition's offsets mean the same in both clusters, so that they may be copied."""
@@ -446,7 +453,7 @@ class GroupRounds(Rounds):
                 if partition.error_code
             ]
             if not codes:
-                self._note_placed(request)
+                self._note_copied(request)
             elif ErrorCode.UNSTABLE_OFFSET_COMMIT in codes:
                 # The offset has changed here since this round read it, so the next round compares it again.
                 self._has_more = True
@@ -455,21 +462,21 @@ class GroupRounds(Rounds):
         self.finish(now, has_more=self._has_more)
         self._has_more = False
 
-    def _note_placed(self, request: OffsetCommitRequest) -> None:
+    def _note_copied(self, request: OffsetCommitRequest) -> None:
         """Remember an accepted commit. An offset that was capped, or lacks its epoch, must still be copied again."""
         for topic in request.topics:
             for partition in topic.partitions:
                 key = request.group_id, topic.topic_id, partition.partition_index
-                self._placed[key] = partition.committed_offset
                 offset, epoch, _ = self._wanted[key]
                 if partition.committed_offset == offset and partition.committed_leader_epoch == epoch:
                     self._copied[key] = self._wanted[key]
 
 
-def _offset_fetches(groups: list[str]) -> Iterator[Message]:
+def offset_fetches(groups: list[str]) -> Iterator[Message]:
+    """Yield the requests for all offsets of some groups."""
     for start in range(0, len(groups), GROUPS_A_REQUEST):
         request_groups = [
-            OffsetFetchRequestGroup(group_id=group_id, topics=None)
+            OffsetFetchRequestGroup(group_id=group_id, topics=None, with_placed=True)
             for group_id in groups[start : start + GROUPS_A_REQUEST]
         ]
         yield OffsetFetchRequest(groups=request_groups)

@@ -32,10 +32,11 @@ from rafka.core.node.context import NodeContext
 from rafka.core.node.mirrors.copier import BACKOFF_NS, PartitionCopier
 from rafka.core.node.mirrors.copy_facts import CopyFacts
 from rafka.core.node.mirrors.copy_lag import CopyLag
+from rafka.core.node.mirrors.deletion_rounds import DeletionRounds
 from rafka.core.node.mirrors.entity_rounds import EntityRounds
 from rafka.core.node.mirrors.erasure_rounds import ErasureRounds
 from rafka.core.node.mirrors.fetcher import SourceFetcher
-from rafka.core.node.mirrors.group_rounds import GroupRounds, PlacedOffsets
+from rafka.core.node.mirrors.group_rounds import GroupRounds
 from rafka.core.node.mirrors.handover import Handover
 from rafka.core.node.mirrors.history_guard import HistoryGuard
 from rafka.core.node.mirrors.point_rounds import PointRounds
@@ -75,12 +76,6 @@ class MirrorLink:
         self.fetched_bytes = 0
         """The record bytes that this link has fetched so far."""
         self._reporter = FactReporter(node, mirror.name)
-        self._placed: PlacedOffsets = {}
-        """The group offsets that this broker has committed for the mirror. They are kept here to outlast the
-        rounds.
-        """
-        self._placed_starts: PlacedOffsets = {}
-        """The same for the start offsets of share groups."""
         self._handovers: dict[Partition, Handover] = {}
         self._rewinds: dict[TopicIdPartition, int] = {}
         """The offset of each partition's last rewind under this leader."""
@@ -170,10 +165,16 @@ class MirrorLink:
     def _begin_rounds(self, mirror: Mirror) -> None:
         node = self.node
         topics = TopicRounds(node, self.source)
-        groups = GroupRounds(node, self.source, self._placed)
+        groups = GroupRounds(node, self.source)
         erasures = ErasureRounds(node, self.source)
-        share_groups = ShareGroupRounds(node, self.source, groups, self._placed_starts)
-        self.rounds = topics, groups, erasures, share_groups
+        share_groups = ShareGroupRounds(node, self.source, groups)
+        self.rounds = (
+            topics,
+            groups,
+            erasures,
+            share_groups,
+            DeletionRounds(node, self.source, groups, share_groups),
+        )
         if mirror.copies_group_settings or mirror.copies_users or mirror.copies_quotas:
             self.rounds += (EntityRounds(node, self.source),)
         if mirror.point_interval_ms and not mirror.prefix:

@@ -7,7 +7,8 @@ the group gets those again after a move. Each round (see `rounds.py`) has these 
     here:           ListOffsets and DescribeShareGroupOffsets ──▶ AlterShareGroupOffsets
 
 The rules are those of `group_rounds.py`, whose rounds also list the groups: an offset is never copied beyond the high
-watermark here, a group with members is left alone, and only an offset that this broker has set is moved back.
+watermark here, a group with members is left alone, and only an offset that a mirror has placed is moved back.
+An equal offset is set again if it is not placed, so that it follows from then on.
 """
 
 from collections.abc import Iterable, Iterator
@@ -23,7 +24,10 @@ from rafka.core.api.describe_share_group_offsets_request import (
     DescribeShareGroupOffsetsRequest,
     DescribeShareGroupOffsetsRequestGroup,
 )
-from rafka.core.api.describe_share_group_offsets_response import DescribeShareGroupOffsetsResponse
+from rafka.core.api.describe_share_group_offsets_response import (
+    DescribeShareGroupOffsetsResponse,
+    DescribeShareGroupOffsetsResponsePartition,
+)
 from rafka.core.api.find_coordinator_request import FindCoordinatorRequest
 from rafka.core.config.topic import MIRRORING
 from rafka.core.errors import ErrorCode, code_of
@@ -35,7 +39,6 @@ from rafka.core.node.context import NodeContext
 from rafka.core.node.mirrors.group_rounds import (
     CopiedOffsetKey,
     GroupRounds,
-    PlacedOffsets,
     end_lookups,
     ends_in,
 )
@@ -44,7 +47,7 @@ from rafka.core.node.mirrors.source import SourceCluster
 from rafka.core.types import Now, Uuid
 
 _LEFT_ALONE: Final = {
-    ErrorCode.NON_EMPTY_GROUP: "has members here, and is behind the source",
+    ErrorCode.NON_EMPTY_GROUP: "has members here, so its offsets do not follow",
     ErrorCode.GROUP_ID_NOT_FOUND: "does not follow, because a group of another type has its name here",
     ErrorCode.UNSUPPORTED_VERSION: "does not follow, because share groups are switched off here",
 }
@@ -54,13 +57,13 @@ _LEFT_ALONE: Final = {
 class ShareGroupRounds(Rounds):
     """The periodic copying of share groups, on the one broker that follows the source's metadata."""
 
-    def __init__(
-        self, node: NodeContext, source: SourceCluster, groups: GroupRounds, placed: PlacedOffsets
-    ) -> None:
+    def __init__(self, node: NodeContext, source: SourceCluster, groups: GroupRounds) -> None:
         super().__init__(node, source, "groups")
         self._groups = groups
-        self._placed = placed
-        """The start offsets that this broker has set here, by group id, topic id and partition index."""
+        self.listed: set[CopiedOffsetKey] = set()
+        """The keys of all start offsets that the source had in the last round."""
+        self._moved: set[str] = set()
+        """The groups in which this round changes a start offset, and does not merely place it."""
         self._wanted: dict[CopiedOffsetKey, int] = {}
         """The source's start offsets in the mirrored topics."""
         self._notices: dict[str, str] = {}
@@ -72,23 +75,24 @@ class ShareGroupRounds(Rounds):
         if self.source.problem or listed is None:
             self.finish(now, has_more=True)
         else:
-            self.ask([(broker, _describing(group_id)) for broker, group_id in listed], self._compare, now)
+            self.ask([(broker, describing([group_id])) for broker, group_id in listed], self._compare, now)
 
     def _compare(self, outcomes: StageOutcomes, now: Now) -> None:
         """Ask this cluster for the start offsets of the same groups, and for the ends of their partitions."""
         image, mirror = self.node.image, self.source.mirror
         mirrored = {source_id(image, topic.name): topic for topic in topics_of(image, mirror.name, MIRRORING)}
         self._wanted = {
-            (group_id, topic.topic_id, index): offset
-            for (group_id, topic_id, index), offset in self._offsets_in(outcomes, "share groups")[0].items()
+            (group_id, topic.topic_id, index): row.start_offset
+            for (group_id, topic_id, index), row in self._offsets_in(outcomes, "share groups")[0].items()
             if (topic := mirrored.get(topic_id)) is not None and 0 <= index < len(topic.partitions)
         }
+        self.listed = set(self._wanted)
         groups = list(dict.fromkeys(key[0] for key in self._wanted))
         if groups and image.topic(CONSUMER_OFFSETS) is None:
             # FindCoordinator makes this cluster create its offsets topic.
             self.ask([(image.node_id, FindCoordinatorRequest(coordinator_keys=groups[:1]))], self._retry, now)
             return
-        descriptions = [(self._coordinator_of(group_id), _describing(group_id)) for group_id in groups]
+        descriptions = [(self._coordinator_of(group_id), describing([group_id])) for group_id in groups]
         self.ask([*end_lookups(image, self._wanted), *descriptions], self._alter, now)
 
     def _retry(self, _outcomes: StageOutcomes, now: Now) -> None:
@@ -99,9 +103,9 @@ class ShareGroupRounds(Rounds):
 
     def _offsets_in(
         self, outcomes: StageOutcomes, subject: str
-    ) -> tuple[dict[CopiedOffsetKey, int], set[str]]:
+    ) -> tuple[dict[CopiedOffsetKey, DescribeShareGroupOffsetsResponsePartition], set[str]]:
         """Return the start offsets in the responses, and the groups whose offsets could not all be read."""
-        offsets: dict[CopiedOffsetKey, int] = {}
+        offsets: dict[CopiedOffsetKey, DescribeShareGroupOffsetsResponsePartition] = {}
         unread: set[str] = set()
         for _, request, response in outcomes:
             if not isinstance(request, DescribeShareGroupOffsetsRequest):
@@ -123,7 +127,7 @@ class ShareGroupRounds(Rounds):
                 unread.add(group_id)
                 continue
             offsets |= {
-                (group_id, topic_id, row.partition_index): row.start_offset
+                (group_id, topic_id, row.partition_index): row
                 for topic_id, row in rows
                 if row.start_offset >= 0
             }
@@ -134,6 +138,7 @@ class ShareGroupRounds(Rounds):
         image, ends = self.node.image, ends_in(outcomes)
         local_offsets, unread = self._offsets_in(outcomes, "the share groups here")
         changes: dict[CopiedOffsetKey, int] = {}
+        self._moved = set()
         for key, source_offset in self._wanted.items():
             group_id, topic_id, index = key
             topic = image.topic_by_id(topic_id)
@@ -146,9 +151,13 @@ class ShareGroupRounds(Rounds):
                 continue
             high_watermark, _ = ends[topic.name, index]
             offset = min(source_offset, high_watermark)
-            local_offset = local_offsets.get(key, -1)
-            was_set_by_mirror = local_offset == self._placed.get(key)
-            if offset > local_offset or (source_offset < local_offset and was_set_by_mirror):
+            local = local_offsets.get(key)
+            local_offset = -1 if local is None else local.start_offset
+            is_placed = local is not None and local.is_placed
+            if offset > local_offset or (source_offset < local_offset and is_placed):
+                changes[key] = offset
+                self._moved.add(group_id)
+            elif offset == local_offset and not is_placed:
                 changes[key] = offset
             elif source_offset < local_offset:
                 where = f"{local_offset} in {topic.name}-{index}, where the source has {source_offset}"
@@ -168,7 +177,7 @@ class ShareGroupRounds(Rounds):
             ]
             yield (
                 self._coordinator_of(group_id),
-                AlterShareGroupOffsetsRequest(group_id=group_id, topics=topics),
+                AlterShareGroupOffsetsRequest(group_id=group_id, topics=topics, is_placed=True),
             )
 
     def _partitions_of(
@@ -180,8 +189,7 @@ class ShareGroupRounds(Rounds):
             yield topic_id, AlterShareGroupOffsetsRequestPartition(partition_index=index, start_offset=offset)
 
     def _altered(self, outcomes: StageOutcomes, now: Now) -> None:
-        """Note which offsets this cluster has accepted, and end the round."""
-        accepted = set()
+        """Note which groups this cluster has declined, and end the round."""
         for _, request, response in outcomes:
             assert isinstance(request, AlterShareGroupOffsetsRequest)
             if not isinstance(response, AlterShareGroupOffsetsResponse):
@@ -190,17 +198,19 @@ class ShareGroupRounds(Rounds):
             codes = (row.error_code for topic in response.responses for row in topic.partitions)
             code = code_of(response.error_code or next(filter(None, codes), 0))
             if code in _LEFT_ALONE:
-                self._notices[request.group_id] = _LEFT_ALONE[code]
+                if request.group_id in self._moved:
+                    self._notices[request.group_id] = _LEFT_ALONE[code]
             elif code:
                 self.failed(f"the share group {request.group_id}", code)
-            else:
-                accepted.add(request.group_id)
-        self._placed.update((key, offset) for key, offset in self._wanted.items() if key[0] in accepted)
         self.notices = [f"the share group {group_id} {notice}" for group_id, notice in self._notices.items()]
         self.finish(now)
 
 
-def _describing(group_id: str) -> DescribeShareGroupOffsetsRequest:
+def describing(group_ids: list[str]) -> DescribeShareGroupOffsetsRequest:
+    """Return the request for all start offsets of some share groups."""
     return DescribeShareGroupOffsetsRequest(
-        groups=[DescribeShareGroupOffsetsRequestGroup(group_id=group_id, topics=None)]
+        groups=[
+            DescribeShareGroupOffsetsRequestGroup(group_id=group_id, topics=None, with_placed=True)
+            for group_id in group_ids
+        ]
     )

@@ -49,7 +49,9 @@ class ShareGroupAdmin:
             if 0 <= partition.partition_index < len(topic.partitions)
         }
         raise_epoch(self.states.store, group, update)  # fences an earlier reset that is still under way
-        self.states.initialize(group, offsets, event, bind(self._altered, client), update)
+        self.states.initialize(
+            group, offsets, event, bind(self._altered, client), update, is_placed=request.is_placed
+        )
 
     def delete_offsets(
         self,

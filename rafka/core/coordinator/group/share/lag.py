@@ -36,6 +36,7 @@ class ShareLagQuery:
     ) -> None:
         self._store = store
         self._event = event
+        self._with_placed = asked.with_placed
         self._result = described.DescribeShareGroupOffsetsResponseGroup(group_id=group.group_id)
         self._rows: dict[TopicIdPartition, described.DescribeShareGroupOffsetsResponsePartition] = {}
         self._summaries: dict[TopicIdPartition, Any] = {}
@@ -72,6 +73,7 @@ class ShareLagQuery:
             if not row.error_code:
                 summary = operation.calls.results[key]
                 row.start_offset, row.leader_epoch = summary.start_offset, summary.leader_epoch
+                row.is_placed = self._with_placed and summary.is_placed
                 # Either number is -1 while it is unknown, and then there is no lag to report.
                 if min(summary.start_offset, summary.delivery_complete_count) >= 0:
                     self._summaries[key] = summary

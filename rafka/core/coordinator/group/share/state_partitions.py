@@ -91,15 +91,20 @@ class StatePartitions:
         event: Requested | None,
         then: _Continuation | None,
         update: GroupUpdate,
+        *,
+        is_placed: bool = False,
     ) -> None:
         """Begin to give partitions a fresh state with these start offsets.
 
         `event` is the administrator's request that waits for the change, if any, and `then` is called at the end.
+        `is_placed` says that a mirror has copied the offsets from another cluster.
         """
         deleting = set(group.deleting).difference(topic_id for topic_id, _ in offsets)
         self._write(group, [*group.initializing, *offsets], group.initialized_partitions(), deleting, update)
         entries = {
-            key: InitializeData(partition=key[1], state_epoch=group.epoch, start_offset=offset)
+            key: InitializeData(
+                partition=key[1], state_epoch=group.epoch, start_offset=offset, is_placed=is_placed
+            )
             for key, offset in offsets.items()
         }
         self._start(
