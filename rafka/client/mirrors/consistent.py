@@ -1,8 +1,8 @@
 """A failover after which exactly-once applications count each surviving input record once.
 
 The mirror has stored a *consistent point*: a state of the source in which every transaction is whole, together with
-the offsets that groups had committed (`core/metadata/mirrors/points.py`). The procedure returns the target cluster,
-which is called "here", to that state, and then fails over:
+the offsets of the groups, including share groups (`core/metadata/mirrors/points.py`). The procedure returns the target
+cluster, which is called "here", to that state, and then fails over:
 
     1  Pause the mirror, which fixes the point.
     2  Give the groups the point's offsets.
@@ -19,8 +19,9 @@ A *drill* is a failover that can be undone.
 
 from rafka.client.errors import ClientError
 from rafka.client.mirrors.failover import chosen, fail_over
-from rafka.client.mirrors.group_moves import move_share_groups_back
+from rafka.client.mirrors.group_moves import StartOffsets, move_share_groups_back
 from rafka.client.mirrors.groups import CommittedGroup, GroupCommit, GroupCommits, set_offsets, within_cuts
+from rafka.client.mirrors.inventory import InventoriedGroup, group_progress
 from rafka.client.mirrors.procedure import MirrorProcedure, MirrorSide, at, offsets_of, status_of
 from rafka.client.mirrors.rewind import (
     PartitionCut,
@@ -32,6 +33,7 @@ from rafka.client.mirrors.rewind import (
 )
 from rafka.client.mirrors.status import MirrorStatus, MirrorTopicStatus, alter_mirror
 from rafka.client.offsets import EARLIEST, TopicPartition
+from rafka.client.reports.groups import SHARE
 from rafka.core.api.alter_mirror_request import AlteredMirrorTopic
 from rafka.core.config.topic import MIRRORING
 from rafka.core.metadata.mirrors.model import Mirror, MirrorAction, MirrorFact
@@ -72,15 +74,15 @@ def fail_over_consistently(
     name: str, codecs: Codecs, *, is_drill: bool = False
 ) -> MirrorProcedure[ConsistentFailover]:
     """Fail all topics of a mirror over to its consistent point. Raises ClientError if it has none."""
-    status = yield from status_of(name)
+    status = yield from status_of(name, with_point_offsets=True)
     is_still_copying = bool(status.followed)
     if not is_still_copying:
         return ConsistentFailover((yield from fail_over(name, is_drill=is_drill)))
-    _need_point(status)
+    yield from _need_point(status)
     revision = yield from at(TARGET, alter_mirror, name, MirrorAction.PAUSE)
     yield from await_truncation(name, revision)
     status = yield from status_of(name, revision=revision, with_point_offsets=True)
-    _need_point(status)
+    yield from _need_point(status)
     names = [topic.name for topic in chosen(status, (), MIRRORING)]
     ranges = _ranges(status)
     groups = _PointGroups(status, ranges)
@@ -99,12 +101,23 @@ def fail_over_consistently(
     return ConsistentFailover(topics, status.point_ms, saved, sorted(set(changed)), deleted)
 
 
-def _need_point(status: MirrorStatus) -> None:
+def _need_point(status: MirrorStatus) -> MirrorProcedure[None]:
+    """Raise ClientError unless the mirror has a point to which all its groups can return."""
     if status.point_ms < 0:
         raise ClientError(
             f"the mirror {status.name} has no consistent point ({why_no_point(status)}): "
             "fail over without --consistent"
         )
+    if status.point_share_starts is not None:
+        return
+    selection, followed = Mirror(status.name, status.settings).groups, status.followed_by_place
+    for group_id, group in sorted((yield from at(TARGET, group_progress, group_type=SHARE)).items()):
+        if selection.selects(group_id) and group.offsets.keys() & followed.keys():
+            raise ClientError(
+                f"the consistent point of the mirror {status.name} lacks the share group {group_id}, whose jobs would "
+                "lose their results, because a node of either cluster ran an earlier release: "
+                "fail over without --consistent"
+            )
 
 
 def _ranges(status: MirrorStatus) -> dict[TopicPartition, PointRange]:
@@ -150,27 +163,52 @@ class _PointGroups:
                 commit = GroupCommit(offset.offset, offset.leader_epoch, offset.metadata)
                 partition = TopicPartition(offset.topic, offset.partition_index)
                 self._at_point.setdefault(offset.group_id, {})[partition] = commit
+        self._starts_at_point: dict[str, dict[TopicPartition, int]] = {}
+        for start in status.point_share_starts or ():
+            if self._selection.selects(start.group_id):
+                partition = TopicPartition(start.topic, start.partition_index)
+                self._starts_at_point.setdefault(start.group_id, {})[partition] = start.offset
 
     def restore(self) -> MirrorProcedure[list[str]]:
         """Commit these offsets, and return the groups that have changed."""
         topics = {partition.topic for partition in self._cuts}
         changed = yield from at(TARGET, set_offsets, topics, self._at_point, self._wanted_for)
-        return changed + (yield from at(TARGET, move_share_groups_back, self._cuts))
+        return changed + (
+            yield from at(TARGET, move_share_groups_back, self._cuts, self._starts_for, self._starts_at_point)
+        )
 
     def _wanted_for(self, group_id: str, group: CommittedGroup) -> GroupCommits:
         if group_id in self._at_point:
             return within_cuts(self._at_point[group_id], self._cuts)
         is_of_tenant = bool(prefix_of(group_id))
-        is_copied = self._selection.selects(group_id) and not is_of_tenant and not group.has_had_members
+        if is_of_tenant or not self._selection.selects(group_id):
+            return within_cuts(group.commits, self._cuts)
         # A copied group that the point lacks made its first commit after the point.
-        return {} if is_copied else within_cuts(group.commits, self._cuts)
+        own = {
+            partition: commit for partition, commit in group.commits.items() if partition not in group.placed
+        }
+        return within_cuts(own, self._cuts) if group.has_had_members else {}
+
+    def _starts_for(
+        self, group_id: str, starts: StartOffsets, group: InventoriedGroup
+    ) -> StartOffsets | None:
+        if group_id in self._starts_at_point:
+            return self._starts_at_point[group_id]
+        if not self._selection.selects(group_id) or group.placed.isdisjoint(starts):
+            return None
+        # The source's group began to read after the point.
+        return {partition: start for partition, start in starts.items() if partition not in group.placed}
 
     def unread_before(self, starts: dict[TopicPartition, int]) -> dict[TopicPartition, range]:
         """Return the offsets of the point that a group has not read, and that lie before the log start offsets."""
         unread: dict[TopicPartition, range] = {}
-        for commits in self._at_point.values():
-            for partition, commit in commits.items():
-                first_unread = max(commit.offset, self._ranges[partition].start)
+        positions = [
+            {partition: commit.offset for partition, commit in commits.items()}
+            for commits in self._at_point.values()
+        ]
+        for group_positions in (*positions, *self._starts_at_point.values()):
+            for partition, position in group_positions.items():
+                first_unread = max(position, self._ranges[partition].start)
                 offsets = range(first_unread, min(starts[partition], self._cuts[partition]))
                 if len(offsets) > len(unread.get(partition, ())):
                     unread[partition] = offsets

@@ -9,10 +9,11 @@ requests at one cluster, and `yield Patience(reason)` waits a moment.
 from collections.abc import Callable, Collection, Mapping, Sequence
 from typing import Final
 
-from rafka.client.errors import ClientError
+from rafka.client.errors import BrokerError, ClientError, check
 from rafka.client.group.requests import find_coordinator
 from rafka.client.mirrors.groups import (
     CommittedGroup,
+    GroupCommit,
     GroupCommits,
     committed_groups,
     describable_groups,
@@ -24,12 +25,18 @@ from rafka.client.mirrors.status import MirrorTopicStatus
 from rafka.client.network.topology import Topology
 from rafka.client.offsets import TopicPartition
 from rafka.client.reports.groups import SHARE
+from rafka.client.reports.offset_reset import delete_offsets
 from rafka.client.script import Steps
 from rafka.client.share.offsets import alter_start_offsets
+from rafka.core.errors import ErrorCode
 from rafka.core.metadata.mirrors.model import Mirror
 
 TARGET, SOURCE = MirrorSide.TARGET, MirrorSide.SOURCE
 GROUP_POLL_MS: Final = 250
+_NO_SHARE_GROUP: Final = (ErrorCode.GROUP_ID_NOT_FOUND, ErrorCode.UNSUPPORTED_VERSION)
+"""The errors if a group of another type has the name, or share groups are switched off. The mirror reports both."""
+
+StartOffsets = Mapping[TopicPartition, int]
 
 
 def await_groups(mirror: Mirror, topics: Collection[str]) -> MirrorProcedure[bool]:
@@ -111,7 +118,7 @@ def _behind(
 def progress_since_point(
     is_mirrored: Callable[[str], bool], stopped: Sequence[MirrorTopicStatus]
 ) -> MirrorProcedure[dict[str, GroupCommits]]:
-    """Return the commits of the mirror's consumer groups in the cluster that took over, by group id.
+    """Return the offsets of the mirror's groups in the cluster that took over, by group id.
 
     They are only returned for the topics that failed over to a consistent point. A group that only this cluster has
     made its first commit after the point, and is returned without commits. A group that the user may not describe in
@@ -121,11 +128,19 @@ def progress_since_point(
         return {}
     groups = yield from at(SOURCE, committed_groups, topics, skips_hidden=True)
     progress = {group_id: group.commits for group_id, group in groups.items() if is_mirrored(group_id)}
-    local = yield from at(TARGET, committed_groups, topics, skips_hidden=True)
+    for group_id, share_group in (yield from at(SOURCE, group_progress, group_type=SHARE)).items():
+        if is_mirrored(group_id) and not share_group.is_hidden:
+            progress[group_id] = {
+                partition: GroupCommit(start)
+                for partition, start in share_group.offsets.items()
+                if partition.topic in topics
+            }
+    local = yield from at(TARGET, group_progress)
     if unlisted := [
         group_id
         for group_id, group in sorted(local.items())
-        if group.commits and is_mirrored(group_id) and group_id not in progress
+        if is_mirrored(group_id) and group_id not in progress
+        if any(partition.topic in topics for partition in group.offsets)
     ]:
         progress |= {group_id: {} for group_id in (yield from at(SOURCE, describable_groups, unlisted))}
     return progress
@@ -153,41 +168,91 @@ def discard_commits_after_point(
             if partition in theirs
         }
 
+    def starts_for(group_id: str, starts: StartOffsets, _group: InventoriedGroup) -> StartOffsets | None:
+        if (theirs := progress.get(group_id)) is None:
+            return None
+        return {
+            partition: min(start, theirs[partition].offset)
+            for partition, start in starts.items()
+            if partition in theirs
+        }
+
     topics = [topic.name for topic in stopped if topic.is_consistent]
-    return (yield from at(TARGET, set_offsets, topics, (), wanted_for))
+    cuts = {
+        TopicPartition(topic.name, partition.index): partition.cut_offset
+        for topic in stopped
+        if topic.is_consistent
+        for partition in topic.partitions
+    }
+    moved = yield from at(TARGET, set_offsets, topics, (), wanted_for)
+    return moved + (yield from at(TARGET, move_share_groups_back, cuts, starts_for))
 
 
 def move_share_groups_back(
     topology: Topology,
     cuts: Mapping[TopicPartition, int],
-    at_source: Mapping[str, InventoriedGroup] | None = None,
+    starts_for: Callable[[str, StartOffsets, InventoriedGroup], StartOffsets | None] = lambda *_: None,
+    missing: Collection[str] = (),
 ) -> Steps[list[str]]:
     """Make the share groups forget what they have finished beyond the cuts, where other records will be.
 
-    With `at_source`, a group also returns to the start offsets that it has there. Return the groups that have changed.
+    `starts_for` gets a group's id, its start offsets in the cut partitions, and the group. If it returns start offsets,
+    the group gets exactly those, and forgets all that it has finished after them. `missing` names groups that get
+    offsets even if they do not exist. Return the groups that have changed. Raises ClientError before any change if a
+    group that must change has members.
     """
     groups = yield from group_progress(topology, group_type=SHARE)
-    if not groups:
+    new_group = InventoriedGroup(SHARE, has_members=False, has_had_members=False)
+    if not (groups := dict.fromkeys(missing, new_group) | groups):
         return []
     ends = yield from offsets_of(topology, {partition.topic for partition in cuts})
-    moved = []
+    changes = {}
     for group_id, group in sorted(groups.items()):
-        source_offsets = at_source[group_id].offsets if at_source and group_id in at_source else {}
-        offsets = {}
-        for partition in group.offsets.keys() & cuts.keys():
-            start, end = group.offsets[partition], ends[partition]
-            offset = min(start, cuts[partition], source_offsets.get(partition, start))
-            unfinished_count = group.unfinished.get(partition, 0)
-            has_finished_any = unfinished_count < end - start
-            has_finished_later = has_finished_any and end > cuts[partition]
-            if offset < start or has_finished_later:
-                offsets[partition] = offset
-        if offsets and group.has_members:
+        starts = {partition: start for partition, start in group.offsets.items() if partition in cuts}
+        wanted = starts_for(group_id, starts, group)
+        restarts, deleted = _share_changes(group, starts, wanted, cuts, ends)
+        if (restarts or deleted) and group.has_members:
             raise ClientError(
-                f"the share group {group_id} has read records that are to be cut off: stop its consumers"
+                f"the share group {group_id} has read records that are to be cut off or delivered again: "
+                "stop its consumers"
             )
-        if offsets:
-            node = yield from find_coordinator(topology, group_id)
-            yield from alter_start_offsets(node, group_id, sorted(offsets.items()))
+        if restarts or deleted:
+            changes[group_id] = restarts, deleted
+    moved = []
+    for group_id, (restarts, deleted) in changes.items():
+        node = yield from find_coordinator(topology, group_id)
+        if deleted:
+            for code, message in (yield from delete_offsets(node, group_id, deleted, is_share=True)).values():
+                check(code, f"the offsets of group {group_id}", message)
+        try:
+            if restarts:
+                yield from alter_start_offsets(node, group_id, sorted(restarts.items()))
+        except BrokerError as error:
+            if groups[group_id] is not new_group or error.code not in _NO_SHARE_GROUP:
+                raise
+        else:
             moved.append(group_id)
     return moved
+
+
+def _share_changes(
+    group: InventoriedGroup,
+    starts: StartOffsets,
+    wanted: StartOffsets | None,
+    cuts: Mapping[TopicPartition, int],
+    ends: Mapping[TopicPartition, int],
+) -> tuple[StartOffsets, list[TopicPartition]]:
+    """Return the offsets at which a share group must start afresh, and the partitions whose state must be deleted."""
+    targets = starts if wanted is None else wanted
+    kept_topics = {partition.topic for partition in targets}
+    # State is deleted by topic. A partition that a group lacks in one of its topics would be read from the beginning.
+    offsets = {partition: 0 for partition in starts if partition.topic in kept_topics}
+    offsets |= {partition: min(offset, cuts[partition]) for partition, offset in targets.items()}
+    restarts = {}
+    for partition, offset in offsets.items():
+        start, end = starts.get(partition, -1), ends[partition]
+        has_finished_any = group.unfinished.get(partition, 0) < end - start
+        forgets_finished = wanted is not None or end > cuts[partition]
+        if offset != start or (has_finished_any and forgets_finished):
+            restarts[partition] = offset
+    return restarts, sorted(starts.keys() - offsets.keys())

@@ -13,7 +13,7 @@ from collections.abc import Sequence
 
 from rafka.client.errors import ClientError
 from rafka.client.mirrors.failover import chosen, need_source, orphans
-from rafka.client.mirrors.group_moves import move_share_groups_back
+from rafka.client.mirrors.group_moves import StartOffsets, move_share_groups_back
 from rafka.client.mirrors.groups import (
     CommittedGroup,
     GroupCommits,
@@ -21,7 +21,7 @@ from rafka.client.mirrors.groups import (
     set_offsets,
     within_cuts,
 )
-from rafka.client.mirrors.inventory import group_progress
+from rafka.client.mirrors.inventory import InventoriedGroup, group_progress
 from rafka.client.mirrors.omissions import missing_at_start
 from rafka.client.mirrors.procedure import (
     MirrorProcedure,
@@ -214,8 +214,14 @@ def _restore_groups(
 
     changed = yield from at(TARGET, set_offsets, names, (), wanted_for)
     shares = {} if mirror.prefix else (yield from at(SOURCE, group_progress, group_type=SHARE))
-    selected = {group_id: group for group_id, group in shares.items() if mirror.groups.selects(group_id)}
-    changed += yield from at(TARGET, move_share_groups_back, cuts, selected)
+
+    def starts_for(group_id: str, starts: StartOffsets, _group: InventoriedGroup) -> StartOffsets | None:
+        if group_id not in shares or not mirror.groups.selects(group_id):
+            return None
+        theirs = shares[group_id].offsets
+        return {partition: min(start, theirs.get(partition, start)) for partition, start in starts.items()}
+
+    changed += yield from at(TARGET, move_share_groups_back, cuts, starts_for)
     return changed, sorted(own_groups)
 
 

@@ -26,7 +26,6 @@ from rafka.client.mirrors.inventory import (
 from rafka.client.mirrors.procedure import MirrorProcedure, MirrorSide, at, offsets_of, settings_of, status_of
 from rafka.client.mirrors.status import MirrorStatus, MirrorTopicStatus, alter_mirror, describe_mirrors
 from rafka.client.offsets import TopicPartition
-from rafka.client.reports.groups import SHARE
 from rafka.client.security.acls import describe_acls
 from rafka.core.api.alter_mirror_request import AdoptedAcl
 from rafka.core.config.remote.mirror import COPIES_ACLS, TOPIC_PREFIX
@@ -256,7 +255,7 @@ def _after_point(
     offsets = {
         partition: offset for partition, offset in group.offsets.items() if partition.topic in consistent
     }
-    if not offsets or group.group_type == SHARE:
+    if not offsets:
         return None
     if theirs is None:
         detail = (

@@ -4,7 +4,7 @@ A mirror copies topics from a source cluster into this one ("here"). All brokers
 partition's leader knows how far the copying has come.
 """
 
-from collections.abc import Iterable, Iterator, Mapping
+from collections.abc import Iterable, Iterator, Mapping, Sequence
 from typing import Any, Final
 
 from rafka.client.capabilities import ask_is_rafka
@@ -20,6 +20,7 @@ from rafka.core.api.describe_mirrors_response import (
     DescribedMirrorPartition,
     DescribedMirrorTopic,
     DescribedPointOffset,
+    DescribedShareStart,
     DescribeMirrorsResponse,
 )
 from rafka.core.config.topic import MIRRORING
@@ -169,6 +170,8 @@ class MirrorStatus:
     """The group offsets of that point, if they were asked for."""
     entities: tuple[str, ...] = ()
     """The keys of the group settings, users and quotas that the mirror has copied, if they were asked for."""
+    point_share_starts: Sequence[DescribedShareStart] | None = None
+    """The start offsets of share groups, which come with `point_offsets`; None if the point does not include them."""
 
     @property
     def followed(self) -> list[tuple[MirrorTopicStatus, MirrorPartitionStatus]]:
@@ -340,6 +343,7 @@ def merged(answers: list[DescribeMirrorsResponse]) -> list[MirrorStatus]:
                     max(view.point_problem for view in views),
                     tuple(described.point_offsets),
                     tuple(described.entities),
+                    described.point_share_starts,
                 )
             )
         elif topics:

@@ -77,8 +77,40 @@ class CutGroupOffset(Message):
         self.metadata: str = metadata
 
 
+class CutShareStart(Message):
+    __slots__ = ("group_id", "topic_id", "partition_index", "offset")
+    VERSIONS = range(0, 1)
+    FLEXIBLE_FROM = 0
+    SCHEMA: ClassVar[Schema] = (
+        ("group_id", "string", None, "0+", "", "", "", False),
+        ("topic_id", "uuid", None, "0+", "", "", ZERO_UUID, False),
+        ("partition_index", "int32", None, "0+", "", "", 0, False),
+        ("offset", "int64", None, "0+", "", "", 0, False),
+    )
+
+    def __init__(
+        self,
+        *,
+        group_id: str = "",
+        topic_id: Uuid = ZERO_UUID,
+        partition_index: int = 0,
+        offset: int = 0,
+    ) -> None:
+        self.group_id: str = group_id
+        self.topic_id: Uuid = topic_id
+        self.partition_index: int = partition_index
+        self.offset: int = offset
+
+
 class CutLogsResponse(Message):
-    __slots__ = ("throttle_time_ms", "error_code", "error_message", "partitions", "offsets")
+    __slots__ = (
+        "throttle_time_ms",
+        "error_code",
+        "error_message",
+        "partitions",
+        "offsets",
+        "share_starts",
+    )
     API_KEY: ClassVar[int] = 10006
     VERSIONS = range(0, 1)
     FLEXIBLE_FROM = 0
@@ -88,6 +120,7 @@ class CutLogsResponse(Message):
         ("error_message", "string", None, "0+", "0+", "", None, False),
         ("partitions", "[]struct", CutPartition, "0+", "", "", (), False),
         ("offsets", "[]struct", CutGroupOffset, "0+", "", "", (), False),
+        ("share_starts", "[]struct", CutShareStart, "0+", "0+", "0:0+", None, False),
     )
 
     def __init__(
@@ -98,9 +131,11 @@ class CutLogsResponse(Message):
         error_message: str | None = None,
         partitions: list[CutPartition] | None = None,
         offsets: list[CutGroupOffset] | None = None,
+        share_starts: list[CutShareStart] | None = None,
     ) -> None:
         self.throttle_time_ms: int = throttle_time_ms
         self.error_code: int = error_code
         self.error_message: str | None = error_message
         self.partitions: list[CutPartition] = [] if partitions is None else partitions
         self.offsets: list[CutGroupOffset] = [] if offsets is None else offsets
+        self.share_starts: list[CutShareStart] | None = share_starts

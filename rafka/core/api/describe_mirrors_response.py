@@ -58,6 +58,31 @@ class DescribedPointOffset(Message):
         self.metadata: str = metadata
 
 
+class DescribedShareStart(Message):
+    __slots__ = ("group_id", "topic", "partition_index", "offset")
+    VERSIONS = range(0, 1)
+    FLEXIBLE_FROM = 0
+    SCHEMA: ClassVar[Schema] = (
+        ("group_id", "string", None, "0+", "", "", "", False),
+        ("topic", "string", None, "0+", "", "", "", False),
+        ("partition_index", "int32", None, "0+", "", "", 0, False),
+        ("offset", "int64", None, "0+", "", "", 0, False),
+    )
+
+    def __init__(
+        self,
+        *,
+        group_id: str = "",
+        topic: str = "",
+        partition_index: int = 0,
+        offset: int = 0,
+    ) -> None:
+        self.group_id: str = group_id
+        self.topic: str = topic
+        self.partition_index: int = partition_index
+        self.offset: int = offset
+
+
 class DescribedMirror(Message):
     __slots__ = (
         "name",
@@ -71,6 +96,7 @@ class DescribedMirror(Message):
         "point_problem",
         "point_offsets",
         "entities",
+        "point_share_starts",
     )
     VERSIONS = range(0, 1)
     FLEXIBLE_FROM = 0
@@ -86,6 +112,7 @@ class DescribedMirror(Message):
         ("point_problem", "string", None, "0+", "", "1:0+", "", False),
         ("point_offsets", "[]struct", DescribedPointOffset, "0+", "", "2:0+", (), False),
         ("entities", "[]string", None, "0+", "", "3:0+", (), False),
+        ("point_share_starts", "[]struct", DescribedShareStart, "0+", "0+", "4:0+", None, False),
     )
 
     def __init__(
@@ -102,6 +129,7 @@ class DescribedMirror(Message):
         point_problem: str = "",
         point_offsets: list[DescribedPointOffset] | None = None,
         entities: list[str] | None = None,
+        point_share_starts: list[DescribedShareStart] | None = None,
     ) -> None:
         self.name: str = name
         self.state: str = state
@@ -116,6 +144,7 @@ class DescribedMirror(Message):
             [] if point_offsets is None else point_offsets
         )
         self.entities: list[str] = [] if entities is None else entities
+        self.point_share_starts: list[DescribedShareStart] | None = point_share_starts
 
 
 class DescribedMirrorFact(Message):

@@ -236,6 +236,31 @@ class SourceEntity(Message):
         )
 
 
+class PointShareStart(Message):
+    __slots__ = ("group_id", "topic_id", "partition_index", "offset")
+    VERSIONS = range(0, 1)
+    FLEXIBLE_FROM = 0
+    SCHEMA: ClassVar[Schema] = (
+        ("group_id", "string", None, "0+", "", "", "", False),
+        ("topic_id", "uuid", None, "0+", "", "", ZERO_UUID, False),
+        ("partition_index", "int32", None, "0+", "", "", 0, False),
+        ("offset", "int64", None, "0+", "", "", 0, False),
+    )
+
+    def __init__(
+        self,
+        *,
+        group_id: str = "",
+        topic_id: Uuid = ZERO_UUID,
+        partition_index: int = 0,
+        offset: int = 0,
+    ) -> None:
+        self.group_id: str = group_id
+        self.topic_id: Uuid = topic_id
+        self.partition_index: int = partition_index
+        self.offset: int = offset
+
+
 class UpdateMirrorRequest(Message):
     __slots__ = (
         "name",
@@ -249,6 +274,7 @@ class UpdateMirrorRequest(Message):
         "point_partitions",
         "point_offsets",
         "entities",
+        "point_share_starts",
     )
     API_KEY: ClassVar[int] = 10004
     VERSIONS = range(0, 1)
@@ -265,6 +291,7 @@ class UpdateMirrorRequest(Message):
         ("point_partitions", "[]struct", PointPartition, "0+", "", "2:0+", (), False),
         ("point_offsets", "[]struct", PointOffset, "0+", "", "3:0+", (), False),
         ("entities", "[]struct", SourceEntity, "0+", "", "4:0+", (), False),
+        ("point_share_starts", "[]struct", PointShareStart, "0+", "0+", "5:0+", None, False),
     )
 
     def __init__(
@@ -281,6 +308,7 @@ class UpdateMirrorRequest(Message):
         point_partitions: list[PointPartition] | None = None,
         point_offsets: list[PointOffset] | None = None,
         entities: list[SourceEntity] | None = None,
+        point_share_starts: list[PointShareStart] | None = None,
     ) -> None:
         self.name: str = name
         self.revision: int = revision
@@ -295,3 +323,4 @@ class UpdateMirrorRequest(Message):
         )
         self.point_offsets: list[PointOffset] = [] if point_offsets is None else point_offsets
         self.entities: list[SourceEntity] = [] if entities is None else entities
+        self.point_share_starts: list[PointShareStart] | None = point_share_starts

@@ -7,7 +7,9 @@ completely. `rafka mirror failover --consistent` truncates the topics to that po
 Among the mirror's settings, POINTS_SINCE says since when compaction waits for points, POINT_TIME is the point's time,
 and POINT_SIZE is its number of partitions. The rest is in ConfigRecords of the topics, which the metadata image keeps
 verbatim in `carried`. Each partition has one with its `PointRange`, which is called the fact POINT, and one for each
-group that has an offset in it.
+group that has an offset or a start offset in it. Each topic also has a record which says that the point includes the
+share groups. A point lacks it if an earlier release has cut or stored it. That release ignores the records of share
+groups, and removes them together with the rest of the point.
 
 A new point is stored in one batch, with only the records that have changed.
 """
@@ -42,6 +44,8 @@ CHANGED_BYTES_MAX: Final = 4 << 20
 _RECORD_OVERHEAD: Final = 24
 _FACT_PREFIX: Final = f"rafka.mirror.{MirrorFact.POINT}."
 _OFFSET_PREFIX: Final = f"{_FACT_PREFIX}group."
+_SHARE_PREFIX: Final = f"{_FACT_PREFIX}share."
+_HAS_SHARE_GROUPS: Final = f"{_FACT_PREFIX}shares"
 
 
 class PointAction(IntEnum):
@@ -77,6 +81,15 @@ class StoredPointOffset(NamedTuple):
     metadata: str
 
 
+class StoredShareStart(NamedTuple):
+    """A share group's start offset in a consistent point."""
+
+    group_id: str
+    topic: str
+    partition: int
+    offset: int
+
+
 def awaits_points(image: Image, topic: str) -> bool:
     """Return whether a mirrored topic must keep the records that a failover to a consistent point would need."""
     return POINTS_SINCE in image.mirror_configs.get(image.own_config(topic).get(MIRROR_NAME, ""), ())
@@ -106,6 +119,19 @@ def point_offsets(image: Image, mirror: str) -> Iterator[StoredPointOffset]:
             index, group_id = name.removeprefix(_OFFSET_PREFIX).split(".", 1)
             offset, leader_epoch, metadata = text.split(",", 2)
             yield StoredPointOffset(group_id, topic, int(index), int(offset), int(leader_epoch), metadata)
+
+
+def point_share_starts(image: Image, mirror: str) -> list[StoredShareStart] | None:
+    """Return the start offsets of the share groups in a mirror's point; None if the point does not include them."""
+    stored = _stored(image, mirror)
+    if not any(name == _HAS_SHARE_GROUPS for _, name in stored):
+        return None
+    starts = []
+    for (topic, name), text in stored.items():
+        if name.startswith(_SHARE_PREFIX):
+            index, group_id = name.removeprefix(_SHARE_PREFIX).split(".", 1)
+            starts.append(StoredShareStart(group_id, topic, int(index), int(text)))
+    return starts
 
 
 def _stored(image: Image, mirror: str) -> dict[tuple[str, str], str]:
@@ -169,6 +195,12 @@ def _wanted(mirror: Mirror, request: UpdateMirrorRequest, image: Image) -> dict[
             return None
         record = fact_record(topic, partition.partition_index, MirrorFact.POINT, partition.numbers)
         wanted[topic, record.name] = record.value or ""
+        if request.point_share_starts is not None:
+            wanted[topic, _HAS_SHARE_GROUPS] = "1"
+    for start in request.point_share_starts or ():
+        if (topic := names.get((start.topic_id, start.partition_index))) is None:
+            return None
+        wanted[topic, f"{_SHARE_PREFIX}{start.partition_index}.{start.group_id}"] = str(start.offset)
     for offset in request.point_offsets:
         if (topic := names.get((offset.topic_id, offset.partition_index))) is None:
             return None

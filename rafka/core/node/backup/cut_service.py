@@ -5,14 +5,20 @@ point, so each transaction is committed in all its partitions or in none. A mirr
 `__consumer_offsets`, so this service reads the groups' offsets as values, in the middle of the round:
 
 1. The round holds the commits of transactions back, cuts the offsets topic, and calls `_list_groups`.
-2. The service sends ListGroups and OffsetFetch to the coordinators, and then lets the round go on.
+2. The service reads the committed offsets and the share groups' start offsets, and then lets the round go on. A start
+   offset passes a record only after its result or its dead letter is committed, so the cuts will include those.
 3. The round cuts the ordinary topics, and calls `_end`. It fails if a transaction was committed meanwhile, or if a
    group's coordinator has changed.
 """
 
 from typing import Final
 
-from rafka.core.api.cut_logs_response import CutGroupOffset, CutLogsResponse, CutPartition
+from rafka.core.api.cut_logs_response import CutGroupOffset, CutLogsResponse, CutPartition, CutShareStart
+from rafka.core.api.describe_share_group_offsets_request import (
+    DescribeShareGroupOffsetsRequest,
+    DescribeShareGroupOffsetsRequestGroup,
+)
+from rafka.core.api.describe_share_group_offsets_response import DescribeShareGroupOffsetsResponse
 from rafka.core.api.list_groups_request import ListGroupsRequest
 from rafka.core.api.list_groups_response import ListGroupsResponse
 from rafka.core.api.offset_fetch_request import OffsetFetchRequest, OffsetFetchRequestGroup
@@ -57,6 +63,7 @@ class CutService:
         self._requests: RequestGroup[int] = RequestGroup()
         """The requests to group coordinators, by the id of their receiver."""
         self._offsets: list[CutGroupOffset] = []
+        self._share_starts: list[CutShareStart] = []
         self._mirrored: set[Uuid] = set()
         """The topics that were copied from another cluster when the round began."""
 
@@ -83,7 +90,7 @@ class CutService:
         if (node_id := kafka_node(node.image)) is not None:
             self._fail(f"node {node_id} runs Apache Kafka", now)
             return
-        self._offsets = []
+        self._offsets, self._share_starts = [], []
         self._mirrored = self._mirrored_now()
         session = node.entropy.below(1 << 62)
         self._round = Round(node.brokers, session, self._end, self._list_groups, is_for_backup=False)
@@ -112,6 +119,8 @@ class CutService:
             group.error_code for group in response.groups
         ):
             self._offsets += _offsets_in(response)
+        elif isinstance(response, DescribeShareGroupOffsetsResponse) and _is_complete(response):
+            self._share_starts += _share_starts_in(response)
         else:
             self._fail(f"broker {node_id} does not show the offsets of its groups", now)
             return
@@ -125,6 +134,16 @@ class CutService:
         ]
         for start in range(0, len(groups), GROUPS_A_REQUEST):
             self._send(node_id, OffsetFetchRequest(groups=groups[start : start + GROUPS_A_REQUEST]))
+        share_groups = [
+            DescribeShareGroupOffsetsRequestGroup(group_id=group.group_id, topics=None)
+            for group in listed.groups
+            if "share" in (group.group_type, group.protocol_type)
+        ]
+        for start in range(0, len(share_groups), GROUPS_A_REQUEST):
+            self._send(
+                node_id,
+                DescribeShareGroupOffsetsRequest(groups=share_groups[start : start + GROUPS_A_REQUEST]),
+            )
 
     def _go_on_if_read(self, now: Now) -> None:
         if not self._requests and self._round is not None:
@@ -152,7 +171,9 @@ class CutService:
                 )
                 for cut, _ in outcome.cuts
             ]
-            response = CutLogsResponse(partitions=partitions, offsets=self._offsets)
+            response = CutLogsResponse(
+                partitions=partitions, offsets=self._offsets, share_starts=self._share_starts
+            )
         self._node.out.effects += (Reply(event.conn, event.correlation, response) for event in self._served)
         self._served = []
         self._round = None
@@ -174,4 +195,27 @@ def _offsets_in(response: OffsetFetchResponse) -> list[CutGroupOffset]:
         for topic in group.topics
         for partition in topic.partitions
         if partition.committed_offset >= 0
+    ]
+
+
+def _is_complete(response: DescribeShareGroupOffsetsResponse) -> bool:
+    """Whether a response has all start offsets. While share groups are switched off, none has any."""
+    rows = (row for group in response.groups for topic in group.topics for row in topic.partitions)
+    return not any(row.error_code for row in rows) and all(
+        group.error_code in (ErrorCode.NONE, ErrorCode.UNSUPPORTED_VERSION) for group in response.groups
+    )
+
+
+def _share_starts_in(response: DescribeShareGroupOffsetsResponse) -> list[CutShareStart]:
+    return [
+        CutShareStart(
+            group_id=group.group_id,
+            topic_id=topic.topic_id,
+            partition_index=partition.partition_index,
+            offset=partition.start_offset,
+        )
+        for group in response.groups
+        for topic in group.topics
+        for partition in topic.partitions
+        if partition.start_offset >= 0
     ]

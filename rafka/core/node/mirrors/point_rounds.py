@@ -19,11 +19,16 @@ from typing import Final
 
 from rafka.core.api.api_versions_response import ApiVersionsResponse
 from rafka.core.api.cut_logs_request import CutLogsRequest
-from rafka.core.api.cut_logs_response import CutGroupOffset, CutLogsResponse, CutPartition
+from rafka.core.api.cut_logs_response import CutGroupOffset, CutLogsResponse, CutPartition, CutShareStart
 from rafka.core.api.describe_mirrors_request import DescribeMirrorsRequest
 from rafka.core.api.describe_mirrors_response import DescribedMirrorPartition, DescribeMirrorsResponse
 from rafka.core.api.metadata_response import MetadataResponse, MetadataResponseTopic
-from rafka.core.api.update_mirror_request import PointOffset, PointPartition, UpdateMirrorRequest
+from rafka.core.api.update_mirror_request import (
+    PointOffset,
+    PointPartition,
+    PointShareStart,
+    UpdateMirrorRequest,
+)
 from rafka.core.api.update_mirror_response import UpdateMirrorResponse
 from rafka.core.config.topic import MIRRORING
 from rafka.core.errors import ErrorCode, code_of
@@ -69,6 +74,8 @@ class _Candidate:
     time_ms: int
     cuts: dict[TopicIdPartition, CutPartition]
     offsets: list[CutGroupOffset]
+    share_starts: list[CutShareStart] | None
+    """None if the source runs a release that does not report them."""
     topics: list[MetadataResponseTopic]
     """The topics of the point that the mirror may see."""
     stable_before: dict[TopicIdPartition, int]
@@ -198,7 +205,7 @@ class PointRounds(Rounds):
 
     def _storing(self, candidate: _Candidate) -> UpdateMirrorRequest:
         """Return the request that stores a candidate, with this cluster's topic ids."""
-        image, mirror = self.node.image, self.source.mirror
+        image = self.node.image
         request = self._update(PointAction.STORE, candidate.time_ms)
         local_ids: dict[TopicIdPartition, Uuid] = {}
         for topic in self._followed():
@@ -230,11 +237,24 @@ class PointRounds(Rounds):
                 metadata=offset.metadata,
             )
             for offset in candidate.offsets
-            if (offset.topic_id, offset.partition_index) in local_ids
-            and mirror.groups.selects(offset.group_id)
-            and not prefix_of(offset.group_id)  # a tenant's groups are not mirrored
+            if (offset.topic_id, offset.partition_index) in local_ids and self._is_mirrored(offset.group_id)
         ]
+        if candidate.share_starts is not None:
+            request.point_share_starts = [
+                PointShareStart(
+                    group_id=start.group_id,
+                    topic_id=local_ids[start.topic_id, start.partition_index],
+                    partition_index=start.partition_index,
+                    offset=start.offset,
+                )
+                for start in candidate.share_starts
+                if (start.topic_id, start.partition_index) in local_ids and self._is_mirrored(start.group_id)
+            ]
         return request
+
+    def _is_mirrored(self, group_id: str) -> bool:
+        """Whether the mirror selects a group. A tenant's groups are never mirrored."""
+        return self.source.mirror.groups.selects(group_id) and not prefix_of(group_id)
 
     # ---- getting a candidate -------------------------------------------------------------------------
 
@@ -302,7 +322,9 @@ class PointRounds(Rounds):
             stable = {key: progress.stable_offset for key, progress in self._progress.items()}
             if len(self._candidates) == CANDIDATES_MAX:
                 del self._candidates[1]  # a mirror that lags far behind must still reach the oldest one
-            self._candidates.append(_Candidate(self._cut_ms, cuts, self._cut.offsets, topics, stable))
+            self._candidates.append(
+                _Candidate(self._cut_ms, cuts, self._cut.offsets, self._cut.share_starts, topics, stable)
+            )
             self._hurry([], now)
 
     def _hurry(self, _outcomes: StageOutcomes, now: Now) -> None:

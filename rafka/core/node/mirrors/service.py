@@ -16,6 +16,7 @@ from rafka.core.api.describe_mirrors_response import (
     DescribedMirrorSetting,
     DescribedMirrorTopic,
     DescribedPointOffset,
+    DescribedShareStart,
     DescribeMirrorsResponse,
 )
 from rafka.core.client_identity import ClientIdentity
@@ -27,7 +28,7 @@ from rafka.core.events import Requested
 from rafka.core.metadata.image import TopicImage
 from rafka.core.metadata.mirrors.entities import marked_entities
 from rafka.core.metadata.mirrors.model import Mirror, MirrorFact, fact, source_id
-from rafka.core.metadata.mirrors.points import point_offsets, point_time
+from rafka.core.metadata.mirrors.points import point_offsets, point_share_starts, point_time
 from rafka.core.node.context import NodeContext
 from rafka.core.node.mirrors.link import MirrorLink
 from rafka.core.replication.partition import Partition
@@ -170,6 +171,7 @@ class MirrorService:
 def _described(link: MirrorLink, request: DescribeMirrorsRequest) -> DescribedMirror:
     mirror, image = link.source.mirror, link.node.image
     offsets = point_offsets(image, mirror.name) if request.with_point_offsets else ()
+    starts = point_share_starts(image, mirror.name) if request.with_point_offsets else None
     is_synced = bool(link.rounds) and all(rounds.is_complete for rounds in link.rounds)
     return DescribedMirror(
         name=mirror.name,
@@ -196,5 +198,11 @@ def _described(link: MirrorLink, request: DescribeMirrorsRequest) -> DescribedMi
                 metadata=offset.metadata,
             )
             for offset in offsets
+        ],
+        point_share_starts=None
+        if starts is None
+        else [
+            DescribedShareStart(group_id=group_id, topic=topic, partition_index=index, offset=offset)
+            for group_id, topic, index, offset in starts
         ],
     )

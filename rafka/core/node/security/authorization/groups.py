@@ -114,7 +114,10 @@ def visible_groups(access: RequestAccess, response: Any) -> Any:
 def visible_cut_offsets(access: RequestAccess, response: Any) -> Any:
     """Leave out of a CutLogs response the offsets of the groups that the client may not describe."""
     offsets = [offset for offset in response.offsets if access.holds(rights.DESCRIBE_GROUP, offset.group_id)]
-    return replaced(response, offsets=offsets)
+    share_starts = response.share_starts and [
+        start for start in response.share_starts if access.holds(rights.DESCRIBE_GROUP, start.group_id)
+    ]
+    return replaced(response, offsets=offsets, share_starts=share_starts)
 
 
 def descriptions(access: RequestAccess, response: Any) -> Any:

@@ -1,0 +1,92 @@
+"""Every job that reaches the surviving cluster has its effect there, whatever its group has done at the source."""
+
+import pytest
+
+from rafka.client.errors import ClientError
+from rafka.client.mirrors.consistent import fail_over_consistently
+from rafka.client.mirrors.failover import promote
+from rafka.core.api.cut_logs_response import CutLogsResponse
+from rafka.core.metadata.image import GROUP
+from rafka.core.node.backup import cut_service
+from tests.mirrors.pair import CODECS, cut, sites
+from tests.mirrors.queues import JOBS, LETTERS, queue, work
+from tests.mirrors.steps import follow_back
+
+pytestmark = pytest.mark.simulator
+
+
+def stored_point(east, west):
+    """Begin to mirror, and return once there is a consistent point, which stays the only one."""
+    west.follow(east, consistent_interval_ms="600000")
+    west.until(lambda: west.status().point_ms >= 0)
+
+
+def fail_over_later(east, west):
+    """Let the mirror copy all that has happened since the point, lose the source, and return to the point."""
+    west.world.pass_time(2500)
+    mend = cut(east, west)
+    west.drive(fail_over_consistently("m", CODECS))
+    return mend
+
+
+@pytest.mark.parametrize("nodes", [1, 3])
+@pytest.mark.parametrize("finished_at_point", [0, 2])
+def test_a_consistent_failover_runs_the_jobs_again_whose_results_it_removes(finished_at_point, nodes):
+    east, west = queue(*sites(nodes, 1))
+    if finished_at_point:
+        work(east, count=finished_at_point)
+    stored_point(east, west)
+    work(east)
+    fail_over_later(east, west)
+    assert work(west) == JOBS[finished_at_point:]
+    assert west.values("results") == JOBS
+
+
+def test_a_consistent_failover_brings_back_the_jobs_whose_dead_letters_it_removes():
+    east, west = queue(*sites(1, 1))
+    work(east, count=1, rejects=True)
+    stored_point(east, west)
+    work(east, rejects=True)
+    west.has(LETTERS, len(JOBS))
+    fail_over_later(east, west)
+    work(west, rejects=True)
+    assert west.values(LETTERS) == JOBS
+
+
+def test_a_consistent_failover_leaves_a_group_alone_that_only_the_target_has():
+    east, west = queue(*sites(1, 1))
+    stored_point(east, west)
+    west.admin("create_topic", "own")
+    queue_settings = {"share.auto.offset.reset": "earliest"}
+    west.admin("alter_configs", "auditors", queue_settings, kind=GROUP)
+    work(west, count=3, group_id="auditors", results="own")
+    fail_over_later(east, west)
+    work(west, group_id="auditors", results="own")
+    assert west.values("own") == JOBS
+
+
+@pytest.mark.parametrize("finished_at_point", [0, 2])
+def test_a_failback_runs_the_jobs_again_whose_results_a_consistent_failover_has_removed(finished_at_point):
+    east, west = queue(*sites(1, 1))
+    if finished_at_point:
+        work(east, count=finished_at_point)
+    stored_point(east, west)
+    work(east)
+    fail_over_later(east, west)()
+    follow_back(east, west)
+    east.drive(promote("m"), west)
+    work(east)
+    assert east.values("results") == JOBS
+
+
+def test_a_point_without_share_groups_is_refused_if_one_would_lose_work(monkeypatch):
+    def as_by_the_previous_release(**fields):
+        return CutLogsResponse(**fields | {"share_starts": None})
+
+    monkeypatch.setattr(cut_service, "CutLogsResponse", as_by_the_previous_release)
+    east, west = queue(*sites(1, 1))
+    stored_point(east, west)
+    work(east)
+    with pytest.raises(ClientError, match=r"lacks the share group workers.*without --consistent"):
+        fail_over_later(east, west)
+    assert (west.status().state, west.values("results")) == ("mirroring", JOBS)
