@@ -93,7 +93,8 @@ class Scenario:
         if TopicKind.FORK in kinds:
             self.fork("orders")
         if TopicKind.HELD in kinds:
-            self.alter(SETTINGS_OF[TopicKind.HELD])
+            # The previous release knows this kind of hold only as true.
+            self.alter({"legal.hold": "true"} if is_released else SETTINGS_OF[TopicKind.HELD])
         if TopicKind.MIRRORED in kinds:
             self.mirror()
             self.site = self.west
