@@ -7,7 +7,7 @@ from rafka.client.script import call
 from rafka.core.api.update_features_request import FeatureUpdateKey, UpdateFeaturesRequest
 from rafka.core.api.update_features_response import UpdateFeaturesResponse
 from rafka.core.metadata.features import PREVIOUS_RELEASE, RELEASE, RELEASE_FEATURE
-from rafka.core.metadata.nodes.releases import previous_release, release_level
+from rafka.core.metadata.nodes.releases import node_releases, previous_release, release_level
 from rafka.core.shape import evolve
 from rafka.sim.upgrade.release import ReleasedBroker
 from rafka.sim.upgrade.rollout import is_serving
@@ -57,6 +57,8 @@ class ReleasedSite(Site):
         self.until(lambda: all(release_level(node.image) == PREVIOUS_RELEASE for node in self.nodes()))
 
     def finalize(self):
+        # A node registers as a broker and as a controller, and the second registration may come later.
+        self.until(lambda: all(set(node_releases(node.image).values()) <= {RELEASE} for node in self.nodes()))
         self.script(_finalize)
         self.until(lambda: not any(previous_release(node.image) for node in self.nodes()))
 
