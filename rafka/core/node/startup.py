@@ -19,7 +19,8 @@ belongs to no local partition:
 - A replica that was reassigned, or whose topic was deleted, is removed, as it would be at run time.
 - A log of a topic unknown to the metadata is renamed, as Kafka renames stray logs. Controllers with lost or
   restored disks forget topics, so it may be the last copy, even if a new topic has the same name. The same holds
-  for a replica that moved to brokers of which none can lead.
+  for a replica that moved to brokers of which none can lead. The log of a diskless partition is only a cache, and is
+  removed even then.
 - A deletion that a crash interrupted is completed, and an interrupted creation is undone.
 - Any other directory stays, with a warning, until a new topic needs its name.
 """
@@ -390,7 +391,10 @@ class Startup:
         broker's last epoch: the metadata that was lost then may have assigned the log to this broker.
         """
         is_forced_since = generation_of(self.control.image.offset) > generation_of(self.last_epoch)
-        return _is_needless(directory, topic) and (topic is None or not is_forced_since)
+        if topic is None:
+            return True
+        is_cache = self.control.image.log_config(topic.name).is_diskless
+        return not is_forced_since and (is_cache or _has_leader(directory, topic))
 
     def _load(self, now: Now) -> None:
         stored = stored_settings(self.control.image)
@@ -451,10 +455,8 @@ class Startup:
         self.failed(event)
 
 
-def _is_needless(directory: File, topic: TopicImage | None) -> bool:
-    """Whether a log's topic was deleted, or another broker leads the partition."""
-    if topic is None:
-        return True
+def _has_leader(directory: File, topic: TopicImage) -> bool:
+    """Whether some broker leads the partition of a log."""
     index = directory.rpartition("-")[2]
     partitions = topic.partitions
     return index.isdecimal() and int(index) < len(partitions) and partitions[int(index)].leader != NO_LEADER

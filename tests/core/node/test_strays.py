@@ -4,6 +4,7 @@ from random import Random
 
 import pytest
 
+from rafka.core.api.create_topics_request import CreatableTopicConfig
 from rafka.core.api.delete_topics_request import DeleteTopicsRequest, DeleteTopicState
 from rafka.core.effects import MakeDir, SyncDir, Unlink
 from rafka.core.events import Terminated
@@ -77,6 +78,30 @@ def test_a_replica_moved_to_an_absent_broker_is_kept() -> None:
     host.boot()
     fleet.serve()
     assert left(host) == {ASIDE.format(topic.topic_id.hex())}
+
+
+def test_the_cache_of_a_diskless_partition_is_no_last_copy() -> None:
+    fleet = Fleet(1)
+    store = {"remote_storage_url": "s3://bucket"}
+    fleet.found(1, "controller", **store)
+    brokers = {node_id: fleet.add(node_id, "broker", **store) for node_id in (11, 12)}
+    fleet.serve()
+    request = creating("t")
+    request.topics[0].configs = [CreatableTopicConfig(name="diskless.enable", value="true")]
+    assert brokers[11].answer(request).topics[0].error_code == 0
+    fleet.wait(500)
+    topic = brokers[11].image.topic("t")
+    leader = brokers.pop(topic.partitions[0].leader)
+    (host,) = brokers.values()
+    put(host, "t-0", IDENTITY, identity_text(topic.topic_id))
+    fleet.down.add(host.id)
+    fleet.until(lambda: not leader.image.brokers[host.id].is_active)
+    fleet.down.add(leader.id)
+    fleet.until(lambda: fleet.hosts[1].image.topic("t").partitions[0].leader == -1)
+    fleet.down.remove(host.id)
+    host.boot()
+    fleet.until(lambda: host.stage is Stage.SERVING)
+    assert not [name for name in left(host) if name.endswith("-stray")]
 
 
 def test_a_start_removes_what_was_deleted_meanwhile() -> None:
