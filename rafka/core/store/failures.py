@@ -2,10 +2,14 @@
 
 import errno
 from enum import IntEnum
+from typing import Final
 
 from rafka.core.backoff import Backoff
 from rafka.core.events import DiskEvent, Failed
 from rafka.core.time_units import MS
+
+READ_RETRY_NS: Final = 500_000_000
+"""How long records that could not be read from the store are left alone."""
 
 
 class StoreFailure(IntEnum):

@@ -22,7 +22,8 @@ from rafka.core.replication.partition import Partition
 from rafka.core.script import Script, run
 from rafka.core.shape import field, mutable
 from rafka.core.share.partition import LAST_OFFSET
-from rafka.core.types import FileSlice, Now
+from rafka.core.store.failures import READ_RETRY_NS
+from rafka.core.types import FileSlice, MonoNs, Now
 
 SCAN_OFFSETS: Final = 1000
 """The least number of offsets that a scan of the log covers, if the log has that many."""
@@ -35,7 +36,7 @@ class BatchCache:
     out: Outbox
     partition: Partition
     on_scanned: Alarm
-    """Called after each scan of the log."""
+    """Called after each scan of the log, and when a failed read of the object store may be repeated."""
     batches: list[ScannedBatch] = field(factory=list)
     first_offset: int = 0
     """The offset before which `move_to` has dropped the batches."""
@@ -50,6 +51,8 @@ class BatchCache:
     """The log's `trust_review_at` at the last `refresh`."""
     _scan: range | None = None
     """The offsets of the scan that waits or runs. The object also identifies that scan."""
+    _is_backing_off: bool = False
+    """Whether the object store has just failed. Workers fetch again at once, so their fetches must wait."""
 
     @property
     def is_scanning(self) -> bool:
@@ -90,6 +93,8 @@ class BatchCache:
 
     def extend_to(self, offset: int, pool: ScriptPool) -> None:
         """Start a scan if readable batches before an offset are missing."""
+        if self._is_backing_off and self.partition.log.is_remote(self.end_offset):
+            return
         if self._scan is None and self.end_offset < min(offset, self.readable_end):
             end = min(max(offset, self.end_offset + SCAN_OFFSETS), self.readable_end)
             self._scan = offsets = range(self.end_offset, end)
@@ -111,7 +116,7 @@ class BatchCache:
         log = self.partition.log
         if not log.is_remote(offset) or (log.remote is not None and log.remote.reader.has_chunk(offset)):
             return True
-        if self._scan is None:
+        if self._scan is None and not self._is_backing_off:
             self._scan = offsets = range(offset, offset + 1)
             run(self._read(offsets), self.out, bind(self._loaded, offsets))
         return False
@@ -167,15 +172,30 @@ class BatchCache:
             return
         self._scan = None
         if isinstance(scan, ErrorCode):
-            self.error = self.partition.read_refusal(scan)
+            self._failed(offsets, scan, now)
         self.on_scanned(now)
+
+    def _failed(self, offsets: range, code: ErrorCode, now: Now) -> None:
+        self.error = self.partition.read_refusal(code)
+        if self.partition.log.is_remote(offsets.start):
+            self._is_backing_off = True
+            self.out.alarms.set(self._retry, MonoNs(now.mono + READ_RETRY_NS))
+
+    def _retry(self, now: Now) -> None:
+        self._is_backing_off = False
+        self.on_scanned(now)
+
+    def close(self) -> None:
+        """Call `on_scanned` no more."""
+        self.cancel()
+        self.out.alarms.clear(self._retry)
 
     def _scanned(self, offsets: range, scan: BatchScan | ErrorCode, now: Now) -> None:
         if offsets is not self._scan:
             return
         self._scan = None
         if isinstance(scan, ErrorCode):
-            self.error = self.partition.read_refusal(scan)
+            self._failed(offsets, scan, now)
         elif scan.generation == self._generation and not self._is_overtaken(scan):
             self.batches += self._visible(scan)
             self.end_offset = max(self.end_offset, scan.end_offset)

@@ -79,7 +79,7 @@ class SharePartitionLeader:
     def close(self, error: ShareError) -> None:
         """Stop all work. The requests that are waiting get `error`."""
         self.persister.stop(error)
-        self.cache.cancel()
+        self.cache.close()
         self._context.out.alarms.clear(self._expire_locks)
         self._context.out.alarms.clear(self._end_pauses)
         if self.share is not None and self.share.rules.retry_backoff_ms:

@@ -25,10 +25,9 @@ from rafka.core.replication.partition import Partition
 from rafka.core.script import Script
 from rafka.core.shape import field, mutable
 from rafka.core.store.extents import Extent, Extents
+from rafka.core.store.failures import READ_RETRY_NS
 from rafka.core.types import MonoNs, Now
 
-RETRY_NS: Final = 500_000_000
-"""How long a chunk that could not be loaded is left alone."""
 PROBLEM_NS: Final = 300_000_000_000
 """How long a failed load is reported, unless it succeeds later."""
 CHUNKS_AHEAD: Final = 2
@@ -168,7 +167,7 @@ class RemoteReader:
         if end == self._problem[0]:
             self._problem = -1, 0, ""
         if isinstance(result, ErrorCode):
-            self._failed[end] = now.mono + RETRY_NS, result
+            self._failed[end] = now.mono + READ_RETRY_NS, result
             if self.partition.log.is_remote(offset):
                 self._problem = end, now.mono, self.cache.last_failure
         elif isinstance(result, LoadedIndex):

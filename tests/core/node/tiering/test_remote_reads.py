@@ -19,6 +19,7 @@ from rafka.core.record.builder import Record, build_batch
 from rafka.core.record.marker import ProducerIdAndEpoch, TransactionMarker, build_marker
 from rafka.core.store.failures import StoreFailure
 from tests.core.node.datapath.fetching import rows, values
+from tests.core.node.share.sharing import deliveries
 from tests.core.node.tiering.clients import shared
 from tests.core.node.tiering.tiered import CHECK_MS, LOCAL_START, VALUES, Tiered, time_of
 from tests.core.node.topic_steps import A
@@ -139,9 +140,29 @@ def test_an_outage_costs_a_share_group_no_deliveries():
     assert worker.fetch(max_records=1, share_acquire_mode=1, max_wait_ms=50) == {0: 1}
     assert values(world.fetch(4)), "another chunk takes the place of that of offset 1"
     world.store.failing = StoreFailure.UNAVAILABLE
-    assert [worker.fetch(max_wait_ms=50) for _ in range(3)] == [ErrorCode.KAFKA_STORAGE_ERROR] * 3
+    for _ in range(3):
+        assert worker.fetch(max_wait_ms=50) == ErrorCode.KAFKA_STORAGE_ERROR
+        world.wait(500)
     world.store.failing = None
     assert worker.fetch(max_wait_ms=50)[1] == 1
+
+
+@pytest.mark.parametrize("is_scanned", [False, True])
+def test_a_share_group_waits_for_a_failing_store_as_a_consumer_does(is_scanned):
+    world = Tiered(remote_fetch_cache_bytes="1").fill()
+    worker = world.join()
+    if is_scanned:
+        assert worker.fetch(max_records=1, share_acquire_mode=1, max_wait_ms=50) == {0: 1}
+        assert values(world.fetch(4))
+    world.store.failing = StoreFailure.UNAVAILABLE
+    before = world.store.requests["get"]
+    answers = [worker.fetch(max_wait_ms=0) for _ in range(20)]
+    assert (answers, world.store.requests["get"] - before) == ([ErrorCode.KAFKA_STORAGE_ERROR] + [{}] * 19, 1)
+    world.store.failing = None
+    worker.client.send(worker.fetch_request(max_wait_ms=5000))
+    world.wait(600)
+    (answer,) = worker.client.answers().values()
+    assert deliveries(answer)[1] == 1
 
 
 def test_the_store_gets_only_ciphertext():
