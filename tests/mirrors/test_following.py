@@ -261,3 +261,25 @@ def test_fetches_suit_the_link_and_the_limit(batches, link_rate, limit, low_s, h
     west.follow(east, bytes_per_second=limit, refresh_interval_ms="1000")
     west.until(lambda: [one.durable_offset for one in west.logs("t")] == [batches], 200_000)
     assert low_s < (east.world.time_ns - began_ns) / 1e9 < high_s
+
+
+def test_a_paused_mirror_does_not_claim_to_know_its_lag():
+    east, west = mirrored()
+    act(west, MirrorAction.PAUSE)
+    east.write("t", b"unseen")
+    assert [partition.lag for _, partition in west.status().followed] == [-1]
+    act(west, MirrorAction.RESUME)
+    west.has("t", 3)
+    assert [partition.lag for _, partition in west.status().followed] == [0]
+
+
+def test_a_throttled_mirror_does_not_claim_to_be_level_and_speeds_up_with_a_higher_limit():
+    east, west = mirrored(bytes_per_second="2000")
+    east.write("t", bytes(200_000))
+    west.has("t", 3)
+    east.write("t", b"unseen")
+    west.world.pass_time(6000)
+    assert [(partition.end_offset, partition.lag) for _, partition in west.status().followed] == [(3, -1)]
+    act(west, MirrorAction.ALTER, bytes_per_second="200000")
+    west.world.pass_time(1500)
+    assert west.values("t")[-1] == b"unseen"

@@ -25,11 +25,13 @@ from rafka.core.api.describe_mirrors_response import (
 )
 from rafka.core.config.topic import MIRRORING
 from rafka.core.message.wire import STRING_LENGTH_MAX
-from rafka.core.metadata.mirrors.model import MirrorAction, MirrorFact
+from rafka.core.metadata.mirrors.model import PAUSED, MirrorAction, MirrorFact
 from rafka.core.shape import value
 from rafka.core.types import Uuid
 
 UNKNOWN: Final = -1
+LEVEL_MS_MAX: Final = 5_000
+"""For how long a copy counts as level without confirmation. An idle source confirms it twice a second."""
 
 
 @value
@@ -43,12 +45,19 @@ class MirrorPartitionStatus:
     error: str
     facts: Mapping[str, tuple[int, ...]]
     """The events that the metadata records for the partition, such as its failover: numbers by `MirrorFact`."""
+    is_paused: bool = False
 
     @property
     def lag(self) -> int:
-        """The offsets that the source had, when it last answered, and that are not committed here."""
-        is_known = min(self.end_offset, self.source_end_offset) >= 0
-        return max(self.source_end_offset - self.end_offset, 0) if is_known else UNKNOWN
+        """The offsets that the source had, when it last answered, and that are not committed here.
+
+        A copy that has all of them, but has stopped hearing from the source, has an unknown lag.
+        """
+        if min(self.end_offset, self.source_end_offset) < 0:
+            return UNKNOWN
+        if self.end_offset < self.source_end_offset:
+            return self.source_end_offset - self.end_offset
+        return UNKNOWN if self.is_paused or self.lag_ms > LEVEL_MS_MAX else 0
 
     @property
     def is_unchecked(self) -> bool:
@@ -317,11 +326,14 @@ def merged(answers: list[DescribeMirrorsResponse]) -> list[MirrorStatus]:
         copies.setdefault(topic.topic_id, []).append(topic)
     statuses = []
     for name in sorted(names):
+        described = next((mirror for mirror in newest.mirrors if mirror.name == name), None)
+        is_paused = described is not None and described.state == PAUSED
         topics = tuple(
-            _topic(topic, copies[topic.topic_id]) for topic in newest.topics if topic.mirror == name
+            _topic(topic, copies[topic.topic_id], is_paused=is_paused)
+            for topic in newest.topics
+            if topic.mirror == name
         )
         views = [mirror for answer in answers for mirror in answer.mirrors if mirror.name == name]
-        described = next((mirror for mirror in newest.mirrors if mirror.name == name), None)
         if described is not None:
             settings = {setting.name: setting.value for setting in described.settings}
             synced = max(view.synced_revision for view in views)
@@ -351,10 +363,15 @@ def merged(answers: list[DescribeMirrorsResponse]) -> list[MirrorStatus]:
     return statuses
 
 
-def _topic(newest: DescribedMirrorTopic, copies: list[DescribedMirrorTopic]) -> MirrorTopicStatus:
+def _topic(
+    newest: DescribedMirrorTopic, copies: list[DescribedMirrorTopic], *, is_paused: bool
+) -> MirrorTopicStatus:
     partitions = tuple(
         _partition(
-            index, partition, [copy.partitions[index] for copy in copies if index < len(copy.partitions)]
+            index,
+            partition,
+            [copy.partitions[index] for copy in copies if index < len(copy.partitions)],
+            is_paused=is_paused,
         )
         for index, partition in enumerate(newest.partitions)
     )
@@ -371,11 +388,11 @@ def _topic(newest: DescribedMirrorTopic, copies: list[DescribedMirrorTopic]) -> 
 
 
 def _partition(
-    index: int, newest: DescribedMirrorPartition, copies: list[DescribedMirrorPartition]
+    index: int, newest: DescribedMirrorPartition, copies: list[DescribedMirrorPartition], *, is_paused: bool
 ) -> MirrorPartitionStatus:
     at_leader = max(copies, key=lambda copy: copy.end_offset)
     facts = {fact.kind: tuple(fact.numbers) for fact in newest.facts}
     error = at_leader.problem if at_leader.end_offset >= 0 else "it has no leader here that answers"
     return MirrorPartitionStatus(
-        index, at_leader.end_offset, at_leader.source_end_offset, at_leader.lag_ms, error, facts
+        index, at_leader.end_offset, at_leader.source_end_offset, at_leader.lag_ms, error, facts, is_paused
     )

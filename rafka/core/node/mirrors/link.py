@@ -159,8 +159,15 @@ class MirrorLink:
         leaders = {partition_image.leader for topic in topics for partition_image in topic.partitions}
         leaders.discard(NO_NODE)
         # The limit is divided evenly among the leaders, rounding up.
-        self._bytes_per_second = -(-mirror.bytes_per_second // max(len(leaders), 1))
+        self._set_limit(-(-mirror.bytes_per_second // max(len(leaders), 1)), now)
         self._assign(now)
+
+    def _set_limit(self, bytes_per_second: int, now: Now) -> None:
+        """Change this broker's bandwidth limit. What was fetched beyond the old one is paid off at the new rate."""
+        if self._spent_until > now.mono:
+            owed = (self._spent_until - now.mono) * self._bytes_per_second
+            self._spent_until = now.mono + (owed // bytes_per_second if bytes_per_second else 0)
+        self._bytes_per_second = bytes_per_second
 
     def _begin_rounds(self, mirror: Mirror) -> None:
         node = self.node
