@@ -5,6 +5,7 @@ from typing import Final
 MIN_FREE_BYTES: Final = "log.min.free.bytes"
 AUTOMATIC: Final = -1
 AUTOMATIC_BYTES_MAX: Final = 256 << 20
+HEADROOM_BYTES_MAX: Final = 2 << 30
 
 
 def threshold_bytes(setting: int, volume_bytes: int) -> int:
@@ -14,3 +15,11 @@ def threshold_bytes(setting: int, volume_bytes: int) -> int:
     disk which other programs have nearly filled stays usable too.
     """
     return min(volume_bytes // 100, AUTOMATIC_BYTES_MAX) if setting == AUTOMATIC else setting
+
+
+def headroom_bytes(volume_bytes: int) -> int:
+    """Return the space above the threshold that local copies of stored records must leave free.
+
+    Producers use it up while the next records are being uploaded, so it must last for some seconds.
+    """
+    return min(volume_bytes // 3, HEADROOM_BYTES_MAX)

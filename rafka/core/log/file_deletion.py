@@ -33,6 +33,15 @@ def delete_later(log: LogState, files: Sequence[File]) -> None:
     log.out.alarms.set(log.tick, MonoNs(0))
 
 
+def hurry(log: LogState) -> bool:
+    """End the delay of the waiting files, because their space is needed. Return whether there are any."""
+    if log.deletions is None or not log.deletions.scheduled:
+        return False
+    log.deletions.scheduled = [(0, files) for _, files in log.deletions.scheduled]
+    log.out.alarms.set(log.tick, MonoNs(0))
+    return True
+
+
 def tick(log: LogState, now: Now) -> None:
     """Delete the files whose deadline has passed; called when the log's alarm is due."""
     deletions = _deletions(log)

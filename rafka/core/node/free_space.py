@@ -9,6 +9,7 @@ batch is accepted without room, so a fast producer cannot pass the threshold bet
 measured again when half of the room is used, and by the first append after INTERVAL_NS. An idle broker measures only
 while little room is left.
 
+Well before the room runs out, the local copies of tiered records give way (`tiering/eviction.py`).
 `core/reserve.py` covers the case in which the volume fills up nevertheless.
 
 The *journal* is a write-ahead log that all partitions share. A log *writes behind* if it acknowledges batches from
@@ -18,7 +19,7 @@ the journal, and writes them to its own segment later. A *handover* makes anothe
 from collections.abc import Callable, Collection
 from typing import Final
 
-from rafka.core.config.free_space import AUTOMATIC, MIN_FREE_BYTES, threshold_bytes
+from rafka.core.config.free_space import AUTOMATIC, MIN_FREE_BYTES, headroom_bytes, threshold_bytes
 from rafka.core.events import DiskEvent, Measured
 from rafka.core.log.directory import measure_volume
 from rafka.core.log.journal.queue import WRITE_BYTES_MAX, JournalQueue
@@ -39,6 +40,8 @@ NEARLY_FULL: Final = (
 )
 """The message for a refused producer. It has no figures, because tenants are not told the free space."""
 INTERVAL_NS: Final = SECOND
+MAKING_ROOM_NS: Final = SECOND // 10
+"""The time between two measurements while space is being freed."""
 WATCHED_BYTES: Final = 16 << 20
 """With less room than this, an idle broker measures too, so that no batch is refused after space was freed."""
 REMEMBERED_NS: Final = 10 * SECOND
@@ -70,6 +73,8 @@ class FreeSpaceGuard:
     """Makes another replica the leader of a partition; None on a single node."""
     behind_journal: JournalQueue[LogState] | None = None
     """The journal whose logs may write behind while there is plenty of space; None if they never may."""
+    make_room: Callable[[int, int, Now], bool] | None = None
+    """Is given the room and the wanted room in bytes if that is more, and returns whether it is freeing space."""
     setting: int = AUTOMATIC
     """The value of log.min.free.bytes."""
     is_low: bool = False
@@ -146,11 +151,12 @@ class FreeSpaceGuard:
     def _on_measured(self, event: DiskEvent, now: Now) -> None:
         self._is_measuring = False
         self._stale_at = now.mono + INTERVAL_NS
-        self._room_bytes, free_bytes = UNLIMITED, -1
+        self._room_bytes, free_bytes, wanted_bytes = UNLIMITED, -1, 0
         # Some network and FUSE file systems report a size of 0.
         if isinstance(event, Measured) and event.total_bytes > 0 and self.setting != 0:
             free_bytes = event.usable_bytes - self._unmeasured_bytes
             self._room_bytes = free_bytes - threshold_bytes(self.setting, event.total_bytes)
+            wanted_bytes = headroom_bytes(event.total_bytes)
         if self.behind_journal is not None:
             is_roomy = isinstance(event, Measured) and event.usable_bytes >= WRITE_BEHIND_BYTES
             self.behind_journal.writes_behind = is_roomy
@@ -161,7 +167,10 @@ class FreeSpaceGuard:
             self._reclaim_journal()
         else:
             self._handovers.clear()
-        if self.is_low or self._room_bytes < WATCHED_BYTES:
+        is_short = self._room_bytes < wanted_bytes
+        if is_short and self.make_room is not None and self.make_room(self._room_bytes, wanted_bytes, now):
+            self.out.alarms.set(self._measure, MonoNs(now.mono + MAKING_ROOM_NS))
+        elif self.is_low or self._room_bytes < WATCHED_BYTES:
             self.out.alarms.set(self._measure, MonoNs(self._stale_at))
         self._report(free_bytes, now)
 

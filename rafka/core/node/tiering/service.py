@@ -30,6 +30,7 @@ from rafka.core.node.tiering.archiver import Archiver, ArchiveTools
 from rafka.core.node.tiering.chunks import ChunkCache
 from rafka.core.node.tiering.client import ExtentCall, ExtentClient
 from rafka.core.node.tiering.collector import Collector
+from rafka.core.node.tiering.eviction import Eviction
 from rafka.core.node.tiering.pin import Pin
 from rafka.core.node.tiering.reader import RemoteReader
 from rafka.core.node.tiering.routes import ExtentRoutes
@@ -96,6 +97,7 @@ class TieringService:
         self._is_serving = self._has_store
         self._check_store(now)
         if self._has_store:
+            self._node.partitions.space.make_room = Eviction(self._node, self.archivers).make_room
             self._check(now)
         else:
             self._node.out.note("error", "tiered topics unavailable", reason=f"{STORE_URL} is not set")
@@ -104,6 +106,7 @@ class TieringService:
         """Stop all work."""
         self._is_serving = False
         self._check_store(now)
+        self._node.partitions.space.make_room = None
         self._checks.cancel()
         self._changes.cancel()
         self.collector.stop()
