@@ -108,6 +108,8 @@ class ValueShape:
         """Whether a schema says that the values are JSON documents, whose structure may differ from row to row."""
         self.is_mixed = False
         """On a column: whether it has had values of different types, at any depth."""
+        self._is_mixed_text = False
+        """Whether scalars of different types have made this very shape VARCHAR."""
         self.has_misfits = False
         """On a column: whether it has had a value that its frozen type cannot hold."""
 
@@ -191,6 +193,16 @@ class ValueShape:
             self._column.is_mixed |= self.kind is not None
             is_scalar = self.kind not in (None, *_CONTAINERS) and kind not in _CONTAINERS
             self.kind = "VARCHAR" if is_scalar else "JSON"
+            self._is_mixed_text = is_scalar
+
+    def mixed_names(self, name: str) -> Iterator[str]:
+        """Yield the names of the fields that hold values of different types as text. `name` is this shape's."""
+        if self._is_mixed_text:
+            yield name
+        if self.kind == "LIST" and self._item:
+            yield from self._item.mixed_names(name)
+        for field, shape in self.fields.items() if self.kind == "STRUCT" else ():
+            yield from shape.mixed_names(field)
 
     def _add_fields(self, value: dict[Any, Any]) -> None:
         fields = self.fields

@@ -4,6 +4,7 @@ Records have both as plain strings: "gold    " and "PT30M". A query that only co
 which is also the database's. Any other reads the column through a "conversion", which is named after its trait.
 """
 
+import re
 from collections.abc import Container, Iterable, Iterator, Mapping
 from functools import cached_property
 from typing import Any, NamedTuple
@@ -19,6 +20,8 @@ _TIME_PART = (
     "split_part({0}, 'T', 2).replace('H', ' hours ').replace('M', ' minutes ').replace('S', ' seconds')"
 )
 _LIST_OPERATORS = ("COMPARE_IN", "COMPARE_NOT_IN", "OPERATOR_COALESCE")
+_EQUALITIES = ("COMPARE_EQUAL", "COMPARE_NOTEQUAL", "COMPARE_IN", "COMPARE_NOT_IN")
+_OTHER_SCALAR = re.compile(r"true|false|-?\d[-+.\deE]*")
 _NULL_TESTS = ("OPERATOR_IS_NULL", "OPERATOR_IS_NOT_NULL")
 SEES_PADDING = frozenset({
     "~~", "!~~", "~~*", "!~~*", "like_escape", "not_like_escape", "ilike_escape", "not_ilike_escape",
@@ -65,6 +68,36 @@ class ColumnUses:
         if Trait.DURATION in traits and _is_among(column, self._operands_and_keys):
             return Trait.DURATION
         return None
+
+    def computes_with(self, column: str) -> bool:
+        """Return whether a column's type matters. It does not for copying, grouping, counting or casting."""
+        harmless = [
+            operand
+            for node in self._nodes
+            if node.get("class") == "CAST"
+            or node.get("function_name", "").lower() == "count"
+            or _equals_word(node)
+            for operand in _operands_of(node)
+        ]
+        harmless += [item for node in self._nodes for item in _copied_by(node)]
+        ids = set(map(id, harmless))
+        names = _names(node for node in self._nodes if id(node) not in ids)
+        return column.lower() in self._with_origins(names | self._sorted_names())
+
+    def _sorted_names(self) -> set[str]:
+        """Return the columns by which a query sorts, also if it calls them by their positions."""
+        names = set()
+        for query in self._nodes:
+            items = query.get("select_list", [])
+            for key in _orders_of(query):
+                position = key.get("literal", {}).get("text", "")
+                if key["class"] == "STAR":
+                    names |= _names(items)
+                elif key["class"] == "CONSTANT" and str(position).isdecimal():
+                    names |= _names(items[int(position) - 1 : int(position)])
+                else:
+                    names |= _names([key])
+        return names
 
     @cached_property
     def _compared_with_padding(self) -> set[str]:
@@ -133,8 +166,11 @@ def _names(nodes: Iterable[dict[str, Any]]) -> set[str]:
 
 def _keys_of(node: dict[str, Any]) -> list[dict[str, Any]]:
     """Return the expressions of a query's GROUP BY and ORDER BY."""
-    orders = [order["expression"] for part in node.get("modifiers", ()) for order in part.get("orders", ())]
-    return [*node.get("group_expressions", ()), *orders]
+    return [*node.get("group_expressions", ()), *_orders_of(node)]
+
+
+def _orders_of(node: dict[str, Any]) -> list[dict[str, Any]]:
+    return [order["expression"] for part in node.get("modifiers", ()) for order in part.get("orders", ())]
 
 
 def _copied_by(node: dict[str, Any]) -> list[dict[str, Any]]:
@@ -150,6 +186,13 @@ def _copied_by(node: dict[str, Any]) -> list[dict[str, Any]]:
 def _is_comparison(node: dict[str, Any]) -> bool:
     """Return whether a node converts its operands to one type, to compare them or to choose among them."""
     return node.get("class") in ("COMPARISON", "BETWEEN") or node.get("type") in _LIST_OPERATORS
+
+
+def _equals_word(node: dict[str, Any]) -> bool:
+    """Return whether a node tests for equality with texts that no value of another type is spelled as."""
+    texts = [_literal_text(operand) for operand in _operands_of(node)]
+    words = [text for text in texts if text is not None and not _OTHER_SCALAR.fullmatch(text)]
+    return node.get("type") in _EQUALITIES and len(words) == len(texts) - 1
 
 
 def _operands_of(node: dict[str, Any]) -> Iterator[dict[str, Any]]:

@@ -316,8 +316,17 @@ class SqlSession:
     def result(self) -> QueryResult:
         """Return the query's result over what the spools hold. It is computed as it is fetched.
 
-        Raises RafkaError if the query could mean something else in the database that its tables come from.
+        Raises RafkaError if the query could mean something else in the database that its tables come from, or if
+        it computes with a field that has no one type.
         """
+        for topic, spool in self.spools.items():
+            if mixed := spool.mixed_operand():
+                field, name = mixed
+                raise RafkaError(
+                    f"{topic} has values of unlike types in {name}, which would be compared as text, with 10 before"
+                    f" 9: write try_cast({quoted(name)} AS DOUBLE) for its numbers, or choose a type with"
+                    f" --column {topic}.{field}=TYPE"
+                )
         strings = self._string_results() if self._typed_strings() else []
         relation = self._relation()
         if self._translated:

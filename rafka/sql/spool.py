@@ -164,6 +164,18 @@ class TopicSpool:
         # These records are not rows, so only their schemas that could not be read still count as losses.
         self._losses = losses | Counter(value=self._losses["value"])
 
+    @property
+    def is_blank(self) -> bool:
+        """Whether no record has shown any columns yet."""
+        has_fields = self._shape.fields.keys() > self._form.types.keys()
+        has_other_values = self._shows_text and not self._wants_text
+        return not (self._form.is_view or self._declared or has_fields or has_other_values)
+
+    def learn_table(self, header: TableHeader) -> None:
+        """Take the columns and the key that a capture has declared for a table without rows."""
+        key, row = encode(dict.fromkeys(header.key or ())), encode(dict.fromkeys(header.columns))
+        self.learn([(key, row, (attrs.evolve(header, key=None).encode(),), 0, 0)])
+
     def _learn_key(self, row: RecordRow, fields: dict[str, Any] | None) -> None:
         """Note whether a record's key is an object that repeats some fields of its value, as in a captured table."""
         key, value, headers = row[:3]
@@ -371,6 +383,18 @@ class TopicSpool:
         for name, shape in self._shape.fields.items():
             if shape.is_mixed and name.lower() in self._mentioned:
                 yield f"mixed {name}", f"values of unlike types in {name}, which is {shape.sql()}"
+
+    def mixed_operand(self) -> tuple[str, str] | None:
+        """Return a field that is text only because its values have unlike types, if the query computes with it.
+
+        The second name is that of the nested field, or else the same.
+        """
+        for name, field in self._fields().items():
+            if self._form.uses and name.lower() in self._mentioned and field not in self._form.types:
+                for mixed in self._shape.fields[field].mixed_names(name):
+                    if mixed.lower() in self._mentioned and self._form.uses.computes_with(mixed):
+                        return field, mixed
+        return None
 
     def lacks_used_data(self, *, is_latest: bool) -> bool:
         """Return whether the query uses the fields or the keys, and some of those could not be read."""

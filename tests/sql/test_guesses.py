@@ -125,3 +125,17 @@ def test_a_sum_that_overflows_stops_its_view():
     deliver_batch(driver, [record])
     with pytest.raises(RafkaError, match="cast the argument to DOUBLE"):
         deliver_batch(driver, [record])
+
+
+def test_a_one_time_query_does_not_compare_a_field_of_mixed_types(broker):
+    send(broker, 9, 10, "n/a")
+    for query in (
+        "SELECT max(amount) FROM orders",
+        "FROM orders WHERE amount > '5'",
+        "SELECT amount FROM orders ORDER BY 1",
+        "SELECT amount AS total FROM orders ORDER BY total",
+    ):
+        assert "--column orders.amount=TYPE" in sql(broker, query, code=1)
+    assert sql(broker, "SELECT max(try_cast(amount AS DOUBLE)), count(amount) FROM orders") == [[10, 3]]
+    assert sql(broker, "SELECT amount FROM orders ORDER BY _offset") == [["9"], ["10"], ["n/a"]]
+    assert sql(broker, "SELECT min(amount) FROM orders", "--column", "orders.amount=VARCHAR") == [["10"]]
