@@ -159,6 +159,8 @@ class ViewDetails:
     """Whether the query that runs has its database's meaning (`sql/views/dialect`), as all do since 0.6.0."""
     relies_on_keys: bool = False
     """With `is_translated`: see `needs_source_keys`."""
+    enum_orders: list[str] = attrs.Factory(list)
+    """The traits of its sources that have the labels by which the query sorts."""
     is_stored: bool = True
     """False if the record lacks the header. Nothing is then known of the rows' key, so they get no table header."""
 
@@ -174,7 +176,15 @@ class ViewDetails:
         )
 
     def header(self) -> tuple[str, bytes]:
-        optional = ("traits", "guesses", "declared", "inferred", "is_translated", "relies_on_keys")
+        optional = (
+            "traits",
+            "guesses",
+            "declared",
+            "inferred",
+            "is_translated",
+            "relies_on_keys",
+            "enum_orders",
+        )
         fields = attrs.asdict(self, filter=lambda field, value: value or field.name not in optional)
         del fields["is_stored"]
         return DETAILS_HEADER, json.dumps(fields, default=sorted).encode()

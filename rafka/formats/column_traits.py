@@ -2,9 +2,10 @@
 
 An enum, a `char(8)` and a text with a collation are all strings in a record, but the database compares each in its own
 way. Such a fact is a "trait" of the column. Captures write the traits into the table header, and queries use them to
-compute what the database would, or to warn that they do not.
+compute what the database would, or to refuse. A trait with a value, such as "zone=Europe/Oslo", is a "parameter".
 """
 
+import json
 from collections.abc import Iterable, Mapping, Sequence
 from enum import StrEnum
 from typing import Any, Final
@@ -45,6 +46,48 @@ class Trait(StrEnum):
     """An integer whose sum is a decimal in PostgreSQL."""
     RESPELLED = "respelled"
     """A value that a query would turn into another text than the database does. Its type tells, so no header has it."""
+
+
+class Parameter(StrEnum):
+    """The traits that have a value. The values are stored."""
+
+    ZONE = "zone"
+    """On dates and timestamps: the time zone in which the database's sessions start."""
+    LABELS = "labels"
+    """The labels of an enum in their declared order, as a JSON array."""
+    ICU = "icu"
+    """The locale of a collation by ICU that has no rules of its own."""
+
+    def of(self, value: str) -> str:
+        """Return the trait that has this value."""
+        return f"{self}={value}"
+
+    def among(self, traits: Iterable[str]) -> str | None:
+        """Return the value, unless some traits have none or several."""
+        values = {trait.partition("=")[2] for trait in traits if trait.startswith(self.of(""))}
+        return values.pop() if len(values) == 1 else None
+
+    def dropped_from(self, traits: Iterable[str]) -> set[str]:
+        return {trait for trait in traits if not trait.startswith(self.of(""))}
+
+
+LABELS_BYTES_MAX: Final = 1000
+"""An enum with longer labels has no known order, since every record would repeat them."""
+
+
+def labels_trait(labels: Sequence[str]) -> set[str]:
+    """Return the trait with an enum's order, if there is one."""
+    text = json.dumps(labels, separators=(",", ":"))
+    return {Parameter.LABELS.of(text)} if labels and len(text) <= LABELS_BYTES_MAX else set()
+
+
+def labels_among(traits: Iterable[str]) -> list[str]:
+    """Return the labels of an enum in their order, or none if they are unknown. Any producer can write a header."""
+    try:
+        labels = json.loads(Parameter.LABELS.among(traits) or "[]")
+    except (ValueError, RecursionError):
+        return []
+    return labels if isinstance(labels, list) and all(isinstance(label, str) for label in labels) else []
 
 
 Traits = frozenset[str]
@@ -105,6 +148,8 @@ def _traits_of(column: DataType, database: str) -> set[str]:
         traits.add(Trait.REQUIRED)
     element = column.item or column
     name = element.native.name.partition("(")[0].rpartition(".")[2] if element.native else "text"
+    if element.kind not in ("date", "timestamp"):
+        traits = Parameter.ZONE.dropped_from(traits)
     if element.kind != "string":
         traits -= _OF_TEXT
         if trait := _BY_KIND.get(element.kind):
@@ -118,7 +163,7 @@ def _traits_of(column: DataType, database: str) -> set[str]:
     elif name == "enum":
         traits.add(Trait.ENUM)
     elif name not in _TEXT_TYPES and Trait.ENUM not in traits:
-        traits = (traits - _OF_TEXT) | {Trait.OPAQUE}
+        traits = Parameter.ICU.dropped_from(traits - _OF_TEXT) | {Trait.OPAQUE}
     # Neither the table header nor a conversion reaches the elements of an array.
     has_plain_elements = element.kind.startswith(("int", "float", "boolean", "string", "uuid"))
     if column.item and (Trait.PADDED in traits or not has_plain_elements):

@@ -39,11 +39,22 @@ CREATE MACRO __exact_quotient(dividend, divisor, places) AS [{a: dividend::VARCH
 CREATE MACRO __months(span) AS 12 * year(span) + month(span);
 CREATE MACRO __microseconds(span) AS (60 * hour(span) + minute(span)) * 60000000 + microsecond(span);
 CREATE MACRO __interval(months, days, microseconds) AS
-    to_months(months::INTEGER) + to_days(days::INTEGER) + to_microseconds(microseconds::BIGINT)
+    to_months(months::INTEGER) + to_days(days::INTEGER) + to_microseconds(microseconds::BIGINT);
+CREATE MACRO __interval_quotient(span, divisor) AS
+    [{months: __months(span) / divisor, days: day(span) / divisor, rest: __microseconds(span) / divisor}]
+    .list_transform(lambda __q: {whole: __q, days: round_even(30e6 * (__q.months - trunc(__q.months)), 0) / 1e6})
+    .list_transform(lambda __q: {whole: __q.whole, days: trunc(__q.days), seconds: round_even(
+        1e6 * (86400 * (__q.whole.days - trunc(__q.whole.days) + __q.days - trunc(__q.days))), 0) / 1e6})
+    .list_transform(lambda __q: __interval(
+        trunc(__q.whole.months),
+        trunc(__q.whole.days) + __q.days + trunc(__q.seconds / 86400),
+        round_even(__q.whole.rest + 1e6 * (__q.seconds - 86400 * trunc(__q.seconds / 86400)), 0)))[1]
 """
 """`__exact_quotient` is the rounded quotient times 10^places. A macro cannot see its operands' scales, so it reads them
 from their texts. The lambdas keep the operands from being repeated, which would multiply the size of nested calls.
 The zeros that do not fit behind the dividend in 128 bits are brought down one by one, as in a division by hand.
+
+`__interval_quotient` turns the fraction of a month into days, and that of a day into time, with PostgreSQL's rounding.
 """
 
 

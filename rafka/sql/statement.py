@@ -14,6 +14,7 @@ from rafka.sql.exact import EXACT_MACROS, expand_exact_call, expand_interval_sum
 from rafka.sql.postgres_functions import TO_CHAR_MACRO, expand_postgres_call, is_postgres_call
 
 _HYPHENATED = re.compile(r"\b(?:from|join)\s+([\w.]+-[\w.-]+)", re.IGNORECASE)
+_EMPTY_SELECT = re.compile(rb"\bexists\s*\(\s*select\s+(?=from\b)", re.IGNORECASE)
 LATEST = re.compile(r"latest\((.+)\)")
 """Matches the table name that replaces a call `latest(topic)` in the syntax tree."""
 CHANGES = re.compile(r"changes\((.+)\)")
@@ -83,11 +84,21 @@ def _without_end(text: str) -> str:
     return data.decode()
 
 
+def _with_select_lists(text: str) -> str:
+    """Return a statement with `SELECT 1 FROM` in place of PostgreSQL's `EXISTS (SELECT FROM`."""
+    data = text.encode()
+    if not _EMPTY_SELECT.search(data):
+        return text
+    starts = {position for position, _ in duckdb.tokenize(text)}
+    return _EMPTY_SELECT.sub(lambda match: match[0] + b"1 " * (match.start() in starts), data).decode()
+
+
 class SqlStatement:
     """A parsed query. Any other kind of statement is refused with a RafkaError."""
 
     def __init__(self, database: duckdb.DuckDBPyConnection, text: str) -> None:
         self._database = database
+        text = _with_select_lists(text)
         ((serialized,),) = database.execute("SELECT json_serialize_sql(?)", [text]).fetchall()
         tree = json.loads(serialized)
         if tree["error"]:

@@ -2,6 +2,7 @@
 
 import json
 import re
+import time
 from collections import Counter
 from contextlib import contextmanager
 from datetime import datetime
@@ -99,9 +100,9 @@ class CapturedShop:
 
     @contextmanager
     def _session(self, query):
-        query = re.sub(r"\b(orders|customers)\b", r"latest(\1)", query)
         with sql_session(query, THREAD_BYTES) as session:
-            session.choose_topics(list(ROWS), TableChoices(), {})
+            session.choose_topics(list(self.records), TableChoices(), {})
+            session.take_cleanup_policies(dict.fromkeys(self.records, "compact"))
             yield query, session
 
     def define(self, query):
@@ -119,7 +120,8 @@ class CapturedShop:
         view = ViewDefinition.decode(view.encode(), [view.details.header()])
         planner = ViewPlanner(view.query, view.sources, 2, None, details=view.details)
         with TestDriver(planner.topology(view), partitions=2) as driver:
-            for start in range(0, len(self.records["orders"]), BATCH_RECORDS):
+            driver.advance_wall_clock(f"{int(time.time())}s")
+            for start in range(0, max(map(len, self.records.values())), BATCH_RECORDS):
                 batch = [
                     (topic, partition_of(record[0], 2), record[:4])
                     for topic in view.source_topics
@@ -192,6 +194,21 @@ class PostgresShop(CapturedShop):
         return json.dumps(cell, sort_keys=True, default=float) if isinstance(cell, dict | list) else cell
 
 
+class CapturedDatabase(PostgresShop):
+    """The tables that a script has made in PostgreSQL, and the records of their snapshot."""
+
+    def __init__(self, server, cursor, script):
+        self.server, self.cursor = server, cursor
+        cursor.execute(script)
+        tables = [
+            name for (name,) in server.run("SELECT tablename FROM pg_tables WHERE schemaname = 'public'")
+        ]
+        count = sum(cursor.execute(f"SELECT count(*) FROM {table}").fetchone()[0] for table in tables)
+        self.records = {table: [] for table in tables}
+        for offset, record in enumerate(server.source(*tables).read(count)):
+            self.records[record.topic].append((record.key, record.value, record.headers, offset, offset))
+
+
 class MysqlShop(CapturedShop):
     number_types = (1, 2, 3, 4, 5, 8, 246)
     tables = {  # noqa: RUF012
@@ -201,6 +218,7 @@ class MysqlShop(CapturedShop):
             "code": ("varchar(20) COLLATE utf8mb4_0900_bin", WORDS),
             "label": ("varchar(20) COLLATE utf8mb4_bin", WORDS),
             "placed": ("datetime(2)", MOMENTS),
+            "paid": ("timestamp(2) NULL", MOMENTS),
         },
         "customers": CUSTOMERS | {"name": ("varchar(20) COLLATE utf8mb4_0900_ai_ci", WORDS)},
     }  # fmt: skip
@@ -221,8 +239,24 @@ def postgres_shop(seed=0):
 
 
 @contextmanager
+def captured_database(script):
+    """Yield a database that sorts texts in English, and whose time zone has summer time."""
+    english = ["--locale-provider=icu", "--icu-locale=en-US"]
+    with postgres_server(["TimeZone=Europe/Berlin"], english) as server, server.connect() as connection:
+        yield CapturedDatabase(server, connection.cursor(), script)
+
+
+def assert_same_answer(shop, query, original=None):
+    """Assert that a query gives the database's answer, both as a view and run once."""
+    view = shop.define(query)
+    assert shop.mismatch(original or query, shop.view_rows(view)) is None, query
+    assert shop.mismatch(original or query, shop.one_time_rows(query)) is None, query
+
+
+@contextmanager
 def mysql_shop(seed=0):
     with mysql_process("mysql") as server, server.connect() as connection:
         cursor = connection.cursor()
+        cursor.execute("SET GLOBAL time_zone = '+00:00', SESSION time_zone = '+00:00'")
         MysqlShop.create_tables(cursor)
         yield MysqlShop(server, cursor, server.source(*ROWS), seed)

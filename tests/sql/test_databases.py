@@ -7,7 +7,7 @@ import pytest
 from rafka.core.errors import RafkaError
 from rafka.formats.column_traits import MYSQL, POSTGRES
 from rafka.sql.views.dialect.differences import Difference
-from tests.sql.captured_shop import PostgresShop, mysql_shop, postgres_shop
+from tests.sql.captured_shop import PostgresShop, assert_same_answer, mysql_shop, postgres_shop
 from tests.sql.shop_queries import QueryGenerator
 
 LONG = pytest.mark.long
@@ -38,13 +38,6 @@ def whole(query):
     return f"SELECT id, {query} AS x FROM orders"
 
 
-def assert_same_answer(shop, query, original=None):
-    """Assert that a query gives the database's answer, both as a view and run once."""
-    view = shop.define(query)
-    assert shop.mismatch(original or query, shop.view_rows(view)) is None, query
-    assert shop.mismatch(original or query, shop.one_time_rows(query)) is None, query
-
-
 @pytest.mark.parametrize(
     ("database", "seed"),
     cases(
@@ -71,7 +64,6 @@ REPAIRED = "repaired"
 _CENTS = "round(total / 1.2, 2)", REPAIRED
 _PER_PAIR = "SELECT id - id % 2 AS pair, {} AS x FROM orders GROUP BY 1"
 _AVERAGE = _PER_PAIR.format("round(avg(total), 2)"), REPAIRED
-_BY_STAGE = "ORDER BY status NULLS LAST", "ORDER BY list_position(['new', 'paid', 'done'], status) NULLS LAST"
 _ESCAPED = r"WHERE code LIKE 'a\_b'", REPAIRED
 _WITH_ARRAYS = "SELECT id FROM (SELECT id, CASE WHEN is_gift THEN ARRAY[1, 2] END AS ids FROM orders) t WHERE"
 EXAMPLES = {
@@ -81,7 +73,7 @@ EXAMPLES = {
     Difference.DECIMAL_PERCENTILE: {
         POSTGRES: (
             per_customer("percentile_cont(0.5) WITHIN GROUP (ORDER BY total)"),
-            per_customer("percentile_cont(0.5) WITHIN GROUP (ORDER BY total::DOUBLE)"),
+            REPAIRED,
         )
     },
     Difference.INTEGER_DIVISION: {POSTGRES: ("stock / 6", "stock // 6")},
@@ -99,7 +91,7 @@ EXAMPLES = {
         MYSQL: ("CAST(total AS decimal)", REPAIRED),
     },
     Difference.ROUNDED_FLOAT: dict.fromkeys((POSTGRES, MYSQL), ("round(weight)", REPAIRED)),
-    Difference.FLOAT32: {POSTGRES: ("ratio = 0.1", "ratio::REAL::DOUBLE = 0.1")},
+    Difference.FLOAT32: {POSTGRES: ("ratio::float8", "ratio::REAL::DOUBLE")},
     Difference.FLOAT_CAST: {POSTGRES: ("total::float + 10000000", REPAIRED)},
     Difference.NULLS_DESCENDING: {POSTGRES: ("ORDER BY total DESC", REPAIRED)},
     Difference.NULLS_ASCENDING: {MYSQL: ("ORDER BY total", REPAIRED)},
@@ -110,8 +102,11 @@ EXAMPLES = {
     Difference.ROW_COMPARISON: {
         POSTGRES: ("WHERE (customer, stock) > (10, 0)", "WHERE customer > 10 OR customer = 10 AND stock > 0")
     },
-    Difference.ENUM_ORDER: {POSTGRES: _BY_STAGE},
-    Difference.COLLATION: {POSTGRES: ("WHERE note < 'c'", "WHERE note COLLATE en < 'c'")},
+    Difference.ENUM_ORDER: dict.fromkeys((POSTGRES, MYSQL), ("ORDER BY status", REPAIRED)),
+    Difference.COLLATION: {
+        POSTGRES: ("WHERE note < 'c'", REPAIRED),
+        MYSQL: ("WHERE note < 'c'", "WHERE note COLLATE en < 'c'"),
+    },
     Difference.LETTER_CASE: {
         POSTGRES: ("WHERE email = 'ann@x.org'", REPAIRED),
         MYSQL: ("WHERE note = 'emile'", "WHERE strip_accents(lower(note)) = 'emile'"),
@@ -148,8 +143,8 @@ EXAMPLES = {
             REPAIRED,
         )
     },
-    Difference.INTERVAL_FRACTION: {POSTGRES: ("SELECT avg(prep) AS x FROM orders", None)},
-    Difference.TIME_ZONE: {POSTGRES: ("paid::date", "(paid AT TIME ZONE 'Asia/Tokyo')::date")},
+    Difference.INTERVAL_FRACTION: {POSTGRES: ("SELECT avg(prep) AS x FROM orders", REPAIRED)},
+    Difference.TIME_ZONE: {POSTGRES: ("WHERE paid < '2026-01-31 20:00'", REPAIRED)},
     Difference.BYTE_LENGTH: {MYSQL: ("length(code)", "strlen(code)")},
     Difference.LOGARITHM: {MYSQL: ("log(quantity)", "ln(quantity)")},
     Difference.WEEK: {MYSQL: ("dayofweek(due)", "isodow(due) % 7 + 1")},
@@ -227,6 +222,8 @@ def test_a_known_difference_is_repaired_or_refused_with_a_remedy(request, differ
                 )
             ),
             (MYSQL, "stock / 6"),
+            (MYSQL, "rank() OVER (ORDER BY status DESC)"),
+            (MYSQL, "WHERE CAST(paid AS date) = '2026-01-31' AND hour(paid) > 9"),
             (MYSQL, "total / stock"),
             (MYSQL, per_customer("avg(quantity)")),
             (MYSQL, "SELECT status, code, count(*) AS n, sum(total) AS total FROM orders GROUP BY 1, 2"),
@@ -269,6 +266,9 @@ _IN_NESTED = (
         "SELECT customer, round(100.0 * count(*) FILTER (WHERE is_gift) / count(*), 1) FROM orders GROUP BY 1",
         "SELECT customer, round(avg(quantity), 2), round(sum(weight)::numeric / 8, 2) FROM orders GROUP BY 1",
         "WITH t AS (SELECT total / 8 AS part FROM orders) SELECT round(sum(a.part), 2) FROM t a JOIN t b USING (part)",
+        per_customer("avg(prep)"),
+        "SELECT id, avg(prep) FILTER (WHERE is_gift) OVER (PARTITION BY quantity) FROM orders",
+        "SELECT id, ratio = 0.1, ratio * quantity, 1 - ratio, avg(ratio) OVER (PARTITION BY customer) FROM orders",
         "WHERE code ILIKE 'é%' OR code NOT ILIKE '%o\\_%' AND email IN ('BOB@x.org')",
         "SELECT id, " + ", ".join(f"to_char(placed, '{pattern}')" for pattern in _TIMES) + " FROM orders",
         *(
@@ -297,13 +297,13 @@ def test_a_view_sorts_in_the_language_that_its_query_names(postgres):
 @pytest.mark.parametrize(
     "query",
     [
-        "SELECT DISTINCT ON (note) note, id FROM orders ORDER BY note, id DESC",
-        "SELECT id, note FROM orders ORDER BY note DESC",
+        "SELECT DISTINCT ON (address) address, id FROM orders ORDER BY address, id DESC",
+        "SELECT id, address FROM orders ORDER BY address DESC",
     ],
 )
 def test_the_order_of_all_rows_matters_only_in_a_one_time_query(postgres, query):
     assert postgres.mismatch(query, postgres.view_rows(postgres.define(query))) is None
-    with pytest.raises(RafkaError, match="COLLATE"):
+    with pytest.raises(RafkaError, match="`ORDER BY address"):
         postgres.one_time_rows(query)
 
 

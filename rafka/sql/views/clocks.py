@@ -42,9 +42,12 @@ _CLOCK_KEYWORDS = ("current_timestamp", "localtimestamp", "current_date")
 _RISING_ARGUMENTS = {
     "+": (0, 1),
     **dict.fromkeys(("-", "epoch", "epoch_ms", "epoch_us"), (0,)),
-    **dict.fromkeys(("date_trunc", "time_bucket"), (1,)),
+    **dict.fromkeys(("date_trunc", "time_bucket", "timezone"), (1,)),
 }
-"""For some functions, the positions of the arguments with which the result rises."""
+"""For some functions, the positions of the arguments with which the result rises.
+
+A local time falls back when summer time ends. The rows that it has passed then stay passed.
+"""
 
 
 class WindowClosing(NamedTuple):

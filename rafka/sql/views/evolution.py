@@ -33,13 +33,14 @@ from rafka.client.views import (
     JSON_FORMAT,
     CatalogContents,
     ReplacementPhase,
+    SourceSchemas,
     ViewDefinition,
     ViewSource,
     only_views,
 )
 from rafka.core.errors import RafkaError
 from rafka.sql.carriers import INTEGERS
-from rafka.sql.declared import SchemaChanged, scale_of
+from rafka.sql.declared import NewLabel, SchemaChanged, scale_of
 from rafka.sql.session import TableChoices
 from rafka.sql.statement import SqlStatement
 from rafka.sql.views.catalog import CatalogRecord, ViewCatalog
@@ -206,7 +207,7 @@ def retyped(
         views,
         is_view=view.is_view,
         primary_key=view.primary_key,
-        schemas=view.details.schemas,
+        schemas=_schemas_after(view, change),
         derives_key=not view.details.is_stored,  # otherwise `primary_key` has the key, if there is one
         is_translated=view.details.is_translated,
     )
@@ -217,6 +218,18 @@ def retyped(
         details = attrs.evolve(version.details, created_ms=view.details.created_ms)
         version = attrs.evolve(version, details=details)
     return with_stable_keys(view, version)
+
+
+def _schemas_after(view: ViewDefinition, change: SchemaChanged) -> dict[str, SourceSchemas]:
+    schemas = dict(view.details.schemas)
+    if isinstance(change, NewLabel) and change.traits:
+        for table, known in schemas.items():
+            if view.sources[table].topic == change.topic and known.traits:
+                traits = attrs.evolve(
+                    known.traits, fields={**known.traits.fields, change.field: change.traits}
+                )
+                schemas[table] = attrs.evolve(known, traits=traits)
+    return schemas
 
 
 def _retyped_source(source: ViewSource, change: SchemaChanged, now_ms: int) -> ViewSource:

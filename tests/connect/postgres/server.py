@@ -75,11 +75,11 @@ def serve(service, *settings):
 
 
 @contextmanager
-def postgres_server(settings=ODD_SETTINGS):
+def postgres_server(settings=ODD_SETTINGS, initdb_options=()):
     with Service("postgresql") as service:
         (service.folder / "password").write_text(PASSWORD)
         login = ["-U", "rafka", "--pwfile=password", "--auth-host=scram-sha-256", "--auth-local=trust"]
-        service.run("initdb", "-D", "data", "-N", *login)
+        service.run("initdb", "-D", "data", "-N", *login, *initdb_options)
         try:
             yield serve(service, *settings)
         finally:

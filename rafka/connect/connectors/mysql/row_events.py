@@ -79,7 +79,9 @@ class MappedTables:
             server = self._capture.server
             settings = self._capture.settings
             mapped = TableMap(body, server.dialect, server.hints(table), self._logged_by)
-            finisher = RowFinisher(mapped.columns, mapped.traits, server.dialect.charsets, settings)
+            finisher = RowFinisher(
+                mapped.columns, mapped.traits, server.dialect.charsets, settings, is_in_utc=server.is_in_utc
+            )
             records = table_records(server, table, finisher, mapped.key, settings)
             self._capture.logged_keys[table] = key_form(finisher.types, mapped.key)
             self._layouts[body] = MappedTable(mapped, finisher, records)

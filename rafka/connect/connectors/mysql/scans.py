@@ -256,7 +256,13 @@ class TableScanner:
                 f"the snapshot of {label} begins again and repeats rows, since its key has changed"
             )
             progress = ScanPlace()
-        finisher = RowFinisher(table.columns, table.traits, self._server.dialect.charsets, self._settings)
+        finisher = RowFinisher(
+            table.columns,
+            table.traits,
+            self._server.dialect.charsets,
+            self._settings,
+            is_in_utc=self._server.is_in_utc,
+        )
         records = table_records(self._server, name, finisher, table.key, self._settings)
         query = _RowQuery(self._connection.cursor(SSCursor), name, table, finisher, records)
         query.execute(progress, limit)

@@ -153,6 +153,12 @@ class MysqlServer:
         collations = {number: Collation(charset, name) for number, charset, name in rows}
         self.dialect = ServerDialect(self.is_mariadb, collations, CharacterSets(self._converted, widths))
 
+    @property
+    def is_in_utc(self) -> bool:
+        """Whether sessions start in UTC. In other zones, MySQL computes with a TIMESTAMP as with a local time."""
+        zone = self.variables["time_zone"]
+        return (self.variables["system_time_zone"] if zone == "SYSTEM" else zone) in ("UTC", "+00:00")
+
     def connect(self, **more: Any) -> "pymysql.Connection[Any]":
         """Open another connection to this very server. Raises RetriableError.
 

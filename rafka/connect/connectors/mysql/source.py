@@ -31,20 +31,21 @@ from rafka.connect.connectors.mysql.binlog import UNAVAILABLE, BinlogStream
 from rafka.connect.connectors.mysql.capture import MysqlCapture
 from rafka.connect.connectors.mysql.connection import error_code, sorted_error
 from rafka.connect.connectors.mysql.decoding import BinlogDecoder
-from rafka.connect.connectors.mysql.envelopes import envelope_source
+from rafka.connect.connectors.mysql.envelopes import envelope_source, table_records
 from rafka.connect.connectors.mysql.rollbacks import RollbackFilter
 from rafka.connect.connectors.mysql.scans import MysqlChunk
 from rafka.connect.connectors.mysql.server import LogAnchor, MysqlServer, MysqlTable, file_order, quoted
 from rafka.connect.connectors.mysql.settings import MysqlSourceSettings
 from rafka.connect.connectors.mysql.snapshots import MysqlSnapshots
 from rafka.connect.connectors.mysql.statements import TableName
+from rafka.connect.connectors.mysql.values import RowFinisher
 from rafka.connect.connectors.sql.gaps import gap_id
 from rafka.connect.connectors.sql.selection import TableSelection
 from rafka.connect.connectors.sql.snapshots import GoneRows
 from rafka.connect.errors import ConnectionBroken, FatalError, RetriableError, UnexplainedError
 from rafka.connect.migrations import DEFAULT_TRUNCATE, default_truncate
 from rafka.connect.positions import position_in, split_position
-from rafka.connect.records import SourceBatch, SourcePositions
+from rafka.connect.records import ConnectRecord, SourceBatch, SourcePositions
 from rafka.connect.settings import suggestion
 
 BINLOG = "binlog"
@@ -92,6 +93,8 @@ class MysqlSource(SourceConnector):
     """The entries of the position as they were at `open`, or as the last batch has left them."""
     _heartbeat_at: float
     """The time from which a move of the log position alone is worth a commit."""
+    _undeclared: Mapping[TableName, MysqlTable]
+    """The tables for `take_blank_rows`."""
 
     def marks_rows(self) -> bool:
         return self.settings.deletes_gone_rows
@@ -129,7 +132,7 @@ class MysqlSource(SourceConnector):
         self._stored = dict(positions)
         self._heartbeat_at = 0.0
         earlier = TableSelection(*positions[SELECTION]) if SELECTION in positions else None
-        tables = self._connect(positions, earlier)
+        tables = self._undeclared = self._connect(positions, earlier)
         self._schedule_snapshots(positions, tables, earlier)
         has_position = BINLOG in positions
         if has_position:
@@ -145,6 +148,18 @@ class MysqlSource(SourceConnector):
         for name, table in self._capture.find(self.settings.selection).items():
             if table.key:
                 self._capture.read_again(name, table)
+
+    def take_blank_rows(self) -> Sequence[ConnectRecord]:
+        tables, self._undeclared = self._undeclared, {}
+        server, settings = self._server, self.settings
+        rows = []
+        if settings.format == "rows" and not settings.debezium:
+            for name, table in tables.items():
+                finisher = RowFinisher(
+                    table.columns, table.traits, server.dialect.charsets, settings, is_in_utc=server.is_in_utc
+                )
+                rows += table_records(server, name, finisher, table.key, settings).blank_rows()
+        return rows
 
     def is_reading_tables(self) -> bool:
         return bool(self._snapshots.due)

@@ -8,6 +8,7 @@ In a multi-byte character set other than Unicode, such as gbk, each value that i
 """
 
 import codecs
+import re
 import struct
 from collections.abc import Callable, Mapping, Sequence
 from functools import partial
@@ -19,7 +20,7 @@ import attrs
 
 from rafka.connect.connectors.mysql.settings import MysqlSourceSettings
 from rafka.connect.connectors.sql.changes import TableRow
-from rafka.formats.column_traits import Trait
+from rafka.formats.column_traits import Parameter, Trait, labels_trait
 from rafka.formats.datatypes import DataType, ExactDecimal, NativeType, TypeKind
 from rafka.formats.strict_json import JsonText, load_json
 
@@ -105,6 +106,14 @@ def column_traits(collation: str | None, *, is_nullable: bool) -> frozenset[str]
         traits[Trait.FOLDED] = not collation.endswith(("_bin", "_cs", "_ks")) or "_ai_" in collation
         traits[Trait.TRIMMED] = "_0900_" not in collation and "_nopad_" not in collation
     return frozenset(trait for trait, applies in traits.items() if applies)
+
+
+def _enum_order(column: MysqlColumn) -> set[str]:
+    """Return the trait with an ENUM's order. The catalogue and the log spell a backslash differently."""
+    if column.type != "enum" or not column.symbols or "\\" in column.symbols:
+        return set()
+    labels = [symbol.replace("''", "'") for symbol in re.findall(r"'((?:[^']|'')*)'", column.symbols)]
+    return labels_trait(labels if "" in labels else ["", *labels])  # an invalid value is stored as ""
 
 
 class CharacterSets:
@@ -195,12 +204,17 @@ class RowFinisher:
         traits: Mapping[str, frozenset[str]],
         charsets: CharacterSets,
         settings: MysqlSourceSettings,
+        *,
+        is_in_utc: bool,
     ) -> None:
+        zone = {Parameter.ZONE.of("UTC")} if is_in_utc else set()
         self._names = [column.name for column in columns]
         self._hidden = [name for name in self._names if name.startswith(("!hidden!", "DB_ROW_HASH_"))]
         self.columns = [column for column in columns if column.name not in self._hidden]
         self.types = {
-            column.name: attrs.evolve(data_type(column), traits=traits[column.name])
+            column.name: attrs.evolve(
+                data_type(column), traits=traits[column.name] | zone | _enum_order(column)
+            )
             for column in self.columns
         }
         self._steps = [

@@ -15,7 +15,7 @@ from rafka.connect.connectors.postgres.publication import Publication
 from rafka.connect.connectors.postgres.publication_checks import PublicationCheck
 from rafka.connect.connectors.postgres.settings import PostgresSourceSettings
 from rafka.connect.connectors.postgres.tables import CapturedTable, TableCatalogue, TableSurvey
-from rafka.connect.connectors.postgres.values import ColumnReaders
+from rafka.connect.connectors.postgres.values import ColumnReaders, RowReader
 from rafka.connect.connectors.sql.chunks import parents_first
 from rafka.connect.connectors.sql.selection import TableSelection, check_topics
 from rafka.connect.connectors.sql.snapshots import GoneRows
@@ -60,6 +60,17 @@ class TableCapture:
     def comparison(self) -> TableComparison:
         """The comparison of tables under the current publication."""
         return TableComparison(self.publication, self.readers, self._settings, self._context)
+
+    def row_reader(self, table: CapturedTable) -> RowReader:
+        """Return the reader of the columns that a table's records have now."""
+        return RowReader(
+            {
+                column.name: self.readers[column.type_oid, column.modifier].with_traits(
+                    column.traits(self.catalogue.zone)
+                )
+                for column in self.publication.columns(table)
+            }
+        )
 
     def _warn(self, line: str) -> None:
         if line not in self._logged_warnings:

@@ -16,7 +16,6 @@ from rafka.core.config.security.secret import Secret
 
 SESSION = {
     "DateStyle": "ISO",
-    "TimeZone": "UTC",
     "IntervalStyle": "iso_8601",
     "bytea_output": "hex",
     "extra_float_digits": "3",
@@ -30,6 +29,8 @@ SESSION = {
 """The source's session settings. They give values one text form whatever the server's defaults, make a row security
 policy an error instead of hiding rows, and let a snapshot's watermark commit without a standby.
 """
+DEFAULT_ZONE = "SELECT reset_val FROM pg_settings WHERE name = 'TimeZone' AND source <> 'client'"
+"""Finds the time zone in which sessions start. A zone in SESSION would hide it, and the variable PGTZ does."""
 NO_TRANSACTION_LIMIT = (
     "SELECT set_config(name, '0', false) FROM pg_settings WHERE name = 'transaction_timeout'"
 )

@@ -136,6 +136,10 @@ class WalDecoder:
         """Return False if the message has to wait for the next batch."""
         if isinstance(message, WalChange):
             layout = self._layout(message.oid) if message.op in self._ops else None
+            if layout and message.new and layout.learn_labels(message.new):
+                del self._layouts[message.oid]  # so that the record's header has the enum's new order
+                if layout := self._layout(message.oid):
+                    layout.learn_labels(message.new)  # the label may have been renamed since
             return layout is None or self._add_change(layout, message, batch)
         if isinstance(message, WalNote):
             self._handle_logical_message(message, batch)

@@ -18,6 +18,7 @@ from rafka.connect.connectors.postgres.settings import PostgresSourceSettings
 from rafka.connect.connectors.postgres.tables import TableCatalogue
 from rafka.connect.connectors.postgres.values import ColumnReaders, RowReader
 from rafka.connect.connectors.sql.changes import NUMBER, TEXT, TIMES, ChangeRecords, TableRecords
+from rafka.formats.column_traits import labels_among
 from rafka.formats.datatypes import struct_type
 
 SOURCE_TYPE = struct_type(
@@ -54,6 +55,16 @@ class TableLayout:
     key: tuple[int, ...]
     """The indices of the key's columns."""
     has_whole_old_rows: bool
+    labels: dict[int, set[object]]
+    """The values that each enum is known to have, by the index of its column."""
+
+    def learn_labels(self, row: WalTuple) -> bool:
+        """Note the values of a row's enums, and return whether any is new. The log does not report ALTER TYPE."""
+        is_new = False
+        for index, known in self.labels.items():
+            is_new |= row[index] not in known
+            known.add(row[index])
+        return is_new
 
     def updated(self, change: WalChange) -> UpdatedRow:
         """Return an update's new row, with its unchanged large values taken from the old row where possible.
@@ -138,7 +149,8 @@ def layout_of(
     key = _key(relation, candidate_keys)
     if key is None:
         raise keyless_log_error(label, pipeline)
-    traits = {(column.name, column.type_oid): column.traits for column in current.columns} if current else {}
+    described = current.columns if current else []
+    traits = {(column.name, column.type_oid): column.traits(capture.catalogue.zone) for column in described}
     columns = {
         column.name: readers[column.type_oid, column.modifier].with_traits(
             traits.get((column.name, column.type_oid))
@@ -153,7 +165,15 @@ def layout_of(
     reader = RowReader(columns, hidden)
     key_indices = tuple(map(reader.names.index, key))
     records = table_records(capture.catalogue, relation.oid, label, reader, key, settings)
-    return TableLayout(relation, schema, name, label, reader, records, key_indices, has_whole_old_rows)
+    enums = {index: labels_among(column.type.traits or ()) for index, column in enumerate(columns.values())}
+    labels: dict[int, set[object]] = {
+        index: {None, *known}
+        for index, known in enums.items()
+        if known and not columns[reader.names[index]].type.item
+    }
+    return TableLayout(
+        relation, schema, name, label, reader, records, key_indices, has_whole_old_rows, labels
+    )
 
 
 def table_records(

@@ -14,7 +14,6 @@ from rafka.connect.connectors.postgres.reading import (
 )
 from rafka.connect.connectors.postgres.settings import PostgresSourceSettings
 from rafka.connect.connectors.postgres.tables import CapturedTable
-from rafka.connect.connectors.postgres.values import RowReader
 from rafka.connect.connectors.sql.chunks import ChunkBounds
 from rafka.connect.connectors.sql.snapshots import RowChunk
 from rafka.connect.errors import RetriableError
@@ -47,15 +46,7 @@ class PostgresScan:
         table = self._catalogue.describe([captured.oid]).get(captured.oid)
         if table is None or (table.label, table.key) != (label, captured.key):
             raise RetriableError(f"the table {label} has changed during its snapshot")
-        columns = self._capture.publication.columns(table)
-        reader = RowReader(
-            {
-                column.name: self._capture.readers[column.type_oid, column.modifier].with_traits(
-                    column.traits
-                )
-                for column in columns
-            }
-        )
+        reader = self._capture.row_reader(table)
         condition = f"({self._capture.publication.row_filter(table)})"
         if part and int(part) != table.oid:
             ((bounds,),) = self._catalogue.rows("SELECT pg_get_partition_constraintdef(%s::oid)", part)

@@ -26,9 +26,15 @@ from psycopg import sql
 from rafka.connect.connector import SourceConnector
 from rafka.connect.connectors.postgres.capture import TableCapture
 from rafka.connect.connectors.postgres.comparison import SnapshotOrder
-from rafka.connect.connectors.postgres.connection import NO_TRANSACTION_LIMIT, reading_options, sorted_error
+from rafka.connect.connectors.postgres.connection import (
+    DEFAULT_ZONE,
+    NO_TRANSACTION_LIMIT,
+    reading_options,
+    sorted_error,
+)
 from rafka.connect.connectors.postgres.debezium_keys import DebeziumKeys, key_difference
 from rafka.connect.connectors.postgres.decoding import WalDecoder
+from rafka.connect.connectors.postgres.layouts import table_records
 from rafka.connect.connectors.postgres.lock_guard import PostgresLockGuard
 from rafka.connect.connectors.postgres.replication import WalStream, lsn_of, lsn_text
 from rafka.connect.connectors.postgres.server import (
@@ -46,7 +52,7 @@ from rafka.connect.connectors.sql.snapshots import GoneRows
 from rafka.connect.errors import FatalError, RetriableError, rebuild_advice
 from rafka.connect.migrations import DEFAULT_TRUNCATE, default_truncate, postgres_catalogue
 from rafka.connect.positions import CATALOGUE
-from rafka.connect.records import SourceBatch, SourcePositions
+from rafka.connect.records import ConnectRecord, SourceBatch, SourcePositions
 from rafka.core.backoff import Backoff
 
 WAL = "wal"
@@ -97,6 +103,8 @@ class PostgresSource(SourceConnector):
     """The next pause of `_read_log`, which grows from UNSEEN_S while the same wait lasts."""
     _logged_blockers = ""
     """The transactions for which the creation of the slot was last reported to wait."""
+    _declared: Mapping[str, Any] | None = None
+    """The description of the tables at the last `take_blank_rows`."""
 
     def marks_rows(self) -> bool:
         return self.settings.deletes_gone_rows
@@ -109,6 +117,7 @@ class PostgresSource(SourceConnector):
             closing(settings.connect(pipeline, options=reading_options()))
         )
         self._catalogue = TableCatalogue(plain)
+        self._catalogue.zone = "".join(zone for (zone,) in self._catalogue.rows(DEFAULT_ZONE))
         if settings.debezium:
             self._debezium_keys = self._debezium_keys or DebeziumKeys(known.get("tables") or {})
             self._catalogue.key_of = self._debezium_keys.key_of
@@ -117,6 +126,7 @@ class PostgresSource(SourceConnector):
         self._stream = self._connections.enter_context(closing(WalStream(replicating)))
         for connection in (plain, replicating):
             connection.execute(NO_TRANSACTION_LIMIT)
+            connection.execute("SET TimeZone = 'UTC'")
         self._slot = settings.slot_of(pipeline)
         publication = settings.publication or self._slot
         self._capture = TableCapture(self._catalogue, settings, publication, known, self.context)
@@ -189,6 +199,22 @@ class PostgresSource(SourceConnector):
 
     def is_reading_tables(self) -> bool:
         return bool(self._snapshots.due)
+
+    @_sorted_errors()
+    def take_blank_rows(self) -> Sequence[ConnectRecord]:
+        capture = self._capture
+        if self._declared is capture.known or self.settings.debezium or self.settings.format != "rows":
+            return ()
+        earlier = (self._declared or {}).get("tables", {})
+        self._declared = capture.known
+        return [
+            row
+            for label, table in capture.tables.items()
+            if label not in earlier or earlier[label] != capture.known["tables"][label]
+            for row in table_records(
+                self._catalogue, table.oid, label, capture.row_reader(table), table.key, self.settings
+            ).blank_rows()
+        ]
 
     def table_keys(self) -> dict[str, Sequence[str]]:
         topic_of = self.settings.selection.topic_of

@@ -10,7 +10,7 @@ import psycopg
 
 from rafka.connect.connectors.postgres.connection import quoted
 from rafka.connect.connectors.sql.selection import TableSelection
-from rafka.formats.column_traits import Trait
+from rafka.formats.column_traits import Parameter, Trait, labels_trait
 
 RELATIONS = """
 SELECT c.oid, n.nspname, c.relname, c.relkind, c.relispartition,
@@ -39,8 +39,9 @@ FIRST_UNIQUE_INDEX = """
 """The primary key, or else the unique index without expressions that PostgreSQL's JDBC driver lists first."""
 LABELS = """
 ARRAY(SELECT enumlabel FROM pg_type t JOIN pg_enum e ON e.enumtypid IN (t.oid, t.typelem, t.typbasetype)
-      WHERE t.oid = atttypid ORDER BY e.oid)
+      WHERE t.oid = atttypid ORDER BY e.{})
 """
+"""A template for the labels of a column's enum. The placeholder is the column of `pg_enum` that sorts them."""
 COLLATION = """
 (SELECT CASE WHEN collname = 'default' THEN to_jsonb(d) ELSE to_jsonb(o) END
  FROM pg_collation o, pg_database d WHERE o.oid = attcollation AND datname = current_database())
@@ -53,7 +54,8 @@ SELECT c.oid, n.nspname AS schema, c.relname AS name, c.relkind AS kind, c.relpe
        {FIRST_UNIQUE_INDEX} AS first_unique_index,
        (SELECT coalesce(json_agg(json_build_array(attname, attnum, atttypid::int8, atttypmod, attgenerated,
                                                   has_column_privilege(c.oid, attnum, 'SELECT') IS NOT FALSE,
-                                                  xmin::text, atthasmissing, {LABELS}, attnotnull, {COLLATION})
+                                                  xmin::text, atthasmissing, {LABELS.format("oid")}, attnotnull,
+                                                  {COLLATION}, {LABELS.format("enumsortorder")})
                                  ORDER BY attnum), '[]')
         FROM pg_attribute WHERE attrelid = c.oid AND attnum > 0 AND NOT attisdropped) AS columns,
        (SELECT coalesce(json_agg(json_build_array(confrelid::int8, conkey, confkey)), '[]')
@@ -86,11 +88,15 @@ class CatalogueColumn(NamedTuple):
     """If the column's type is an enum, its labels, the oldest first."""
     is_required: bool
     collation: dict[str, Any] | None
+    sorted_labels: list[str]
+    """The `labels` in their declared order."""
 
-    @property
-    def traits(self) -> frozenset[str]:
-        """The traits that the column's type does not imply."""
-        traits = {Trait.REQUIRED: self.is_required, Trait.ENUM: bool(self.labels)}
+    def traits(self, zone: str) -> frozenset[str]:
+        """Return the traits that the column's type does not imply. `zone` is empty if it is unknown."""
+        traits: dict[str, bool] = {Trait.REQUIRED: self.is_required, Trait.ENUM: bool(self.labels)}
+        traits |= dict.fromkeys(labels_trait(self.sorted_labels), True) | {
+            Parameter.ZONE.of(zone): bool(zone)
+        }
         if self.collation:
             entry = {re.sub("^(dat|coll)", "", name): value for name, value in self.collation.items()}
             provider = entry.get("provider") or entry.get("locprovider") or "c"
@@ -100,6 +106,9 @@ class CatalogueColumn(NamedTuple):
             traits[Trait.COLLATED] = provider != "b" and not is_c_library_c
             traits[Trait.ASCII] = provider != "i" and locale in ("C", "POSIX")
             traits[Trait.FOLDED] = not entry.get("isdeterministic", True)
+            # Versions before 17 have other names for the field.
+            icu_locale = locale or entry.get("iculocale") or entry.get("collate") or ""
+            traits[Parameter.ICU.of(icu_locale)] = provider == "i" and not entry.get("icurules")
         return frozenset(trait for trait, applies in traits.items() if applies)
 
 
@@ -227,6 +236,8 @@ class TableCatalogue:
         self.connection = connection
         self.key_of: Callable[[CapturedTable], tuple[str, ...]] = lambda table: table.own_key
         self.version = connection.info.server_version // 10_000
+        self.zone = ""
+        """The time zone in which the database's sessions start, if it is known."""
 
     def rows(self, statement: str, *parameters: object) -> list[Any]:
         return self.connection.execute(statement, parameters or None).fetchall()

@@ -78,6 +78,10 @@ class ChangeRecords(ABC):
     ) -> list[ConnectRecord]:
         """Return the records of a change that keeps the key. Raises RejectedRecord if the format cannot express it."""
 
+    def blank_rows(self) -> list[ConnectRecord]:
+        """Return the record for `SourceConnector.take_blank_rows`, if the records are the rows of a keyed table."""
+        return []
+
     def of_key_change(
         self, before: TableRow, after: TableRow, source: Mapping[str, Any]
     ) -> list[ConnectRecord]:
@@ -147,6 +151,11 @@ class TableRecords(ChangeRecords):
         envelope = {"before": before, "after": after, "source": source, "op": op, **times_of(time.time_ns())}
         tombstone = [self._record(None, row)] if op == "d" and self.key else []
         return [self._record(envelope, row, is_new=op == "c"), *tombstone]
+
+    def blank_rows(self) -> list[ConnectRecord]:
+        # A table without a key may get one before its first row, and then needs a compacted topic.
+        row = dict.fromkeys(self._value_type.by_name)
+        return [self._record(row, row)] if self._form == "rows" and self.key else []
 
     def _record(self, value: object, row: TableRow, *, is_new: bool = False) -> ConnectRecord:
         return ConnectRecord(

@@ -3,11 +3,15 @@
 import re
 from collections.abc import Iterator, Mapping, Sequence
 
-from rafka.formats.column_traits import MYSQL, Trait
+import attrs
+
+from rafka.formats.column_traits import MYSQL, Parameter, Trait
+from rafka.sql.views.binder import SqlBinder
 from rafka.sql.views.dialect.differences import Difference
 from rafka.sql.views.dialect.repairs import nulls_first, wrapped
+from rafka.sql.views.dialect.sort_keys import sort_key_of
 from rafka.sql.views.dialect.values import Derived, DialectFindings, SqlValue
-from rafka.sql.views.nodes import Expression, SortOrder
+from rafka.sql.views.nodes import Constant, Expression, FunctionCall, SortOrder
 
 _UUID = re.compile(r"[0-9a-f]{8}(-[0-9a-f]{4}){3}-[0-9a-f]{12}")
 _WITH_OFFSET = re.compile(r".*\d:\d\d.*(Z|[-+]\d\d(:?\d\d)?| [A-Za-z/_]+)|-?infinity")
@@ -22,14 +26,34 @@ _IGNORED_IN_EQUALITY = (
 def traits_of(values: Sequence[SqlValue]) -> set[str]:
     """Return the traits that any of the values has. A COLLATE overrides the collations of all."""
     traits = {trait for value in values for trait in value.traits}
-    return traits - COLLATION_TRAITS if Derived.OWN_COLLATION in traits else traits
+    if Derived.OWN_COLLATION in traits:
+        return Parameter.ICU.dropped_from(traits - COLLATION_TRAITS)
+    for parameter in (Parameter.ICU, Parameter.LABELS):
+        # Which of several collations counts depends on how each was declared.
+        if (found := parameter.among(traits)) and any(
+            parameter.of(found) not in value.traits and value.literal is None and value.type_name == "VARCHAR"
+            for value in values
+        ):
+            traits = parameter.dropped_from(traits)
+    return traits
 
 
 class ComparisonCheck:
     """Reports the differences of comparisons. `clause` is as in `DialectFindings.report`."""
 
-    def __init__(self, findings: DialectFindings) -> None:
+    def __init__(self, findings: DialectFindings, *, is_continuous: bool) -> None:
         self._findings = findings
+        self._is_continuous = is_continuous
+
+    def sort_key(self, values: Sequence[SqlValue], *, is_order_by: bool = False) -> str | None:
+        """Return the template of a key by which DuckDB sorts some values as the database does, if they need one."""
+        if MYSQL in self._findings.databases and not is_order_by:  # there, it compares an enum's text
+            return None
+        traits = traits_of(values)
+        key = sort_key_of(list(values), traits, is_continuous=self._is_continuous)
+        if key and (labels := Parameter.LABELS.among(traits)):
+            self._findings.enum_orders.add(Parameter.LABELS.of(labels))
+        return key
 
     def group(self, expression: Expression, value: SqlValue, clause: str = "{}") -> None:
         """Check that the values of one expression are equal whenever they are in the database."""
@@ -37,15 +61,38 @@ class ComparisonCheck:
             for difference in _of_equality(traits_of([value])):
                 self._findings.report(difference, expression, clause)
 
-    def sort(self, order: SortOrder, value: SqlValue, expression: Expression) -> None:
-        """Check an item of ORDER BY. `expression` is what the item stands for, if it is a number or ALL."""
+    def sort(
+        self, order: SortOrder, value: SqlValue, expression: Expression, keyed: Expression | None
+    ) -> bool:
+        """Check an item of ORDER BY, and return whether it gets a sort key.
+
+        `expression` is what the item stands for, if it is a number, a name from the select list, or ALL. `keyed`
+        is how a sort key can refer to that, or None if the item cannot have one.
+        """
         is_descending = order.order == "DESCENDING"
         clause = "ORDER BY {} DESC" if is_descending else "ORDER BY {}"
         if not order.null_order.startswith("NULLS") and Trait.REQUIRED not in value.traits:
             nulls = Difference.NULLS_DESCENDING if is_descending else Difference.NULLS_ASCENDING
             self._findings.repair(nulls, order, nulls_first)
-        for difference in _of_order([value], traits_of([value])):
+        if keyed and (key := self.sort_key([value], is_order_by=True)):
+
+            def by_key(sql: SqlBinder, item: SortOrder) -> SortOrder:
+                return attrs.evolve(item, expression=wrapped(key)(sql, self._findings.repaired(keyed)))
+
+            self._findings.rewrite(sort_key_of, order, by_key)
+            return True
+        for difference in () if _is_time_in_digits(value) else _of_order([value], traits_of([value])):
             self._findings.report(difference, expression, clause)
+        return False
+
+    def order(self, expression: Expression, operands: Mapping[Expression, SqlValue]) -> None:
+        """Check `<`, BETWEEN and their like."""
+        values = list(operands.values())
+        if key := self.sort_key(values):
+            for operand in operands:
+                self._findings.rewrite(sort_key_of, operand, wrapped(key))
+            values = [value.with_traits(value.traits - {Trait.ENUM, Trait.COLLATED}) for value in values]
+        self.compare(expression, values, is_order=True)
 
     def equate(self, expression: Expression, operands: Mapping[Expression, SqlValue]) -> None:
         """Check `=`, `<>` or IN. It can ignore what the database does, since its result is none of the operands."""
@@ -111,6 +158,15 @@ def _of_operands(values: Sequence[SqlValue], traits: set[str]) -> Iterator[Diffe
         yield Difference.FLOAT32
     if Derived.ZONED in traits and any(map(is_local_time, values)):
         yield Difference.TIME_ZONE
+
+
+def _is_time_in_digits(value: SqlValue) -> bool:
+    """Return whether a text is a time such as 2026-03. Texts that differ only in digits have one order everywhere."""
+    match value.sample:
+        case FunctionCall(name="strftime", arguments=[_, Constant(text=str(pattern))]):
+            return bool(re.fullmatch(r"(%[YymdjHMSGV]|[^%])*", pattern))
+        case _:
+            return False
 
 
 def is_local_time(value: SqlValue) -> bool:

@@ -115,12 +115,12 @@ class Difference(Enum):
     )
     ENUM_ORDER = (
         _BOTH,
-        "an enum is sorted by its text, and not in its declared order",
+        "an enum is sorted by its text, since its declared order is unknown or cannot be used in this place",
         "compare `list_position(['low', 'high'], x)`, or `x::TEXT COLLATE \"C\"` to keep that",
     )
     COLLATION = (
         _BOTH,
-        "text is sorted by its bytes, so `Z` comes before `a`",
+        "text is sorted by its bytes, so `Z` comes before `a`, unless PostgreSQL sorts it with ICU",
         'name the language, as in `x COLLATE en`, or write `x COLLATE "C"` to keep that',
     )
     LETTER_CASE = (
@@ -185,12 +185,12 @@ class Difference(Enum):
     )
     INTERVAL_FRACTION = (
         _POSTGRES,
-        "an average or a fraction of intervals is rounded otherwise, by up to a second",
-        "compute with the seconds, as in `avg(date_part('epoch', x))`",
+        "a fraction of an interval is rounded otherwise, by up to a second",
+        "compute with the seconds, as in `date_part('epoch', x) / 2`",
     )
     TIME_ZONE = (
         _BOTH,
-        "days and hours are those of UTC, and not of the session's time zone",
+        "days and hours are those of UTC, unless the table's newest record names the database's time zone",
         "name the zone, as in `x AT TIME ZONE 'UTC'` or `x AT TIME ZONE 'Europe/Oslo'`",
     )
     BYTE_LENGTH = (

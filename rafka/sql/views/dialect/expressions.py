@@ -11,7 +11,7 @@ arise in a query.
 import re
 from collections.abc import Iterator, Mapping, Sequence
 
-from rafka.formats.column_traits import MYSQL, POSTGRES, Trait
+from rafka.formats.column_traits import MYSQL, POSTGRES, Parameter, Trait
 from rafka.sql.conversions import SEES_PADDING
 from rafka.sql.declared import scale_of
 from rafka.sql.exact import PLACES_MAX
@@ -21,6 +21,7 @@ from rafka.sql.views.dialect.comparisons import COLLATION_TRAITS, ComparisonChec
 from rafka.sql.views.dialect.differences import NO_DATABASE, Difference
 from rafka.sql.views.dialect.functions import is_uncompared
 from rafka.sql.views.dialect.values import Derived, DialectFindings, SqlValue
+from rafka.sql.views.dialect.zones import CALENDAR, INSTANT, UTC, ZONELESS_PARTS, SessionZone
 from rafka.sql.views.duckdb_tree import duckdb_type_of
 from rafka.sql.views.nodes import (
     Between,
@@ -70,10 +71,6 @@ _LIKE = _names("~~ !~~ ~~* !~~*")
 """DuckDB's names for LIKE, NOT LIKE, ILIKE and NOT ILIKE."""
 _SEARCHES = _names("~~ !~~ like_escape not_like_escape strpos position instr regexp_matches starts_with")
 _CASE_MAPPING = _names("lower upper ~~* !~~*")
-_CALENDAR = _names(
-    "date_part date_trunc age date year quarter month week day dayofmonth dayofweek weekday hour strftime"
-)
-_ZONELESS_PARTS = ("epoch", "second", "millisecond", "microsecond")
 _OTHER_IN_MYSQL = {
     "length": Difference.BYTE_LENGTH,
     **dict.fromkeys(("dayofweek", "weekday", "week"), Difference.WEEK),
@@ -81,7 +78,6 @@ _OTHER_IN_MYSQL = {
     **dict.fromkeys(("stddev", "variance"), Difference.DEVIATION),
     "regexp_replace": Difference.FIRST_MATCH,
 }
-_INSTANT = "TIMESTAMP WITH TIME ZONE"
 _RESPELLED_TYPE = re.compile(r"DOUBLE|FLOAT|INTERVAL|JSON|TIME.* ZONE|.*\]|STRUCT.*")
 """The types whose values DuckDB may turn into another text than the database does."""
 _NUMBER_TRAITS = {Trait.BIGINT, Derived.QUOTIENT, Derived.NUMERIC, Trait.RESPELLED}
@@ -130,15 +126,24 @@ def operands_of(node: Expression) -> list[Expression]:
 class ExpressionCheck:
     """Checks the operations of one query. `text` is the query as the user wrote it.
 
-    With `is_default_collated`, a text that is not computed from a text column is taken to have a collation.
+    With `is_default_collated`, a text that is not computed from a text column is taken to have a collation. `zone`
+    is the time zone of the database's sessions, or None if it is unknown.
     """
 
     def __init__(
-        self, findings: DialectFindings, text: str, *, is_default_collated: bool, is_continuous: bool
+        self,
+        findings: DialectFindings,
+        text: str,
+        zone: str | None,
+        *,
+        is_default_collated: bool,
+        is_continuous: bool,
     ) -> None:
         self._is_continuous = is_continuous
         self._findings = findings
-        self._comparisons = ComparisonCheck(findings)
+        self._comparisons = ComparisonCheck(findings, is_continuous=is_continuous)
+        self._is_in_utc = zone == UTC
+        self.zone = SessionZone(findings, zone) if zone and zone != UTC else None
         self._is_default_collated = is_default_collated
         # DuckDB parses SIMILAR TO as regexp_full_match, and both FLOAT and REAL as one type.
         self._has_similar_to = bool(re.search(r"\bsimilar\s+to\b", text, re.IGNORECASE))
@@ -169,6 +174,43 @@ class ExpressionCheck:
 
     def check(self, node: Expression, result: SqlValue, parts: Mapping[Expression, SqlValue]) -> SqlValue:
         """Report a node's differences, and return its `result` with traits. `parts` has the node's children."""
+        parts = self._with_wide_floats(node, parts)
+        if self.zone is None:
+            return self._check(node, result, parts)
+        if not parts:
+            return self.zone.clock(node, self._check(node, result, parts))
+        value = self._check(node, result, self.zone.localized(node, operation_of(node), parts))
+        # The column `_time` is no value of the database, and stays in UTC.
+        instants = [part for part in parts.values() if part.type_name == INSTANT]
+        is_own_time = instants and Derived.ZONED not in traits_of(instants)
+        return (
+            value.with_traits(value.traits | {Derived.ZONED})
+            if value.type_name == INSTANT and not is_own_time
+            else value
+        )
+
+    def _with_wide_floats(
+        self, node: Expression, parts: Mapping[Expression, SqlValue]
+    ) -> Mapping[Expression, SqlValue]:
+        """Repair the 4-byte floats that the database widens to 8 bytes, as it does beside any other kind of number."""
+        narrow = [part for part, value in parts.items() if Trait.FLOAT32 in value.traits]
+        if not narrow or any(parts[part].type_name != "DOUBLE" for part in narrow):
+            return parts
+        name = operation_of(node)
+        has_two_sides = isinstance(node, BinaryComparison) or name in ("+", "-", "*", "/")
+        is_mixed = (
+            has_two_sides
+            and len(narrow) < len(parts)
+            and all(value.literal is None for value in parts.values())
+        )
+        is_average = name == "avg" and len(parts) == 1
+        if not (is_mixed or is_average):
+            return parts
+        self._findings.rewrite(Difference.FLOAT32, narrow[0], repairs.wrapped("{}::REAL::DOUBLE"))
+        wide = parts[narrow[0]]
+        return {**parts, narrow[0]: wide.with_traits(wide.traits - {Trait.FLOAT32})}
+
+    def _check(self, node: Expression, result: SqlValue, parts: Mapping[Expression, SqlValue]) -> SqlValue:
         operands = list(parts.values())
         match node:
             case Constant():
@@ -184,7 +226,7 @@ class ExpressionCheck:
             case BinaryComparison() | Between():
                 is_order = isinstance(node, Between) or node.operator in ("<", "<=", ">", ">=")
                 if is_order:
-                    self._comparisons.compare(node, operands, is_order=True)
+                    self._comparisons.order(node, parts)
                 else:
                     self._comparisons.equate(node, parts)
                 if is_order or (isinstance(node, BinaryComparison) and "DISTINCT" not in node.operator):
@@ -193,6 +235,8 @@ class ExpressionCheck:
             case FunctionCall() | WindowCall():
                 operands = [parts[argument.expression] for argument in node.written_arguments]
                 self._check_clauses(node, operands, parts)
+                if Difference.DECIMAL_PERCENTILE in self._findings.repairs.get(node, ()):
+                    return result.with_type("DOUBLE")
             case _:
                 pass
         name = operation_of(node)
@@ -203,6 +247,8 @@ class ExpressionCheck:
         if name in ("compare_in", "compare_not_in"):
             self._check_rows(node, operands, is_equality=name == "compare_in")
             self._comparisons.equate(node, parts)
+        elif name in ("min", "max") and len(operands) == 1 and (key := self._comparisons.sort_key(operands)):
+            self._findings.rewrite(name, node, repairs.extreme_by(key))
         elif name == "nullif" or name in _EXTREMES:
             self._comparisons.compare(node, operands, is_order=name in _EXTREMES)
         elif name in _ARG_EXTREMES:
@@ -235,6 +281,10 @@ class ExpressionCheck:
                 return repairs.from_operands(
                     f"exact_divide(date_part('microseconds', {{1}}), {10**places}, {places})"
                 )
+            case Difference.INTERVAL_FRACTION if name == "avg":
+                return repairs.interval_average
+            case Difference.UNCOMPARED if name == "array_length" and _is_first_dimension(operands):
+                return repairs.from_operands("nullif(len({0}), 0)")
             case Difference.NULL_ARGUMENT:
                 return repairs.null_for_null
             case Difference.LIKE_ESCAPE:
@@ -294,11 +344,14 @@ class ExpressionCheck:
             self._findings.rewrite(SortOrder, call, repairs.ordered_by_value)
         for order in orders:
             value = parts[order.expression]
-            if call.name.startswith(("percentile_", "quantile_", "mode")):  # they skip NULLs
+            returns_sorted_value = call.name.startswith(("percentile_", "quantile_", "mode"))
+            if returns_sorted_value:  # they skip NULLs
                 value = value.with_traits(value.traits | {Trait.REQUIRED})
             if call.name.endswith("_cont") and value.is_decimal:
-                self._findings.report(Difference.DECIMAL_PERCENTILE, call)
-            self._comparisons.sort(order, value, order.expression)
+                self._findings.repair(Difference.DECIMAL_PERCENTILE, call, repairs.sorted_as_floats)
+            self._comparisons.sort(
+                order, value, order.expression, None if returns_sorted_value else order.expression
+            )
 
     def _of_call(self, node: Expression, name: str, operands: Sequence[SqlValue]) -> Iterator[Difference]:
         """Yield the differences of a function or an operator, other than those of comparisons and quotients."""
@@ -317,7 +370,7 @@ class ExpressionCheck:
             yield Difference.ROUNDED_FLOAT
         if name in ("date_part", "datepart") and _part_of(operands) in ("second", "millisecond"):
             yield Difference.SECONDS
-        if Derived.ZONED in traits and name in _CALENDAR and _part_of(operands) not in _ZONELESS_PARTS:
+        if Derived.ZONED in traits and name in CALENDAR and _part_of(operands) not in ZONELESS_PARTS:
             yield Difference.TIME_ZONE
         is_written = name != "regexp_matches" or self._calls_regexp_matches
         if isinstance(node, NamedCall) and is_written and is_uncompared(name, self._findings.databases):
@@ -394,7 +447,7 @@ class ExpressionCheck:
             return result.with_type("DECIMAL(38, 6)").with_traits(traits)
         if result.type_name.startswith("VARCHAR"):
             return result.with_traits(traits | self._collation_after(name, operands))
-        if result.type_name == _INSTANT:
+        if result.type_name == INSTANT:
             return result.with_traits(traits | (inherited & {Derived.ZONED}))
         if name in _ROUNDING:  # the result has the places that the query asks for
             inherited -= {Derived.QUOTIENT, Trait.RESPELLED}
@@ -411,8 +464,14 @@ class ExpressionCheck:
     ) -> SqlValue:
         """Return a result that is one of the `sources`, which are converted to a common type."""
         traits = traits_of(sources) - {Trait.REQUIRED, Derived.NATURAL}
+        if MYSQL in self._findings.databases:  # the result is a text there
+            traits = Parameter.LABELS.dropped_from(traits)
         if Derived.ZONED in traits and any(map(is_local_time, sources)):
             self._findings.report(Difference.TIME_ZONE, node)
+        literals = [source.literal for source in sources if source.literal is not None]
+        has_only_literals = all(isinstance(source.sample, Constant) for source in sources)
+        if self._is_default_collated and has_only_literals and not _sort_like_words(literals):
+            traits.add(Trait.COLLATED)
         if any(source.is_float for source in sources):
             traits.discard(Derived.NUMERIC)
         return result.with_traits(traits | own_traits)
@@ -429,7 +488,9 @@ class ExpressionCheck:
         if not texts:
             return {Trait.COLLATED} if self._is_default_collated else set()
         lost = {"strip_accents": Trait.FOLDED, "rtrim": Trait.TRIMMED, "trim": Trait.TRIMMED}.get(name)
-        return (traits_of(texts) & {*COLLATION_TRAITS, Derived.OWN_COLLATION}) - {Trait.CITEXT, lost}
+        traits = traits_of(texts)
+        locale = traits - Parameter.ICU.dropped_from(traits)
+        return (traits & {*COLLATION_TRAITS, *locale, Derived.OWN_COLLATION}) - {Trait.CITEXT, lost}
 
     def _number(
         self, node: Expression, name: str, result: SqlValue, operands: Sequence[SqlValue]
@@ -503,7 +564,7 @@ class ExpressionCheck:
             Difference.TIME_ZONE: (
                 Derived.ZONED in value.traits and result.type_name in ("DATE", "TIME", "TIMESTAMP")
             )
-            or (result.type_name == _INSTANT and is_local_time(value)),
+            or (result.type_name == INSTANT and is_local_time(value) and not self._is_in_utc),
         }
         for difference, applies in differences.items():
             if applies:
@@ -556,6 +617,21 @@ def _is_respelled(value: SqlValue) -> bool:
 def _is_respelled_in_json(value: SqlValue) -> bool:
     """Return whether DuckDB may write other JSON for a value. One without a type may be a whole row."""
     return not value.type_name or bool(re.search(r"\b(TIMESTAMP|INTERVAL|ZONE|BLOB)\b", value.type_name))
+
+
+def _sort_like_words(texts: Sequence[str]) -> bool:
+    """Return whether texts have one order by their bytes, without their case, and without their punctuation too."""
+    lowered = [text.lower() for text in sorted(set(texts))]
+    letters = [re.sub("[^a-z0-9]", "", text) for text in lowered]
+    return all(map(str.isascii, texts)) and all(keys == sorted(set(keys)) for keys in (lowered, letters))
+
+
+def _is_first_dimension(operands: Sequence[SqlValue]) -> bool:
+    match operands:
+        case [array, SqlValue(sample=Constant(text="1"))]:
+            return array.type_name.endswith("[]")
+        case _:
+            return False
 
 
 def _is_nonzero(divisor: Expression) -> bool:

@@ -16,7 +16,7 @@ import attrs
 import duckdb
 
 from rafka.client.views import SourceSchemas, ViewSource
-from rafka.formats.column_traits import Trait, Traits
+from rafka.formats.column_traits import MYSQL, Parameter, Trait, Traits
 from rafka.sql.columns import quoted
 from rafka.sql.views.binder import SqlBinder
 from rafka.sql.views.dialect import repairs
@@ -24,6 +24,7 @@ from rafka.sql.views.dialect.comparisons import ComparisonCheck, traits_of
 from rafka.sql.views.dialect.differences import NO_DATABASE, Difference
 from rafka.sql.views.dialect.expressions import ExpressionCheck, operands_of, operation_of
 from rafka.sql.views.dialect.values import Derived, DialectFindings, SqlValue, typed_null
+from rafka.sql.views.dialect.zones import INSTANT, UTC, known_zone
 from rafka.sql.views.nodes import (
     BaseTable,
     Between,
@@ -98,17 +99,38 @@ class DialectCheck:
         databases = sorted({traits.database for traits in self._traits.values()})
         self.database = databases[0] if databases else None
         self.findings = DialectFindings(sql, databases or [NO_DATABASE])
-        self._comparisons = ComparisonCheck(self.findings)
+        self._comparisons = ComparisonCheck(self.findings, is_continuous=is_continuous)
+        self._zone = self._common_zone()
         is_collated = any(
             Trait.COLLATED in found for traits in self._traits.values() for found in traits.fields.values()
         )
         self._expressions = ExpressionCheck(
-            self.findings, text, is_default_collated=is_collated, is_continuous=is_continuous
+            self.findings, text, self._zone, is_default_collated=is_collated, is_continuous=is_continuous
         )
+
+    def _common_zone(self) -> str | None:
+        """Return the time zone of the databases' sessions, if all captured tables that have instants name the same."""
+        zones = set()
+        for table, known in self._traits.items():
+            zone = Parameter.ZONE.among(trait for found in known.fields.values() for trait in found)
+            if zone or any(
+                kind in (INSTANT, "TIMESTAMPTZ")
+                for name, kind in self._sources[table].columns.items()
+                if name in self._sources[table].fields
+            ):
+                zones.add(known_zone(self._sql, zone))
+        return zones.pop() if len(zones) == 1 else None
 
     def run(self, query: QueryNode) -> list[Traits]:
         """Collect the `findings`, and return the traits of the result's columns."""
-        return [column.value.traits - {Derived.OWN_COLLATION} for column in self._query(query, [])]
+        return [self._stored_traits(column.value) for column in self._query(query, [])]
+
+    def _stored_traits(self, value: SqlValue) -> Traits:
+        is_time = self._zone is not None and value.type_name.startswith(("DATE", "TIMESTAMP"))
+        zone = {Parameter.ZONE.of(self._zone)} if self._zone and is_time else set()
+        if Derived.OWN_COLLATION in value.traits:
+            return frozenset(Parameter.ICU.dropped_from(value.traits - {Derived.OWN_COLLATION}))
+        return value.traits | zone
 
     # ---- queries ---------------------------------------------------------------------------------------
 
@@ -170,6 +192,9 @@ class DialectCheck:
         # A view's rows have no order. So without LIMIT, the order of the groups of DISTINCT ON decides nothing. The
         # two modifiers are then DISTINCT and ORDER BY.
         idle = set(map(self._sql.text, distinct_on)) if len(query.modifiers) == 2 else set()
+        # These queries can be sorted only by their own columns, so a sort key needs a SELECT around them.
+        is_distinct = not distinct_on and any(isinstance(part, DistinctClause) for part in query.modifiers)
+        is_outside = not isinstance(query, Select) or (is_distinct and self._is_continuous)
         for order in clause.orders:
             keys = self._keys(order.expression, result, scope)
             if self._is_continuous:
@@ -179,8 +204,13 @@ class DialectCheck:
                     order.expression.other_fields["collation"]
                 ):
                     self.findings.rewrite(Collate, order.expression, repairs.as_sort_key)
+            # A bare name means an item of the select list, if there is one.
+            name = order.expression.lower_names if isinstance(order.expression, ColumnRef) else None
+            keys = [column for column in result if [column.name] == name][:1] or keys
             for key in keys:
-                self._comparisons.sort(order, key.value, key.expression)
+                keyed = _reference_to(key, result, scope, is_outside=is_outside) if len(keys) == 1 else None
+                if self._comparisons.sort(order, key.value, key.expression, keyed) and is_outside:
+                    self.findings.rewrite(OrderClause, query, repairs.sorted_outside)
 
     def _select(self, select: Select, outer: _Scope) -> tuple[list[_Column], _Scope]:
         """Return a SELECT's result, and the scope of its clauses."""
@@ -271,7 +301,10 @@ class DialectCheck:
             values = [column.value for column in columns]
             samples = dict.fromkeys(self._sql.text(value.as_column().sample) for value in values)
             value = SqlValue(self._sql, self._sql.parse_expression(f"coalesce({', '.join(samples)})"))
-            column = columns[0]._replace(value=value.with_traits(traits_of(values) - {Derived.NATURAL}))
+            traits = traits_of(values) - {Derived.NATURAL}
+            if MYSQL in self.findings.databases:  # enums become texts there
+                traits = Parameter.LABELS.dropped_from(traits)
+            column = columns[0]._replace(value=value.with_traits(traits))
             result.append(
                 column.with_required(is_required=all(Trait.REQUIRED in value.traits for value in values))
             )
@@ -333,8 +366,11 @@ class DialectCheck:
         for name, kind in self._sql.columns_of_text(f"FROM {quoted(table)}").items():
             traits: set[str] = {Trait.REQUIRED}
             if name in source.fields:
-                traits = set(known.fields.get(source.fields[name], ()) if known else ())
-                if known and kind.id == "timestamp with time zone":
+                traits = Parameter.ZONE.dropped_from(
+                    known.fields.get(source.fields[name], ()) if known else ()
+                )
+                traits.discard(Derived.ZONED)
+                if known and kind.id == "timestamp with time zone" and self._zone != UTC:
                     traits.add(Derived.ZONED)
             if conversion := source.conversions.get(name):
                 traits = (traits - {conversion}) | (
@@ -410,7 +446,8 @@ class DialectCheck:
 
     def _column_value(self, reference: ColumnRef, scope: _Scope) -> SqlValue:
         if (found := _find(reference, scope)) is None:
-            return SqlValue(self._sql, reference)
+            value, zone = SqlValue(self._sql, reference), self._expressions.zone
+            return zone.clock(reference, value) if zone else value
         column, fields = found
         if not fields:
             return column.value
@@ -429,6 +466,16 @@ class DialectCheck:
             if array and Trait.REQUIRED not in self._value(array, scope).traits:
                 self.findings.report(Difference.NULL_ARRAY, array)
         return SqlValue(self._sql, typed_null(self._sql, "BOOLEAN"))
+
+
+def _reference_to(key: _Column, result: _Scope, scope: _Scope, *, is_outside: bool) -> Expression | None:
+    """Return how an expression in ORDER BY can refer to a key, in the query itself or in a SELECT around it."""
+    if is_outside:
+        has_own_name = key.name and [column.name for column in result].count(key.name) == 1
+        return ColumnRef(names=[key.name]) if has_own_name else None
+    is_joined = any(column.is_hidden and column.name == key.name for column in scope)
+    # Only the columns of a `*` have a table.
+    return ColumnRef(names=[key.table, key.name]) if key.table and not is_joined else key.expression
 
 
 def _renamed(columns: _Scope, aliases: Sequence[str], table: str) -> list[_Column]:

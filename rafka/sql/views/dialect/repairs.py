@@ -11,7 +11,18 @@ import attrs
 from rafka.sql.columns import literal
 from rafka.sql.exact import named
 from rafka.sql.views.binder import SqlBinder
-from rafka.sql.views.nodes import CallArgument, Cast, Collate, FunctionCall, SortOrder, WindowCall
+from rafka.sql.views.nodes import (
+    CallArgument,
+    Cast,
+    Collate,
+    DistinctClause,
+    Expression,
+    FunctionCall,
+    QueryModifier,
+    QueryNode,
+    SortOrder,
+    WindowCall,
+)
 from rafka.sql.views.syntax import integer_constant
 
 Repair = Callable[[SqlBinder, Any], Any]
@@ -51,6 +62,44 @@ def renamed(function: str, *numbers: int) -> Repair:
         )
 
     return repair
+
+
+def with_value(cast: Cast, value: Expression) -> Cast:
+    """Return the same cast of another value."""
+    return attrs.evolve(cast, value=value)
+
+
+def extreme_by(key: str) -> Repair:
+    """Return the repair of `min` or `max` that compares the values by the template of a sort key."""
+
+    def repair(sql: SqlBinder, call: FunctionCall | WindowCall) -> Any:
+        (value,) = call.written_arguments
+        sort_key = attrs.evolve(value, expression=wrapped(key)(sql, value.expression))
+        return renamed(f"arg_{call.name}")(sql, attrs.evolve(call, written_arguments=[value, sort_key]))
+
+    return repair
+
+
+def interval_average(sql: SqlBinder, call: FunctionCall | WindowCall) -> Any:
+    """Divide the sum of intervals by their count as PostgreSQL does."""
+    total, count = (sql.text(renamed(function)(sql, call)) for function in ("sum", "count"))
+    return sql.parse_expression(f"__interval_quotient({total}, {count})")
+
+
+def sorted_as_floats(sql: SqlBinder, call: FunctionCall) -> FunctionCall:
+    """Have `percentile_cont` interpolate between floats, which are the only numbers that PostgreSQL's takes."""
+    (order,) = call.orders or []
+    floats = wrapped("CAST({} AS DOUBLE)")(sql, order.expression)
+    return attrs.evolve(call, orders=[attrs.evolve(order, expression=floats)])
+
+
+def sorted_outside(sql: SqlBinder, query: QueryNode) -> QueryNode:
+    """Move the ORDER BY and LIMIT of a query to a SELECT around it, which can sort by any expression."""
+    inner: list[QueryModifier] = [
+        modifier for modifier in query.modifiers if isinstance(modifier, DistinctClause)
+    ]
+    select = sql.parse_select(f"SELECT * FROM ({sql.query_text(attrs.evolve(query, modifiers=inner))})")
+    return attrs.evolve(select, modifiers=[modifier for modifier in query.modifiers if modifier not in inner])
 
 
 def nulls_first(_sql: SqlBinder, order: SortOrder) -> SortOrder:

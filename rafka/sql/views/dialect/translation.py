@@ -11,8 +11,6 @@ A continuous query stores its translation as the query that runs, so a later rel
 from collections.abc import Mapping, Sequence
 from typing import NamedTuple
 
-import attrs
-
 from rafka.client.views import SourceSchemas, ViewSource
 from rafka.core.errors import RafkaError
 from rafka.formats.column_traits import TableTraits, Traits
@@ -20,10 +18,8 @@ from rafka.formats.shown_text import printable_lines
 from rafka.sql.statement import SqlStatement
 from rafka.sql.views.binder import SqlBinder
 from rafka.sql.views.dialect.queries import DialectCheck
-from rafka.sql.views.dialect.values import DialectFindings, DialectRefusal
-from rafka.sql.views.duckdb_tree import NO_TABLE, query_from_json
-from rafka.sql.views.nodes import Expression, Select, Star, SyntaxNode, rewritten
-from rafka.sql.views.syntax import output_name
+from rafka.sql.views.dialect.values import DialectRefusal
+from rafka.sql.views.duckdb_tree import query_from_json
 
 
 class TranslatedQuery(NamedTuple):
@@ -34,6 +30,8 @@ class TranslatedQuery(NamedTuple):
     column_traits: list[Traits]
     relies_on_keys: bool
     """Whether the query is valid only as long as its tables keep their keys."""
+    enum_orders: list[str]
+    """The traits with the labels by which the query sorts."""
 
     def result_traits(self, names: Sequence[str]) -> TableTraits | None:
         """Return the traits of the result, whose columns are called `names`."""
@@ -63,34 +61,12 @@ def translate(
     findings = check.findings
     text = None
     if findings.repairs:
-        text = sql.query_text(rewritten(root, SyntaxNode, _Repairer(sql, findings).repaired))
+        text = sql.query_text(findings.repaired(root))
     return TranslatedQuery(
-        text, list(findings.refusals.values()), check.database, traits, check.relies_on_keys
+        text,
+        list(findings.refusals.values()),
+        check.database,
+        traits,
+        check.relies_on_keys,
+        sorted(findings.enum_orders),
     )
-
-
-@attrs.frozen
-class _Repairer:
-    sql: SqlBinder
-    findings: DialectFindings
-
-    def repaired(self, node: SyntaxNode) -> SyntaxNode | None:
-        """Return a node with its repairs, after those of its children, or None if it needs nothing itself."""
-        repairs = self.findings.repairs.get(node, {})
-        if not repairs and not isinstance(node, Select):
-            return None
-        copy = rewritten(node, SyntaxNode, lambda child: None if child is node else self.repaired(child))
-        for repair in repairs.values():
-            copy = repair(self.sql, copy)
-        if isinstance(node, Expression) and isinstance(copy, Expression):
-            return copy.with_alias(node.alias)
-        if isinstance(node, Select) and isinstance(copy, Select):
-            return attrs.evolve(copy, items=list(map(self._named, node.items, copy.items)))
-        return copy
-
-    def _named(self, written: Expression, item: Expression) -> Expression:
-        """Return an item of a select list with the name that DuckDB would give to the `written` one."""
-        if item.alias or isinstance(written, Star) or self.sql.text(item) == self.sql.text(written):
-            return item
-        text = self.sql.query_text(Select(items=[written], table=NO_TABLE)).removeprefix("SELECT ")
-        return item.with_alias(output_name(written) or text)

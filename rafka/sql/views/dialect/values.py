@@ -15,7 +15,9 @@ from rafka.sql.carriers import FLOATING, INTEGERS
 from rafka.sql.views.binder import SqlBinder, first_type
 from rafka.sql.views.dialect.differences import DATABASE_NAMES, Difference
 from rafka.sql.views.dialect.repairs import Repair
-from rafka.sql.views.nodes import Constant, Expression, SortOrder, SyntaxNode
+from rafka.sql.views.duckdb_tree import NO_TABLE
+from rafka.sql.views.nodes import Constant, Expression, NodeT, Select, SortOrder, Star, SyntaxNode, rewritten
+from rafka.sql.views.syntax import output_name
 
 _OPERATOR_WORDS = {" ~~ ": " LIKE ", " !~~ ": " NOT LIKE ", " ~~* ": " ILIKE ", " !~~* ": " NOT ILIKE "}
 
@@ -26,7 +28,7 @@ class Derived(StrEnum):
     UNPADDED = "unpadded"
     """A `char(n)` that has been converted."""
     ZONED = "zoned"
-    """A captured timestamp with a time zone."""
+    """A timestamp with a time zone, which the database may see in another zone than UTC."""
     QUOTIENT = "quotient"
     """A decimal that has its many places from a division, and not from a type that the user has chosen."""
     NUMERIC = "numeric"
@@ -111,6 +113,8 @@ class DialectFindings:
         self.refusals: dict[Difference, DialectRefusal] = {}
         self.repairs: dict[SyntaxNode, dict[object, Repair]] = {}
         """The repairs of each node in their order, by their reason, since a node may be visited twice."""
+        self.enum_orders: set[str] = set()
+        """The traits with the labels by which the repairs sort."""
 
     def report(self, difference: Difference, expression: Expression, clause: str = "{}") -> None:
         """Refuse an expression, if a difference applies. `clause` is a template that puts words around the SQL."""
@@ -129,6 +133,33 @@ class DialectFindings:
 
     def rewrite(self, reason: object, node: SyntaxNode, repair: Repair) -> None:
         self.repairs.setdefault(node, {})[reason] = repair
+
+    def repaired(self, tree: NodeT) -> NodeT:
+        """Return a copy of a tree with all its repairs."""
+        return rewritten(tree, SyntaxNode, self._repaired_node)
+
+    def _repaired_node(self, node: SyntaxNode) -> SyntaxNode | None:
+        """Return a node with its repairs, after those of its children, or None if it needs nothing itself."""
+        repairs = self.repairs.get(node, {})
+        if not repairs and not isinstance(node, Select):
+            return None
+        copy = rewritten(
+            node, SyntaxNode, lambda child: None if child is node else self._repaired_node(child)
+        )
+        if isinstance(node, Select) and isinstance(copy, Select):
+            copy = attrs.evolve(copy, items=list(map(self._named, node.items, copy.items)))
+        for repair in repairs.values():
+            copy = repair(self._sql, copy)
+        if isinstance(node, Expression) and isinstance(copy, Expression):
+            return copy.with_alias(node.alias)
+        return copy
+
+    def _named(self, written: Expression, item: Expression) -> Expression:
+        """Return an item of a select list with the name that DuckDB would give to the `written` one."""
+        if item.alias or isinstance(written, Star) or self._sql.text(item) == self._sql.text(written):
+            return item
+        text = self._sql.query_text(Select(items=[written], table=NO_TABLE)).removeprefix("SELECT ")
+        return item.with_alias(output_name(written) or text)
 
     def _as_written(self, expression: Expression) -> str:
         """Return an expression's SQL without the most confusing habits of DuckDB's printer."""
