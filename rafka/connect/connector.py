@@ -146,6 +146,13 @@ class SourceConnector(ConnectorBase, ABC):
         The worker polls again only after it has committed this batch, which holds back a fast source.
         """
 
+    def take_blank_rows(self) -> Sequence[ConnectRecord]:
+        """Return a record of nulls, with its schemas, for each table that is new or has changed since the last call.
+
+        The worker does not write them. It creates their topics, and declares their columns to `rafka sql`.
+        """
+        return ()
+
     def note_rejection(self, batch: SourceBatch, record: ConnectRecord, reason: str) -> None:
         """Called before the commit for each record that a transform or the topic's format has rejected."""
 

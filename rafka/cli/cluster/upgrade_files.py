@@ -46,11 +46,19 @@ def file_repairs(file: Path, bootstrap: str) -> list[str]:
         os.environ.update(project.environment, RAFKA_BOOTSTRAP=bootstrap)
         check_broker_addresses(project)
         check_project(project, is_local=False)
-        return [
+        repairs = [
             repair
             for pipeline in project.tables.pipelines
             for repair in _pipeline_repairs(pipeline, bootstrap)
         ]
+        if project.tables.views:
+            from rafka.cli.up.views import refused_views  # it needs the extra `sql`
+
+            try:
+                repairs += refused_views(project, bootstrap)
+            except RafkaError as error:  # the file is not at fault
+                repairs.append(f"the views of {file} could not be checked: {error}")
+        return repairs
 
 
 @contextmanager

@@ -25,6 +25,7 @@ from rafka.cli.terminal.progress import ProgressLine
 from rafka.client.batches.reader import ConsumerBatch
 from rafka.client.batches.unstable import UnstableReader
 from rafka.client.cleanup_policies import cleanup_policies
+from rafka.client.declared_tables import declared_tables
 from rafka.client.offsets import EARLIEST, LATEST, READ_COMMITTED, Position, TopicPartition
 from rafka.client.reports import records
 from rafka.core.record.reader import RecordRow
@@ -110,6 +111,13 @@ class SpoolFiller:
         while consumer.poll():
             pass
 
+    def _learn_declared_tables(self) -> None:
+        """Learn the columns of captured tables that have no rows."""
+        if blank := {topic: spool for topic, spool in self._session.spools.items() if spool.is_blank}:
+            declared = perform(self._cluster, declared_tables, list(self._cluster.topics), Compression())
+            for topic in blank.keys() & declared.keys():
+                blank[topic].learn_table(declared[topic])
+
     def _sample_until_bound(self, last: int) -> None:
         """Sample ever more records until every field that the query names is known, if need be all records."""
         longest = max(offsets_at(self._cluster, self._all_places, LATEST).values())
@@ -127,6 +135,7 @@ class SpoolFiller:
         """Read no rows, but enough records to know the columns of a continuous query."""
         self._look_up_policies()
         self._sample(list(self._session.spools), VIEW_SAMPLE_OFFSETS)
+        self._learn_declared_tables()
         self._sample_until_bound(16 * VIEW_SAMPLE_OFFSETS)
         self._session.check_casts()
         self._warn_of_values()
@@ -161,6 +170,7 @@ class SpoolFiller:
         self._session.check_rows()
         if empty := [topic for topic, spool in spools.items() if not spool.rows]:
             self._sample(empty)
+        self._learn_declared_tables()
         if not bounds.is_whole:
             self._sample_until_bound(FIRST_CHECK_ROWS)
         self._warn_of_values()

@@ -1,29 +1,34 @@
 """Checks, creates and replaces a project's materialized views.
 
 A view needs the types of the fields that it reads. A view with `columns` is checked without a cluster, and created at
-once. Any other view waits until its topics have records, which a program of the same project may have to write first.
+once. Any other view waits until its topics have records or a capture's declaration, which a program of the same project
+may have to write first.
 
 A `ViewTable` is a view's table in the project file, and `project.locating(keys)` adds the line of those keys to any
 error. The cluster's *catalog* has the current `definitions`, and the `replacements` that are still being built.
 """
 
 import os
-from collections.abc import Collection, Mapping
+from collections.abc import Collection, Iterator, Mapping
 from datetime import timedelta
 from graphlib import CycleError, TopologicalSorter
+from typing import Literal
 
 import duckdb
 
 from rafka.cli.contents.declarations import warn
 from rafka.cli.network import credentials
 from rafka.cli.network.admin import admin_of
+from rafka.cli.network.pool import ConnectionPool
 from rafka.cli.sql.command import schema_readers
-from rafka.cli.sql.views import execute
+from rafka.cli.sql.views import defined_view, execute, queries_in
 from rafka.cli.up.file import ProjectFile, ViewTable
+from rafka.client.declared_tables import declared_tables
 from rafka.client.offsets import EARLIEST
 from rafka.client.views import ViewDefinition
 from rafka.core.errors import RafkaError
 from rafka.formats.settings.errors import SettingError
+from rafka.net.compression import Compression
 from rafka.sql.session import THREAD_BYTES, TableChoices, UnknownField, sql_session
 from rafka.sql.statement import topic_in
 from rafka.sql.views.catalog import ViewCatalog, ViewStatement
@@ -124,13 +129,38 @@ def _apply_view(
     for topic in topics:
         if topic in contents.replacements or topic in uncreated_views:
             return f"the view {topic}"
-        if not table.columns and topic not in contents.definitions and not _has_records(catalog, topic):
+        if not table.columns and topic not in contents.definitions and not _has_columns(catalog, topic):
             return f"records in the topic {topic}, because it has no `columns`"
-    verb = "create" if current is None else "replace"
-    statement = ViewStatement(verb, name, table.query.strip(), False, table.primary_key, table.format)
-    choices = TableChoices(schema_readers(os.environ.get("RAFKA_REGISTRY"), None, ()), columns=table.columns)
-    execute(statement, bootstrap, choices, "table", _keep_ms(table) or None, will_run=True)
+    statement = _statement("create" if current is None else "replace", name, table)
+    execute(statement, bootstrap, _choices(table), "table", _keep_ms(table) or None, will_run=True)
     return None
+
+
+def refused_views(project: ProjectFile, bootstrap: str) -> Iterator[str]:
+    """Yield why each view could not be created now. Those whose topics are missing or empty cannot be judged."""
+    with admin_of(bootstrap) as admin, ConnectionPool(bootstrap, None) as cluster:
+        catalog = ViewCatalog(admin, bootstrap, security=credentials.current())
+        queries = queries_in(cluster, bootstrap)
+        for name, topics in _sources_by_view(project).items():
+            table = project.tables.views[name]
+            if all(topic in queries or _has_columns(catalog, topic) for topic in topics):
+                try:
+                    statement = _statement("create", name, table)
+                    defined_view(statement, cluster, _choices(table), queries, _keep_ms(table) or None)
+                except RafkaError as error:
+                    fate = (
+                        "keeps running, but could not be created again" if name in queries else "is refused"
+                    )
+                    reasons = "; ".join(str(error).splitlines())
+                    yield f"{project.place('views', name, 'query')}: the view {name} {fate}: {reasons}"
+
+
+def _statement(verb: Literal["create", "replace"], name: str, table: ViewTable) -> ViewStatement:
+    return ViewStatement(verb, name, table.query.strip(), False, table.primary_key, table.format)
+
+
+def _choices(table: ViewTable) -> TableChoices:
+    return TableChoices(schema_readers(os.environ.get("RAFKA_REGISTRY"), None, ()), columns=table.columns)
 
 
 def _keep_ms(table: ViewTable) -> int:
@@ -153,10 +183,16 @@ def _is_as_declared(view: ViewDefinition, table: ViewTable, view_names: Collecti
     return view.is_view and view.written_query == table.query.strip() and view.format == table.format
 
 
-def _has_records(catalog: ViewCatalog, topic: str) -> bool:
+def _has_columns(catalog: ViewCatalog, topic: str) -> bool:
+    """Return whether a topic has records, or a capture has declared its columns."""
+    topics = catalog.admin.list_topics()
     # SQL ignores the case of a table's name.
-    matches = [name for name in catalog.admin.list_topics() if name.lower() == topic.lower()]
+    matches = [name for name in topics if name.lower() == topic.lower()]
     if not (partitions := catalog.partitions(matches)):
         return False
     starts = catalog.admin.list_offsets(dict.fromkeys(partitions, EARLIEST))
-    return any(end > starts[partition].offset for partition, end in catalog.stable_ends(partitions).items())
+    if any(end > starts[partition].offset for partition, end in catalog.stable_ends(partitions).items()):
+        return True
+    return (
+        not catalog.session.perform(declared_tables, list(topics), Compression()).keys().isdisjoint(matches)
+    )

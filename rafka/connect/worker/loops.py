@@ -12,7 +12,7 @@ import json
 import threading
 import time
 from collections.abc import Callable, Mapping, Sequence
-from contextlib import closing
+from contextlib import closing, suppress
 from itertools import groupby
 from operator import attrgetter
 
@@ -42,6 +42,7 @@ from rafka.connect.worker.policy import FailurePolicy, closed_afterwards, connec
 from rafka.connect.worker.ports import SinkInput, SourceOutput, size_of
 from rafka.connect.worker.rebuilds import SourceRebuild
 from rafka.connect.worker.task import WITHHELD, ConnectTask, TaskProgress
+from rafka.formats.table_header import table_header
 
 POLL_S = 0.2
 LAG_EVERY_S = 2.0
@@ -202,6 +203,8 @@ def _run_source_instance(run: TaskRun, output: SourceOutput) -> bool:
         output, is_active=filters_rows and not committed and not rebuild.is_active
     )
     other_writers = OtherWriters(task, run.context.cluster)
+    # Only real rows can show what transforms make of their columns and their topic.
+    declares_tables = not (task.transforms or task.is_linked) and task.writes and not task.writes.registry
 
     def dead_letter(record: ConnectRecord, reason: str | RejectedRecord) -> EncodedRecord:
         if task.dead_letters is None and source.counts_deliveries:
@@ -243,6 +246,15 @@ def _run_source_instance(run: TaskRun, output: SourceOutput) -> bool:
         read = len(batch.records) + len(batch.rejected) + batch.written
         run.count(read, len(records) + batch.written, len(dead_letters))
 
+    def declare_tables() -> None:
+        tables = {}
+        for row in source.take_blank_rows():
+            with suppress(RejectedRecord):
+                encoded = encode(row)
+                if header := table_header(encoded.headers):
+                    tables[encoded.topic] = attrs.evolve(header, key=tuple(row.key))
+        output.declare_tables(tables)
+
     def sweep() -> None:
         generations.sweep(lambda tombstones: run.count(written=tombstones))
 
@@ -254,6 +266,8 @@ def _run_source_instance(run: TaskRun, output: SourceOutput) -> bool:
                 TableTransforms(task).check_tables(source)
         sweep()
         while not run.context.stopping.is_set():
+            if declares_tables:
+                declare_tables()
             if (batch := rebuild.poll(POLL_S)) is None:
                 first_snapshot.is_active &= not run.progress.read  # the source has caught up
                 run.count()

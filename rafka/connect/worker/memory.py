@@ -10,6 +10,7 @@ from rafka.client.offsets import TopicPartition
 from rafka.connect.connector import ConnectorContext
 from rafka.connect.records import EncodedRecord, RecordOrigin, SourcePositions
 from rafka.connect.worker.ports import OffsetLookup
+from rafka.formats.table_header import TableHeader
 
 
 def _no_step(_name: str) -> None:
@@ -35,6 +36,9 @@ class MemoryOutput:
         merged = self.positions | json.loads(json.dumps(dict(positions)))
         self.positions = {stream: position for stream, position in merged.items() if position is not None}
         self.step("between a commit and its acknowledgement")
+
+    def declare_tables(self, tables: Mapping[str, TableHeader]) -> None:
+        del tables
 
     def check_written(self) -> set[str]:
         return set()

@@ -10,6 +10,7 @@ from rafka.client.offsets import TopicPartition
 from rafka.connect.connector import ConnectorContext
 from rafka.connect.positions import SinkOffset
 from rafka.connect.records import EncodedRecord, RecordOrigin, SourcePositions
+from rafka.formats.table_header import TableHeader
 
 OffsetLookup: TypeAlias = Callable[
     [Sequence[TopicPartition]], Mapping[TopicPartition, SinkOffset | int] | None
@@ -35,6 +36,9 @@ class SourceOutput(Protocol):
 
     def commit(self, records: Sequence[EncodedRecord], positions: SourcePositions) -> None:
         """Store records and positions in one transaction."""
+
+    def declare_tables(self, tables: Mapping[str, TableHeader]) -> None:
+        """Create the topics of tables, and store their columns, as far as the cluster allows."""
 
     def check_written(self) -> set[str]:
         """Check now and then that no output is lost, and return the topics that were written before `take_over`."""

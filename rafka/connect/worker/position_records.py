@@ -6,10 +6,12 @@ from typing import Any
 
 from rafka.client.continuity.notes import OffsetNotes
 from rafka.client.continuity.outputs import OutputEnds
+from rafka.client.declared_tables import declaration_key
 from rafka.client.offsets import TopicPartition
 from rafka.connect.errors import FatalError
 from rafka.connect.migrations import full_position
 from rafka.connect.records import EncodedRecord, RecordOrigin, SourcePositions, to_bytes
+from rafka.formats.table_header import TableHeader
 
 OUTPUT_HEADER = "rafka.output"
 """Has the ends of an output topic. Its record has an empty value, which tells it from a position."""
@@ -50,6 +52,11 @@ class PositionRecords:
         notes = OffsetNotes(ends.newest(topic), end_offsets=ends.offsets.to_store(topic))
         headers = ((OUTPUT_HEADER, notes.encode().encode()),)
         return EncodedRecord(self.partition.topic, key, b"", headers, partition=0)
+
+    def encode_table(self, topic: str, header: TableHeader) -> EncodedRecord:
+        """Return the record that declares the columns of a table's topic."""
+        key = declaration_key(self._pipeline, topic)
+        return EncodedRecord(self.partition.topic, key, b"", (header.encode(),), partition=0)
 
     def _record(self, stream: str, position: Any) -> EncodedRecord:
         topic, key = self.partition.topic, to_bytes([self._pipeline, {"stream": stream}])

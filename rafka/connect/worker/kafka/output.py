@@ -1,6 +1,6 @@
 """Where a source task writes. `SourceOutput` (`../ports.py`) describes the public methods."""
 
-from collections.abc import Iterator, Sequence
+from collections.abc import Iterator, Mapping, Sequence
 from contextlib import ExitStack
 
 from rafka.client.continuity.guard import ContinuityGuard
@@ -20,6 +20,7 @@ from rafka.connect.worker.position_records import PositionRecords
 from rafka.connect.worker.rebuilds import is_rebuild_requested
 from rafka.connect.worker.retention import RetentionGuard
 from rafka.connect.worker.task import ConnectTask
+from rafka.formats.table_header import TableHeader
 
 
 class KafkaOutput:
@@ -103,6 +104,14 @@ class KafkaOutput:
             ends = [self._position_records.encode_ends(topic, checks.outputs) for topic in written_topics]
             writer.enqueue([*ends, *self._position_records.encode(positions)])
         checks.note_commit(written_topics if positions else ())
+
+    def declare_tables(self, tables: Mapping[str, TableHeader]) -> None:
+        writer = self._writer
+        if topics := list(filter(writer.create_table_topic, tables)):
+            with writer.producer.transaction():
+                writer.enqueue(
+                    [self._position_records.encode_table(topic, tables[topic]) for topic in topics]
+                )
 
     def _choose_link_cleanup(self, records: Sequence[EncodedRecord]) -> None:
         """Decide at the first record, and again at one without a key, which a compacted topic would refuse."""

@@ -11,7 +11,7 @@ from typing import NamedTuple
 
 from rafka.client.continuity.compaction import expiry_text, look_up_cleanup
 from rafka.client.dead_letters.topics import ensure_lasting_topic
-from rafka.client.errors import ClientError, NotAuthorized
+from rafka.client.errors import BrokerError, ClientError, NotAuthorized
 from rafka.client.offsets import LATEST, TopicPartition
 from rafka.client.producer.batches import BatchDelivery
 from rafka.client.protections import look_up_protections, plain_outputs
@@ -68,6 +68,8 @@ class TaskWriter:
         """The topics that `create_topics` has found or created."""
         self._compacted_topics: set[str] = set()
         """Those of them that hold a table, and so refuse a record without a key."""
+        self._table_topics: set[str] = set()
+        """The topics that `create_table_topic` has found or created."""
         self.has_positions = False
         """Whether the pipeline has run before. The owner of the writer sets it."""
         self.admin = stack.enter_context(cluster.admin())
@@ -114,6 +116,20 @@ class TaskWriter:
                 f"a record has no key, which the compacted topic {topic} needs: give its table a primary key, or run"
                 f" `rafka topic config {topic} --set cleanup.policy=delete --set retention.ms=-1`"
             )
+
+    def create_table_topic(self, topic: str) -> bool:
+        """Create a keyed table's topic before its first record, and return whether that has worked.
+
+        An obstacle must not stop the other tables. `create_topics` reports it if the table ever gets a row.
+        """
+        if topic in self._existing_topics:
+            return True
+        if len(self._table_topics) < TOPICS_MAX:
+            with suppress(FatalError, BrokerError):
+                self._create_topic(topic, has_keys=True)
+                self._existing_topics.remove(topic)  # only topics with records count towards the limit
+                self._table_topics.add(topic)
+        return topic in self._table_topics
 
     def _create_topic(self, topic: str, *, has_keys: bool) -> None:
         task = self._task
