@@ -12,6 +12,7 @@ from typing import Any, Final, Self
 
 from rafka.client.blocking import Admin
 from rafka.client.blocking.registrar import ProgramRegistrar
+from rafka.client.drivers.stop_signals import listening_for_stop
 from rafka.client.drivers.system import ClientEntropy, now
 from rafka.client.reports.lineage.record import ProgramRecord
 from rafka.client.settings import client_options, settings_from
@@ -162,15 +163,15 @@ class Application:
         stopping = until or threading.Event()
         last_logged = ""
 
-        def on_signal(number: int, _frame: object) -> None:
+        def on_signal(number: int) -> None:
             stopping.set()
             if number == signal.SIGINT:  # a second Ctrl-C ends a function that hangs
                 signal.signal(number, signal.SIG_DFL)
 
         with ExitStack() as stack:
             if threading.current_thread() is threading.main_thread():
-                for number in (signal.SIGINT, signal.SIGTERM):
-                    stack.callback(signal.signal, number, signal.signal(number, on_signal))
+                stack.callback(signal.signal, signal.SIGINT, signal.getsignal(signal.SIGINT))
+            stack.enter_context(listening_for_stop(on_signal, tells_application=False))
             stack.enter_context(self)
             if self.url is not None:
                 LOG.info("answering queries at %s", self.url)
