@@ -17,6 +17,7 @@ from typing import Any, Final
 
 from rafka.client.blocking.base import BlockingClient
 from rafka.client.dead_letters.tracebacks import JobException
+from rafka.client.drivers import django_jobs
 from rafka.client.drivers.lifetime import EXIT_FLUSH_S
 from rafka.client.drivers.process_id import process_id
 from rafka.client.drivers.system import ClientEnvironment
@@ -35,6 +36,8 @@ NOT_A_HANDLER: Final = (
     "the handler must be a plain function or an `async def` function: "
     "to give it further arguments, use functools.partial instead of a lambda"
 )
+_CALLERS: Final = (__name__, django_jobs.__name__)
+"""The modules that call a handler. A dead letter's traceback begins below them."""
 _LOG = logging.getLogger("rafka.client")
 
 
@@ -181,7 +184,7 @@ class WorkerRun(BlockingClient[WorkerMachine]):
     async def run_async_job(self, job: ShareRecord) -> None:
         """Await the handler, and acknowledge the job."""
         try:
-            await self._spec.handler(job)
+            await django_jobs.call_in_task(self._spec.handler, job)
         except BaseException as error:
             self._fail(job, error)
             if isinstance(
@@ -208,7 +211,7 @@ class WorkerRun(BlockingClient[WorkerMachine]):
         thread = threading.get_ident()
         self._busy_threads.add(thread)
         try:
-            return self._spec.handler(job)
+            return django_jobs.call_in_thread(self._spec.handler, job)
         finally:
             self._busy_threads.remove(thread)
 
@@ -286,7 +289,7 @@ def _described(error: BaseException) -> JobException:
     with suppress(Exception):
         message = str(error)
     handler_frames = error.__traceback__
-    while handler_frames is not None and handler_frames.tb_frame.f_globals is globals():
+    while handler_frames is not None and handler_frames.tb_frame.f_globals.get("__name__") in _CALLERS:
         handler_frames = handler_frames.tb_next
     lines = traceback.format_exception(kind, error, handler_frames, limit=-FRAMES_MAX)
     return JobException(module + kind.__qualname__, message, "".join(lines))

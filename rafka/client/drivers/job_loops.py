@@ -27,10 +27,15 @@ class JobLoop(Protocol):
 
 def running_loop() -> JobLoop:
     """Return the event loop of the calling task."""
-    with suppress(RuntimeError):
-        if asyncio.current_task() is not None:
-            return _AsyncioLoop()
-    return _TrioLoop()
+    return _AsyncioLoop() if is_asyncio_task() else _TrioLoop()
+
+
+def is_asyncio_task() -> bool:
+    """Return whether the caller is a task of asyncio."""
+    try:
+        return asyncio.current_task() is not None
+    except RuntimeError:
+        return False
 
 
 class _AsyncioLoop:
