@@ -197,9 +197,12 @@ OURS: dict[str, list[Json]] = {
     ],
     "ShareFetchRequest": [
         {"name": "WantsAllCommitted", "type": "bool", "tag": 10_000},
-        {"name": "KeepsFailed", "type": "bool", "tag": 10_001},
+        {"name": "IsWorker", "type": "bool", "tag": 10_001},
     ],
-    "ShareFetchResponse": [{"name": "KeptFromDelivery", "type": "int32", "tag": 10_000}],
+    "ShareFetchResponse": [
+        {"name": "KeptFromDelivery", "type": "int32", "tag": 10_000},
+        {"name": "TakesReturns", "type": "bool", "tag": 10_001},
+    ],
     "ShareFetchResponse.PartitionData": [
         {"name": "DeletedStart", "type": "int64", "tag": 10_000},
         {"name": "DeletedEnd", "type": "int64", "tag": 10_001},

@@ -2,7 +2,8 @@
 
 A fetched record is locked for this member, and the lock's time runs from the fetch. So the machine does not prefetch:
 it fetches only after a poll has found the buffer empty. With a record limit it also fetches from one broker at a time:
-a record that nobody polls has still used up a delivery, and is dropped after a few.
+a record that nobody polls has still used up a delivery, and is dropped after a few. A worker can return
+such a record to a Rafka broker, so it waits at all brokers at once while none has any.
 Source: KIP-932.
 """
 
@@ -32,7 +33,7 @@ NOT_LOCKED = "its lock has expired, the connection was lost, or it was acknowled
 class ShareConsumerMachine(ClientMachine):
     """A share consumer as a state machine without I/O."""
 
-    _keeps_failed = False
+    _is_worker = False
 
     def __init__(
         self, settings: ClientSettings, sharing: ShareConsumerSettings, entropy: Entropy, codecs: Codecs
@@ -130,7 +131,7 @@ class ShareConsumerMachine(ClientMachine):
         while records and (records[0].is_lost(now) or records[0].record.topic not in self._topics):
             locked = records.popleft()
             if not locked.is_lost(now):
-                locked.session.acknowledge(locked, AcknowledgeKind.RELEASE)
+                locked.session.acknowledge(locked, locked.session.unstarted_kind)
         return bool(records)
 
     def _note_poll(self, now: Now) -> None:
@@ -344,7 +345,7 @@ class ShareConsumerMachine(ClientMachine):
                     self.sharing,
                     self._codecs,
                     self._inbox,
-                    self._keeps_failed,
+                    self._is_worker,
                 )
         if len(by_node) > 1 and self.sharing.share_acquire_mode == "record_limit":
             self._fetch_in_turn(by_node, now)
@@ -359,9 +360,16 @@ class ShareConsumerMachine(ClientMachine):
             for session in self._sessions.values()
             if session.node in by_node and session.is_available(now)
         ]
+        were_all_empty = all(session.is_dry for session in ready)
+        if were_all_empty and all(session.takes_returns for session in ready):
+            for session in ready:
+                if not session.is_busy:
+                    session.fetch(by_node[session.node], self._demand, self.sharing.fetch_max_wait_ms, now)
+                    session.is_watching = session.is_fetching
+            return
+        ready = [session for session in ready if not session.is_watching]
         if ready and not ready[0].is_busy and not any(session.is_fetching for session in ready):
             node = ready[0].node
-            were_all_empty = all(session.is_dry for session in ready)
             wait_ms = self.sharing.fetch_max_wait_ms // len(ready) if were_all_empty else 0
             self._sessions[node] = self._sessions.pop(node)  # to the end of the line
             self._sessions[node].fetch(by_node[node], self._demand, wait_ms, now)

@@ -13,6 +13,8 @@ class AcknowledgeKind(IntEnum):
     RELEASE = 2
     REJECT = 3
     RENEW = 4
+    RETURN = 100
+    """Rafka's own type, for a job that a worker has not started. The delivery does not count."""
 
 
 @value

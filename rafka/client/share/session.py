@@ -100,11 +100,11 @@ class ShareInbox:
     """Called with each record whose acceptance has failed."""
 
     def fail(self, result: Pending[None], record: ShareRecord, kind: AcknowledgeKind, why: object) -> None:
-        """Fail an acknowledgement. The caller of a renewal waits for it, so no commit reports that again."""
+        """Fail an acknowledgement. No commit reports a renewal, whose caller waits for it, or a return."""
         location = f"{record.topic}-{record.partition} at {record.offset}"
         failure = CommitFailed(f"cannot {kind.name.lower()} {location}, which may be delivered again: {why}")
         self.out.fail(result, failure)
-        if kind is not AcknowledgeKind.RENEW:
+        if kind not in (AcknowledgeKind.RENEW, AcknowledgeKind.RETURN):
             self.failure = self.failure or failure
         if kind is AcknowledgeKind.ACCEPT and self.on_unaccepted is not None:
             self.on_unaccepted(record)
@@ -120,10 +120,12 @@ class ShareSessionClient:
     sharing: ShareConsumerSettings
     codecs: Codecs
     inbox: ShareInbox
-    keeps_failed: bool
-    """Whether the broker is asked not to discard failed records while the group has no dead-letter topic."""
+    is_worker: bool
+    """If so, a Rafka broker discards no failed records while the group has no dead-letter topic."""
     kept_from_delivery: int = 0
-    """The group's delivery limit, if the broker does so. Otherwise 0."""
+    """The group's delivery limit, if the broker keeps failed records in that way. Otherwise 0."""
+    takes_returns: bool = False
+    """Whether the broker knows the acknowledgement RETURN."""
     incarnation: int = 0
     """The number of sessions with this broker that have ended. The locks of an earlier session are lost."""
     retry_at: MonoNs = MonoNs(0)
@@ -131,6 +133,8 @@ class ShareSessionClient:
     is_busy: bool = False
     """Whether a request is in flight."""
     is_fetching: bool = False
+    is_watching: bool = False
+    """Whether the fetch in flight waits for records together with those from the other brokers."""
     is_dry: bool = False
     """Whether its last fetch brought no records."""
     overdue_at: MonoNs = MonoNs(0)
@@ -147,6 +151,11 @@ class ShareSessionClient:
     def is_closed(self) -> bool:
         """Whether the broker has no session that is known here."""
         return self._epoch == OPEN and not self.is_busy
+
+    @property
+    def unstarted_kind(self) -> AcknowledgeKind:
+        """The acknowledgement for a record that the application has not seen."""
+        return AcknowledgeKind.RETURN if self.takes_returns else AcknowledgeKind.RELEASE
 
     def last_result(self) -> Pending[None] | None:
         """Return the result of the newest unanswered acknowledgement. All others are done before it."""
@@ -204,7 +213,7 @@ class ShareSessionClient:
             batch_size=count,
             share_acquire_mode=ACQUIRE_MODES.index(self.sharing.share_acquire_mode),
             wants_all_committed=self._epoch == OPEN,
-            keeps_failed=self._epoch == OPEN and self.keeps_failed,
+            is_worker=self._epoch == OPEN and self.is_worker,
             topics=[
                 FetchTopic(
                     topic_id=key, partitions=[_fetch_partition(n, batches.get((key, n), ())) for n in indexes]
@@ -249,7 +258,7 @@ class ShareSessionClient:
 
     def answered(self, call: InFlightRequest, now: Now) -> None:
         """Handle a response, or its loss."""
-        self.is_busy = self.is_fetching = False
+        self.is_busy = self.is_fetching = self.is_watching = False
         answer = call.answer
         if self._epoch == CLOSE:
             self.end("the session was closed")
@@ -310,7 +319,7 @@ class ShareSessionClient:
             )
 
     def _fetched(self, answer: ShareFetchResponse, expires: MonoNs, now: Now) -> None:
-        self.kept_from_delivery = answer.kept_from_delivery
+        self.kept_from_delivery, self.takes_returns = answer.kept_from_delivery, answer.takes_returns
         errors: list[ClientError] = []
         for topic in answer.responses:
             for data in topic.partitions:

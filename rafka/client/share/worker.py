@@ -4,7 +4,7 @@ A *job* is a record for the handler. The caller runs the handlers, in threads or
 
     fetched ──start_job──▶ running ──finish_job──▶ accepted
        │                      └─────fail_job────▶ reported ──▶ released or rejected
-       └──stop──▶ released
+       └──stop──▶ returned
 
 The worker holds at most `concurrency + prefetch` jobs. A fetch carries the acknowledgements of the finished jobs, and a
 broker stores those before it locks further records. So a crash repeats at most that many jobs from each broker.
@@ -82,7 +82,7 @@ class WorkerMachine(ShareConsumerMachine):
     It calls `on_startable`, which must not block, whenever `start_job` has a job to give.
     """
 
-    _keeps_failed = True
+    _is_worker = True
 
     def __init__(
         self,
@@ -164,7 +164,7 @@ class WorkerMachine(ShareConsumerMachine):
         self._needs_tick = True
 
     def stop(self, now: Now) -> None:
-        """Start no further job, release those that were fetched ahead, and leave the group."""
+        """Start no further job, return those that were fetched ahead, and leave the group."""
         if self.phase is WorkerPhase.STOPPING or self.is_closed or self._closing is not None:
             return
         self.phase = WorkerPhase.STOPPING
@@ -172,8 +172,8 @@ class WorkerMachine(ShareConsumerMachine):
             self.scripts.stop(self._preparation, Closed("the worker has stopped"))
         while self._fetched:
             if self._still_holds(locked := self._fetched.popleft(), now):
-                self._acknowledge(locked.record, AcknowledgeKind.RELEASE, now)
-        self.subscribe([], now)  # this also releases the records of a fetch that is still in flight
+                self._acknowledge(locked.record, locked.session.unstarted_kind, now)
+        self.subscribe([], now)  # this also returns the records of a fetch that is still in flight
 
     def take_warnings(self) -> list[str]:
         """Return what has to be logged since the last call."""
@@ -192,6 +192,11 @@ class WorkerMachine(ShareConsumerMachine):
         """Close at once."""
         super().abandon()
         self.out.settle(self.drained, None)
+
+    @property
+    def _room(self) -> int:
+        """The number of further jobs that the worker may hold."""
+        return self.working.concurrency + self.working.prefetch - self.running - len(self._fetched)
 
     @property
     def _is_hungry(self) -> bool:
@@ -249,9 +254,8 @@ class WorkerMachine(ShareConsumerMachine):
                     self.cluster.topology, self.sharing.group_id, self.working.topics, self._codecs, now.wall
                 )
                 self.scripts.run(trim, now, "deleting finished jobs", TRIM_MS)
-            room = self.working.concurrency + self.working.prefetch - self.running - len(self._fetched)
-            if room > 0 and self._is_hungry:
-                self._demand = min(room, self.sharing.max_poll_records)
+            if self._room > 0 and self._is_hungry:
+                self._demand = min(self._room, self.sharing.max_poll_records)
                 self._fetch(now)
         for session in self._sessions.values():
             session.send_acknowledgements(now)
@@ -313,7 +317,11 @@ class WorkerMachine(ShareConsumerMachine):
             self._given[key] = locked
             if key in self._unaccepted and self._unaccepted.pop(key) == _digest(locked.record):
                 self._acknowledge(locked.record, AcknowledgeKind.ACCEPT, now)
-            elif _job_id(locked.record) not in self._started:
+            elif _job_id(locked.record) in self._started:
+                continue
+            elif self._room <= 0 and locked.session.takes_returns:  # another broker's job has come first
+                self._acknowledge(locked.record, AcknowledgeKind.RETURN, now)
+            else:
                 self._fetched.append(locked)
         self._gather_until = MonoNs(now.mono + GATHER_MS * MS)
         self._offer_jobs()

@@ -107,7 +107,7 @@ class ShareFetchRequest(Message):
         "topics",
         "forgotten_topics_data",
         "wants_all_committed",
-        "keeps_failed",
+        "is_worker",
     )
     API_KEY: ClassVar[int] = 78
     VERSIONS = range(1, 3)
@@ -126,7 +126,7 @@ class ShareFetchRequest(Message):
         ("topics", "[]struct", FetchTopic, "0+", "", "", (), False),
         ("forgotten_topics_data", "[]struct", ForgottenTopic, "0+", "", "", (), False),
         ("wants_all_committed", "bool", None, "0+", "", "10000:0+", False, False),
-        ("keeps_failed", "bool", None, "0+", "", "10001:0+", False, False),
+        ("is_worker", "bool", None, "0+", "", "10001:0+", False, False),
     )
 
     def __init__(
@@ -145,7 +145,7 @@ class ShareFetchRequest(Message):
         topics: list[FetchTopic] | None = None,
         forgotten_topics_data: list[ForgottenTopic] | None = None,
         wants_all_committed: bool = False,
-        keeps_failed: bool = False,
+        is_worker: bool = False,
     ) -> None:
         self.group_id: str | None = group_id
         self.member_id: str | None = member_id
@@ -162,4 +162,4 @@ class ShareFetchRequest(Message):
             [] if forgotten_topics_data is None else forgotten_topics_data
         )
         self.wants_all_committed: bool = wants_all_committed
-        self.keeps_failed: bool = keeps_failed
+        self.is_worker: bool = is_worker

@@ -160,6 +160,7 @@ class ShareFetchResponse(Message):
         "responses",
         "node_endpoints",
         "kept_from_delivery",
+        "takes_returns",
     )
     API_KEY: ClassVar[int] = 78
     VERSIONS = range(1, 3)
@@ -172,6 +173,7 @@ class ShareFetchResponse(Message):
         ("responses", "[]struct", ShareFetchableTopicResponse, "0+", "", "", (), False),
         ("node_endpoints", "[]struct", NodeEndpoint, "0+", "", "", (), False),
         ("kept_from_delivery", "int32", None, "0+", "", "10000:0+", 0, False),
+        ("takes_returns", "bool", None, "0+", "", "10001:0+", False, False),
     )
 
     def __init__(
@@ -184,6 +186,7 @@ class ShareFetchResponse(Message):
         responses: list[ShareFetchableTopicResponse] | None = None,
         node_endpoints: list[NodeEndpoint] | None = None,
         kept_from_delivery: int = 0,
+        takes_returns: bool = False,
     ) -> None:
         self.throttle_time_ms: int = throttle_time_ms
         self.error_code: int = error_code
@@ -192,3 +195,4 @@ class ShareFetchResponse(Message):
         self.responses: list[ShareFetchableTopicResponse] = [] if responses is None else responses
         self.node_endpoints: list[NodeEndpoint] = [] if node_endpoints is None else node_endpoints
         self.kept_from_delivery: int = kept_from_delivery
+        self.takes_returns: bool = takes_returns

@@ -10,6 +10,10 @@ ACCEPT: Final = 1
 RELEASE: Final = 2
 REJECT: Final = 3
 RENEW: Final = 4
+RETURN: Final = 100
+"""A worker gives back a job that it has not started, so the delivery does not count. Kafka lacks this type."""
+
+_ALWAYS_ALLOWED: Final = frozenset([GAP, ACCEPT, RELEASE, REJECT])
 
 
 class AcknowledgedRange(NamedTuple):
@@ -18,7 +22,7 @@ class AcknowledgedRange(NamedTuple):
     first_offset: int
     last_offset: int
     kind: int
-    """GAP, ACCEPT, RELEASE, REJECT or RENEW."""
+    """One of the types above."""
 
 
 class AnyAcknowledgementBatch(Protocol):
@@ -30,16 +34,17 @@ class AnyAcknowledgementBatch(Protocol):
 
 
 def acknowledged_ranges(
-    batches: Iterable[AnyAcknowledgementBatch], *, may_renew: bool
+    batches: Iterable[AnyAcknowledgementBatch], *, may_renew: bool, is_worker: bool = False
 ) -> list[AcknowledgedRange] | None:
     """Return one partition's acknowledgements as ascending, disjoint ranges; None if they are malformed."""
+    allowed = _ALWAYS_ALLOWED.union([RENEW] if may_renew else [], [RETURN] if is_worker else [])
     ranges: list[AcknowledgedRange] = []
     for batch in batches:
         first, last, kinds = batch.first_offset, batch.last_offset, batch.acknowledge_types
         previous = ranges[-1].last_offset if ranges else -1
         if not previous < first <= last or len(kinds) not in (1, last - first + 1):
             return None
-        if min(kinds) < GAP or max(kinds) > (RENEW if may_renew else REJECT):
+        if not allowed.issuperset(kinds):
             return None
         if len(kinds) == 1:
             ranges.append(AcknowledgedRange(first, last, kinds[0]))

@@ -7,7 +7,7 @@
 A change takes effect at once, raises `version`, and is never rolled back. The caller sends `pending_write` to the
 share coordinator until that succeeds, or discards the share partition. A record is neither delivered again nor sent
 to the dead-letter queue before its last change is stored, so the next leader continues from the same delivery
-count. Acquisitions are not stored.
+count. Acquisitions are not stored, so a worker can *return* one without a write.
 
 With a retry backoff, a released record *waits* before it can be acquired again. The wait is not stored: to the share
 coordinator the record is simply available, and a new leader begins the pause again. A waiting record holds the start
@@ -32,7 +32,7 @@ from rafka.core.history.kinds import HistoryKind
 from rafka.core.history.store import DeliveryChange
 from rafka.core.log.log import ScannedBatch
 from rafka.core.shape import mutable, value
-from rafka.core.share.acknowledgements import ACCEPT, REJECT, RELEASE, RENEW, AcknowledgedRange
+from rafka.core.share.acknowledgements import ACCEPT, REJECT, RELEASE, RENEW, RETURN, AcknowledgedRange
 from rafka.core.share.in_flight import InFlightRange, InFlightRanges
 from rafka.core.share.state import (
     ACKNOWLEDGED,
@@ -272,6 +272,8 @@ class SharePartition:
                     self._lock(span, now)
                 elif kind == RELEASE:
                     self._release(span, HistoryKind.RELEASED, now)
+                elif kind == RETURN:
+                    self._take_back(span)
                 elif kind == REJECT:
                     span.is_rejected = True
                     self._note(span, HistoryKind.REJECTED)
@@ -333,6 +335,13 @@ class SharePartition:
             self._change(span, AVAILABLE)
             span.released_at = now
             self._update_pause(span, now)
+
+    def _take_back(self, span: InFlightRange) -> None:
+        """Undo an acquisition."""
+        self._note(span, HistoryKind.RELEASED)
+        self.in_flight.set_state(span, AVAILABLE)
+        span.member_id = ""
+        span.delivery_count -= 1
 
     def _give_up(self, span: InFlightRange) -> None:
         self._change(span, ARCHIVING if self.rules.has_dead_letter_queue else ARCHIVED)

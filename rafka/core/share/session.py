@@ -26,8 +26,8 @@ class ShareSession:
     conn: ConnId
     wants_all_committed: bool = False
     """Whether the member asks for `earliest` and `read_committed`, where the group has no settings of its own."""
-    keeps_failed: bool = False
-    """Whether the member asks that its records are not discarded for lack of a dead-letter topic."""
+    is_worker: bool = False
+    """Whether the member is Rafka's `Worker`. It may return records, and loses none for lack of a dead-letter topic."""
     epoch: int = 1
     """The epoch that the member's next request must have."""
     first_partition: int = -1

@@ -16,7 +16,7 @@ from rafka.core.types import Buffer, Piece
 if TYPE_CHECKING:
     from rafka.core.api.share_fetch_response import ShareFetchResponse
 
-_KEPT_FROM_DELIVERY_TAG = 10_000
+_KEPT_FROM_DELIVERY_TAG, _TAKES_RETURNS_TAG = 10_000, 10_001
 _DELETED_START_TAG, _DELETED_END_TAG = 10_000, 10_001
 
 
@@ -48,10 +48,13 @@ def encode_response(version: int, response: "ShareFetchResponse") -> list[Piece]
                 _put_deleted(out, partition.deleted_start, partition.deleted_end)
         out.append(0)
     _put_last_array(out, version, response.node_endpoints)
+    out[-1] = bool(response.kept_from_delivery) + response.takes_returns  # the number of tagged fields
     if response.kept_from_delivery:
-        out[-1] = 1  # the number of tagged fields
         put_uvarint(out, _KEPT_FROM_DELIVERY_TAG)
         out += pack(">Bi", 4, response.kept_from_delivery)
+    if response.takes_returns:
+        put_uvarint(out, _TAKES_RETURNS_TAG)
+        out += pack(">B?", 1, response.takes_returns)
     return [*pieces, out]
 
 

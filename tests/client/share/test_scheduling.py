@@ -63,3 +63,38 @@ def test_jobs_that_wait_for_a_retry_hold_up_no_other():
     queue.send(*["failing 0"] * 150, "healthy 0")
     queue.run_until(lambda: queue.done)
     assert queue.deliveries("failing") == [1] * 150
+
+
+@pytest.mark.parametrize("brokers", [1, 3])
+def test_no_job_waits_while_a_worker_is_idle(brokers):
+    queue = QueueWithWorkers(brokers, topics=("jobs", "others"), num_partitions=3)
+    queue.add_workers(3)
+    queue.world.pass_time(11_000)  # for the final assignment
+    queue.send("export 600000")
+    queue.send("report 600000", topic="others", partition=1)
+    for topic in queue.topics:
+        for partition in range(3):
+            queue.send(f"{topic}-{partition} 0", topic=topic, partition=partition)
+            queue.world.pass_time(100)  # much shorter than a fetch waits
+            assert queue.done[-1:] == [f"{topic}-{partition}"]
+
+
+def test_a_worker_returns_the_jobs_that_other_brokers_send_it_while_it_is_busy():
+    queue = QueueWithWorkers(3)
+    queue.add_workers()
+    queue.send("export 600000")
+    queue.send("second 0", partition=1)
+    queue.send("third 0", partition=2)
+    queue.add_workers()
+    assert (queue.deliveries("second"), queue.deliveries("third")) == ([1], [1])
+
+
+def test_a_stop_uses_up_no_delivery_of_the_jobs_that_were_fetched_ahead():
+    queue = QueueWithWorkers()
+    (worker,) = queue.add_workers(prefetch=2)
+    queue.send("export 600000", "ahead 0")
+    queue.run_until(lambda: queue.starts)
+    worker.machine.stop(worker.now)
+    queue.add_workers()
+    queue.run_until(lambda: queue.done)
+    assert queue.deliveries("ahead") == [1]

@@ -191,7 +191,7 @@ class ShareFetchHandler:
             return ShareError(ErrorCode.INVALID_REQUEST, reason)
         if isinstance(request, ShareFetchRequest) and request.share_session_epoch == OPENING_EPOCH:
             opened = ShareSession(
-                group_id, member_id, event.conn, request.wants_all_committed, request.keeps_failed
+                group_id, member_id, event.conn, request.wants_all_committed, request.is_worker
             )
             session = sessions.open(opened, group_config(image, group_id).share_max_share_sessions)
         else:
@@ -257,7 +257,7 @@ class ShareFetchHandler:
         denied = self._denied(delayed, acknowledged, now)
         for key, batches in acknowledged.items():
             outcome = delayed.outcomes[key] = ShareOutcome()
-            ranges = acknowledged_ranges(batches, may_renew=request.is_renew_ack)
+            ranges = acknowledged_ranges(batches, may_renew=request.is_renew_ack, is_worker=session.is_worker)
             leader = denied.get(key[0]) or self.manager.find(session.group_id, key)
             if ranges is None:
                 outcome.acknowledged = ShareError(
@@ -314,8 +314,8 @@ class ShareFetchHandler:
         for key in sizes:
             if budget.records <= 0:
                 break
-            # Only a `Worker` sets `keeps_failed`. Other clients get Kafka's answer.
-            if delayed.session.keeps_failed and (deleted := sources[key].deleted_offsets()):
+            # Other clients get Kafka's answer.
+            if delayed.session.is_worker and (deleted := sources[key].deleted_offsets()):
                 delayed.outcomes.setdefault(key, ShareOutcome()).add_deleted(deleted)
             if (acquisition := sources[key].acquire(budget, now)).ranges:
                 delayed.outcomes.setdefault(key, ShareOutcome()).acquisition = acquisition
@@ -323,7 +323,7 @@ class ShareFetchHandler:
         return None if has_acquired or must_respond else until
 
     def _keeps_failed(self, session: ShareSession) -> bool:
-        return session.keeps_failed and discards_unasked(self.context.image, session.group_id)
+        return session.is_worker and discards_unasked(self.context.image, session.group_id)
 
     def _response_bytes_max(self, fetch: ShareFetchRequest, leaders: Iterable[SharePartitionLeader]) -> int:
         """Return a response's size limit, which is lower if records must be decrypted in memory, or memory is short."""
@@ -433,8 +433,10 @@ class ShareFetchHandler:
         )
         config = group_config(self.context.image, session.group_id)
         response = build(outcomes, self.manager.hints, config.share_record_lock_duration_ms)
-        if isinstance(response, ShareFetchResponse) and self._keeps_failed(session):
-            response.kept_from_delivery = config.share_delivery_count_limit
+        if isinstance(response, ShareFetchResponse) and session.is_worker:
+            response.takes_returns = True
+            if self._keeps_failed(session):
+                response.kept_from_delivery = config.share_delivery_count_limit
         reply = Reply(event.conn, event.correlation, response)
         if reads := _prepare_slices(reply.body, delayed):
             self._loaded.send(reply, reads, is_native=delayed.is_native)

@@ -19,7 +19,7 @@ from rafka.core.coordinator.share.messages import DELETE_STATE, INITIALIZE_STATE
 from rafka.core.errors import ErrorCode
 from rafka.core.metadata.topics.names import SHARE_GROUP_STATE
 from rafka.core.recording.frozen import freeze, thaw
-from rafka.core.share.acknowledgements import ACCEPT, REJECT, RELEASE, RENEW
+from rafka.core.share.acknowledgements import ACCEPT, REJECT, RELEASE, RENEW, RETURN
 from tests.core.node.share.share_queue import Queue
 from tests.core.node.share.sharing import Worker, deliveries
 
@@ -295,3 +295,24 @@ def test_members_and_sessions_are_limited():
     a.close()
     assert a.fetch(share_session_epoch=1) == ErrorCode.SHARE_SESSION_NOT_FOUND
     assert a.fetch(group_id="unknown") == ErrorCode.UNKNOWN_TOPIC_OR_PARTITION
+
+
+def test_only_a_worker_is_assigned_the_partitions_of_the_other_members():
+    queue = Queue(partitions=2)
+    consumer, worker = queue.join("consumer"), queue.join("worker")
+    for _ in range(2):
+        queue.wait(5000)
+        consumer.heartbeat()
+        worker.heartbeat(is_waiting=True)
+    assert (len(consumer.assigned), worker.assigned) == (1, [0, 1])
+
+
+def test_only_a_worker_may_return_a_record():
+    queue = Queue(2)
+    consumer, worker = queue.join("consumer"), queue.join("worker")
+    assert consumer.fetch(max_records=1, share_acquire_mode=1) == {0: 1}
+    assert consumer.acknowledge((0, 0, RETURN)) == ErrorCode.INVALID_REQUEST
+    assert worker.fetch(is_worker=True) == {1: 1}
+    assert worker.acknowledge((0, 0, RETURN)) == ErrorCode.INVALID_RECORD_STATE
+    assert worker.acknowledge((1, 1, RETURN)) == 0
+    assert consumer.fetch() == {1: 1}

@@ -11,7 +11,8 @@ from rafka.net.kafka.share_fetch import encode_response
 @pytest.mark.parametrize(
     ("kept_from_delivery", "deleted"), [(0, range(0)), (12, range(13)), (0, range(14, 15))]
 )
-def test_every_field_is_encoded(version, kept_from_delivery, deleted):
+@pytest.mark.parametrize("takes_returns", [False, True])
+def test_every_field_is_encoded(version, takes_returns, kept_from_delivery, deleted):
     full = fetch.PartitionData(
         partition_index=1,
         error_code=2,
@@ -34,5 +35,6 @@ def test_every_field_is_encoded(version, kept_from_delivery, deleted):
         responses=[topic] * 2,
         node_endpoints=[fetch.NodeEndpoint(host="h")],
         kept_from_delivery=kept_from_delivery,
+        takes_returns=takes_returns,
     )
     assert b"".join(encode_response(version, response)) == encode(response, version)

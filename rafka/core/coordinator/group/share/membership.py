@@ -2,6 +2,7 @@
 
 The group epoch rises when a subscription or the assignable partitions change. The next heartbeat computes a target
 assignment, and each member takes its part with its own next heartbeat: partitions are shared, so none is revoked first.
+Rafka's `Worker` gets all partitions of its topics instead, so that no job waits for a busy worker beside an idle one.
 
 `store.write` applies a record to the group at once, and adds it to the `update`, which collects the request's output.
 `states` has the share coordinator create the state of a group's partitions, which takes an *operation* of some calls.
@@ -73,7 +74,7 @@ def heartbeat(
     if group.assignment_epoch < group.epoch and not (is_too_soon and any(group.targets.values())):
         _assign(store, group, update)
     before = group.assignments.get(member_id, _UNASSIGNED)
-    after = _reconcile(store, group, member_id, update)
+    after = _reconcile(store, group, member_id, update, is_worker=request.is_waiting)
     if request.is_waiting:
         # Only Rafka's workers send this: the topics that existed when they began to wait for records.
         group.known_topics[member_id] = {topic.topic_id: topic.end_offsets for topic in request.known_topics}
@@ -248,15 +249,16 @@ def _assign(store: GroupStore, group: ShareGroup, update: GroupUpdate) -> None:
 
 
 def _reconcile(
-    store: GroupStore, group: ShareGroup, member_id: str, update: GroupUpdate
+    store: GroupStore, group: ShareGroup, member_id: str, update: GroupUpdate, *, is_worker: bool
 ) -> current.ShareGroupCurrentMemberAssignmentValue:
-    """Give a member its target, without the topics that it has unsubscribed from since."""
+    """Give a member its target, without the topics that it has unsubscribed from since. A worker gets all."""
     before = group.assignments.get(member_id, _UNASSIGNED)
-    if before.member_epoch == group.epoch:
+    if before.member_epoch == group.epoch and not is_worker:
         return before
     topics = filter(None, map(store.image.topic, group.members[member_id].subscribed_topic_names))
     wanted = {topic.topic_id for topic in topics}
-    partitions = [key for key in group.targets.get(member_id, ()) if key[0] in wanted]
+    offered = sorted(group.initialized_partitions()) if is_worker else group.targets.get(member_id, [])
+    partitions = [key for key in offered if key[0] in wanted]
     if before.member_epoch == group.assignment_epoch and partitions == partition_pairs(
         before.assigned_partitions
     ):

@@ -31,7 +31,8 @@ SEEDS = (1, 2)
 UNSENT_FIELDS = [
     ("expected_offset", -1),
     ("wants_all_committed", False),
-    ("keeps_failed", False),
+    ("is_worker", False),
+    ("takes_returns", False),
     ("kept_from_delivery", 0),
 ]
 """The tagged fields that the previous release lacks, with the defaults at which they take no bytes."""
