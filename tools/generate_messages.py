@@ -203,6 +203,7 @@ OURS: dict[str, list[Json]] = {
         {"name": "KeptFromDelivery", "type": "int32", "tag": 10_000},
         {"name": "TakesReturns", "type": "bool", "tag": 10_001},
     ],
+    "ShareFetchResponse.AcquiredRecords": [{"name": "IsSuspect", "type": "bool", "tag": 10_000}],
     "ShareFetchResponse.PartitionData": [
         {"name": "DeletedStart", "type": "int64", "tag": 10_000},
         {"name": "DeletedEnd", "type": "int64", "tag": 10_001},

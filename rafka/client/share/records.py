@@ -15,6 +15,8 @@ class AcknowledgeKind(IntEnum):
     RENEW = 4
     RETURN = 100
     """Rafka's own type, for a job that a worker has not started. The delivery does not count."""
+    RUN_ALONE = 101
+    """Rafka's own type, for a suspect that a worker is about to start (`suspects.py`). The record stays locked."""
 
 
 @value

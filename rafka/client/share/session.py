@@ -48,6 +48,7 @@ EPOCH_MAX: Final = (1 << 31) - 1
 PATIENCE_MS: Final = 1_000
 """How long a request may exceed `fetch_max_wait_ms` before the consumer turns to other brokers."""
 DECODED_BATCHES_MAX: Final = 16
+_NOT_IN_A_FETCH: Final = (AcknowledgeKind.RENEW, AcknowledgeKind.RETURN)
 _OFFSET: Final = itemgetter(4)
 
 
@@ -62,6 +63,8 @@ class LockedRecord:
     """The session's `incarnation` when the record was fetched."""
     expires: MonoNs
     """The time at which the lock expires. It is never earlier than the expiry on the broker."""
+    is_suspect: bool = False
+    """Whether the broker wants a worker to run the record alone."""
     renew_at: MonoNs | None = None
     """The time at which `renew_due_locks` renews the lock next, once it has seen the record."""
 
@@ -100,11 +103,11 @@ class ShareInbox:
     """Called with each record whose acceptance has failed."""
 
     def fail(self, result: Pending[None], record: ShareRecord, kind: AcknowledgeKind, why: object) -> None:
-        """Fail an acknowledgement. No commit reports a renewal, whose caller waits for it, or a return."""
+        """Fail an acknowledgement. A commit reports only those that end a delivery."""
         location = f"{record.topic}-{record.partition} at {record.offset}"
         failure = CommitFailed(f"cannot {kind.name.lower()} {location}, which may be delivered again: {why}")
         self.out.fail(result, failure)
-        if kind not in (AcknowledgeKind.RENEW, AcknowledgeKind.RETURN):
+        if kind in (AcknowledgeKind.ACCEPT, AcknowledgeKind.RELEASE, AcknowledgeKind.REJECT):
             self.failure = self.failure or failure
         if kind is AcknowledgeKind.ACCEPT and self.on_unaccepted is not None:
             self.on_unaccepted(record)
@@ -125,7 +128,7 @@ class ShareSessionClient:
     kept_from_delivery: int = 0
     """The group's delivery limit, if the broker keeps failed records in that way. Otherwise 0."""
     takes_returns: bool = False
-    """Whether the broker knows the acknowledgement RETURN."""
+    """Whether the broker knows the acknowledgements RETURN and RUN_ALONE."""
     incarnation: int = 0
     """The number of sessions with this broker that have ended. The locks of an earlier session are lost."""
     retry_at: MonoNs = MonoNs(0)
@@ -193,9 +196,8 @@ class ShareSessionClient:
         if self.is_busy or now.mono < self.retry_at:
             return
         # A fetch that renews locks cannot acquire records, and one that names a partition adds it to the session.
-        if any(
-            queued.kind is AcknowledgeKind.RENEW or queued.key not in partitions for queued in self._queued
-        ):
+        # One that returns a job would get it back before any other worker.
+        if any(queued.kind in _NOT_IN_A_FETCH or queued.key not in partitions for queued in self._queued):
             return
         self._sent, self._queued = list(self._queued), deque()
         batches = _acknowledgement_batches(self._sent)
@@ -369,7 +371,9 @@ class ShareSessionClient:
                 record = ShareRecord(
                     *partition, offset, timestamp or 0, record_key, value, headers, acquired.delivery_count
                 )
-                self.inbox.records.append(LockedRecord(record, topic_id, self, self.incarnation, expires))
+                self.inbox.records.append(
+                    LockedRecord(record, topic_id, self, self.incarnation, expires, acquired.is_suspect)
+                )
             self._skip(key, first, min(last, end - 1), AcknowledgeKind.GAP)
             # The offsets from `end` on could not be read. They may hold records, so they are released.
             self._skip(key, max(first, end), last, AcknowledgeKind.RELEASE)

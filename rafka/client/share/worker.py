@@ -32,6 +32,7 @@ from rafka.client.share.first_start import no_dead_letters, prepare_worker
 from rafka.client.share.machine import ShareConsumerMachine, record_key
 from rafka.client.share.records import AcknowledgeKind, ShareRecord
 from rafka.client.share.session import LockedRecord
+from rafka.client.share.suspects import Suspects
 from rafka.core.machine import Entropy
 from rafka.core.record.compression import Codecs
 from rafka.core.time_units import MS
@@ -112,6 +113,7 @@ class WorkerMachine(ShareConsumerMachine):
         self._unaccepted: OrderedDict[tuple[str, int, int], bytes] = OrderedDict()
         """The digests of the jobs that have succeeded, but whose acceptance has failed, oldest first."""
         self._inbox.on_unaccepted = self._remember_unaccepted
+        self._suspects = Suspects()
         self._reports: list[_Report] = []
         self._review_at = self._gather_until = self._trim_at = MonoNs(0)
         self._topic_ids: set[Uuid] = set()
@@ -124,9 +126,10 @@ class WorkerMachine(ShareConsumerMachine):
 
     def start_job(self, now: Now) -> ShareRecord | None:
         """Return the next job, if one may start. The caller must end it with `finish_job` or `fail_job`."""
-        while self._fetched and self.running < self.working.concurrency and not self.is_closed:
+        while self._can_start and not self.is_closed:
             locked = self._fetched.popleft()
             if not self._still_holds(locked, now):
+                self._needs_tick = True
                 continue
             self._started[_job_id(locked.record)] = now.mono
             if self._is_hungry and self._gather_until <= now.mono:
@@ -170,9 +173,8 @@ class WorkerMachine(ShareConsumerMachine):
         self.phase = WorkerPhase.STOPPING
         if self._preparation is not None:
             self.scripts.stop(self._preparation, Closed("the worker has stopped"))
-        while self._fetched:
-            if self._still_holds(locked := self._fetched.popleft(), now):
-                self._acknowledge(locked.record, locked.session.unstarted_kind, now)
+        self._return([*self._fetched, *self._suspects.take_all()], now)
+        self._fetched.clear()
         self.subscribe([], now)  # this also returns the records of a fetch that is still in flight
 
     def take_warnings(self) -> list[str]:
@@ -194,8 +196,15 @@ class WorkerMachine(ShareConsumerMachine):
         self.out.settle(self.drained, None)
 
     @property
+    def _can_start(self) -> bool:
+        limit = 1 if self._suspects.is_one_running else self.working.concurrency
+        return bool(self._fetched) and self.running < limit
+
+    @property
     def _room(self) -> int:
         """The number of further jobs that the worker may hold."""
+        if self._suspects.holds_worker:
+            return 0
         return self.working.concurrency + self.working.prefetch - self.running - len(self._fetched)
 
     @property
@@ -204,13 +213,18 @@ class WorkerMachine(ShareConsumerMachine):
         return len(self._fetched) <= self.working.prefetch // 2
 
     def _offer_jobs(self) -> None:
-        if self._fetched and self.running < self.working.concurrency:
+        if self._can_start:
             self._on_startable()
 
     def _end_job(self, job: ShareRecord, kind: AcknowledgeKind, now: Now) -> None:
-        del self._started[_job_id(job)]
+        self._suspects.note_duration(now.mono - self._started.pop(_job_id(job)))
         self._acknowledge(self._latest_delivery(job), kind, now)
         self._offer_jobs()
+
+    def _return(self, unstarted: list[LockedRecord], now: Now) -> None:
+        for locked in unstarted:
+            if self._still_holds(locked, now):
+                self._acknowledge(locked.record, locked.session.unstarted_kind, now)
 
     def _latest_delivery(self, job: ShareRecord) -> ShareRecord:
         locked = self._given.get(record_key(job))
@@ -242,6 +256,8 @@ class WorkerMachine(ShareConsumerMachine):
         if self._review_at <= now.mono:
             self._review_at = MonoNs(now.mono + REVIEW_MS * MS)
             self.renew_due_locks(now)
+        if self._suspects.waiting or self._suspects.holds_worker:
+            self._advance_suspects(now)
         if self.phase is WorkerPhase.WORKING:
             if self.running < self.working.concurrency:
                 self._note_poll(now)
@@ -307,6 +323,13 @@ class WorkerMachine(ShareConsumerMachine):
                 self.out.warnings["the exception of a job may not be stored"] = str(report.script.error)
             self._end_job(report.job, report.kind, now)
 
+    def _advance_suspects(self, now: Now) -> None:
+        busy_since = next(iter(self._started.values()), now.mono if self._fetched else None)
+        self._return(self._suspects.take_unwanted(busy_since, now), now)
+        if (suspect := self._suspects.advance(busy_since, now)) is not None:
+            self._fetched.appendleft(suspect)
+        self._offer_jobs()
+
     def _take_records(self, now: Now) -> None:
         """Move the fetched records to those whose locks are renewed."""
         if not self._has_records(now):
@@ -319,6 +342,8 @@ class WorkerMachine(ShareConsumerMachine):
                 self._acknowledge(locked.record, AcknowledgeKind.ACCEPT, now)
             elif _job_id(locked.record) in self._started:
                 continue
+            elif locked.is_suspect:
+                self._suspects.waiting.append(locked)
             elif self._room <= 0 and locked.session.takes_returns:  # another broker's job has come first
                 self._acknowledge(locked.record, AcknowledgeKind.RETURN, now)
             else:

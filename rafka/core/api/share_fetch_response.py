@@ -28,13 +28,14 @@ class LeaderIdAndEpoch(Message):
 
 
 class AcquiredRecords(Message):
-    __slots__ = ("first_offset", "last_offset", "delivery_count")
+    __slots__ = ("first_offset", "last_offset", "delivery_count", "is_suspect")
     VERSIONS = range(1, 3)
     FLEXIBLE_FROM = 0
     SCHEMA: ClassVar[Schema] = (
         ("first_offset", "int64", None, "0+", "", "", 0, False),
         ("last_offset", "int64", None, "0+", "", "", 0, False),
         ("delivery_count", "int16", None, "0+", "", "", 0, False),
+        ("is_suspect", "bool", None, "0+", "", "10000:0+", False, False),
     )
 
     def __init__(
@@ -43,10 +44,12 @@ class AcquiredRecords(Message):
         first_offset: int = 0,
         last_offset: int = 0,
         delivery_count: int = 0,
+        is_suspect: bool = False,
     ) -> None:
         self.first_offset: int = first_offset
         self.last_offset: int = last_offset
         self.delivery_count: int = delivery_count
+        self.is_suspect: bool = is_suspect
 
 
 class PartitionData(Message):

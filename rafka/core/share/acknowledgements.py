@@ -12,6 +12,8 @@ REJECT: Final = 3
 RENEW: Final = 4
 RETURN: Final = 100
 """A worker gives back a job that it has not started, so the delivery does not count. Kafka lacks this type."""
+RUN_ALONE: Final = 101
+"""A worker is about to run this job and no other, so a crash is the job's fault. Kafka lacks this type too."""
 
 _ALWAYS_ALLOWED: Final = frozenset([GAP, ACCEPT, RELEASE, REJECT])
 
@@ -37,7 +39,7 @@ def acknowledged_ranges(
     batches: Iterable[AnyAcknowledgementBatch], *, may_renew: bool, is_worker: bool = False
 ) -> list[AcknowledgedRange] | None:
     """Return one partition's acknowledgements as ascending, disjoint ranges; None if they are malformed."""
-    allowed = _ALWAYS_ALLOWED.union([RENEW] if may_renew else [], [RETURN] if is_worker else [])
+    allowed = _ALWAYS_ALLOWED.union([RENEW] if may_renew else [], [RETURN, RUN_ALONE] if is_worker else [])
     ranges: list[AcknowledgedRange] = []
     for batch in batches:
         first, last, kinds = batch.first_offset, batch.last_offset, batch.acknowledge_types

@@ -1,6 +1,7 @@
 """The state of every offset of a share partition from its start offset on, as a list of adjacent ranges."""
 
 from bisect import bisect_left, bisect_right, insort
+from enum import Enum, auto
 from operator import attrgetter
 from typing import Final
 
@@ -10,6 +11,16 @@ from rafka.core.share.state import ACKNOWLEDGED, ACQUIRED, ARCHIVED, ARCHIVING, 
 ENDLESS: Final = 1 << 64
 """The last offset of the final range, beyond any offset in a request."""
 _FIRST_OFFSET: Final = attrgetter("first_offset")
+
+
+class Holder(Enum):
+    """Who holds a lock, which decides whether a delivery counts if the lock is lost."""
+
+    CONSUMER = auto()
+    WORKER = auto()
+    """A worker that may be running other jobs."""
+    WORKER_ALONE = auto()
+    """A worker that runs only this job."""
 
 
 @mutable
@@ -31,6 +42,9 @@ class InFlightRange:
     """Whether a consumer has rejected the records."""
     is_kept: bool = False
     """Whether the lock's holder has asked that the records are not discarded after their last delivery."""
+    holder: Holder = Holder.CONSUMER
+    losses: int = 0
+    """How many deliveries in a row have ended without an acknowledgement. Not stored."""
     released_at: int = 0
     """The time from which the pause before the next delivery is counted."""
     retry_at: int = 0

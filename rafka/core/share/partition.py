@@ -13,6 +13,10 @@ With a retry backoff, a released record *waits* before it can be acquired again.
 coordinator the record is simply available, and a new leader begins the pause again. A waiting record holds the start
 offset back for long, so the in-flight limit then counts only the incomplete records that do not wait.
 
+A delivery is *lost* if its lock expires or its session ends. A job that kills a worker loses the worker's other jobs
+too. So a job that has been lost repeatedly is a *suspect*, which a worker runs alone, and a worker's job is given up
+for a loss only if it has run alone.
+
 In this module, `span` is an `InFlightRange`: consecutive offsets that are in the same state. Its `first_size` is the
 number of records with which it was first delivered. The last range has the offsets that were never delivered.
 `in_flight.isolate(first, last)` splits ranges at these offsets, and returns the ranges between them.
@@ -31,9 +35,17 @@ from rafka.core.errors import ErrorCode
 from rafka.core.history.kinds import HistoryKind
 from rafka.core.history.store import DeliveryChange
 from rafka.core.log.log import ScannedBatch
-from rafka.core.shape import mutable, value
-from rafka.core.share.acknowledgements import ACCEPT, REJECT, RELEASE, RENEW, RETURN, AcknowledgedRange
-from rafka.core.share.in_flight import InFlightRange, InFlightRanges
+from rafka.core.shape import field, mutable, value
+from rafka.core.share.acknowledgements import (
+    ACCEPT,
+    REJECT,
+    RELEASE,
+    RENEW,
+    RETURN,
+    RUN_ALONE,
+    AcknowledgedRange,
+)
+from rafka.core.share.in_flight import Holder, InFlightRange, InFlightRanges
 from rafka.core.share.state import (
     ACKNOWLEDGED,
     ACQUIRED,
@@ -47,6 +59,8 @@ from rafka.core.time_units import MS
 
 INCOMPLETE_MAX: Final = 20_000
 """The limit on incomplete records, including those that wait. Each can add two ranges to every stored snapshot."""
+SUSPECT_LOSSES: Final = 2
+"""The losses that make a suspect. One alone is usually a killed worker, whose jobs should not run one by one."""
 LAST_OFFSET: Final = attrgetter("last_offset")
 _FIRST_OFFSET: Final = attrgetter("first_offset")
 
@@ -90,6 +104,7 @@ class FetchBudget:
     """Whether `records` is strict. Otherwise the last batch is acquired whole."""
     keeps_failed: bool = False
     """Whether the records stay available after their last delivery, unless they can become dead letters."""
+    is_worker: bool = False
     is_untouched: bool = True
     """Whether nothing is acquired yet. The first batch may exceed `size_bytes`."""
 
@@ -100,6 +115,8 @@ class Acquisition:
 
     ranges: list[StateRange]
     batches: list[ScannedBatch]
+    suspects: list[int] = field(factory=list)
+    """The offsets that a worker must run alone. Each has a range of its own."""
 
 
 @value
@@ -215,7 +232,8 @@ class SharePartition:
         first = span.first_offset
         wanted = budget.records
         limit = span.last_offset
-        throttled = self._throttled_size(span)
+        is_suspect = budget.is_worker and self._is_suspect(span.losses, span.delivery_count + 1)
+        throttled = 1 if is_suspect else self._throttled_size(span)
         if throttled is not None:
             if taken.ranges:
                 return False
@@ -233,13 +251,19 @@ class SharePartition:
         self.in_flight.isolate(first, last)
         self.in_flight.set_state(span, ACQUIRED)
         span.member_id, span.is_kept = budget.member_id, budget.keeps_failed
+        span.holder = Holder.WORKER if budget.is_worker else Holder.CONSUMER
         span.delivery_count += 1
         self._note(span, HistoryKind.DELIVERED)
         span.first_size = span.first_size or span.size
         self._lock(span, now)
         budget.records -= span.size
         taken.ranges.append(StateRange(first, last, ACQUIRED, span.delivery_count))
+        if is_suspect:
+            taken.suspects.append(first)
         return throttled is None
+
+    def _is_suspect(self, losses: int, delivery: int) -> bool:
+        return losses >= (1 if delivery >= self.rules.delivery_count_limit else SUSPECT_LOSSES)
 
     def _throttled_size(self, span: InFlightRange) -> int | None:
         """Return how many records of a range may be delivered together, or None for no limit.
@@ -272,6 +296,8 @@ class SharePartition:
                     self._lock(span, now)
                 elif kind == RELEASE:
                     self._release(span, HistoryKind.RELEASED, now)
+                elif kind == RUN_ALONE:
+                    span.holder = Holder.WORKER_ALONE
                 elif kind == RETURN:
                     self._take_back(span)
                 elif kind == REJECT:
@@ -327,10 +353,18 @@ class SharePartition:
     def _release(self, span: InFlightRange, cause: HistoryKind, now: int) -> None:
         self._note(span, cause)
         is_last = span.delivery_count >= self.rules.delivery_count_limit
-        if is_last and (self.rules.has_dead_letter_queue or not span.is_kept):
+        is_lost = cause is not HistoryKind.RELEASED
+        if is_lost and span.holder is Holder.WORKER:
+            # Another job may have killed the worker, and a suspect has not even started.
+            is_repeated = is_last or self._is_suspect(span.losses, span.delivery_count)
+        else:
+            # The last delivery is repeated until the group has a dead-letter topic.
+            is_repeated = is_last and span.is_kept and not self.rules.has_dead_letter_queue
+        span.losses = span.losses + 1 if is_lost else 0
+        if is_last and not is_repeated:
             self._give_up(span)
         else:
-            if is_last:  # the last delivery is repeated until the group has a dead-letter topic
+            if is_repeated:
                 span.delivery_count -= 1
             self._change(span, AVAILABLE)
             span.released_at = now
@@ -379,7 +413,8 @@ class SharePartition:
     def start_pauses(self, remembered: Sequence[InFlightRange], now: int) -> None:
         """Let the released records of a newly loaded share partition wait.
 
-        Their pauses begin now, except for the ranges that this broker has `remembered` from an earlier load.
+        Their pauses begin now, except for the ranges that this broker has `remembered` from an earlier load. Those
+        also keep their losses.
         """
         for span in self.released():
             span.released_at = now
@@ -387,7 +422,7 @@ class SharePartition:
             if earlier.last_offset < self.end_offset:
                 for span in self.in_flight.isolate(earlier.first_offset, earlier.last_offset):
                     if span.delivery_count == earlier.delivery_count:
-                        span.released_at = earlier.released_at
+                        span.released_at, span.losses = earlier.released_at, earlier.losses
         self._update_pauses(now)
 
     def end_pauses(self, now: int) -> None:

@@ -5,7 +5,7 @@ At its end, a job whose name begins with `poison` kills its worker, which is res
 
 from typing import NamedTuple
 
-from rafka.client import make_consumer, make_producer
+from rafka.client import GROUP, make_consumer, make_producer
 from rafka.client.dead_letters.tracebacks import JobException
 from rafka.client.settings import ClientSettings, ShareConsumerSettings
 from rafka.client.share.worker import WorkerMachine, WorkerSettings
@@ -63,6 +63,9 @@ class QueueWithWorkers:
         """Return the delivery counts with which a job has started."""
         return [start.delivery_count for start in self.starts if start.name == name]
 
+    def configure(self, settings):
+        self.site.admin("alter_configs", "g", settings, kind=GROUP)
+
     def add_workers(self, count=1, concurrency=1, prefetch=0):
         """Start workers, and wait until they fetch."""
         workers = [self._start_worker(concurrency, prefetch) for _ in range(count)]
@@ -86,6 +89,7 @@ class QueueWithWorkers:
     def drain(self, limit_s=120):
         for _ in range(limit_s):
             self.world.pass_time(1000)
+            assert len(self.workers) < 30, "the workers keep crashing"
             if self.is_drained():
                 return
         raise AssertionError(f"started: {self.starts}, done: {self.done}")

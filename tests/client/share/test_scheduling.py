@@ -98,3 +98,80 @@ def test_a_stop_uses_up_no_delivery_of_the_jobs_that_were_fetched_ahead():
     queue.add_workers()
     queue.run_until(lambda: queue.done)
     assert queue.deliveries("ahead") == [1]
+
+
+@pytest.mark.parametrize(
+    ("brokers", "concurrency", "prefetch", "delivery_limit", "backoff_ms"),
+    [(1, 4, 0, 5, 100), (1, 4, 0, 2, 0), (1, 1, 8, 3, 0), (3, 4, 0, 3, 100)],
+)
+def test_a_job_that_kills_its_worker_is_the_only_dead_letter(
+    brokers, concurrency, prefetch, delivery_limit, backoff_ms
+):
+    queue = QueueWithWorkers(brokers, group_share_delivery_count_limit=delivery_limit)
+    queue.add_workers(concurrency=concurrency, prefetch=prefetch)
+    queue.configure({"share.retry.backoff.ms": str(backoff_ms)})
+    queue.send("poison-1 500", "first 2000", "poison-2 300")
+    queue.send("second 2000", partition=brokers - 1)
+    queue.drain()
+    assert (queue.dead_letters(), sorted(set(queue.done))) == (["poison-1", "poison-2"], ["first", "second"])
+
+
+def test_a_crash_beside_the_last_delivery_of_a_job_does_not_count():
+    queue = QueueWithWorkers(group_share_delivery_count_limit=2)
+    queue.add_workers(concurrency=2)
+    queue.send("failing 1000")
+    queue.run_until(lambda: queue.deliveries("failing") == [1, 2])
+    queue.send("poison 0")
+    queue.drain()
+    assert queue.deliveries("failing") == [1, 2, 2]
+
+
+def test_jobs_run_side_by_side_after_one_crash_and_after_ordinary_failures():
+    queue = QueueWithWorkers()
+    (worker,) = queue.add_workers(concurrency=2)
+    queue.send("failing-1 1000", "failing-2 1000")
+    queue.run_until(lambda: len(queue.starts) == 2)
+    worker.hang_up()
+    worker.kill()
+    queue.add_workers(concurrency=2)
+    queue.drain()
+    last_starts = [start.at_ms for start in queue.starts if start.delivery_count == 5]
+    assert max(last_starts) - min(last_starts) < 1000
+
+
+def make_suspect(queue, job):
+    """Let a job lose two deliveries to workers that are killed."""
+    queue.send(job)
+    for delivery in (1, 2):
+        (victim,) = queue.add_workers()
+        queue.run_until(lambda: len(queue.deliveries(job.split()[0])) == delivery)  # noqa: B023 – it is called at once
+        victim.hang_up()
+        victim.kill()
+
+
+def test_a_busy_worker_empties_itself_for_a_suspect():
+    queue = QueueWithWorkers()
+    queue.configure({"share.retry.backoff.ms": "2000"})
+    make_suspect(queue, "suspect 1500")
+    queue.send(*(f"job-{n} {700 + n % 3 * 300}" for n in range(200)))
+    queue.add_workers(concurrency=3)
+    queue.run_until(lambda: len(queue.deliveries("suspect")) == 3, 15_000)
+    finished_before = len(queue.done)
+    queue.run_until(lambda: "suspect" in queue.done)
+    assert finished_before > 0
+    assert queue.done.index("suspect") == finished_before
+    queue.run_until(lambda: len(queue.done) > finished_before + 3, 3000)
+
+
+def test_a_suspect_beside_a_hung_job_holds_up_nothing_and_goes_to_another_worker():
+    queue = QueueWithWorkers()
+    queue.configure({"share.retry.backoff.ms": "2000"})
+    make_suspect(queue, "suspect 1500")
+    queue.send("hung 9000000")
+    queue.add_workers(concurrency=2)
+    queue.world.pass_time(15_000)
+    queue.send("healthy 0")
+    queue.run_until(lambda: queue.done, 1000)
+    queue.add_workers()
+    queue.run_until(lambda: "suspect" in queue.done, 15_000)
+    assert queue.deliveries("suspect") == [1, 2, 3]

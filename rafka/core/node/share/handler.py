@@ -310,6 +310,7 @@ class ShareFetchHandler:
             fetch.batch_size,
             fetch.share_acquire_mode == RECORD_LIMIT,
             self._keeps_failed(delayed.session),
+            delayed.session.is_worker,
         )
         for key in sizes:
             if budget.records <= 0:

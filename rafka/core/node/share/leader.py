@@ -82,8 +82,8 @@ class SharePartitionLeader:
         self.cache.close()
         self._context.out.alarms.clear(self._expire_locks)
         self._context.out.alarms.clear(self._end_pauses)
-        if self.share is not None and self.share.rules.retry_backoff_ms:
-            # Pauses are not stored. The broker remembers them, in case it loads this share partition again.
+        if self.share is not None:
+            # Pauses and losses are not stored. The broker remembers them, in case it loads this share partition again.
             stored = [span for span in self.share.released() if span.version <= self.share.stored_version]
             self._context.remember_pauses(self.key, stored)
         if self._dead_letters is not None:

@@ -55,7 +55,12 @@ def share_fetch_response(
             acknowledge_error_message=outcome.acknowledged.message,
             records=slices_of(acquisition.batches) or b"",
             acquired_records=[
-                fetch.AcquiredRecords(first_offset=first, last_offset=last, delivery_count=count)
+                fetch.AcquiredRecords(
+                    first_offset=first,
+                    last_offset=last,
+                    delivery_count=count,
+                    is_suspect=first in acquisition.suspects,
+                )
                 for first, last, _, count in acquisition.ranges
             ],
             deleted_start=outcome.deleted.start,

@@ -33,6 +33,7 @@ UNSENT_FIELDS = [
     ("wants_all_committed", False),
     ("is_worker", False),
     ("takes_returns", False),
+    ("is_suspect", False),
     ("kept_from_delivery", 0),
 ]
 """The tagged fields that the previous release lacks, with the defaults at which they take no bytes."""
