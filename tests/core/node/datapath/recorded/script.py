@@ -35,6 +35,10 @@ UNSENT_FIELDS = [
     ("takes_returns", False),
     ("is_suspect", False),
     ("kept_from_delivery", 0),
+    ("deleted_start", 0),
+    ("deleted_end", 0),
+    ("with_placed", False),
+    ("is_placed", False),
 ]
 """The tagged fields that the previous release lacks, with the defaults at which they take no bytes."""
 SCENARIOS = [f"{size}-{kind}" for size, (_, kinds) in SITES.items() for kind in kinds]
