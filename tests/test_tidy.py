@@ -28,6 +28,7 @@ CLIENT_DRIVERS = {
         "blocking/worker",
         "blocking/worker_run",
         "drivers/base",
+        "drivers/django_jobs",
         "drivers/job_loops",
         "drivers/oauth",
         "on_trio",
