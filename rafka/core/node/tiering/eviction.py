@@ -96,7 +96,11 @@ class Eviction:
         if refusal is None:
             file_deletion.hurry(log)
             span = f"{offsets.start}-{offsets.stop - 1}"
-            fields = {"log": log.directory, "offsets": span, "reason": "the disk is short of space"}
+            fields: dict[str, object] = {
+                "log": log.directory,
+                "offsets": span,
+                "reason": "the disk is short of space",
+            }
             self._node.out.note_limited(LimitedNote("records deleted locally", log.directory, fields), now)
 
     def _upload(self, archivers: list[Archiver], lacking_bytes: int, least_bytes: int, now: Now) -> bool:
