@@ -199,7 +199,7 @@ def test_a_second_ctrl_c_interrupts_the_worker_and_not_its_process(live, live_ad
 
 @pytest.mark.parametrize("prefetch", [0, 20])
 def test_a_crash_loses_no_job_and_repeats_only_those_that_the_worker_held(live, live_admin, own, prefetch):
-    jobs = f"{own}-single"  # of two partitions, one would stay with the dead member until its session ends
+    jobs = f"{own}-single"
     live.create_topic(jobs, 1)
     live_admin.alter_configs(jobs, {"share.auto.offset.reset": "earliest"}, kind=GROUP)
     live.produce(jobs, *map(str, range(300)), partition=0)
