@@ -6,6 +6,9 @@ The whole log consists of the extents, which are the uploaded ranges of records,
 means that none is set.
 """
 
+from itertools import pairwise
+from typing import NamedTuple
+
 from rafka.core.config.log import Tiering
 from rafka.core.log import retention
 from rafka.core.log.segment import Segment
@@ -20,6 +23,22 @@ IDLE_MS = 30_000
 
 Without this pause, a backfill of old records would become countless small objects.
 """
+
+
+class SegmentSpan(NamedTuple):
+    """What a decision to upload or to delete needs to know of a closed segment."""
+
+    end_offset: int
+    size_bytes: int
+    modified_ms: int
+
+
+def closed_spans(log: LogState) -> list[SegmentSpan]:
+    """Return the closed segments in order. Each ends where the next begins."""
+    return [
+        SegmentSpan(successor.base_offset, segment.size_bytes, segment.modified_ms)
+        for segment, successor in pairwise(log.segments)
+    ]
 
 
 def upload_end(log: LogState, tiering: Tiering, start: int, stable: int, wall_ms: int) -> int:

@@ -111,10 +111,10 @@ class Eviction:
         archivers = [archiver for archiver in archivers if _may_upload(archiver) and not archiver.failures]
         logs = sorted((archiver.partition.log for archiver in archivers), key=policy.open_bytes, reverse=True)
         lacking_bytes -= sum(
-            segment.size_bytes
+            span.size_bytes
             for archiver in archivers
-            for segment in archiver.partition.log.segments[:-1]
-            if archiver.partition.log.end_of(segment) > archiver.end_offset
+            for span in policy.closed_spans(archiver.partition.log)
+            if span.end_offset > archiver.end_offset
         )
         if sum(map(policy.open_bytes, logs)) >= least_bytes:
             for log in logs[:ROLLS_AT_ONCE]:
@@ -124,8 +124,8 @@ class Eviction:
         is_uploading = False
         for archiver in archivers:
             partition = archiver.partition
-            # A segment ends where the next begins, and can be uploaded once all its transactions are decided.
-            ends = [segment.base_offset for segment in partition.log.segments[1:]]
+            # A segment can be uploaded once all its transactions are decided.
+            ends = [span.end_offset for span in policy.closed_spans(partition.log)]
             end = max((end for end in ends if end <= partition.last_stable_offset), default=0)
             if end > archiver.end_offset:
                 self._node.supervisor.call("tiering", partition, archiver.upload, end, now)
@@ -145,12 +145,12 @@ def _stored_segments(archiver: Archiver) -> Iterator[_StoredSegment]:
     damaged_starts = (extent.start_offset for extent in archiver.damaged.listed(archiver.extents))
     limit = min(partition.high_watermark, log.removable_offset, *damaged_starts)
     modified_ms = -1
-    for segment, successor in zip(log.segments, log.segments[1:], strict=False):
-        if successor.base_offset > limit:
+    for span in policy.closed_spans(log):
+        if span.end_offset > limit:
             return
-        modified_ms = max(modified_ms, segment.modified_ms)
-        if successor.base_offset > log.log_start_offset:
-            yield _StoredSegment(modified_ms, successor.base_offset, segment.size_bytes, log)
+        modified_ms = max(modified_ms, span.modified_ms)
+        if span.end_offset > log.log_start_offset:
+            yield _StoredSegment(modified_ms, span.end_offset, span.size_bytes, log)
 
 
 def _close_if_partly_deleted(partition: Partition, now: Now) -> None:
