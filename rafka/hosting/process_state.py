@@ -46,3 +46,11 @@ def stop_signal(pid: int) -> signal.Signals:
     caught = {number for number in (signal.SIGINT, signal.SIGTERM) if caught_bits >> (number - 1) & 1}
     is_python = program.startswith(("python", "pypy"))
     return signal.SIGINT if is_python and caught == {signal.SIGINT} else signal.SIGTERM
+
+
+def resident_bytes(pid: int) -> int:
+    """Return a process's memory; 0 if it has ended."""
+    try:
+        return int(psutil.Process(pid).memory_info().rss)
+    except (psutil.Error, OSError):
+        return 0

@@ -7,7 +7,6 @@ import time
 from collections.abc import Callable
 from contextlib import suppress
 from functools import partial
-from pathlib import Path
 from subprocess import PIPE, STDOUT, Popen
 from typing import Any, ClassVar
 
@@ -20,6 +19,7 @@ from rafka.connect.worker.policy import ATTEMPTS_MAX
 from rafka.connect.worker.process import STOP_S
 from rafka.core.backoff import Backoff
 from rafka.formats.units import counted, size_text
+from rafka.hosting.process_state import resident_bytes
 from rafka.hosting.python_process import handle_of, kill_with_children, read_available, start_python
 from rafka.hosting.supervisor import STEADY_S, SupervisedChild
 
@@ -78,7 +78,7 @@ class ConnectorProcess(SupervisedChild[Popen[bytes]]):
         """Do the periodic supervision, and kill the process if it exceeds its memory limit."""
         super().tend()
         if self.process is not None:
-            self.status.memory_bytes = _resident_bytes(self.process.pid)
+            self.status.memory_bytes = resident_bytes(self.process.pid)
             if self.status.memory_bytes > self.pipeline.memory_bytes:
                 self._kill_reason = f"it used more than its memory of {size_text(self.pipeline.memory_bytes)}"
                 self.kill(self.process)
@@ -239,11 +239,3 @@ def _tell(process: Popen[bytes], line: str) -> None:
 
 def _exit_text(code: int) -> str:
     return f"its process got signal {-code}" if code < 0 else f"its process ended with exit code {code}"
-
-
-def _resident_bytes(pid: int) -> int:
-    """Return a process's memory; 0 on a system without /proc."""
-    try:
-        return int(Path(f"/proc/{pid}/statm").read_bytes().split()[1]) * os.sysconf("SC_PAGE_SIZE")
-    except OSError:
-        return 0
