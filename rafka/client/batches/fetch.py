@@ -132,6 +132,18 @@ def batches_in(
     return batches
 
 
+def has_hole(batches: Iterable[FetchedBatch], offsets: range) -> bool:
+    """Whether some of the offsets are missing, between the batches or inside one."""
+    next_offset = offsets.start
+    for fetched in batches:
+        header = fetched.header
+        if header.base_offset <= next_offset and (
+            header.is_control or header.count > header.last_offset_delta
+        ):
+            next_offset = max(next_offset, header.last_offset + 1)
+    return next_offset < offsets.stop
+
+
 def _end_of(batches: list[FetchedBatch], offset: int) -> int:
     return batches[-1].header.last_offset + 1 if batches else offset
 

@@ -17,6 +17,7 @@ from typing import Final
 
 import attrs
 
+from rafka.client.batches.fetch import has_hole
 from rafka.client.continuity.compaction import tombstone_retention_ms
 from rafka.client.continuity.failovers import FETCH_BYTES, find_split, highest_offsets
 from rafka.client.continuity.notes import OffsetNotes
@@ -325,15 +326,8 @@ class ContinuityGuard:
         self, topology: Topology, partition: TopicPartition, offsets: range, *, is_certain: bool = False
     ) -> Steps[None]:
         """Report unread offsets in which compaction was free to remove tombstones, unless it has removed nothing."""
-        next_offset = offsets.start
-        for batch in (yield from fetch_batches(topology, partition, offsets.start, FETCH_BYTES)):
-            header = batch.header
-            # Follow the batches while no offset is missing, either between them or inside one.
-            if header.base_offset <= next_offset and (
-                header.is_control or header.count > header.last_offset_delta
-            ):
-                next_offset = header.last_offset + 1
-        if next_offset >= offsets.stop:
+        batches = yield from fetch_batches(topology, partition, offsets.start, FETCH_BYTES)
+        if not has_hole(batches, offsets):
             return
         cause = (
             f"offsets {offsets.start} to {offsets.stop - 1} of {partition} were not read within delete.retention.ms,"

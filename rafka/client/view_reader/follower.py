@@ -1,19 +1,19 @@
 """Keeps an index equal to the committed records of a compacted topic."""
 
-from collections.abc import Callable, Sequence
+from collections.abc import Callable
 from typing import Final
 
 import attrs
 
 from rafka.client.batches.fetch import (
-    FetchedBatch,
     FetchLimits,
     FetchPosition,
     batches_in,
     fetch_request,
     fetch_results,
+    has_hole,
 )
-from rafka.client.batches.ranges import committed_reader
+from rafka.client.batches.ranges import FETCH_BYTES, committed_reader
 from rafka.client.drivers.row_index import RowIndex
 from rafka.client.errors import ClientError, Unanswered, check
 from rafka.client.network.topology import Topology
@@ -26,7 +26,6 @@ from rafka.core.errors import ErrorCode
 from rafka.core.record.compression import Codecs
 from rafka.core.types import ZERO_UUID
 
-FETCH_BYTES: Final = 1 << 20
 PAUSE_MS_MAX: Final = 600_000
 """A first reading that has paused for longer starts again, since compaction may remove its tombstones meanwhile."""
 
@@ -180,7 +179,7 @@ class TopicFollower:
         if cursor.offset != position.offset:  # another script was faster
             cursor.is_behind |= cursor.offset < data.last_stable_offset
             return
-        if _has_hole(batches, range(max(cursor.offset, cursor.initial.stop), next_offset)):
+        if has_hole(batches, range(max(cursor.offset, cursor.initial.stop), next_offset)):
             self._cursors = {}  # compaction has overtaken the reading, and may have removed a tombstone
             return
         records = [row for batch in batches for row in batch.rows(codecs, cursor.offset, next_offset)]
@@ -192,15 +191,3 @@ class TopicFollower:
         cursor.offset = next_offset
         cursor.last_epoch = batches[-1].header.leader_epoch if batches else cursor.last_epoch
         cursor.is_behind = next_offset < data.last_stable_offset
-
-
-def _has_hole(batches: Sequence[FetchedBatch], offsets: range) -> bool:
-    """Whether some of the offsets are missing, between the batches or inside one."""
-    next_offset = offsets.start
-    for batch in batches:
-        header = batch.header
-        if header.base_offset <= next_offset and (
-            header.is_control or header.count > header.last_offset_delta
-        ):
-            next_offset = max(next_offset, header.last_offset + 1)
-    return next_offset < offsets.stop

@@ -62,7 +62,7 @@ class ViewSurvey(NamedTuple):
     captures: Mapping[str, str] = {}
     """The address of the PostgreSQL server that each pipeline upstream of the view reads."""
     began_ms: int = 0
-    """The time of the reader's monotonic clock."""
+    """When the survey began, by the reader's monotonic clock."""
 
     def refusal(self) -> NotAuthorized | ViewNotReadable:
         """Return the error for a caller who has not allowed stale rows."""
@@ -83,7 +83,7 @@ class FreshnessCheck:
         self._letter_count = 0
 
     def run(self, topology: Topology, codecs: Codecs, now_ms: int) -> Steps[ViewSurvey]:
-        """Raises NotThere if no continuous query writes the topic, and other ClientErrors."""
+        """Ask the cluster. Raises ClientError, which is NotThere if no continuous query writes the topic."""
         name = self._name
         catalogs = list((yield from read_catalogs(topology, codecs)).values())
         definitions = {key: view for contents in catalogs for key, view in contents.definitions.items()}
