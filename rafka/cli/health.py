@@ -53,7 +53,8 @@ ANSWER_S = 10.0
     "--programs",
     "counts_programs",
     is_flag=True,
-    help="Also fail if a pipeline, view, transform, application or mirror has stopped or is stuck.",
+    help="Also fail if a pipeline, view, transform, application or mirror has stopped or is stuck,"
+    " or if a queue has jobs and no worker.",
 )
 @click.option(
     "--strict/--no-strict",
@@ -159,8 +160,10 @@ def _poll_until_healthy(
         cluster_troubles = list(problems(report))
         if not report.is_healthy and sleep_if_time_left(cluster_troubles[0]):
             continue
-        detail = LineageDetail.VISIBILITY if counts_programs or is_strict else LineageDetail.STATES
-        graph = known_lineage(bootstrap, detail, report.unreachable)
+        detail = LineageDetail.VISIBILITY if is_strict else LineageDetail.STATES
+        graph = known_lineage(
+            bootstrap, LineageDetail.QUEUES if counts_programs else detail, report.unreachable
+        )
         program_troubles = _program_troubles(graph) if counts_programs else []
         if report.is_healthy and program_troubles and sleep_if_time_left(program_troubles[0]):
             continue
@@ -181,6 +184,7 @@ def _coverage_warnings(graph: LineageGraph) -> list[str]:
 def _program_troubles(graph: LineageGraph) -> list[str]:
     """Return the problems for --programs. A failed look-up is one too, because it may hide a stopped program."""
     lines = [trouble_text(part) for part in graph.parts() if part.is_troubled]
+    lines += graph.unattended_queues
     lines += [f"the {subject} could not be checked: {reason}" for subject, reason in graph.failures.items()]
     return list(map(printable, lines))
 

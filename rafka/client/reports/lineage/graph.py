@@ -135,6 +135,8 @@ class LineageGraph:
         """A sentence for each share group whose dead letters the brokers cannot write."""
         self.expiring_tables: list[str] = []
         """A sentence for each topic in which the rows that a pipeline has written expire."""
+        self.unattended_queues: list[str] = []
+        """A sentence for each queue that has jobs and no worker."""
         self.unchecked: dict[str, str] = {}
         """Each thing that may be missing from the graph, with the reason."""
         self.failures: dict[str, str] = {}

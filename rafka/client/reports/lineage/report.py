@@ -37,6 +37,7 @@ from rafka.client.reports.lineage.graph import (
     MissingProgram,
     topic_node_id,
 )
+from rafka.client.reports.lineage.queues import unattended_queues
 from rafka.client.reports.lineage.record import (
     APPLICATION,
     PIPELINE,
@@ -83,9 +84,16 @@ def describe_lineage(
     survey = LineageSurvey(prober, codecs)
     yield from impatient(survey.run(detail))
     graph = lineage_graph(survey, now_ms)
-    if detail in (LineageDetail.STATES, LineageDetail.VISIBILITY):
+    if LineageDetail.STATES <= detail <= LineageDetail.QUEUES:
         with suppress(ClientError):  # the brokers' own checks report a cluster that does not answer
             graph.expiring_tables = yield from impatient(expiring_tables(survey))
+    if detail == LineageDetail.QUEUES:
+        try:
+            graph.unattended_queues = yield from impatient(unattended_queues(topology, survey, codecs))
+        except NotAuthorized:
+            graph.unchecked["queues"] = NO_PERMISSION
+        except ClientError as error:
+            graph.unchecked["queues"] = graph.failures["queues"] = str(error)
     return graph
 
 

@@ -76,9 +76,11 @@ class LineageDetail(IntEnum):
     """The states of programs and mirrors."""
     VISIBILITY = 1
     """Also whether the user's permissions hide anything. Below this level, the lineage assumes that they may."""
-    EDGES = 2
+    QUEUES = 2
+    """Also the queues without a worker. Only a health check needs them, so the higher levels leave them out."""
+    EDGES = 3
     """Also plain groups and forks."""
-    LAG = 3
+    LAG = 4
     """Also the lag of every group."""
 
 
