@@ -487,6 +487,11 @@ def only_views(queries: Mapping[str, ViewDefinition]) -> dict[str, ViewDefinitio
     return {name: query for name, query in queries.items() if query.is_view}
 
 
+def has_replaced_view(views: Collection[ViewDefinition], queries: Mapping[str, ViewDefinition]) -> bool:
+    """Return whether one of the views has another version among the `queries`, which were read later."""
+    return any(queries.get(view.name, view).application != view.application for view in views)
+
+
 def read_catalogs(topology: Topology, codecs: Codecs) -> Steps[dict[str, CatalogContents]]:
     """Return the contents of the catalogs that the user may read, by team. Raises BrokerError."""
     request = metadata_request(None)

@@ -1,15 +1,18 @@
 """Views that are replaced while they are in use, and what an operator sees of them."""
 
+import asyncio
 import json
 import socket
 import sqlite3
 from contextlib import closing
+from functools import partial
 
 import attrs
 import httpx2
 import pytest
 
 import rafka.testing
+from rafka.cli.sql.reading import SpoolFiller
 from rafka.client import Admin, Consumer, Producer, TopicPartition
 from rafka.client.views import ReplacementPhase, ViewLineage
 from rafka.connect.connectors.sqlite.sink import SqliteSink
@@ -26,12 +29,13 @@ from rafka.sql.views.planner import ViewPlanner
 from rafka.sql.views.runner import ViewRunner
 from rafka.sql.views.switching import input_stages
 from rafka.web.clients import ClusterAccess
+from rafka.web.console import sql_process
 from rafka.web.registry.app import registry_app
 from tests.cli.command import in_process
 from tests.cli.process import until
 from tests.sql.planned_views import defined
 from tests.sql.running_views import SHORT_SESSIONS, capture, order, runner, running, sql, warnings_of
-from tests.web.console.support import console_of
+from tests.web.console.support import Page, console_of
 from tests.web.support import served
 
 COUNTS = "MATERIALIZED VIEW counts AS SELECT who, count(*) AS n FROM latest(orders) GROUP BY who"
@@ -109,6 +113,36 @@ def test_a_view_is_replaced_under_its_readers(broker, catalog, tmp_path):
     assert sink_rows(records_of(broker, catalog, "counts"), tmp_path / "copy.db") == [("ann", 3.5, "x")]
     leftovers = [name for name in catalog.admin.list_topics() if old.application in name or "staged" in name]
     assert leftovers == []
+
+
+@pytest.mark.parametrize("interface", ["command", "console"])
+def test_a_query_that_overlaps_a_switch_has_the_columns_of_the_rows_that_it_reads(
+    broker, catalog, tmp_path, monkeypatch, interface
+):
+    def switch():
+        monkeypatch.undo()
+        with runner(broker, catalog, tmp_path):
+            until(lambda: not catalog.contents().replacements, "the view has switched")
+
+    def fill(filler):
+        switch()
+        filler.fill()
+
+    async def start_child(folder):
+        await asyncio.to_thread(switch)
+        return await sql_process._start_child(folder)
+
+    sql(broker, f"CREATE {COUNTS}")
+    sql(broker, ONLY_ANN.replace("AS n", "AS half"))
+    if interface == "command":
+        monkeypatch.setattr(SpoolFiller, "fill", fill)
+        assert sql(broker, "FROM counts") == [["ann", 2.5, "x"]]
+        return
+    monkeypatch.setattr(sql_process, "_start_child", start_child)
+    with console_of(broker) as console:
+        ask = partial(console.client.get, "/sql?query=FROM+counts", headers={"x-fragment": "1"})
+        assert "has just been replaced" in ask().text
+        assert Page(console.client, ask()).rows == [["ann", "2.5", "x"]]
 
 
 @pytest.mark.parametrize("branch", ["SELECT count(*) FROM customers", "SELECT 0"])

@@ -204,7 +204,8 @@ def sql(
                     force=options["force"],
                 )
             elif query is not None:
-                _run(text, bootstrap, bounds, choices, memory, form, output, follow)
+                while not _run(text, bootstrap, bounds, choices, memory, form, output, follow):
+                    pass
         if options["run"]:
             views.run_all(
                 bootstrap, schemas, options["state_dir"], options["gaps"], options["metrics_listen"]
@@ -290,19 +291,23 @@ def _run(
     form: str,
     output: Path | None,
     follow: bool,
-) -> None:
-    """Run a one-time query. Each of its topics is first copied to a temporary file, its "spool", for DuckDB."""
+) -> bool:
+    """Run a one-time query. Each of its topics is first copied to a temporary file, its "spool", for DuckDB.
+
+    Return False, without a result, if a view was replaced meanwhile: the rows that were read may have other columns.
+    """
     from rafka.cli.sql.output import ResultPrinter, write_whole
     from rafka.cli.sql.reading import SpoolFiller
     from rafka.cli.sql.views import queries_in, warn_of_stale_views
-    from rafka.client.views import only_views
+    from rafka.client.views import has_replaced_view, only_views
     from rafka.sql.session import sql_session
 
     with sql_session(text, memory) as session:
         with ConnectionPool(bootstrap, None) as cluster:
             queries = queries_in(cluster, bootstrap)
             session.choose_topics(list(cluster.topics), choices, queries)
-            is_wrong = warn_of_stale_views(session.spools, only_views(queries), bootstrap)
+            views = only_views(queries)
+            is_wrong = warn_of_stale_views(session.spools, views, bootstrap)
             if follow:
                 if not (session.spools and session.statement.is_filter):
                     raise click.UsageError(
@@ -312,8 +317,12 @@ def _run(
                 SpoolFiller(cluster, session, bounds).follow(ResultPrinter(form, sys.stdout.buffer))
             elif session.spools:
                 SpoolFiller(cluster, session, bounds).fill()
+                read_views = [views[topic] for topic in session.spools if topic in views]
+                if read_views and has_replaced_view(read_views, queries_in(cluster, bootstrap)):
+                    return False
         if not follow:
             write_whole(session.result(), form, output)
         is_wrong |= session.is_incomplete
     if is_wrong:
         click.get_current_context().exit(WRONG_RESULT)
+    return True

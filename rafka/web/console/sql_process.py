@@ -25,7 +25,14 @@ from rafka.client.cleanup_policies import cleanup_policies
 from rafka.client.offsets import EARLIEST, LATEST, READ_COMMITTED, TopicPartition
 from rafka.client.reports.records import offsets_at
 from rafka.client.reports.views import statuses_in_catalogs
-from rafka.client.views import CatalogContents, only_views, read_catalogs, stable_offsets
+from rafka.client.views import (
+    CatalogContents,
+    ViewDefinition,
+    has_replaced_view,
+    only_views,
+    read_catalogs,
+    stable_offsets,
+)
 from rafka.core.record.reader import RecordRow
 from rafka.formats.units import size_text
 from rafka.schemas.errors import RegistryError
@@ -107,23 +114,28 @@ class ConsoleQuery:
                 result = await self._serve(child, orders, stack)
         except TimeoutError:
             raise PageError(f"The query was stopped after {TIMEOUT_S} s. {ADVICE}") from None
-        await self._warn_of_views(self._readers.keys() & only_views(orders["queries"]))
+        views = {name: view for name, view in only_views(orders["queries"]).items() if name in self._readers}
+        if views and has_replaced_view(views.values(), await self._queries()):
+            raise PageError("A view has just been replaced. Run the query again.", 503)
+        await self._warn_of_views(views)
         return result | {"warnings": self._warnings + result["warnings"]}
 
-    async def _orders(self) -> dict[str, Any]:
-        admin = self._page.admin
-        topics = [topic.name for topic in (await admin.metadata(None)).topics if topic.name]
-        self._catalogs = await admin.perform(read_catalogs, CODECS)
+    async def _queries(self) -> dict[str, ViewDefinition]:
+        self._catalogs = await self._page.admin.perform(read_catalogs, CODECS)
         # The shared catalog is the first, and counts if two catalogs have a query of one name. A view outranks
         # an INSERT.
         queries = [
             query for contents in reversed(self._catalogs.values()) for query in contents.definitions.values()
         ]
         queries.sort(key=lambda query: query.is_view)
+        return {query.name: query for query in queries}
+
+    async def _orders(self) -> dict[str, Any]:
+        topics = [topic.name for topic in (await self._page.admin.metadata(None)).topics if topic.name]
         return {
             "query": self._text,
             "topics": topics,
-            "queries": {query.name: query for query in queries},
+            "queries": await self._queries(),
             "has_registry": self._page.settings.registry is not None,
             "timeout_s": TIMEOUT_S,
             "memory_bytes": MEMORY_BYTES,
