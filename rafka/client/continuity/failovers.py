@@ -43,6 +43,10 @@ class WrittenOffsets:
     def load(self, stored: Iterable[Mapping[str, Sequence[int]]]) -> None:
         self.advance(highest_offsets([self._offsets, *stored]))
 
+    def of(self, topic: str) -> list[int]:
+        """Return the offsets of one topic, by partition."""
+        return list(self._offsets.get(topic, ()))
+
     def to_store(self, topic: str | None = None) -> dict[str, list[int]]:
         """Return the offsets of one topic or of all, or none if they are too many."""
         offsets = {name: list(ends) for name, ends in self._offsets.items() if topic in (None, name)}

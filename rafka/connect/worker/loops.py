@@ -19,6 +19,7 @@ from operator import attrgetter
 import attrs
 
 from rafka.client.continuity.guard import ContinuityGuard
+from rafka.client.cuts import CaptureState
 from rafka.client.offsets import TopicPartition
 from rafka.client.reports.lineage.divergence import DivergenceKind
 from rafka.connect.connector import ConnectorContext, SinkConnector, SourceConnector
@@ -35,6 +36,7 @@ from rafka.connect.records import (
     SourcePositions,
 )
 from rafka.connect.results.table_source import TableSource
+from rafka.connect.worker.cuts import TransactionalSource, state_of
 from rafka.connect.worker.earlier_rows import SnapshotTombstones
 from rafka.connect.worker.generations import RowGenerations
 from rafka.connect.worker.other_writers import OtherWriters
@@ -203,6 +205,7 @@ def _run_source_instance(run: TaskRun, output: SourceOutput) -> bool:
         output, is_active=filters_rows and not committed and not rebuild.is_active
     )
     other_writers = OtherWriters(task, run.context.cluster)
+    capture = source if isinstance(source, TransactionalSource) else None
     # Only real rows can show what transforms make of their columns and their topic.
     declares_tables = not (task.transforms or task.is_linked) and task.writes and not task.writes.registry
 
@@ -236,7 +239,9 @@ def _run_source_instance(run: TaskRun, output: SourceOutput) -> bool:
         generations.follow(batch)
         moved = {**batch.positions, **generations.changed_positions()}
         if records or dead_letters or moved:
-            output.commit(records + dead_letters, moved)
+            # A sweep, as for a TRUNCATE, belongs to the batch's last transaction.
+            state = capture and (CaptureState.INSIDE if batch.swept_tables else state_of(capture))
+            output.commit(records + dead_letters, moved, state)
             for stream, position in moved.items():
                 if position is None:
                     committed.pop(stream, None)
@@ -278,6 +283,8 @@ def _run_source_instance(run: TaskRun, output: SourceOutput) -> bool:
                 if batch.is_last:
                     output.check_written()
                     return False
+            if capture:
+                output.mark_cut(state_of(capture))
             if rebuild.needs_new_instance():
                 return True
             if run.is_lag_due() or run.guard.has_news:

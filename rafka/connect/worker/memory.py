@@ -6,6 +6,7 @@ from typing import Any
 
 import attrs
 
+from rafka.client.cuts import CaptureState
 from rafka.client.offsets import TopicPartition
 from rafka.connect.connector import ConnectorContext
 from rafka.connect.records import EncodedRecord, RecordOrigin, SourcePositions
@@ -30,12 +31,18 @@ class MemoryOutput:
         stored: SourcePositions = json.loads(json.dumps(self.positions))
         return stored
 
-    def commit(self, records: Sequence[EncodedRecord], positions: SourcePositions) -> None:
+    def commit(
+        self, records: Sequence[EncodedRecord], positions: SourcePositions, state: CaptureState | None = None
+    ) -> None:
+        del state
         self.step("before a commit")
         self.records += records
         merged = self.positions | json.loads(json.dumps(dict(positions)))
         self.positions = {stream: position for stream, position in merged.items() if position is not None}
         self.step("between a commit and its acknowledgement")
+
+    def mark_cut(self, state: CaptureState) -> None:
+        del state
 
     def declare_tables(self, tables: Mapping[str, TableHeader]) -> None:
         del tables

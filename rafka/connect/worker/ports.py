@@ -6,6 +6,7 @@ The package `kafka` implements them for a real cluster, and `memory.py` for test
 from collections.abc import Callable, Iterator, Mapping, Sequence
 from typing import Protocol, TypeAlias
 
+from rafka.client.cuts import CaptureState
 from rafka.client.offsets import TopicPartition
 from rafka.connect.connector import ConnectorContext
 from rafka.connect.positions import SinkOffset
@@ -34,8 +35,16 @@ class SourceOutput(Protocol):
     def take_over(self) -> SourcePositions:
         """Fence every earlier worker of the pipeline, and then return the committed positions."""
 
-    def commit(self, records: Sequence[EncodedRecord], positions: SourcePositions) -> None:
-        """Store records and positions in one transaction."""
+    def commit(
+        self, records: Sequence[EncodedRecord], positions: SourcePositions, state: CaptureState | None = None
+    ) -> None:
+        """Store records and positions in one transaction.
+
+        A capture passes the `state` after these records. Its later commits without one count as INSIDE.
+        """
+
+    def mark_cut(self, state: CaptureState) -> None:
+        """Store the cut that a capture has reached without any further record, if it has."""
 
     def declare_tables(self, tables: Mapping[str, TableHeader]) -> None:
         """Create the topics of tables, and store their columns, as far as the cluster allows."""

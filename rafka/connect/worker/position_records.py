@@ -2,10 +2,12 @@
 
 import json
 from collections.abc import Iterable
+from operator import attrgetter
 from typing import Any
 
 from rafka.client.continuity.notes import OffsetNotes
 from rafka.client.continuity.outputs import OutputEnds
+from rafka.client.cuts import TopicCut
 from rafka.client.declared_tables import declaration_key
 from rafka.client.offsets import TopicPartition
 from rafka.connect.errors import FatalError
@@ -25,17 +27,22 @@ class PositionRecords:
         self.partition = TopicPartition(f"connect-{pipeline}-offsets", 0)
         self.output_notes: list[OffsetNotes] = []
         """The ends that `decode` has found, with one entry for each topic."""
+        self.cuts: list[TopicCut] = []
+        """The cuts that `decode` has found, from the oldest to the newest."""
 
     def decode(self, records: Iterable[RecordOrigin]) -> SourcePositions:
         """Return the positions, given the last record of each key. Raises FatalError."""
         positions = {}
         self.output_notes = []
+        self.cuts = []
         try:
-            for record in records:
+            for record in sorted(records, key=attrgetter("offset")):
                 if record.key and record.value:
                     positions[json.loads(record.key)[1]["stream"]] = full_position(record)
                 elif notes := OffsetNotes.decode(dict(record.headers).get(OUTPUT_HEADER) or b""):
                     self.output_notes.append(notes)
+                    if cut := TopicCut.of(record.headers):
+                        self.cuts.append(cut)
         except (ValueError, LookupError, TypeError, AttributeError) as error:
             raise FatalError(
                 f"{self.partition.topic} has a record that is no position: write a tombstone for it"
@@ -46,11 +53,11 @@ class PositionRecords:
         """Return the records that store these positions. A position of None becomes a tombstone."""
         return [self._record(stream, position) for stream, position in positions.items()]
 
-    def encode_ends(self, topic: str, ends: OutputEnds) -> EncodedRecord:
+    def encode_ends(self, topic: str, ends: OutputEnds, cut: TopicCut | None = None) -> EncodedRecord:
         """Return the record that stores how far the pipeline has written to a topic."""
         key = to_bytes([self._pipeline, {"output": topic}])
         notes = OffsetNotes(ends.newest(topic), end_offsets=ends.offsets.to_store(topic))
-        headers = ((OUTPUT_HEADER, notes.encode().encode()),)
+        headers = ((OUTPUT_HEADER, notes.encode().encode()), *([cut.header()] if cut else []))
         return EncodedRecord(self.partition.topic, key, b"", headers, partition=0)
 
     def encode_table(self, topic: str, header: TableHeader) -> EncodedRecord:

@@ -33,7 +33,7 @@ from rafka.connect.connectors.mysql.xa import PREPARED_BYTES_MAX, HeldEvents, St
 from rafka.connect.connectors.sql.changes import (
     times_of,
 )
-from rafka.connect.connectors.sql.chunks import BATCH_BYTES, CELL_BYTES
+from rafka.connect.connectors.sql.chunks import BATCH_BYTES, CELL_BYTES, FULL_SHARE
 from rafka.connect.connectors.sql.gaps import gap_id
 from rafka.connect.errors import FatalError, RejectedRecord
 from rafka.connect.migrations import unfiltered_transactions
@@ -120,7 +120,11 @@ class BinlogDecoder:
         return self._capture.server.shows([str(self.done), *self._partial], self.anchor)
 
     def take(self, events: RollbackFilter, batch: SourceBatch, timeout_s: float) -> None:
-        """Add records until the batch is full or deletes a table's rows, or the log is quiet or at a view's point."""
+        """Add records until the batch is full or deletes a table's rows, or the log is quiet or at a view's point.
+
+        A batch that continues a transaction ends with it, so that one of any two batches completes a cut.
+        """
+        is_continuation = not self.is_between_transactions
         self._remaining_bytes = BATCH_BYTES
         snapshots = self._capture.snapshots
         while self._remaining_bytes > 0 and not batch.swept_tables:
@@ -131,6 +135,10 @@ class BinlogDecoder:
             self._file = events.stream.file
             self._remaining_bytes -= len(event.body) + CELL_BYTES
             self._dispatch(event, batch)
+            if self.is_between_transactions and (
+                is_continuation or self._remaining_bytes < (1 - FULL_SHARE) * BATCH_BYTES
+            ):
+                return
             if self._group is None and snapshots.view and self.done.covers(snapshots.view.point):
                 return
 

@@ -161,6 +161,9 @@ class MysqlSource(SourceConnector):
                 rows += table_records(server, name, finisher, table.key, settings).blank_rows()
         return rows
 
+    def is_between_transactions(self) -> bool:
+        return self._decoder.is_between_transactions
+
     def is_reading_tables(self) -> bool:
         return bool(self._snapshots.due)
 

@@ -35,7 +35,7 @@ from rafka.connect.connectors.postgres.server import keyless_log_error
 from rafka.connect.connectors.postgres.settings import PostgresSourceSettings
 from rafka.connect.connectors.postgres.snapshots import WATERMARK, TableSnapshots
 from rafka.connect.connectors.sql.changes import ChangeOp, TableRow, times_of
-from rafka.connect.connectors.sql.chunks import BATCH_BYTES, CELL_BYTES
+from rafka.connect.connectors.sql.chunks import BATCH_BYTES, CELL_BYTES, FULL_SHARE
 from rafka.connect.connectors.sql.snapshots import GoneRows, delete_all_rows
 from rafka.connect.errors import RejectedRecord
 from rafka.connect.records import ConnectRecord, SourceBatch
@@ -82,6 +82,10 @@ class WalDecoder:
         self._remaining_bytes = 0
         """The bytes that the batch may still take, besides those of the messages."""
 
+    @property
+    def is_between_transactions(self) -> bool:
+        return self.partial is None
+
     def forget_layouts(self) -> None:
         self._layouts.clear()
 
@@ -99,10 +103,13 @@ class WalDecoder:
     def take(self, batch: SourceBatch) -> bool:
         """Add the records of the waiting messages, until the batch is full or one has to wait. Raises FatalError.
 
+        A batch that continues a transaction ends with it, so that one of any two batches completes a cut.
+
         Returns whether the server has asked for the position, as it does before it shuts down.
         """
         waiting = self.waiting
         wants_reply = False
+        is_continuation = not self.is_between_transactions
         self._remaining_bytes = BATCH_BYTES
         while waiting and self._remaining_bytes > 0:
             match message := waiting[0]:
@@ -113,6 +120,8 @@ class WalDecoder:
                 case WalCommit():
                     self.lsn = self.last_commit = message.end_lsn
                     self.partial = self._transaction = None
+                    if is_continuation or self._remaining_bytes < (1 - FULL_SHARE) * BATCH_BYTES:
+                        self._remaining_bytes = 0
                 case WalChange() | WalTruncate() | WalNote():
                     assert self._transaction is not None
                     message_position = (self._transaction.commit_lsn, self._changes_in_transaction + 1)

@@ -14,8 +14,8 @@ from psycopg import pq
 from psycopg.errors import error_from_result
 
 from rafka.connect.connectors.postgres.connection import quoted, receive
-from rafka.connect.connectors.postgres.pgoutput import WalMessage, parse_message
-from rafka.connect.connectors.sql.chunks import BATCH_BYTES
+from rafka.connect.connectors.postgres.pgoutput import WalCommit, WalMessage, parse_message
+from rafka.connect.connectors.sql.chunks import BATCH_BYTES, FULL_SHARE
 from rafka.connect.errors import ConnectionBroken, RetriableError
 
 REPORT_S = 5.0
@@ -125,6 +125,10 @@ class WalStream:
                 message = parse_message(copy)
                 if message is not None:
                     messages.append(message)
+                if isinstance(message, WalCommit) and (
+                    len(messages) > FULL_SHARE * BATCH_MESSAGES or size_bytes > FULL_SHARE * BATCH_BYTES
+                ):
+                    break
             elif size < 0:
                 raise self._error(self._wire.get_result())
             elif receive(self._wire, 0 if messages else max(0, deadline - time.monotonic())):

@@ -197,6 +197,9 @@ class PostgresSource(SourceConnector):
             if table.key:
                 self._snapshots.request(SnapshotOrder(table, gone_rows=GoneRows.DELETE_LAST))
 
+    def is_between_transactions(self) -> bool:
+        return self._decoder.is_between_transactions
+
     def is_reading_tables(self) -> bool:
         return bool(self._snapshots.due)
 

@@ -4,6 +4,7 @@ from collections.abc import Iterator, Mapping, Sequence
 from contextlib import ExitStack
 
 from rafka.client.continuity.guard import ContinuityGuard
+from rafka.client.cuts import CaptureState
 from rafka.client.errors import NotAuthorized
 from rafka.client.offsets import LATEST, TopicPartition
 from rafka.client.positions import look_up_histories
@@ -13,6 +14,7 @@ from rafka.connect.connector import ConnectorContext
 from rafka.connect.errors import RetriableError
 from rafka.connect.records import EncodedRecord, RecordOrigin, SourcePositions
 from rafka.connect.worker.continuity import TaskContinuity
+from rafka.connect.worker.cuts import CutTracker
 from rafka.connect.worker.kafka.link_topic import choose_cleanup
 from rafka.connect.worker.kafka.positions_topic import POSITIONS_CONFIGS, read_positions
 from rafka.connect.worker.kafka.writer import CHUNK_RECORDS, TaskWriter
@@ -47,6 +49,8 @@ class KafkaOutput:
         self._position_records = PositionRecords(context.pipeline)
         self._earlier_topics: set[str] = set()
         """The topics that the pipeline had written before the last `take_over`."""
+        self._cuts: CutTracker | None = None
+        """None unless the source is a capture."""
 
     def take_over(self) -> SourcePositions:
         admin = self._writer.admin
@@ -57,6 +61,8 @@ class KafkaOutput:
         producer._do(producer.machine.cluster.refresh)  # noqa: SLF001
         self._writer.fence()
         positions, leader_epoch = read_positions(self._cluster, admin, self._context, self._position_records)
+        stored_cuts = self._position_records.cuts
+        self._cuts = CutTracker(stored_cuts) if stored_cuts else None
         if is_rebuild_requested(positions):
             self._checks.guard.ignore_stop()  # the rebuild removes the mark once the source has done its part
         self._writer.has_positions = bool(positions)
@@ -91,7 +97,9 @@ class KafkaOutput:
             )
             self.commit([], positions)  # in the new epoch, so that the next start does not report it again
 
-    def commit(self, records: Sequence[EncodedRecord], positions: SourcePositions) -> None:
+    def commit(
+        self, records: Sequence[EncodedRecord], positions: SourcePositions, state: CaptureState | None = None
+    ) -> None:
         writer = self._writer
         checks = self._checks
         writer.create_topics(records)
@@ -101,9 +109,25 @@ class KafkaOutput:
         records = self._retention.kept(records)
         with writer.producer.transaction():
             written_topics = checks.await_writes(writer.producer, writer.enqueue(records))
-            ends = [self._position_records.encode_ends(topic, checks.outputs) for topic in written_topics]
+            ends = self._ends_records(written_topics, state)
             writer.enqueue([*ends, *self._position_records.encode(positions)])
         checks.note_commit(written_topics if positions else ())
+
+    def _ends_records(self, topics: Sequence[str], state: CaptureState | None) -> list[EncodedRecord]:
+        """Return the records that say where a transaction's records end, and for a capture where its cut lies."""
+        outputs = self._checks.outputs
+        encode = self._position_records.encode_ends
+        if state and self._cuts is None:
+            self._cuts = CutTracker()
+        if self._cuts is None:
+            return [encode(topic, outputs) for topic in topics]
+        ends = {topic: outputs.offsets.of(topic) for topic in topics}
+        cuts = self._cuts.advance(ends, state or CaptureState.INSIDE)
+        return [encode(cut.topic, outputs, cut) for cut in cuts]
+
+    def mark_cut(self, state: CaptureState) -> None:
+        if self._cuts and self._cuts.is_outdated(state):
+            self.commit([], {}, state)
 
     def declare_tables(self, tables: Mapping[str, TableHeader]) -> None:
         writer = self._writer
