@@ -2,16 +2,13 @@
 
 from collections.abc import Mapping, Sequence
 from math import inf
-from typing import Final
 
 from rafka.client.configs import config_values, skip_refused
 from rafka.client.network.topology import Topology
 from rafka.client.script import Steps
+from rafka.core.append import FRESH_MS
 from rafka.core.metadata.image import TOPIC
 from rafka.formats.units import time_text
-
-FRESH_MS: Final = 60_000
-"""Younger records are not old, however short the retention is."""
 
 
 def retention_ms(settings: Mapping[str, str | None]) -> float:

@@ -93,6 +93,9 @@ class ProducerSettings:
     """Set it to 1 to use the transaction protocol from before KIP-890."""
     raise_unread_errors: bool = True
     """Let `flush` and `close` raise the error of a failed record whose delivery you have not checked."""
+    allow_loss: bool = False
+    """Send a record even if its `timestamp` is so old that the topic's retention will soon delete it. Otherwise it
+    fails, provided that the user may read the topic's settings."""
 
 
 @value
@@ -355,6 +358,7 @@ class ProducerOptions(ClientOptions, total=False):
     buffer_memory: int
     allow_auto_create_topics: bool
     raise_unread_errors: bool
+    allow_loss: bool
     transactional_id: str | None
     transaction_timeout_ms: int
     transaction_version_max: int

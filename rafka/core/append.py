@@ -7,10 +7,15 @@ neither send nor receive them.
 A repeat is a batch with the same producer and sequence numbers as a stored batch.
 """
 
+from typing import Final
+
 from rafka.core.api.produce_request import PartitionProduceData
 from rafka.core.api.produce_response import PartitionProduceResponse
 from rafka.core.shape import value
 from rafka.core.types import Buffer
+
+FRESH_MS: Final = 60_000
+"""No writer refuses a younger record for its age, however short the retention is."""
 
 
 @value
@@ -24,6 +29,8 @@ class AppendOptions:
     """
     compares_repeats: bool = False
     """The sender compares a repeat with the stored records, so the node does not."""
+    oldest_ms: int | None = None
+    """The earliest timestamp of the records, if the batch is to be refused when the retention has passed it."""
 
     def result_of(self, index: int, *, is_repeat: bool) -> "AppendResult":
         """Return the entry of a partition in the response, without an error."""

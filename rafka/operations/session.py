@@ -59,7 +59,8 @@ class AdminSession(ClusterSession):
     def producer(self, **options: Any) -> "Producer":
         from rafka.client.blocking import Producer
 
-        return Producer(self._bootstrap, **self._options, **options)
+        # An operation checks the retention before it writes, and must not fail halfway as its records grow older.
+        return Producer(self._bootstrap, **self._options, **options, allow_loss=True)
 
 
 class WaitLimit:

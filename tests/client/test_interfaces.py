@@ -48,7 +48,7 @@ async def read(consumer, count):
 
 def test_what_is_sent_is_read(interface, b):
     async def steps():
-        async with interface.Producer(b.bootstrap) as producer:
+        async with interface.Producer(b.bootstrap, allow_loss=True) as producer:
             sent = await producer.send(
                 "one", b"v", key=b"k", headers=[("h", b"x"), ("n", None)], timestamp=1_234
             )
@@ -72,7 +72,9 @@ def test_what_is_sent_is_read(interface, b):
 
 def test_batches_are_read_as_they_were_committed(interface, b):
     async def steps():
-        async with interface.Producer(b.bootstrap, transactional_id="t", compression_type="lz4") as producer:
+        async with interface.Producer(
+            b.bootstrap, transactional_id="t", compression_type="lz4", allow_loss=True
+        ) as producer:
             with suppress(KeyError):
                 async with producer.transaction():
                     await producer.send_batch("one", [b"aborted"] * 3)
@@ -351,7 +353,7 @@ def test_seeking_pausing_and_the_bounds_of_partitions(interface, b):
     place, other = TopicPartition("orders", 0), TopicPartition("orders", 1)
 
     async def steps():
-        async with interface.Producer(b.bootstrap) as producer:
+        async with interface.Producer(b.bootstrap, allow_loss=True) as producer:
             for n in range(6):
                 await producer.send("orders", b"%d" % n, partition=0, timestamp=1_000 + n)
         async with interface.Consumer(b.bootstrap, fetch_max_wait_ms=20) as consumer:

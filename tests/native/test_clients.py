@@ -22,6 +22,7 @@ WAIT_S = 60
 @pytest.fixture(scope="module")
 def broker():
     settings = {name: value for name, value in SETTINGS.items() if name.startswith("group.")}
+    settings["log.retention.ms"] = "-1"  # some records have times in 1970
     with rafka.testing.broker(settings=settings, native=True) as broker:
         yield broker
 

@@ -260,7 +260,7 @@ def test_the_target_of_an_insert_keeps_its_results_and_doubtful_queries_get_warn
     with (
         rafka.testing.broker() as broker,
         Admin(broker.bootstrap) as admin,
-        Producer(broker.bootstrap) as producer,
+        Producer(broker.bootstrap, allow_loss=True) as producer,
     ):
         admin.create_topic("orders", configs={"retention.ms": "-1"})
         admin.create_topic("short", configs={"retention.ms": "60000"})
@@ -360,7 +360,7 @@ def test_a_record_without_a_valid_timestamp_counts_as_in_a_one_time_query(tmp_pa
     now_ms = time.time_ns() // 10**6
     with rafka.testing.broker() as broker:
         broker.create_topic("orders", 2, message_timestamp_after_max_ms=2**63 - 1)
-        with Producer(broker.bootstrap) as producer:
+        with Producer(broker.bootstrap, allow_loss=True) as producer:
             for key, timestamp in enumerate([now_ms, -1, now_ms * 1000, now_ms, -1, now_ms]):
                 producer.send("orders", b'{"who": "ann"}', key=b"%d" % key, timestamp=timestamp)
         assert sql(broker, queries["counts"]) == [["ann", 6, 3]]

@@ -161,7 +161,7 @@ def test_a_module_is_tried_on_a_sample_or_a_topic(broker):
     ],
 )
 def test_a_new_transform_starts_where_it_is_told(broker, start, offsets):
-    with Producer(broker.bootstrap) as producer:
+    with Producer(broker.bootstrap, allow_loss=True) as producer:
         producer.send_batch("in", ["a", "b", "c"], partition=0, timestamps=[1000, 2000, 3000])
         producer.send_batch("in", ["d"], partition=1, timestamps=[1000])
     transform(f"deploy m.wasm -i in -o out {start}")

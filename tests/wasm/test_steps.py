@@ -118,7 +118,7 @@ def test_what_a_topic_would_refuse_is_a_dead_letter_and_takes_its_siblings_along
 def test_a_time_that_the_output_would_refuse_is_a_dead_letter_and_is_logged(broker, tmp_path):
     broker.create_topic("in", message_timestamp_after_max_ms=1 << 62)
     broker.create_topic("out", message_timestamp_before_max_ms=3_600_000)
-    with Producer(broker.bootstrap) as producer:
+    with Producer(broker.bootstrap, allow_loss=True) as producer:
         for value, timestamp in [(b"old", 1000), (b"now", None), (b"early", 1 << 45)]:
             producer.enqueue("in", value, timestamp=timestamp)
     run = TaskRun(

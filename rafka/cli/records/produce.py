@@ -26,7 +26,8 @@ from rafka.cli.terminal.output import show_json
 from rafka.cli.terminal.progress import ProgressLine
 from rafka.cli.timestamps import read_moment
 from rafka.client.configs import alter_configs, check_as, setting_steps
-from rafka.client.expiry import FRESH_MS, expiry_refusal, oldest_kept_ms
+from rafka.client.expiry import expiry_refusal, oldest_kept_ms
+from rafka.core.append import FRESH_MS
 from rafka.core.errors import RafkaError
 from rafka.core.metadata.image import TOPIC
 from rafka.core.record.builder import Record

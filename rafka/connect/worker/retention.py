@@ -16,11 +16,12 @@ from typing import NamedTuple
 
 from rafka.client.blocking import Admin
 from rafka.client.errors import BrokerError, NotAuthorized, NotThere
-from rafka.client.expiry import FRESH_MS, expiry_refusal, needed_retention_ms, retention_ms
+from rafka.client.expiry import expiry_refusal, needed_retention_ms, retention_ms
 from rafka.client.protections import look_up_protections
 from rafka.connect.errors import FatalError
 from rafka.connect.records import EncodedRecord, RecordOrigin
 from rafka.connect.worker.task import ConnectTask
+from rafka.core.append import FRESH_MS
 from rafka.core.config import resolve
 
 TIME_HEADER = "rafka.connect.timestamp"

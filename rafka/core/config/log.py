@@ -184,6 +184,11 @@ class LogConfig:
             holds += (PRESERVATION_HOLD,)
         return holds
 
+    def deletes_at_once(self, age_ms: int) -> bool:
+        """Return whether retention would delete a record that arrives with a timestamp of this age."""
+        limit_ms = (self.tiering or self).retention_ms
+        return self.cleanup_delete and not self.stamps_time and 0 <= limit_ms < age_ms
+
     def __attrs_post_init__(self) -> None:
         modes = ("full", "auto") if self.is_reading_cheap else ("full",)
         checks_schemas = self.key_schema_validation or self.value_schema_validation

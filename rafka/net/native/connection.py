@@ -11,7 +11,7 @@ from collections.abc import Callable, Sequence
 from typing import Any, Final, Protocol
 
 from rafka.core.api import APIS
-from rafka.core.append import AppendOptions
+from rafka.core.append import FRESH_MS, AppendOptions
 from rafka.core.client_identity import ClientIdentity
 from rafka.core.effects import Close, Reply
 from rafka.core.errors import ErrorCode
@@ -171,8 +171,17 @@ class NativeConnection:
         )
 
     @hot
-    def produce(self, head: PlainHead, index: int, batch: bytearray, correlation: int) -> None:
-        """Send a Produce to the node."""
+    def is_old(self, time_ms: int) -> bool:
+        """Return whether the node must compare a record's time with its topic's retention."""
+        return self.now.wall - time_ms > FRESH_MS
+
+    @hot
+    def produce(
+        self, head: PlainHead, index: int, batch: bytearray, correlation: int, oldest_ms: int
+    ) -> None:
+        """Send a Produce to the node. `oldest_ms` is the earliest time of its records."""
+        if self.is_old(oldest_ms):
+            head = evolve(head, options=evolve(head.options or _AT_END, oldest_ms=oldest_ms))
         produce = PlainProduce()
         produce.conn = self.conn
         produce.correlation = correlation

@@ -82,7 +82,8 @@ class PlainAppender:
                     continue
             self._submit(run)
             run, size = [append], _size_of(append)
-        if run[0].sequence < 0 and size <= SHARED_BYTES_MAX and self._connection.has_plain:
+        may_share = run[0].sequence < 0 and size <= SHARED_BYTES_MAX and self._connection.has_plain
+        if may_share and not self._connection.is_old(_oldest_in(run)):
             self._share(run, size)
         else:
             self._submit(run)
@@ -149,7 +150,7 @@ class PlainAppender:
     def _submit(self, run: list[ScannedAppend]) -> None:
         target = run[0].target
         batch = batch_of(_records_of(run), target.producer, target.epoch, run[0].sequence)
-        self._connection.produce(target.head, target.index, batch, self._open(run))
+        self._connection.produce(target.head, target.index, batch, self._open(run), _oldest_in(run))
 
     @hot
     def _share(self, run: list[ScannedAppend], size: int) -> None:
@@ -202,9 +203,22 @@ class PlainAppender:
         for record in append.records:
             if record.time - self._scanner.wall_ms > config.message_timestamp_after_max_ms:
                 return False
+            if self._connection.is_old(record.time) and config.deletes_at_once(
+                self._scanner.wall_ms - record.time
+            ):
+                return False
             if record.key is None and config.cleanup_compact:
                 return False
         return True
+
+
+@hot
+def _oldest_in(run: list[ScannedAppend]) -> int:
+    oldest_ms = run[0].records[0].time
+    for append in run:
+        for record in append.records:
+            oldest_ms = min(oldest_ms, record.time)
+    return oldest_ms
 
 
 @hot

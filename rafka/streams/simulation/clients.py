@@ -55,6 +55,7 @@ def input_writer(
         delivery_timeout_ms=PATIENCE_MS,
         topic_timeout_ms=PATIENCE_MS,
         buffer_memory=1 << 40,
+        allow_loss=True,
     )
     machine = ProducerMachine(settings, producing, chance, Compression())
 

@@ -11,9 +11,10 @@ from starlette.requests import ClientDisconnect
 from starlette.types import ASGIApp, Receive, Scope, Send
 
 from rafka.client.aio import Producer
-from rafka.client.expiry import FRESH_MS, expiry_refusal, oldest_kept_ms
+from rafka.client.expiry import expiry_refusal, oldest_kept_ms
 from rafka.client.producer.batches import Delivery
 from rafka.client.script import persist
+from rafka.core.append import FRESH_MS
 from rafka.core.errors import RafkaError
 from rafka.formats.http_error import HttpError
 from rafka.formats.json_fields import JsonObject, json_object, optional, required

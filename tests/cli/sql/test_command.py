@@ -31,7 +31,7 @@ DAY = 1_767_225_600_000
 
 
 def fill(cli, topic, values, partitions=1):
-    with Admin(cli.bootstrap) as admin, Producer(cli.bootstrap) as producer:
+    with Admin(cli.bootstrap) as admin, Producer(cli.bootstrap, allow_loss=True) as producer:
         if topic not in admin.list_topics():
             admin.create_topic(topic, partitions=partitions, configs={"retention.ms": "-1"})
         for at, value in enumerate(values):

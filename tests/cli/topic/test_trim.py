@@ -12,7 +12,7 @@ def topic(cli):
     """Two partitions with five and three records; record n has the timestamp n seconds after 2020 began."""
     name = f"trimmed-{next(NUMBERS)}"
     cli(f"topic create {name} -p 2 -c retention.ms=-1")
-    with Producer(cli.bootstrap) as producer:
+    with Producer(cli.bootstrap, allow_loss=True) as producer:
         for partition, count in enumerate([5, 3]):
             for n in range(count):
                 producer.send(name, b"x", partition=partition, timestamp=1_577_836_800_000 + n * 1000)

@@ -90,7 +90,7 @@ def test_both_ways_send_the_same_requests_and_give_the_same_results(steps, batch
 
 
 def test_a_batch_has_the_bytes_of_the_plain_builder():
-    machine, net = with_open_batch(enable_idempotence=False)
+    machine, net = with_open_batch(enable_idempotence=False, allow_loss=True)
     deadline, first_time = machine.deadline(), net.now.wall
     assert machine.open_batches.add("t", "é", b"k", {"a": "1", "b": None}, None, 5, net.now)
     assert machine.open_batches.add("t", None, None, None, 0, -(1 << 63), net.now)

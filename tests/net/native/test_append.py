@@ -12,7 +12,7 @@ from tests.net.native.world import NativeWorld, hash_in, records
 @pytest.fixture
 def world():
     world = NativeWorld()
-    world.create("t", 2)
+    world.create("t", 2, retention_ms="-1")
     return world
 
 
@@ -121,3 +121,20 @@ def test_a_topics_rules_apply(world):
     assert client.code('APPEND keyed/0 "no key"') == "NO INVALID"
     assert client.code("APPEND t/0" + ' "x"' * 1001) == "NO TOOBIG"
     assert client.code('APPEND keyed/0 (KEY "tombstone")') == "OK APPENDED"
+
+
+@pytest.mark.parametrize("has_plain", [True, False])
+@pytest.mark.parametrize("spelling", ['"{}"', "{{1+}}\r\n{}"])
+def test_an_append_that_retention_would_delete_at_once_fails_no_other(has_plain, spelling):
+    world = NativeWorld()
+    world.create("t", 1)
+    world.server.protocol.has_plain = has_plain
+    days = [0, 8, 6, 0, 9]
+    lines = [
+        f"a{n} APPEND t/0 (TIME {WALL_MS - age * 86_400_000} VALUE {spelling.format(age)})"
+        for n, age in enumerate(days)
+    ]
+    done = sorted(world.dial().say(*lines))
+    assert [line.split()[1] for line in done] == ["OK", "NO", "OK", "OK", "NO"]
+    assert "raise retention.ms" in done[1]
+    assert [one.value for batch in stored(world) for one in batch] == [b"0", b"6", b"0"]

@@ -36,7 +36,7 @@ def session_of(world, client):
 def with_topic(**config):
     def prepare():
         world = NativeWorld()
-        world.create("t", **config)
+        world.create("t", retention_ms="-1", **config)
         return world, world.dial()
 
     return prepare

@@ -58,7 +58,7 @@ def test_a_time_far_ahead_is_kept_as_a_dead_letter_and_makes_no_record_late(site
     counts = events.window(tumbling("1m", grace="0s")).count().map_with_key(lambda _, count: count)
     now = time_ns() // 1_000_000
     tomorrow, yesterday = now + 86_400_000, now - 86_400_000
-    with Producer(site.broker.bootstrap) as producer:
+    with Producer(site.broker.bootstrap, allow_loss=True) as producer:
         for at in (now, tomorrow, now, yesterday):
             producer.send(site.source, str(at), key="ann", timestamp=None if has_time_field else at)
     site.count(what=counts.to(site.sink))

@@ -36,7 +36,7 @@ def counts(site):
 
 def send(site, times):
     """Write records to two partitions in turn."""
-    with Producer(site.broker.bootstrap) as producer:
+    with Producer(site.broker.bootstrap, allow_loss=True) as producer:
         for at, time in enumerate(times):
             producer.send(site.source, b"1", partition=at % 2, timestamp=time)
 
@@ -109,7 +109,7 @@ def test_records_without_a_tag_in_a_topic_with_watermarks_are_counted(site):
     with site.app(topology, **SOON):
         until(lambda: counts(site) == {0: 2}, "the tagged records are counted")
     (topic,) = (topic for part in topology.plan(site.name).subtopologies for topic in part.order.writes)
-    with Producer(site.broker.bootstrap) as producer:
+    with Producer(site.broker.bootstrap, allow_loss=True) as producer:
         producer.send(topic, pack(1), key=b"all", timestamp=3000)
     send(site, [4])
     with site.app(topology, **SOON):

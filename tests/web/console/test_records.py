@@ -17,7 +17,7 @@ START_MS = 1_700_000_000_000
 @pytest.fixture(scope="module")
 def numbers(broker):
     broker.create_topic("numbers", 2, retention_ms=-1)
-    with Producer(broker.bootstrap, compression_type="zstd") as producer:
+    with Producer(broker.bootstrap, compression_type="zstd", allow_loss=True) as producer:
         for n in range(120):
             producer.enqueue(
                 "numbers", b"%d" % n, key=b"k%d" % (n % 40), partition=n % 2, timestamp=START_MS + n * 1000

@@ -80,6 +80,7 @@ class TaskWriter:
             batch_size=256 << 10,
             delivery_timeout_ms=DELIVERY_TIMEOUT_MS,
             allow_auto_create_topics=False,
+            allow_loss=True,  # `retention.py` has judged the timestamps, and knows the input's retention too
         )
         stack.callback(self._close_producer)
 

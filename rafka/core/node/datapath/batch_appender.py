@@ -29,6 +29,10 @@ if TYPE_CHECKING:
 
 _WRONG_ACKS: Final = BatchRejection(ErrorCode.INVALID_REQUIRED_ACKS, "acks must be 0, 1 or -1")
 _NO_ROOM: Final = BatchRejection(ErrorCode.KAFKA_STORAGE_ERROR, NEARLY_FULL)
+_EXPIRED: Final = BatchRejection(
+    ErrorCode.INVALID_TIMESTAMP,
+    "the topic's retention would soon delete a record with this time, which is in ms since 1970: raise retention.ms",
+)
 
 
 @hot
@@ -78,6 +82,13 @@ class BatchAppender:
             part.refuse(rejection)
         elif part.options is not None and part.options.expected_offset not in (None, log.log_end_offset):
             self._refuse_offset(part, partition, header, now)
+        elif (
+            part.options is not None
+            and part.options.oldest_ms is not None
+            and log.config.deletes_at_once(now.wall - part.options.oldest_ms)
+        ):
+            log.producers.refused(header, now.wall)
+            part.refuse(_EXPIRED)
         elif not (self.partitions.space.has_room(log, len(view)) or partition.topic in INTERNAL_TOPICS):
             self._refuse_for_space(part, partition, header, now)
         else:

@@ -135,7 +135,10 @@ class AppendCommand(ReadingCommand):
         correlation = connection.expect(self, self._produced)
         self.overlap()
         head = connection.produce_head(self._partition, None if self._at is None else self._at.offset)
-        connection.produce(head, self._partition.number, batch, correlation)
+        times = (record.timestamp for record in self._records if record.timestamp is not None)
+        connection.produce(
+            head, self._partition.number, batch, correlation, min(times, default=connection.now.wall)
+        )
 
     def _produced(self, response: ProduceResponse | PlainProduce) -> None:
         if isinstance(response, PlainProduce):

@@ -8,10 +8,11 @@ from collections.abc import Callable, Mapping
 from math import inf
 
 from rafka.client.errors import ClientError
-from rafka.client.expiry import FRESH_MS, expiry_refusal, needed_retention_ms, oldest_kept_ms
+from rafka.client.expiry import expiry_refusal, needed_retention_ms, oldest_kept_ms
 from rafka.client.network.topology import Topology
 from rafka.client.offsets import TopicPartition
 from rafka.client.script import Steps
+from rafka.core.append import FRESH_MS
 from rafka.core.record.columns import BatchEncoder
 from rafka.streams.plan import TopologyPlan
 
