@@ -14,7 +14,7 @@ from rafka.connect.wasm.catalog import TRANSFORMS_TOPIC
 from tests.cli.command import CommandLine
 from tests.connect.services import wait_until
 from tests.connect.support import committed
-from tests.wasm.support import COPY, HELLO, LOOP, OUT_OF_FUEL, ending, module, when
+from tests.wasm.support import COPY, HELLO, LOOP, OUT_OF_FUEL, RECORD, TO_OTHER, ending, module, when
 from tests.wasm.transforms import host, transform
 
 
@@ -203,3 +203,30 @@ def test_a_single_run_stops_at_a_gap_unless_it_may_skip_and_exits_with_3_after_a
     with Admin(broker.bootstrap) as admin:
         admin.delete_records({TopicPartition("in", 0): 5})
     assert "deleted before they were read" in transform("run --once", 1)
+
+
+@pytest.mark.parametrize(
+    ("code", "words"),
+    [
+        (when("x", "", COPY), "has dropped a record"),
+        (when("x", TO_OTHER, COPY), "another key or topic"),
+        (when("x", f"(i32.store8 (i32.const {RECORD + 1}) (i32.const 98))") + COPY, "another key or topic"),
+    ],
+    ids=["drops", "routes", "changes the key"],
+)
+def test_a_transform_between_tables_stops_before_it_leaves_an_old_row(broker, code, words):
+    for name in ("rows", "copy"):
+        broker.create_topic(name, 1, cleanup_policy="compact")
+    broker.create_topic("other")
+    Path("m.wasm").write_bytes(module(code))
+    transform("deploy m.wasm -i rows -o copy -o other")
+    broker.produce("rows", (b"a", b"1"), (b"c", b"2"))
+    transform("run --once")
+    broker.produce("rows", (b"a", b"x"), (b"c", b"3"))
+    refusal = transform("run --once", 1)
+    assert words in refusal
+    assert "--old-rows keep" in refusal
+    assert broker.records("copy") == [(b"a", b"1"), (b"c", b"2")]
+    transform("deploy m.wasm --old-rows keep")
+    transform("run --once")
+    assert broker.records("copy")[-1] == (b"c", b"3")

@@ -238,3 +238,13 @@ def test_the_parts_of_a_split_record_get_different_random_bytes_that_can_be_repe
     parts = [ConnectRecord(b"part", timestamp=5, origin=RecordOrigin("in", 0, 7, 5, None, b"whole", ()))] * 3
     assert len(set(stamps(tmp_path, parts))) == 3
     assert stamps(tmp_path, parts) == stamps(tmp_path, parts)
+
+
+def test_a_lone_module_that_drops_a_row_of_a_table_needs_consent(broker, tmp_path):
+    broker.create_topic("in", 1, cleanup_policy="compact")
+    broker.produce("in", (b"a", b"1"), (b"a", b"x"))
+    code, sink = module(when("x", "", COPY)), 'type = "topic", topic = "out"'
+    with pytest.raises(FatalError, match="has dropped a record"):
+        drain(broker, task_of(tmp_path, code, "", sink=sink))
+    drain(broker, task_of(tmp_path, code, 'old_rows = "keep"', sink=sink))
+    assert broker.records("out") == [(b"a", b"1")]

@@ -228,6 +228,11 @@ def test(
 @click.option("--name", help="The transform's name; by default the file's name.")
 @click.option("--dead-letters", metavar="TOPIC", help="The topic for rejected records; initially NAME.dlq.")
 @click.option(
+    "--old-rows",
+    type=click.Choice(["keep"]),
+    help="Between compacted topics, go on when the module drops or moves a row, whose old version then stays.",
+)
+@click.option(
     "--from-offset",
     type=click.IntRange(min=0),
     help="Start a new transform at this offset of each partition.",

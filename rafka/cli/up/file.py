@@ -87,6 +87,7 @@ class TransformTable:
     env: dict[str, str] = attrs.Factory(dict)
     fuel: int | None = None
     memory: ByteSize | None = None
+    old_rows: Literal["keep"] | None = None
 
 
 @attrs.frozen(kw_only=True)

@@ -24,6 +24,7 @@ def checked_transform(project: ProjectFile, name: str) -> "tuple[TransformDefini
         "outputs": table.outputs,
         "dead_letters": table.dead_letters or f"{name}.dlq",
         "env": table.env,
+        "old_rows": table.old_rows,
     }
     limits = {"env": (), "fuel": table.fuel, "memory": table.memory}
     with project.locating("transforms", name):

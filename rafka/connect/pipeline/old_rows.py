@@ -38,6 +38,14 @@ from rafka.connect.worker.task import (
 )
 
 KEEP: Final = 'old_rows = "keep"'
+MOVED_BY_CODE: Final = (
+    "a transform's code has given a row another key or topic, so an update could leave the old row behind:"
+    f" use a view instead, or give the transform {KEEP} if that cannot happen or is intended"
+)
+DROPPED_BY_CODE: Final = (
+    "a transform's code has dropped a record, whose row would keep its old values: let the code return"
+    f" a tombstone, or give the transform {KEEP} if the records are events or that is intended"
+)
 KEEPING_PLACE: Final = tuple(TRANSFORMS[name] for name in ("filter", "select", "set", "mask", "cast"))
 """The transforms that change neither a record's topic nor the names in its key."""
 
@@ -84,10 +92,12 @@ def _is_in_key(record: ConnectRecord, name: str) -> bool:
 def _has_same_place(record: ConnectRecord, result: ConnectRecord) -> bool:
     if result.topic != record.topic:
         return False
-    if result.key == record.key:
-        return True
-    # A WebAssembly module returns a key as bytes.
-    return bool(likeliest(to_bytes(result.key) or b"") == likeliest(to_bytes(record.key) or b""))
+    return result.key == record.key or is_same_key(to_bytes(result.key), to_bytes(record.key))
+
+
+def is_same_key(one: bytes | None, other: bytes | None) -> bool:
+    """Whether two keys are equal but for their spelling. A WebAssembly module returns a key as bytes."""
+    return one == other or bool(likeliest(one or b"") == likeliest(other or b""))
 
 
 class TableTransforms:
@@ -147,15 +157,9 @@ class TableTransforms:
 
     def _check_code(self, record: ConnectRecord, results: Sequence[ConnectRecord]) -> None:
         if self._is_row(record) and not all(_has_same_place(record, result) for result in results):
-            raise FatalError(
-                "a transform's code has given a row another key or topic, so an update could leave the old row behind:"
-                f" use a view instead, or give the transform {KEEP} if that cannot happen or is intended"
-            )
+            raise FatalError(MOVED_BY_CODE)
         if not results and self._names_row(record):
-            raise FatalError(
-                "a transform's code has dropped a record, whose row would keep its old values: let the code return"
-                f" a tombstone, or give the transform {KEEP} if the records are events or that is intended"
-            )
+            raise FatalError(DROPPED_BY_CODE)
 
     def _names_row(self, record: ConnectRecord) -> bool:
         """Whether the destination may have a row with a record's key."""

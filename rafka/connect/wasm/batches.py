@@ -16,12 +16,14 @@ from operator import attrgetter
 from rafka.client.batches.reader import ConsumerBatch
 from rafka.client.offsets import TopicPartition
 from rafka.connect.errors import FatalError, RejectedRecord, RetriableError
+from rafka.connect.pipeline.old_rows import DROPPED_BY_CODE, MOVED_BY_CODE, is_same_key
 from rafka.connect.records import EncodedRecord, RecordOrigin
 from rafka.connect.wasm.step import WasmStep
 from rafka.connect.worker import loops
 from rafka.connect.worker.kafka.input import KafkaInput, TailRun
 from rafka.connect.worker.kafka.writer import TopicLimits
 from rafka.connect.worker.loops import TaskRun
+from rafka.connect.worker.task import KeepingTransform
 from rafka.core.errors import CorruptRecord
 from rafka.core.record.columns import EncodedTails
 from rafka.core.record.reader import RecordTails, fields_in
@@ -38,6 +40,7 @@ LIMITS_S = 10.0
 """How long an output topic's partition count and its limits on records are cached."""
 NO_KEY = NO_TIME = -1
 """Stands for a missing key among the key hashes, and for a missing timestamp."""
+DEPLOYED_ADVICE = " (for `rafka transform deploy`, that is --old-rows keep)"
 
 
 def run_batches(run: TaskRun, topics: KafkaInput, step: WasmStep) -> None:
@@ -129,13 +132,34 @@ class _Transaction:
                 )
                 if results.failure:
                     self._reject(topic_partition, records, index, results.failure)
-                elif results.tails:
+                elif self._keeps_table(topic_partition.topic):
+                    self._check_rows(records.tails[index : index + results.taken], results)
+                if results.tails:
                     self._distribute(topic_partition, records, index, results)
                 index += results.taken
                 self.read += results.taken
             if index < len(records.tails):
                 unread[topic_partition] = records.offsets[index]
         return unread
+
+    def _keeps_table(self, source: str) -> bool:
+        """Whether a result that is missing or has moved would leave an old row in the default output."""
+        task = self._task
+        if isinstance(task.transforms[0], KeepingTransform):
+            return False
+        # A deployed transform does not create its outputs, so only their settings show what they are.
+        return task.keeps_table or (task.has_rows and self._targets.find(source, 0)[1].needs_keys)
+
+    def _check_rows(self, inputs: Sequence[bytes], results: WasmResults) -> None:
+        """Apply the rules of `pipeline/old_rows.py` for a user's code. Raises FatalError."""
+        keys = list(map(_key_in, inputs))
+        if any(keys[source] is not None for source in set(range(len(keys))).difference(results.sources)):
+            raise FatalError(DROPPED_BY_CODE + DEPLOYED_ADVICE)
+        if not self._task.has_rows:
+            return
+        for source, output, tail in zip(results.sources, results.outputs, results.tails, strict=True):
+            if keys[source] is not None and (output or not is_same_key(keys[source], _key_in(tail))):
+                raise FatalError(MOVED_BY_CODE + DEPLOYED_ADVICE)
 
     def _is_full(self) -> bool:
         return self.read > 0 and (self._size_bytes >= TRANSACTION_BYTES or time.monotonic() > self._due)
@@ -193,6 +217,13 @@ class _Transaction:
             self.runs.append(
                 TailRun(TopicPartition(*destination), partition_tails, list(map(times.__getitem__, indices)))
             )
+
+
+def _key_in(tail: bytes) -> bytes | None:
+    try:
+        return fields_in(tail)[0]
+    except CorruptRecord:
+        return None
 
 
 def _refused_inputs(

@@ -14,7 +14,7 @@ from collections.abc import Generator
 from contextlib import suppress
 from hashlib import sha256
 from pathlib import Path
-from typing import Any, NamedTuple
+from typing import Any, Literal, NamedTuple
 
 import attrs
 import tomli_w
@@ -70,6 +70,8 @@ class TransformDefinition:
     env: dict[str, str] = attrs.field(factory=dict)
     fuel: int = FUEL
     memory: int = MEMORY_BYTES
+    old_rows: Literal["keep"] | None = None
+    """The consent to drop or move rows of a table. It is stored only if it is given, so a rollback reads the rest."""
     lineage: str = attrs.field(factory=_new_id)
     """A random id that survives redeployments. It is part of the group's name, so the offsets survive too."""
     version: str = attrs.field(factory=_new_id)
@@ -105,6 +107,8 @@ class TransformDefinition:
         """Return the pipeline file that runs it."""
         transform: dict[str, Any] = {"type": "wasm", "module": str(module.absolute())}
         transform |= {name: getattr(self, name) for name in ("input", "outputs", "env", "fuel", "memory")}
+        if self.old_rows:
+            transform["old_rows"] = self.old_rows
         # RAFKA_REGISTRY may be set for other commands, and must not affect a module that has no use for it.
         if registry.url and REGISTRY_INTERFACE.encode() in module.read_bytes():
             transform["registry"] = registry.table()
@@ -213,7 +217,8 @@ class TransformCatalog:
             packed[position : position + PIECE_BYTES] for position in range(0, len(packed), PIECE_BYTES)
         ]
         self._write({_piece_key(new, index): piece for index, piece in enumerate(pieces)})
-        self._write({new.name.encode(): json.dumps(attrs.asdict(new)).encode()})
+        fields = attrs.asdict(new, filter=lambda _, setting: setting is not None)
+        self._write({new.name.encode(): json.dumps(fields).encode()})
         if old is not None:
             self._write(dict.fromkeys(self._keys(f"{old.name}/{old.version}/")))
         return new
