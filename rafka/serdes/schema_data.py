@@ -19,16 +19,20 @@ from rafka.schemas.source import AVRO, PROTOBUF, SchemaSource
 from rafka.serdes.plain import JSON
 
 NATIVE_TYPES = (bytes, datetime, date, time, timedelta, Decimal, UUID)
+FinerTime = Callable[[str], Any]
+"""Makes a value of the ISO 8601 text of a Protobuf Timestamp that a datetime, with its microseconds, cannot hold."""
 
 
-def reader_of(source: SchemaSource, wanted: SchemaSource | None) -> Callable[[bytes], Any]:
+def reader_of(
+    source: SchemaSource, wanted: SchemaSource | None, finer: FinerTime | None = None
+) -> Callable[[bytes], Any]:
     """Return a function that decodes a schema's data. Avro data is resolved into `wanted`, if that is Avro too."""
     if source.kind == AVRO:
         resolved = AvroSchema(wanted) if wanted is not None and wanted.kind == AVRO else None
         return AvroSchema(source).reader("python", None if wanted == source else resolved)
     if source.kind == PROTOBUF:
         schema = ProtobufSchema(source)
-        return lambda data: value_of_message(schema.message_of(data))
+        return lambda data: value_of_message(schema.message_of(data), finer)
     return JSON.decode
 
 
@@ -41,35 +45,34 @@ def writer_of(source: SchemaSource, message: str | None) -> Callable[[Any], byte
     return lambda value: schema.encode(load_json(JSON.encode(value), is_exact=True), message)
 
 
-def value_of_message(message: Any, *, keeps_nanos: bool = False) -> Any:
-    """Return a message of Protobuf's library as Python's own values.
-
-    A datetime has only microseconds. With `keeps_nanos`, a finer Timestamp is ISO 8601 text instead.
-    """
+def value_of_message(message: Any, finer: FinerTime | None = None) -> Any:
+    """Return a message of Protobuf's library as Python's own values."""
     name = message.DESCRIPTOR.full_name
-    if name == "google.protobuf.Timestamp" and not (keeps_nanos and message.nanos % 1000):
+    if name == "google.protobuf.Timestamp":
         with suppress(ValueError, OverflowError):  # outside the years 1 to 9999
-            return message.ToDatetime(UTC)
+            return (
+                finer(message.ToJsonString()) if finer and message.nanos % 1000 else message.ToDatetime(UTC)
+            )
     if message.DESCRIPTOR.file.name == "google/protobuf/wrappers.proto":
         return message.value
     if name.startswith("google.protobuf."):
         return json_of_message(message, message.DESCRIPTOR.file.pool)
-    return {field.name: _of_field(message, field, keeps_nanos) for field in message.DESCRIPTOR.fields}
+    return {field.name: _of_field(message, field, finer) for field in message.DESCRIPTOR.fields}
 
 
-def _of_field(message: Any, field: Any, keeps_nanos: bool) -> Any:
+def _of_field(message: Any, field: Any, finer: FinerTime | None) -> Any:
     content = getattr(message, field.name)
     if (entry := map_value(field)) is not None:
         # A map's own order varies.
-        return {key: _of_item(entry, content[key], keeps_nanos) for key in sorted(content)}
+        return {key: _of_item(entry, content[key], finer) for key in sorted(content)}
     if is_repeated(field):
-        return [_of_item(field, element, keeps_nanos) for element in content]
+        return [_of_item(field, element, finer) for element in content]
     if field.has_presence and not message.HasField(field.name):
         return None
-    return _of_item(field, content, keeps_nanos)
+    return _of_item(field, content, finer)
 
 
-def _of_item(field: Any, item: Any, keeps_nanos: bool) -> Any:
+def _of_item(field: Any, item: Any, finer: FinerTime | None) -> Any:
     if field.message_type:
-        return value_of_message(item, keeps_nanos=keeps_nanos)
+        return value_of_message(item, finer)
     return symbol(field, item) if field.enum_type else item

@@ -158,7 +158,7 @@ def avro_writer(lookup: SchemaLookup, subject: str, declared: DataType) -> Calla
 def _typed_message(schema: ProtobufSchema, data: bytes) -> tuple[Any, TypedReading]:
     """A schema may have several messages, so the type is known only with the data."""
     message = schema.message_of(data)
-    return value_of_message(message, keeps_nanos=True), protobuf_reading(message.DESCRIPTOR)
+    return value_of_message(message, finer=str), protobuf_reading(message.DESCRIPTOR)
 
 
 def _avro_by_branches(prefix: bytes, schema: AvroSchema, content: Any) -> bytes:

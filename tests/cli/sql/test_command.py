@@ -258,6 +258,20 @@ def test_a_field_of_mixed_scalars_can_be_declared_as_json(cli, sql):
     assert types == ["UBIGINT", "VARCHAR"]
 
 
+def test_a_protobuf_time_keeps_its_nanoseconds_for_a_type_that_holds_them(cli, sql):
+    proto = """syntax = "proto3"; import "google/protobuf/timestamp.proto";
+        message M { google.protobuf.Timestamp t = 1; }"""
+    times = ["2026-05-01T00:00:00.123456789Z", "2026-05-01T00:00:01Z"]
+    with served(registry_app(ClusterAccess(cli.bootstrap))) as client:
+        encode = SchemaRegistry(str(client.base_url)).protobuf(proto).encoder("fine")
+        fill(cli, "fine", [encode({"t": time}) for time in times])
+        registry = "--registry", client.base_url
+        assert sql.column("SELECT epoch_ms(t) % 10000 FROM fine ORDER BY 1", *registry) == [123, 1000]
+        query = "SELECT t::VARCHAR FROM fine ORDER BY 1 LIMIT 1"
+        exact = sql.column(query, *registry, "--column", "t=TIMESTAMPTZ_NS")
+        assert exact == ["2026-05-01 00:00:00.123456789+00"]
+
+
 def test_headers_may_name_the_schemas(cli, sql):
     fill(cli, "headed", [])
     record = {"type": "record", "name": "Headed", "fields": [{"name": "n", "type": "int"}]}
