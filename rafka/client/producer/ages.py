@@ -4,7 +4,7 @@ A topic's retention is looked up only when a record needs it. A known retention 
 for an older record it is looked up again, since the user may have raised it.
 """
 
-from collections.abc import Sequence
+from collections.abc import Iterable, Sequence
 from functools import partial
 from math import inf
 
@@ -12,16 +12,14 @@ from rafka.client.errors import BrokerError, ClientError, TimedOut
 from rafka.client.expiry import expiry_refusal, oldest_kept_ms
 from rafka.client.machine import ClientMachine
 from rafka.client.outputs import Pending
-from rafka.client.producer.placement import SizedColumns, Submitted, UnplacedRecord
 from rafka.client.script import persist
 from rafka.core.append import FRESH_MS
 from rafka.core.errors import ErrorCode
 from rafka.core.types import Now
 
 
-def age_of(record: Submitted, now: Now) -> int:
-    """Return the age in ms of the oldest record. A negative timestamp means none, and has no age."""
-    times = record.records.timestamps if isinstance(record, SizedColumns) else record[3]
+def age_of(times: Sequence[int] | int, now: Now) -> int:
+    """Return the age in ms of the oldest timestamp. A negative one means none, and has no age."""
     oldest = times if isinstance(times, int) else min(times)
     if oldest < 0 and not isinstance(times, int):
         oldest = min((time for time in times if time >= 0), default=-1)
@@ -42,10 +40,10 @@ class AgeLimits:
     def admits(self, topic: str, age_ms: int) -> bool:
         return age_ms <= self.known_ms.get(topic, self.unknown_ms)
 
-    def can_judge(self, topic: str, records: Sequence[UnplacedRecord], now: Now) -> bool:
+    def can_judge(self, topic: str, ages_ms: Iterable[int], now: Now) -> bool:
         """Return whether `refusal` can answer for the waiting records of a topic that exists. If not, find out."""
         if topic not in self.look_ups:
-            if self.admits(topic, max(record.age_ms for record in records)):
+            if self.admits(topic, max(ages_ms)):
                 return True
             machine = self._machine
             steps = persist(partial(oldest_kept_ms, machine.cluster.topology, topic))
@@ -61,9 +59,8 @@ class AgeLimits:
             self.known_ms[topic] = inf
         return True
 
-    def refusal(self, record: UnplacedRecord) -> ClientError | None:
-        topic = record.delivery.topic
-        if self.admits(topic, record.age_ms):
+    def refusal(self, topic: str, age_ms: int) -> ClientError | None:
+        if self.admits(topic, age_ms):
             return None
-        why = f"{expiry_refusal(topic, record.age_ms)}. Timestamps are in ms; allow_loss=True sends it anyway"
+        why = f"{expiry_refusal(topic, age_ms)}. Timestamps are in ms; allow_loss=True sends it anyway"
         return self._failures.get(topic) or BrokerError(ErrorCode.INVALID_TIMESTAMP, topic, why)
