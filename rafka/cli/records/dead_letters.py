@@ -27,7 +27,7 @@ from rafka.client.dead_letters.progress import RedriveProgress, read_progress
 from rafka.client.dead_letters.queues import describe_queues, program_graph, program_of
 from rafka.client.dead_letters.reader import read_letters
 from rafka.client.dead_letters.redrive import LetterId, Redrive
-from rafka.client.dead_letters.sources import SourceRecords
+from rafka.client.dead_letters.sources import LOST_HEADERS, SourceRecords
 from rafka.client.dead_letters.tracebacks import JobException, TracebackFinder
 from rafka.client.errors import NotAuthorized
 from rafka.client.network.topology import Topology
@@ -333,9 +333,12 @@ def _show_outcome(job: Redrive, facts: dict[str, object], *, as_json: bool) -> N
             printable(f"warning: a later redrive would send this letter again: {job.unrecorded}"), err=True
         )
     skipped = {_id_text(letter_id): reason for letter_id, reason in sorted(job.skipped.items())}
+    bare = list(map(_id_text, job.sent_without_headers))
     if as_json:
-        show_json(facts | {"sent": len(job.sent), "skipped": skipped})
+        show_json(facts | {"sent": len(job.sent), "skipped": skipped, "without_headers": bare})
         return
+    for letter_id in bare:
+        click.echo(f"letter {letter_id} {LOST_HEADERS}")
     for letter_id, reason in skipped.items():
         click.echo(printable(f"skipped: letter {letter_id} {reason}"))
     click.echo(

@@ -81,6 +81,7 @@ class Redrive:
         """The reason for each skipped letter, as a phrase that follows "the letter"."""
         self.unrecorded = ""
         """Why `send_one` could not store that it has sent its letter, if it could not."""
+        self._lacking_headers: set[LetterId] = set()
         self._topology = Topology()
         self._queue = queue
         self._codecs = codecs
@@ -98,6 +99,11 @@ class Redrive:
         """The skipped letters that need not wait, because another letter stands for their record."""
         self._redriven: dict[Hashable, float] = {}
         """For each record that was redriven, the timestamp of its letter; infinity if this redrive has sent it."""
+
+    @property
+    def sent_without_headers(self) -> list[LetterId]:
+        """The sent letters whose records' headers are lost, since a share group does not copy them."""
+        return sorted(self._lacking_headers & self.sent.keys())
 
     def send_next(self, topology: Topology, ends: Mapping[int, int], now_ms: int) -> Steps[bool]:
         """Redrive some of the letters before each partition's offset in `ends`. Return False if none was left."""
@@ -286,6 +292,8 @@ class Redrive:
         if isinstance(record, str):
             self.skipped[letter.id] = record
             return None
+        if letter.id in self._sources.lacking_headers:
+            self._lacking_headers.add(letter.id)
         assert letter.origin is not None
         return (yield from self._checked(_Restored(letter, record, letter.origin.topic_partition), targets))
 

@@ -24,6 +24,7 @@ from rafka.core.record.reader import RecordRow
 from rafka.core.types import Uuid, uuid_text
 
 NO_ORIGIN = "has no headers that name its origin"
+LOST_HEADERS = "was sent without its record's headers, which only the deleted record had"
 FUTURE_TIMESTAMP_LIMIT = "message.timestamp.after.max.ms"
 
 
@@ -50,9 +51,11 @@ class SourceRecords:
         self._codecs = codecs
         self._topics: dict[str, MetadataResponseTopic] = {}
         self._batch: dict[tuple[TopicPartition, int], RecordRow] = {}
+        self.lacking_headers: set[tuple[int, int]] = set()
+        """The ids of the letters for which `failed_record` has had to leave out the headers."""
 
     def failed_record(self, letter: DeadLetter) -> Steps[Record | str]:
-        """Return the exact key, value and headers of a letter's record, or a phrase that says why they are lost."""
+        """Return the key, value and headers of a letter's record, or a phrase that says why they are lost."""
         origin = letter.origin
         if origin is None:
             return NO_ORIGIN
@@ -74,6 +77,8 @@ class SourceRecords:
                 return Record(original.key, original.value, original.headers)
         if not is_copy:
             return "holds no copy of its record, which is deleted"
+        if letter.convention == SHARE_PREFIX:
+            self.lacking_headers.add(letter.id)
         headers = tuple(header for header in letter.headers if not header[0].startswith(origin.prefix))
         return Record(letter.key, letter.value, headers)
 

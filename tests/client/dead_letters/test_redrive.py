@@ -291,3 +291,15 @@ def test_an_older_console_does_not_take_a_pending_batch_for_redriven_letters():
     )
     assert RedriveProgress.parse(10, progress.metadata) == progress
     assert re.findall("[0-9]{1,18}", progress.metadata) == ["2"]
+
+
+def test_a_redrive_says_which_records_have_lost_their_headers(shop):
+    with Producer(shop.live.bootstrap) as producer:
+        for offset in range(2):
+            producer.send(shop.topic, b"job", headers={"trace": "7"}, partition=0)
+            facts = {"topic": shop.topic, "partition": "0", "offset": str(offset)}
+            producer.send(shop.queue, b"job", headers={SHARE_PREFIX + name: facts[name] for name in facts})
+    shop.admin.delete_records({(shop.topic, 0): 1})
+    output = CommandLine(shop.live.bootstrap)(f"dead-letters redrive {shop.queue} --yes").stdout
+    assert "letter 0:0 was sent without its record's headers" in output
+    assert "0:1" not in output

@@ -18,7 +18,7 @@ from rafka.client.dead_letters.progress import RedriveProgress, read_progress
 from rafka.client.dead_letters.queues import describe_queue, program_graph, program_of, queue_names
 from rafka.client.dead_letters.reader import count_waiting
 from rafka.client.dead_letters.redrive import Redrive
-from rafka.client.dead_letters.sources import SourceRecords, redrive_refusal
+from rafka.client.dead_letters.sources import LOST_HEADERS, SourceRecords, redrive_refusal
 from rafka.client.dead_letters.tracebacks import TracebackFinder
 from rafka.client.errors import NotAuthorized
 from rafka.client.offsets import TopicPartition
@@ -173,6 +173,8 @@ async def redrive_one(page: PageRequest) -> Response:
         raise PageError(_sentence(letter.offset, job.skipped[letter.id]))
     offset = job.sent[letter.id]
     notice = f"Redrove the letter to {'' if offset is None else f'offset {offset} of '}{target}."
+    if job.sent_without_headers:
+        notice += f" It {LOST_HEADERS}."
     if job.unrecorded:
         notice += f" “Redrive all” would send it again, since that was not noted: {job.unrecorded}"
     return page.done(notice, back)
@@ -258,6 +260,8 @@ async def _visible_progress(
 
 def _summary(job: Redrive) -> str:
     sentences = [f"Redrove {counted(len(job.sent), 'letter')}."]
+    if bare := job.sent_without_headers:
+        sentences.append(f"Each of {len(bare):,} of them {LOST_HEADERS}.")
     if job.skipped:
         examples: dict[str, str] = {}
         for (_, offset), reason in job.skipped.items():
