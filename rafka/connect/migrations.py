@@ -61,7 +61,7 @@ def jetstream_position(stored: Any) -> Any:
         return None
     sequence = progress["sequence"]
     time = progress["time"] if identity is None else identity
-    return position_in(time, {"sequence": sequence, "seen": progress.get("seen", sequence)})
+    return position_in(time, {"seen": sequence} | progress)
 
 
 def checkpoint_epoch(checkpoint: Mapping[str, Any]) -> int:

@@ -76,12 +76,12 @@ def _serves_both_ports(service):
 
 
 @contextmanager
-def mosquitto():
+def mosquitto(limits="max_queued_messages 0"):
     with Service("mosquitto") as service:
         service.run("mosquitto_passwd", "-c", "-b", "users", "rafka", PASSWORD)
         (service.folder / "conf").write_text(
             f"listener {service.port} 127.0.0.1\npassword_file users\npersistence true\n"
-            "max_queued_messages 0\nmax_packet_size 200000\nmessage_size_limit 190000\nset_tcp_nodelay true\n"
+            f"{limits}\nmax_packet_size 200000\nmessage_size_limit 190000\nset_tcp_nodelay true\n"
             f"listener {_offer_tls(service)} 127.0.0.1\ncertfile cert.pem\nkeyfile key.pem\n"
         )
         service.settings = {"port": service.port, "user": "rafka", "password": PASSWORD}
@@ -152,14 +152,15 @@ def nats_server(tls=False):
 @contextmanager
 def rabbitmq():
     with Service("rabbitmq", "rabbitmq-server") as service:
-        folder, (node_port, mapper_port) = service.folder, steady_ports(2)
+        folder, (node_port, mapper_port, service.stream_port) = service.folder, steady_ports(3)
         (folder / "rabbitmq.conf").write_text(
             f"listeners.tcp.1 = 127.0.0.1:{service.port}\ndefault_user = rafka\ndefault_pass = '{PASSWORD}'\n"
             "distribution.listener.interface = 127.0.0.1\nlog.console = true\nmax_message_size = 200000\n"
             f"listeners.ssl.1 = 127.0.0.1:{_offer_tls(service)}\nssl_options.verify = verify_none\n"
             f"ssl_options.certfile = {folder}/cert.pem\nssl_options.keyfile = {folder}/key.pem\n"
+            f"stream.listeners.tcp.1 = 127.0.0.1:{service.stream_port}\n"
         )
-        (folder / "plugins").write_text("[].")
+        (folder / "plugins").write_text("[rabbitmq_stream].")
         service.environment |= {
             "RABBITMQ_CONFIG_FILE": str(folder / "rabbitmq.conf"),
             "RABBITMQ_ENABLED_PLUGINS_FILE": str(folder / "plugins"),
@@ -177,7 +178,7 @@ def rabbitmq():
             mapper.start("epmd", "-port", mapper_port, "-address", "127.0.0.1")
             service.start(
                 service.prefix / "lib/rabbitmq/sbin/rabbitmq-server",
-                ready=lambda: _serves_both_ports(service),
+                ready=lambda: _serves_both_ports(service) and is_listening(service.stream_port),
             )
             yield service
 

@@ -22,6 +22,7 @@ from rafka.connect import (
     RetriableError,
     SinkConnector,
 )
+from rafka.connect.connectors.messaging import mqtt
 from rafka.connect.connectors.messaging.jetstream import NatsSink, NatsSource
 from rafka.connect.connectors.messaging.messages import MessageSender, outgoing_messages
 from rafka.connect.connectors.messaging.mqtt import MqttSink, MqttSource, _Link, _widest
@@ -39,7 +40,15 @@ from rafka.connect.testing import (
 from rafka.hosting.ports import steady_port
 from tests.connect.bridges import servers
 from tests.connect.bridges.servers import PASSWORD, task_of, topic
-from tests.connect.bridges.wire import amqp_table, publish_amqp, publish_mqtt, publish_nats, sized
+from tests.connect.bridges.wire import (
+    amqp_table,
+    flood_mqtt,
+    publish_amqp,
+    publish_mqtt,
+    publish_nats,
+    rabbit_stream,
+    sized,
+)
 from tests.connect.ledgers import check_cut
 from tests.connect.services import DISGUISED_LOOPBACK, MARKS, wait_until
 from tests.connect.support import committed, example, running, unique
@@ -329,6 +338,84 @@ class TestMqtt(SystemTests):
         assert [one.value for one in after.read(1)] == [b"new"]
 
 
+class TestMqttWithLimits:
+    @pytest.fixture(scope="class")
+    @staticmethod
+    def service():
+        with servers.mosquitto("allow_zero_length_clientid false") as running_service:
+            yield running_service
+
+    @staticmethod
+    def read_flood(channel, count, **settings):
+        """Publish while the source does not poll, then a last message once it has caught up. Return the source."""
+        reader, topic = channel.reader(**settings), f"{channel.name}/a".encode()
+        seen = []
+
+        def has_ended():
+            if not seen:
+                flood_mqtt(channel.service.port, topic, range(count))
+            elif 0 < len(reader.records) == seen[-1]:
+                flood_mqtt(channel.service.port, topic, [count])
+            seen.append(len(reader.records))
+            return reader.records and reader.records[-1].value == b"%d" % count
+
+        reader.read(has_ended, timeout_s=200)
+        return reader
+
+    def test_a_burst_arrives_whole(self, service):
+        reader = self.read_flood(MqttChannel(service), 3000)
+        assert {int(one.value) for one in reader.records} == set(range(3001))
+        assert not [line for line in reader.log if "dropped" in line]
+
+    @pytest.mark.long
+    def test_packets_for_which_the_connection_had_no_room_arrive_on_the_next_one(self, service):
+        channel, sent = MqttChannel(service), [b"%8000d" % number for number in range(5000)]
+        reader, sinks = channel.reader(), []
+
+        def has_all():
+            sinks[:] = sinks or [channel.send(sent)]
+            return len({one.value for one in reader.records}) == len(sent)
+
+        reader.read(has_all, timeout_s=300)
+        assert not [line for line in reader.log if "dropped" in line]
+
+    def test_a_burst_that_the_server_drops_is_a_gap(self, service):
+        reader = self.read_flood(MqttChannel(service), 3000, version="3.1.1")
+        missing = 3001 - len({one.value for one in reader.records})
+        assert [f"dropped {missing:,} messages" in line for line in reader.log if "dropped" in line] == [True]
+
+    def test_what_the_server_has_dropped_during_a_stop_is_a_gap(self, service):
+        channel = MqttChannel(service)
+        reader, topic = channel.reader(), f"{channel.name}/a".encode()
+        flood_mqtt(service.port, topic, range(1500))
+        reader.read(1000)
+        flood_mqtt(service.port, topic, [1500])
+        reader.read(lambda: reader.records[-1].value == b"1500")
+        assert ["dropped 500 messages" in line for line in reader.log if "dropped" in line] == [True]
+
+    def test_filters_that_overlap_cause_no_gap(self, service):
+        channel = MqttChannel(service)
+        reader = channel.reader(version="3.1.1", topics=[f"{channel.name}/+/b", f"{channel.name}/a/+"])
+        for last in "cbc":
+            channel.send("x" * 30, topic=f"{channel.name}/a/{last}")
+        reader.read(90)
+        assert not [line for line in reader.log if "dropped" in line]
+
+    def test_every_connection_has_a_client_id(self, service):
+        channel = MqttChannel(service)
+        SourceHarness(MqttSource, channel.reading).check()
+        channel.send("a")
+        channel.send("b", client_id="the-sink")
+        assert "as the-sink " in service.log()
+
+
+def test_a_server_that_reuses_packet_ids_or_draws_them_has_no_gaps():
+    reused = [*range(1, 301), *range(1, 101), *range(301, 400)]
+    for ids in (reused, [7, 900, 901, 40, 60_000], [*range(65_500, 65_536), 1, 2]):
+        numbering = mqtt.PacketNumbering(None)
+        assert not any(numbering.skipped_before(one, is_repeat=False, spare_ids=0) for one in ids)
+
+
 class RedisChannel(Channel):
     type, source, sink = "redis", RedisSource, RedisSink
 
@@ -616,6 +703,32 @@ class TestNats(SystemTests):
         assert b"".join(one.value for one in reader.read(5)) == b"bcghi"
         assert ["removed 3 messages" in line for line in reader.log] == [True]
 
+    @pytest.mark.parametrize(("subject", "is_gap"), [(">", True), ("a", True), ("quiet", False)])
+    def test_a_limit_for_each_subject_removes_messages_behind_an_older_one(self, service, subject, is_gap):
+        class Limited(NatsChannel):
+            options = (("max_msgs_per_subject", 3),)
+
+        channel = Limited(service)
+        channel.send("q", subject=f"{channel.name}.quiet")
+        channel.send("abcde")  # the pipeline does not miss what was removed before its first start
+        settings = channel.reading | ({} if subject == ">" else {"subject": f"{channel.name}.{subject}"})
+        reader = SourceHarness(NatsSource, settings)
+        reader.read(1)
+        reader.read(lambda: reader.records[-1].value == (b"e" if is_gap else b"q"))
+        assert not reader.log
+        channel.send("fghijklm")
+        channel.send("r", subject=f"{channel.name}.quiet")
+        reader.read(lambda: reader.records[-1].value == (b"m" if subject == "a" else b"r"))
+        assert ["removed 5 messages" in line for line in reader.log] == [True] * is_gap
+
+    def test_a_message_that_was_deleted_unread_is_a_gap(self, channel):
+        channel.send("a")
+        (reader := SourceHarness(NatsSource, channel.reading)).read(1)
+        channel.send("bc")
+        channel.manage(lambda api: api.delete_msg(channel.name, 2))
+        reader.read(2)
+        assert ["removed 1 message " in line for line in reader.log] == [True]
+
     def test_a_position_without_an_identity_still_opens(self, channel):
         channel.send("ab")
         reader = SourceHarness(NatsSource, channel.reading)
@@ -655,6 +768,7 @@ class RabbitChannel(Channel):
 
     def settings(self):
         reading = {"queue": self.name, "exchange": "amq.topic", "routing_keys": f"{self.name}.*"}
+        reading["stream_port"] = self.service.stream_port
         return reading, {"exchange": "amq.topic", "routing_key": f"{self.name}.a"}
 
     def declare(self, **arguments):
@@ -737,6 +851,36 @@ class TestRabbit(SystemTests):
         reader.read(lambda: reader.output.positions)
         channel.send("a")
         assert reader.read(1)[0].value == b"a"
+
+    def test_compressed_batches_are_a_gap_and_other_readers_offsets_are_none(self, channel, monkeypatch):
+        monkeypatch.setattr("rafka.connect.connectors.messaging.rabbitmq.stream_cursor.IDLE_LOOK_S", 0.1)
+        channel.declare(queue_type="stream")
+        channel.send("a")
+        reader = SourceHarness(RabbitSource, channel.reading)
+        reader.read(1)
+        with rabbit_stream(channel.service.stream_port, channel.name) as (publish_compressed, store_offset):
+            for offset in range(110):
+                store_offset(offset)
+            channel.send("b")
+            reader.read(2)
+            assert not reader.log
+            publish_compressed(5)
+            store_offset(0)
+            channel.send("c")
+            reader.read(3)
+            publish_compressed(7)  # no later message shows this hole
+            reader.read(lambda: len(reader.log) == 2)
+        assert [line.partition(" of the stream")[0] for line in reader.log] == ["5 messages", "7 messages"]
+
+    def test_a_hole_that_cannot_be_examined_is_a_gap(self, channel):
+        channel.declare(queue_type="stream")
+        channel.send("a")
+        with rabbit_stream(channel.service.stream_port, channel.name) as (_, store_offset):
+            store_offset(0)
+        channel.send("b")
+        settings = {name: value for name, value in channel.reading.items() if name != "stream_port"}
+        (reader := SourceHarness(RabbitSource, settings)).read(2)
+        assert [line.endswith("set stream_port") for line in reader.log] == [True]
 
     @pytest.mark.parametrize("new", ["x", "wxyz"])
     def test_a_stream_that_is_made_anew_is_read_from_its_beginning(self, channel, new, monkeypatch):

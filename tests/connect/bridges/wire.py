@@ -1,10 +1,12 @@
 """Publishers that write their protocols by hand, for messages that servers take and Python's libraries cannot make."""
 
+import gzip
 import socket
 import struct
 from contextlib import contextmanager
 
 from tests.connect.bridges.servers import PASSWORD
+from tests.connect.services import wait_until
 
 LOGIN = b"rafka", PASSWORD.encode()
 
@@ -63,6 +65,50 @@ def publish_mqtt(port, topic, body, properties=b""):
             kind, length = answers.read(2)
             answers.read(length)
         assert kind == 0x40
+
+
+def flood_mqtt(port, topic, numbers):
+    """Publish numbers at quality 1, as fast as the server takes them, and wait for every acknowledgement."""
+    with _connected(port) as (send, answers):
+        send(
+            b"\x10" + sized(1, b"\0\4MQTT\4\xc2\0\0" + b"".join(sized(2, one) for one in (b"device", *LOGIN)))
+        )
+        assert answers.read(4) == b"\x20\2\0\0"
+        for start in range(0, len(numbers), 500):
+            some = numbers[start : start + 500]
+            send(
+                b"".join(b"\x32" + sized(1, sized(2, topic) + (n + 1).to_bytes(2) + b"%d" % n) for n in some)
+            )
+            assert answers.read(4 * len(some))[::4] == b"\x40" * len(some)
+
+
+@contextmanager
+def rabbit_stream(port, name):
+    """Yield two functions of RabbitMQ's stream protocol: one publishes a gzip batch, one stores a reader's offset."""
+
+    def command(key, body, answer_count=1):
+        send(sized(4, struct.pack(">HH", key, 1) + body))
+        return [answers.read(int.from_bytes(answers.read(4))) for _ in range(answer_count)]
+
+    def publish_compressed(count):
+        entry = sized(4, b"\0\x53\x75\xa0\1z") * count
+        batch = struct.pack(">BHI", 0x90, count, len(entry)) + sized(4, gzip.compress(entry))
+        assert command(2, struct.pack(">BIQ", 1, 1, 1) + batch)[0].startswith(b"\0\3")
+
+    def store_offset(offset):
+        reader = sized(2, b"other") + stream
+        command(0x0A, reader + offset.to_bytes(8), 0)
+        wait_until(lambda: command(0x0B, bytes(4) + reader)[0][8:] == b"\0\1" + offset.to_bytes(8))
+
+    stream = sized(2, name.encode())
+    with _connected(port) as (send, answers):
+        command(0x11, bytes(8))
+        command(0x12, bytes(4))
+        command(0x13, bytes(4) + sized(2, b"PLAIN") + sized(4, b"\0%s\0%s" % LOGIN), 2)
+        command(0x14, struct.pack(">II", 1 << 20, 0), 0)
+        command(0x15, bytes(4) + sized(2, b"/"))
+        command(0x01, bytes(4) + b"\1" + sized(2, b"") + stream)
+        yield publish_compressed, store_offset
 
 
 def publish_nats(port, subject, body, *headers):

@@ -9,7 +9,8 @@ A batch's `receipts` are the fetched messages, which are acknowledged after the 
 import asyncio
 import json
 import re
-from collections.abc import Coroutine, Mapping
+from bisect import bisect_left
+from collections.abc import Coroutine, Mapping, Sequence
 from contextlib import suppress
 from datetime import datetime
 from itertools import zip_longest
@@ -77,6 +78,7 @@ from rafka.connect.errors import rebuild_advice
 from rafka.connect.migrations import jetstream_position
 from rafka.connect.positions import split_position
 from rafka.formats.address import join_address
+from rafka.formats.units import counted
 
 T = TypeVar("T")
 SUBJECT_RULE = AddressRule(r"[ *>]|^[$.]|^_INBOX\.|\.\.|\.$|^$", ".", 2048)
@@ -259,8 +261,9 @@ class NatsSource(SourceConnector):
 
     The stored position has two stream sequence numbers. "sequence" is that of the last message read. "seen" is the
     one up to which all messages were either read or filtered out; messages that the stream removes after it are
-    reported as a gap. The position also has the server's time of the last message read, which shows whether the
-    stream has been recreated since.
+    reported as a gap. While the source reads what the stream had at its first start, "began" is the end of that,
+    since the holes in it are older than the pipeline. The position also has the server's time of the last message
+    read, which shows whether the stream has been recreated since.
 
     For a stream with limits retention (`_can_replay`), the consumer is recreated just after the position at each
     start. With work queue or interest retention, that would make the stream drop messages. There the consumer is
@@ -273,6 +276,7 @@ class NatsSource(SourceConnector):
     # `open` sets the other fields. These are the position:
     _last_sequence: int
     _seen_sequence: int
+    _began_sequence: int
     _position_time: datetime
     """The position's identity: a time on the server's clock at which the stream had all messages read so far."""
     _is_position_unsaved: bool
@@ -280,6 +284,8 @@ class NatsSource(SourceConnector):
 
     # These are the consumer:
     _can_replay: bool
+    _deleted: tuple[tuple[int, int], Sequence[int]] = ((0, 0), ())
+    """The stream's holes in ascending order, after the first sequence and the count for which they are valid."""
     _consumer: str
     _inbox: Subscription
     _delivered: int
@@ -314,6 +320,10 @@ class NatsSource(SourceConnector):
     def _name(self) -> str:
         return "rafka-" + self.context.pipeline.replace(".", "~")
 
+    @property
+    def _api(self) -> str:
+        return "$JS.API" if self.settings.domain is None else f"$JS.{self.settings.domain}.API"
+
     def open_for_rebuild(self, positions: SourcePositions) -> None:
         del positions
         self.settings = attrs.evolve(self.settings, start="earliest")
@@ -341,10 +351,12 @@ class NatsSource(SourceConnector):
             starts_at_end = stored is None and self.settings.start == "latest"
             last = info.state.last_seq if starts_at_end else 0
             self._seen_sequence = max(last, info.state.first_seq - 1)
+            self._began_sequence = info.state.last_seq
             self._is_position_unsaved = True
         else:
             last = position["sequence"]
             self._seen_sequence = position["seen"]
+            self._began_sequence = position.get("began", 0)
         if self._can_replay and last > info.state.last_seq:
             raise FatalError(
                 f"the stream {stream} ends at {info.state.last_seq}, but was read up to {last}:"
@@ -353,7 +365,7 @@ class NatsSource(SourceConnector):
         self._last_sequence = last
         self._delivered = 0
         if self._can_replay:
-            self._report_removed(info.state.first_seq, [])
+            await self._report_removed(link, info.state.first_seq, [], 0)
         await self._add_consumer(link, info.config.retention)
 
     async def _valid_progress(self, link: _Link, info: StreamInfo, stored: Any) -> Any:
@@ -420,9 +432,8 @@ class NatsSource(SourceConnector):
         """Pull messages. The library's `fetch` is not used: it mistakes a message with a Status header for a server
         notice.
         """
-        api = "$JS.API" if self.settings.domain is None else f"$JS.{self.settings.domain}.API"
         await link.client.publish(
-            f"{api}.CONSUMER.MSG.NEXT.{self.settings.stream}.{self._consumer}",
+            f"{self._api}.CONSUMER.MSG.NEXT.{self.settings.stream}.{self._consumer}",
             json.dumps({"batch": self._fetch_count, "expires": int(timeout_s * 1e9)}).encode(),
             self._inbox.subject,
         )
@@ -470,32 +481,62 @@ class NatsSource(SourceConnector):
         if self._can_replay and sequences:
             # Some sequence numbers were skipped. Check whether the stream has removed those messages unread.
             if sequences[-1] - self._seen_sequence > len(sequences):
-                info = self._link.run(self._link.streams.stream_info(self.settings.stream))
-                self._report_removed(info.state.first_seq, sequences)
+                unread_count = len(sequences) + batch.receipts[-1].metadata.num_pending
+                self._link.run(self._report_removed(self._link, sequences[-1], sequences, unread_count))
             self._seen_sequence = max(self._seen_sequence, sequences[-1])
         if not batch.receipts and not self._is_position_unsaved:
             return None
         progress = {"sequence": self._last_sequence, "seen": self._seen_sequence}
+        if self._began_sequence > self._seen_sequence:
+            progress["began"] = self._began_sequence
         batch.positions[self.settings.stream] = position_in(self._position_time.timestamp(), progress)
         self._is_position_unsaved = False
         return batch
 
-    def _report_removed(self, first: int, read: list[int]) -> None:
-        """Report the unread messages before the stream's first as a gap.
+    async def _report_removed(self, link: _Link, end: int, read: list[int], unread_count: int) -> None:
+        """Report as a gap the messages after "seen" and before `end` that the stream has removed unread.
 
-        Missing sequences after the first were deleted individually, which does not count as a loss.
-        `first` is the stream's first sequence now, and `read` has the sequences of the current batch.
+        `read` has the sequences of the current batch, and `unread_count` counts them and the messages that wait.
         """
-        end = min(first, read[-1]) if read else first
-        read_count = sum(self._seen_sequence < sequence < end for sequence in read)
-        count = end - 1 - self._seen_sequence - read_count
+        info = await link.streams.stream_info(self.settings.stream)
+        start, first = self._seen_sequence + 1, min(info.state.first_seq, end)
+        count = max(0, first - start) - bisect_left(read, first)
+        if info.state.num_deleted and self._may_lose_in_the_middle(info.config, unread_count):
+            deleted = await self._deleted_sequences(link, info)
+            lowest = max(start, first, self._began_sequence + 1)
+            count += len(set(deleted[bisect_left(deleted, lowest) : bisect_left(deleted, end)]) - set(read))
         if count > 0:
             qualifier = "" if self.settings.subject is None else ", whatever their subjects"
             self.context.report_gap(
-                f"the stream {self.settings.stream} removed {count:,} messages before they were read{qualifier}"
+                f"the stream {self.settings.stream} removed {counted(count, 'message')} before they were read"
+                + qualifier
             )
             self._seen_sequence = end - 1
             self._is_position_unsaved = True
+
+    def _may_lose_in_the_middle(self, config: StreamConfig, unread_count: int) -> bool:
+        """Whether a hole behind the stream's first message can have been a message for this source.
+
+        A mirror has holes for what it filters out. The limit for each subject makes holes among the subjects that
+        the source does not read, but cannot have hit one that it reads unless that many messages are waiting.
+        """
+        limit = max(0, config.max_msgs_per_subject or 0)
+        has_other_holes = config.mirror is not None or (limit and self.settings.subject is not None)
+        has_other_removals = config.allow_rollup_hdrs or getattr(config, "allow_msg_ttl", False)
+        return bool(not has_other_holes or has_other_removals or 0 < limit <= unread_count)
+
+    async def _deleted_sequences(self, link: _Link, info: StreamInfo) -> Sequence[int]:
+        """Ask for the stream's holes, unless they are unchanged. The library cannot."""
+        version = (info.state.first_seq, info.state.num_deleted or 0)
+        if self._deleted[0] != version:
+            subject = f"{self._api}.STREAM.INFO.{self.settings.stream}"
+            answer = json.loads(
+                (await link.client.request(subject, b'{"deleted_details":true}', TIMEOUT_S)).data
+            )
+            if "error" in answer:
+                raise APIError.from_error(answer["error"])
+            self._deleted = version, sorted(answer["state"].get("deleted", ()))
+        return self._deleted[1]
 
     def acknowledge(self, batch: SourceBatch) -> None:
         async def confirm() -> None:
@@ -511,11 +552,11 @@ class NatsSource(SourceConnector):
         assert self._link is not None
         link = self._link
         stream = self.settings.stream
-        is_filtered = self._can_replay and self.settings.subject is not None
-        end = link.run(link.streams.stream_info(stream)).state.last_seq if is_filtered else 0
+        end = link.run(link.streams.stream_info(stream)).state.last_seq if self._can_replay else 0
         info = link.run(link.streams.consumer_info(stream, self._consumer))
         if end > self._seen_sequence and not info.num_pending and not info.num_ack_pending:
-            self._seen_sequence = end  # those messages have other subjects
+            link.run(self._report_removed(link, end + 1, [], 0))
+            self._seen_sequence = end  # the remaining messages have other subjects
             self._is_position_unsaved = True
         return {"records": info.num_pending or 0}
 

@@ -3,6 +3,7 @@
 import queue
 import re
 import threading
+import time
 from contextlib import closing, suppress
 from datetime import timedelta
 from itertools import zip_longest
@@ -11,7 +12,7 @@ from uuid import uuid4
 
 import attrs
 import paho.mqtt.properties
-from paho.mqtt.client import Client, MQTTMessage
+from paho.mqtt.client import Client, MQTTMessage, topic_matches_sub
 from paho.mqtt.enums import CallbackAPIVersion, MQTTProtocolVersion
 from paho.mqtt.packettypes import PacketTypes
 from paho.mqtt.properties import Properties
@@ -44,7 +45,9 @@ from rafka.connect.connectors.messaging.messages import (
     OutgoingMessage,
     outgoing_messages,
 )
+from rafka.connect.connectors.messaging.mqtt_numbering import PACKET_IDS, PacketNumbering
 from rafka.connect.settings import check_range
+from rafka.formats.units import counted
 
 TOPIC_RULE = AddressRule(r"[+#]|^\$|^$", "/", 65_535)
 FILTER = re.compile(r"((\+|[^/+#]*)/)*(\+|#|[^/+#]*)")
@@ -53,6 +56,8 @@ SHARED = ("$share/", "$queue/")
 PACKET_BYTES_MAX = 268_435_455
 IN_FLIGHT_MAX = 100
 CLOSE_S = 5.0
+BURST_MESSAGES, QUIET_S = 500, 2.0
+"""A burst has at least this many messages, and has ended after this long without one."""
 TEMPORARY_CODES = (0x88, 0x89, 0x8B, 0x96, 0x97, 0x9F)
 """The reason codes of a server that is unavailable, busy, shutting down, or at a limit."""
 REFUSALS = (0x84, 0x85, 0x86, 0x87, 0x8A, 0x8C, 0x9A, 0x9B, 0x9D)
@@ -124,12 +129,21 @@ class MqttSinkSettings(MqttServer):
     """The MQTT topic. {topic} and {key} stand for a record's."""
     retain: bool = False
     """Whether the server keeps each topic's last message. A tombstone deletes it."""
+    client_id: str | None = None
+    """The name by which the server knows the sink; by default rafka-PIPELINE-RANDOM. Each instance needs its own."""
     ordered: bool = False
     """Whether a partition has only one message on its way, which keeps its order even if the server is at a limit."""
 
     def __attrs_post_init__(self) -> None:
         super().__attrs_post_init__()
         TOPIC_RULE.check("topic", self.topic)
+        if self.client_id == "":
+            raise SettingError("client_id", "leave it out to get a generated one")
+
+
+def _unique_id(beginning: str) -> str:
+    """Return a client id that takes over no other connection. Servers may refuse an empty one."""
+    return f"{beginning}-{uuid4().hex[:8]}"
 
 
 def _properties(packet: int, **values: object) -> Properties:
@@ -143,12 +157,13 @@ class _Link:
     """One connection to an MQTT server. It never reconnects.
 
     The library's network thread passes acknowledgements and messages to the worker through queues. That thread
-    blocks while too many messages wait, which slows the server down.
+    blocks while too many messages wait. A server drops what exceeds the subscriber's Receive Maximum and a short queue,
+    so the link asks for the highest one, and the rest of a burst waits in the server.
     """
 
-    def __init__(self, server: MqttServer, session: str = "") -> None:
+    def __init__(self, server: MqttServer, client_id: str, *, has_session: bool = False) -> None:
         self._server = server
-        self._has_session = bool(session)
+        self._has_session = has_session
         self.is_v5 = server.version == "5"
         self._answers: queue.SimpleQueue[Any] = queue.SimpleQueue()
         """The arguments of paho's callback for each acknowledgement. None marks the end of the connection."""
@@ -162,8 +177,8 @@ class _Link:
         """
         client = self.client = Client(
             CallbackAPIVersion.VERSION2,
-            session,
-            clean_session=None if self.is_v5 else not session,
+            client_id,
+            clean_session=None if self.is_v5 else not has_session,
             protocol=MQTTProtocolVersion.MQTTv5 if self.is_v5 else MQTTProtocolVersion.MQTTv311,
             reconnect_on_failure=False,
             manual_ack=True,
@@ -183,7 +198,7 @@ class _Link:
         options: dict[str, Any] = {}
         if self.is_v5:
             limits = _properties(
-                PacketTypes.CONNECT, SessionExpiryInterval=session_s, ReceiveMaximum=BATCH_MESSAGES
+                PacketTypes.CONNECT, SessionExpiryInterval=session_s, ReceiveMaximum=PACKET_IDS
             )
             options = {"clean_start": not self._has_session, "properties": limits}
         with server.connecting():
@@ -314,16 +329,47 @@ def _publish_properties(message: OutgoingMessage) -> Properties | None:
 class MqttSource(SourceConnector):
     """Subscribes to topic filters in a persistent session, and acknowledges messages after their commit.
 
-    Its only position is the list of its filters, so that it can unsubscribe from those removed from the settings.
+    Its positions are the list of its filters, so that it can unsubscribe from those removed from the settings, and the
+    state of the packet ids, which show dropped messages.
+
+    Mosquitto also discards packets for which the connection has no room, and sends those again on the next one. So the
+    source connects again at a hole in the ids, and after a burst. Only a hole that remains is a gap.
     """
 
     settings: MqttSourceSettings
     _link: _Link | None = None
     _answers_due: int
     """How many of the requests that `open` has sent, UNSUBSCRIBE and SUBSCRIBE, are still unanswered."""
+    _numbering: PacketNumbering
+    _must_reconnect = False
+    _spare_ids = 0
+    """How many more filters than one the last message has matched."""
+    _burst_messages = 0
+    """How many messages have come since the last quiet time."""
+    _last_message_at = 0.0
+
+    @property
+    def _session_name(self) -> str:
+        return self.settings.client_id or f"rafka-{self.context.pipeline}"
+
+    def _connect(self, numbering: Any, *, expects_session: bool) -> bool:
+        """Return whether the server had the session."""
+        has_session = not self.context.is_dry_run
+        client_id = self._session_name if has_session else _unique_id(self._session_name)
+        link = self._link = _Link(self.settings, client_id, has_session=has_session)
+        had_session, _ = link.connect(int(self.settings.session.total_seconds()) if has_session else 0)
+        if expects_session and not had_session:
+            self.context.report_gap(
+                "the MQTT server has lost the session, and with it the messages that were waiting"
+            )
+        self._numbering = PacketNumbering(numbering if had_session else None)
+        self._burst_messages = 0
+        self._must_reconnect = False
+        self._answers_due = 0
+        return had_session
 
     def check(self) -> None:
-        with closing(_Link(self.settings)) as link:
+        with closing(_Link(self.settings, _unique_id(self._session_name))) as link:
             link.connect()
             # A shared subscription would take messages from the other subscribers.
             filters = [
@@ -337,17 +383,15 @@ class MqttSource(SourceConnector):
                 _check_subscribed(reasons)
 
     def open(self, positions: SourcePositions) -> None:
-        settings = self.settings
-        filters = _widest(self.settings.topics)
-        session = "" if self.context.is_dry_run else settings.client_id or f"rafka-{self.context.pipeline}"
-        link = self._link = _Link(settings, session)
-        had_session, _ = link.connect(int(settings.session.total_seconds()) if session else 0)
-        if positions and not had_session:
-            self.context.report_gap(
-                "the MQTT server has lost the session, and with it the messages that were waiting"
-            )
-        before = positions.get("filters", [])
-        if stale := [topic_filter for topic_filter in before if topic_filter not in filters]:
+        self._filters = _widest(self.settings.topics)
+        self._earlier_filters = positions.get("filters", [])
+        self._connect(positions.get("packets"), expects_session=bool(positions))
+        self._subscribe()
+
+    def _subscribe(self) -> None:
+        assert self._link is not None
+        link, filters = self._link, self._filters
+        if stale := [topic_filter for topic_filter in self._earlier_filters if topic_filter not in filters]:
             link.client.unsubscribe(stale)
         # It subscribes at each start, since a crash may have left a session without its filters.
         # Quality 2 would not do: the library confirms such a message before handing it over.
@@ -357,7 +401,15 @@ class MqttSource(SourceConnector):
         # The answers come behind the session's backlog, so `poll` looks at them.
         self._answers_due = 2 if stale else 1
 
+    def _reconnect(self) -> None:
+        is_subscribed = not self._answers_due
+        self.close()
+        if not (self._connect(self._numbering.saved(), expects_session=True) and is_subscribed):
+            self._subscribe()
+
     def poll(self, timeout_s: float) -> SourceBatch | None:
+        if self._must_reconnect:
+            self._reconnect()
         assert self._link is not None
         link = self._link
         batch = SourceBatch()
@@ -367,7 +419,7 @@ class MqttSource(SourceConnector):
             _check_subscribed(reasons)
             self._answers_due -= 1
             if not self._answers_due:
-                filters = batch.positions["filters"] = _widest(self.settings.topics)
+                filters = batch.positions["filters"] = self._filters
                 self.context.log(f"subscribed to {', '.join(filters)}")
                 # The reason code of a subscription is the granted quality of service, so 0 means at most once.
                 if not all(reason.value for reason in reasons):
@@ -377,11 +429,40 @@ class MqttSource(SourceConnector):
         with suppress(queue.Empty):
             while len(batch.records) < BATCH_MESSAGES and size_bytes < BATCH_BYTES:
                 message = link.messages.get(timeout=0 if batch.records else timeout_s)
+                if message.qos and not self._may_take(message):
+                    self._must_reconnect = True
+                    break
                 batch.records.append(_record(message))
                 batch.receipts.append((message.mid, message.qos))
                 size_bytes += len(message.payload)
         link.taken_bytes += size_bytes
+        if self._must_reconnect or any(quality for _, quality in batch.receipts):
+            batch.positions["packets"] = self._numbering.saved()
+        if batch.records:
+            self._burst_messages += len(batch.records)
+            self._last_message_at = time.monotonic()
+        elif time.monotonic() > self._last_message_at + QUIET_S:
+            self._must_reconnect |= self._burst_messages >= BURST_MESSAGES and not self.context.is_dry_run
+            self._burst_messages = 0
         return batch if batch.records or batch.positions else None
+
+    def _may_take(self, message: MQTTMessage) -> bool:
+        """Check a message's packet id, and return False if a new connection may bring messages that precede it."""
+        numbering = self._numbering
+        if count := numbering.skipped_before(message.mid, is_repeat=message.dup, spare_ids=self._spare_ids):
+            if message.mid != numbering.id_after_hole and not self.context.is_dry_run:
+                numbering.id_after_hole = message.mid
+                return False
+            self.context.report_gap(
+                f"the MQTT server has dropped {counted(count, 'message')}, by expiry or because its queue for the"
+                " source was full: in Mosquitto, raise max_queued_messages"
+            )
+            numbering.move_to(message.mid)
+        if len(self._filters) > 1:
+            self._spare_ids = max(
+                0, sum(topic_matches_sub(each, message.topic) for each in self._filters) - 1
+            )
+        return True
 
     def acknowledge(self, batch: SourceBatch) -> None:
         assert self._link is not None
@@ -389,8 +470,9 @@ class MqttSource(SourceConnector):
             self._link.client.ack(packet_id, quality)
 
     def close(self) -> None:
-        if self._link is not None:
-            self._link.close()
+        link, self._link = self._link, None
+        if link is not None:
+            link.close()
 
 
 class MqttSink(SinkConnector):
@@ -410,7 +492,10 @@ class MqttSink(SinkConnector):
         self.open()
 
     def open(self) -> None:
-        self._link = _Link(self.settings)
+        client_id = self.settings.client_id
+        if client_id is None or self.context.is_dry_run:
+            client_id = _unique_id(client_id or f"rafka-{self.context.pipeline}")
+        self._link = _Link(self.settings, client_id)
         _, limits = self._link.connect()
         if getattr(limits, "MaximumQoS", 1) < 1:
             raise FatalError(

@@ -30,6 +30,7 @@ from rafka.connect.connectors.messaging.messages import (
 )
 from rafka.connect.connectors.messaging.rabbitmq.link import TEXT_PROPERTIES, RabbitLink, RabbitServer
 from rafka.connect.connectors.messaging.rabbitmq.stream_cursor import CursorState, StreamCursor
+from rafka.connect.connectors.messaging.rabbitmq.stream_inspector import StreamInspector
 from rafka.connect.connectors.messaging.rabbitmq.subscription import RabbitSubscription
 from rafka.connect.settings import check_range
 
@@ -49,12 +50,17 @@ class RabbitSourceSettings(RabbitServer):
     """The maximum number of unacknowledged messages. They must fit in the pipeline's `memory`."""
     start: Literal["earliest", "latest"] = "earliest"
     """Where a new pipeline begins, if the queue is a stream."""
+    stream_port: int | None = None
+    """The port of the stream protocol, which explains a stream's missing offsets. By default 5552, or 5551 with TLS,
+    if `port` is the usual one.
+    """
 
     def __attrs_post_init__(self) -> None:
         super().__attrs_post_init__()
         if not 0 < len(self.queue.encode()) < 256:
             raise SettingError("queue", "a name has 1 to 255 bytes")
         check_range("prefetch", self.prefetch, 1, 65_535)
+        check_range("stream_port", 1 if self.stream_port is None else self.stream_port, 1, 65_535)
 
 
 def _header(content: object) -> bytes | None:
@@ -118,12 +124,14 @@ class _StreamReader:
         cursor.begin()
 
     def poll(self, timeout_s: float) -> SourceBatch:
+        if self.cursor.state is CursorState.UNSAVED_START:
+            self.cursor.state = CursorState.READING
+            return SourceBatch(positions={self._subscription.queue_name: self.cursor.position})
         messages = self._subscription.take(timeout_s)
-        is_start_unsaved = self.cursor.state is CursorState.UNSAVED_START
         batch = SourceBatch(
             records=list(map(_record, self.cursor.advance(messages))), receipts=list(messages)
         )
-        if batch.records or is_start_unsaved:
+        if batch.records:
             batch.positions[self._subscription.queue_name] = self.cursor.position
         return batch
 
@@ -140,6 +148,7 @@ class RabbitSource(SourceConnector):
     settings: RabbitSourceSettings
     counts_deliveries = True
     _link: RabbitLink | None = None
+    _inspector: StreamInspector | None = None
     _reader: _QueueReader | _StreamReader
     """Set by `open`."""
 
@@ -156,7 +165,9 @@ class RabbitSource(SourceConnector):
         self._connect(position, starts_now=position is None and self.settings.start == "latest")
 
     def _connect(self, position: Any, *, starts_now: bool) -> None:
-        cursor = StreamCursor(self.settings.queue, position, self.context.report_gap, starts_now=starts_now)
+        name = self.settings.queue
+        inspector = self._inspector = StreamInspector(self.settings, self.settings.stream_port, name)
+        cursor = StreamCursor(name, position, self.context.report_gap, inspector, starts_now=starts_now)
         self._link = link = RabbitLink(self.settings)
         link.connect()
         link.run(self._bind(link))
@@ -204,5 +215,7 @@ class RabbitSource(SourceConnector):
         return self._reader.lag()
 
     def close(self) -> None:
+        if self._inspector is not None:
+            self._inspector.close()
         if self._link is not None:
             self._link.close()
