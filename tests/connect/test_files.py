@@ -522,3 +522,12 @@ def test_a_whole_file_waits_until_it_is_complete_and_is_never_cut(tmp_path, monk
         harness.read(lambda done=done: len(harness.output.records) == done)
     assert [one.value for one in harness.records] == [b"<a>\n</a>", b"<a>\n</a>\n"]
     assert b"may have 10 bytes, and it has 17" in harness.dead_letters[0].headers[-1][1]
+
+
+@pytest.mark.parametrize("pattern", ["", "*.jsonl"])
+def test_an_empty_inbox_is_no_error_unlike_a_pattern_that_misses_its_files(tmp_path, pattern):
+    assert not SourceHarness(FileSource, {"path": str(tmp_path / pattern), "follow": False}).read()
+    (tmp_path / "a.csv").write_text("a\n1\n")
+    for wrong in ("*.jsonl", "gone/*"):
+        with pytest.raises(FatalError, match="there is no file"):
+            SourceHarness(FileSource, {"path": str(tmp_path / wrong), "follow": False}).read()

@@ -364,6 +364,24 @@ def test_the_folder_of_a_table_is_refused_since_it_keeps_removed_rows(bucket, me
     assert len(SourceHarness(S3Source, bucket | {"match": "accounts-export/*"}).read(1)) == 1
 
 
+@pytest.mark.parametrize("selection", [{"prefix": "/2026-05"}, {"match": "*.csv"}])
+def test_a_run_that_selects_nothing_fails(bucket, selection):
+    store_of(bucket).put("2026-05-01.jsonl", b"1")
+    settings = (
+        bucket | selection | {"follow": False, "prefix": bucket["prefix"] + selection.get("prefix", "")}
+    )
+    with pytest.raises(FatalError, match=next(iter(selection))):
+        SourceHarness(S3Source, settings).read()
+
+
+def test_an_inbox_that_was_emptied_is_no_error(bucket):
+    store_of(bucket).put("a.jsonl", b"1")
+    harness = SourceHarness(S3Source, bucket | {"follow": False})
+    harness.read()
+    store_of(bucket).delete("a.jsonl")
+    assert [len(harness.read()) for _ in range(2)] == [1, 1]
+
+
 def test_an_archived_object_becomes_a_dead_letter():
     def entry(name):
         return f"<Contents><Key>{name}</Key><Size>1</Size><ETag>t</ETag><LastModified>2020-01-01T00:00:00Z</LastModified></Contents>"

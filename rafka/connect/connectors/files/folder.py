@@ -92,6 +92,15 @@ class FileFolder:
         """Return the names that the path matches now."""
         return [name for name in self._listing() if self._is_wanted(name)]
 
+    def is_inbox(self) -> bool:
+        """Whether the path stands for any number of files in a folder that exists."""
+        return self.root.is_dir() and WILDCARD.search(str(self._path.relative_to(self.root))) is not None
+
+    def has_other_files(self) -> bool:
+        """Whether that folder has visible files that the path does not match, apart from unfinished uploads."""
+        names = (entry.name for entry in self.root.iterdir() if entry.is_file())
+        return any(not name.startswith(".") and not self._is_unfinished(name) for name in names)
+
     def unfinished(self) -> list[str]:
         """Return the names that the path matches now, but that are skipped as unfinished uploads."""
         self._locate()

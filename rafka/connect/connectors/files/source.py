@@ -45,6 +45,9 @@ class FileSource(SourceConnector):
     _idle_polls = 0
 
     def check(self) -> None:
+        self._check(has_read_files=False)
+
+    def _check(self, *, has_read_files: bool) -> None:
         path = self.settings.path
         folder = FileFolder(path, {}, self.context, reads_unfinished=self.settings.read_unfinished)
         if not path.is_file() and folder.root.exists() and not os.access(folder.root, os.R_OK | os.X_OK):
@@ -59,12 +62,13 @@ class FileSource(SourceConnector):
         neighbours = [neighbour.name for neighbour in islice(path.parent.glob("*"), 10_000)]
         hint = suggestion(path.name, neighbours)
         hint = f"; {hint}" if hint.endswith("?") else ""
-        if not self.settings.follow:
+        if self.settings.follow:
+            self.context.log(f"waiting for a file at {path}{hint}")
+        elif not folder.is_inbox() or (folder.has_other_files() and not has_read_files):
             raise FatalError(f"there is no file {path}{hint}")
-        self.context.log(f"waiting for a file at {path}{hint}")
 
     def open(self, positions: SourcePositions) -> None:
-        self.check()
+        self._check(has_read_files=bool(positions))
         is_whole = self.settings.format == "whole"
         self._folder = FileFolder(
             self.settings.path,

@@ -48,6 +48,8 @@ from rafka.objects.bucket import BucketSettings, check_bucket
 BATCH_RECORDS = 5000
 BATCH_BYTES = 8 << 20
 CHUNK_BYTES = 1 << 20
+SELECTION = "/"
+"""The name of the position that has the last prefix and pattern that matched an object. No object has this name."""
 HIVE_NULL = "__HIVE_DEFAULT_PARTITION__"
 SINKS_FILE = re.compile(r"[^+]+\+[^+]+\+\d+\+\d{20}\b")
 """Matches the file names of the sink `s3`. Their folders are named after timestamps, so they add no fields."""
@@ -124,6 +126,7 @@ class S3Source(SourceConnector):
     def open(self, positions: SourcePositions) -> None:
         with connector_errors():
             self._store, self._positions = self.settings.store(), dict(positions)
+        self._proven_selection = self._positions.pop(SELECTION, None)
 
     def poll(self, timeout_s: float) -> SourceBatch | None:
         if self._unread:
@@ -136,12 +139,45 @@ class S3Source(SourceConnector):
             self.context.stopping.wait(timeout_s)
             return None
         with connector_errors():
-            gone = self._list()
+            gone, has_matches = self._list()
         self._listing_due = time.monotonic() + self.settings.every.total_seconds()
-        return SourceBatch(positions=dict.fromkeys(gone))
+        batch = SourceBatch(positions=dict.fromkeys(gone))
+        selection = {"prefix": self.settings.prefix, "match": self.settings.match, "done": True}
+        if selection != self._proven_selection:
+            if has_matches or (gone and self._proven_selection is None):
+                self._proven_selection = batch.positions[SELECTION] = selection
+            elif not has_listed:
+                self._report_no_match()
+        return batch
 
-    def _list(self) -> set[str]:
-        """Find the objects that are new or changed, and forget and return those that are gone."""
+    def _report_no_match(self) -> None:
+        """Raise FatalError in a run that ends, unless the folder is an empty inbox."""
+        prefix = self.settings.prefix.strip("/")
+        with connector_errors():
+            names = (listed["path"] for page in self._store.list() for listed in page if listed["size"])
+            example = next((name for name in names if not _is_hidden(name)), None)
+            if example is None and (not prefix or self._has_folder(prefix)):
+                return
+        if example is None:
+            problem = (
+                f"the bucket {self.settings.bucket} has no folder {prefix}/: prefix names a whole folder, and match"
+                ' the beginnings of names, as in match = "2026-05*"'
+            )
+        else:
+            problem = f"no object fits match = {self.settings.match!r}; the names are like {example!r}"
+        if not self.settings.follow:
+            raise FatalError(problem)
+        self.context.log(f"{problem}; waiting")
+
+    def _has_folder(self, prefix: str) -> bool:
+        """Whether the folder exists, although it has no visible object."""
+        parent, _, _ = prefix.rpartition("/")
+        listing = attrs.evolve(self.settings, prefix="").store().list_with_delimiter(parent or None)
+        return prefix in listing["common_prefixes"]
+
+    def _list(self) -> tuple[set[str], bool]:
+        """Find the objects that are new or changed. Forget and return those that are gone, and say if any matches."""
+        has_matches = False
         gone = set(self._positions)
         unread = []
         table_folders = set()
@@ -151,11 +187,11 @@ class S3Source(SourceConnector):
             gone.discard(path)
             if metadata := _TABLE_METADATA.fullmatch(path):
                 table_folders.add(metadata["folder"] or "")
-            is_hidden = any(part[:1] in "_." for part in path.split("/"))
-            if is_hidden or not fnmatchcase(path, self.settings.match) or not listed["size"]:
+            if _is_hidden(path) or not fnmatchcase(path, self.settings.match):
                 continue
+            has_matches = True
             is_read = position.get("done") and position["tag"] == listed["e_tag"]
-            if not is_read:
+            if listed["size"] and not is_read:
                 unread.append(listed)
         for listed in unread if table_folders else ():
             _refuse_table_file(listed["path"], table_folders)
@@ -165,7 +201,7 @@ class S3Source(SourceConnector):
                 self.context.report_gap(
                     f"{path} is gone, and was read only to record {position['records']:,}"
                 )
-        return gone
+        return gone, has_matches
 
     def _read(self, path: str, tag: str) -> SourceBatch:
         """Return the next batch of an object, resuming at its stored position if its ETag `tag` is unchanged."""
@@ -269,6 +305,10 @@ class S3Source(SourceConnector):
     def close(self) -> None:
         if self._entries is not None:
             self._entries.close()
+
+
+def _is_hidden(path: str) -> bool:
+    return any(part[:1] in "_." for part in path.split("/"))
 
 
 def _refuse_table_file(path: str, table_folders: set[str]) -> None:
