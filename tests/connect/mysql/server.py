@@ -21,6 +21,10 @@ from tests.privileges import root_privileges
 
 PASSWORD = "pass wörd ☃"
 DEBIAN = ["mariadb-server-core", "mariadb-server", "libaio1", "libnuma1", "liburing2"]
+TRIXIE = [
+    "mariadb-server-core", "mariadb-server", "libc6", "libstdc++6", "libgcc-s1", "libssl3t64", "libaio1t64", "liburing2",
+    "libnuma1", "libpcre2-8-0", "libsystemd0", "libcrypt1", "zlib1g", "libzstd1", "libcap2",
+]  # fmt: skip
 COMMON = [
     "--bind-address=127.0.0.1",
     "--log-bin=binlog",
@@ -102,9 +106,29 @@ def pairs(records):
     return [(key["id"], row and row["n"]) for key, row in zip(keys, values(records), strict=True)]
 
 
-def _debians_mariadb():
+def _download_from_trixie(folder):
+    """Download MariaDB 11.8 from the machine's mirror of Debian, with package lists of its own."""
+    query = ["apt-get", "indextargets", "--format", "$(REPO_URI)", "Label: Debian"]
+    mirrors = subprocess.run(query, capture_output=True, text=True, check=False).stdout.split()
+    keys = "[signed-by=/usr/share/keyrings/debian-archive-keyring.gpg]"
+    places = {
+        "Etc::sourcelist": "sources.list",
+        "Etc::sourceparts": "none",
+        "State::lists": "lists",
+        "Cache": "",
+    }
+    with tempfile.TemporaryDirectory() as lists:
+        Path(lists, "lists").mkdir()
+        Path(lists).chmod(0o755)  # apt downloads as another user
+        Path(lists, "sources.list").write_text(f"deb {keys} {mirrors[0]} trixie main\n" if mirrors else "")
+        apt = ["apt-get", *(f"-oDir::{option}={lists}/{name}" for option, name in places.items())]
+        subprocess.run([*apt, "update"], capture_output=True, check=False)
+        return subprocess.run([*apt, "download", *TRIXIE], cwd=folder, capture_output=True, check=False)
+
+
+def _debians_mariadb(kind):
     """Unpack the packages, since installing them would start a service."""
-    root = CACHE / "mariadb"
+    root = CACHE / kind
     with (CACHE / "mariadb.lock").open("w") as lock:
         fcntl.flock(lock, fcntl.LOCK_EX)
         if not root.exists():
@@ -112,23 +136,30 @@ def _debians_mariadb():
                 pytest.skip("needs apt-get, to unpack MariaDB")
             # With the user id 0, apt and dpkg change users and owners.
             with root_privileges(), tempfile.TemporaryDirectory(dir=CACHE) as folder:
-                done = subprocess.run(
-                    ["apt-get", "download", *DEBIAN], cwd=folder, capture_output=True, check=False
-                )
+                if kind == "mariadb":
+                    download = ["apt-get", "download", *DEBIAN]
+                    done = subprocess.run(download, cwd=folder, capture_output=True, check=False)
+                else:
+                    done = _download_from_trixie(folder)
                 if done.returncode:
-                    pytest.skip("needs Debian's MariaDB, or `apt-get update`")
+                    pytest.skip(f"needs Debian's MariaDB, or `apt-get update`: {done.stderr[-300:]!r}")
                 for package in Path(folder).glob("*.deb"):
                     subprocess.run(["dpkg-deb", "-x", package, Path(folder, "root")], check=True)
                 Path(folder, "root").rename(root)
     return root / "usr"
 
 
-def _install_mariadb(service):
-    usr, data = _debians_mariadb(), f"--datadir={service.folder}/data"
-    service.environment["LD_LIBRARY_PATH"] = ":".join(map(str, usr.glob("lib/*-linux-gnu")))
-    command = [usr / "sbin/mariadbd", "--no-defaults", f"--basedir={usr}", data, "--innodb-log-file-size=8M"]
-    command += [f"--lc-messages-dir={usr}/share/mysql", "--character-set-server=utf8mb4"]
-    scripts = [usr / f"share/mysql/mysql_system_tables{part}.sql" for part in ("", "_data")]
+def _install_mariadb(service, kind):
+    usr, data = _debians_mariadb(kind), f"--datadir={service.folder}/data"
+    libraries = ":".join(map(str, usr.glob("lib/*-linux-gnu")))
+    if kind == "mariadb":
+        service.environment["LD_LIBRARY_PATH"] = libraries
+        command, name = [], "mysql"
+    else:  # it has a newer C library than the machine
+        command, name = [next(usr.glob("lib/*/ld-linux*")), "--library-path", libraries], "mariadb"
+    command += [usr / "sbin/mariadbd", "--no-defaults", f"--basedir={usr}", data, "--innodb-log-file-size=8M"]
+    command += [f"--lc-messages-dir={usr}/share/{name}", "--character-set-server=utf8mb4"]
+    scripts = [usr / f"share/{name}/{name}_system_tables{part}.sql" for part in ("", "_data")]
     (script := service.folder / "install.sql").write_text(
         "CREATE DATABASE mysql;\nUSE mysql;\nSET @auth_root_socket = NULL;\n"
         + "".join(one.read_text("utf-8") for one in scripts)
@@ -149,8 +180,8 @@ def _install_mysql(service):
 def mysql_process(kind, *options):
     """The user rafka may do anything in the database shop; reader has what the manual asks for a source."""
     with Service("mysql", "mysql-server") as service:
-        found = MysqlProcess(service, is_mariadb=kind == "mariadb")
-        command = _install_mariadb(service) if found.is_mariadb else _install_mysql(service)
+        found = MysqlProcess(service, is_mariadb=kind.startswith("mariadb"))
+        command = _install_mariadb(service, kind) if found.is_mariadb else _install_mysql(service)
         places = [f"--port={service.port}", f"--socket={service.folder}/socket", "--server-id=1"]
         service.start(*command, *COMMON, *places, *options, ready=found.is_up)
         found.run(

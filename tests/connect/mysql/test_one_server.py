@@ -8,7 +8,7 @@ import pytest
 from rafka.connect.connectors.mysql.connection import MysqlAccess
 from tests.connect.mysql.server import mysql_process, pairs
 from tests.connect.services import MARKS, wait_until
-from tests.connect.support import committed, latest
+from tests.connect.support import committed, latest, values
 from tests.results.shop import Shop
 
 pytestmark = [*MARKS, pytest.mark.long]
@@ -38,3 +38,14 @@ def test_a_snapshot_ends_although_the_purged_transactions_have_grown(broker, tmp
             f"SET GLOBAL gtid_purged = '+{uuid4()}:1-50'; ALTER TABLE {table} ADD added INT DEFAULT 7"
         )
         wait_until(lambda: [row.get("added") for row in latest(committed(broker, "rows"))] == [7, 7, 7])
+
+
+def test_positions_are_those_of_the_file_although_mariadb_11_leaves_them_out_of_row_events():
+    with mysql_process("mariadb-11.8") as database:
+        table = database.table()
+        harness = database.started(table, format="debezium")
+        database.run(f"BEGIN; INSERT INTO {table} VALUES (1, 0); INSERT INTO {table} VALUES (2, 0); COMMIT")
+        database.run(f"INSERT INTO {table} VALUES (3, 0)")
+        events = database.run("SHOW BINLOG EVENTS")
+        expected = [position for _, position, kind, *_ in events if kind.startswith("Write_rows")]
+        assert [envelope["source"]["pos"] for envelope in values(harness.read(3))] == expected

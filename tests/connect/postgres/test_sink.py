@@ -6,9 +6,11 @@ import pytest
 import rafka.testing
 from rafka.connect import ConnectorContext, ConnectRecord, DataType, NativeType, struct_type
 from rafka.connect.catalogue import settings_class
+from rafka.connect.connectors.postgres.sink import PostgresSink
 from rafka.connect.connectors.postgres.source import PostgresSource
 from rafka.connect.pipeline.registry import RegistrySettings
 from rafka.connect.settings import SettingsReader
+from rafka.connect.testing import SinkHarness
 from rafka.web.clients import ClusterAccess
 from rafka.web.registry.app import registry_app
 from tests.connect.services import MARKS, wait_until
@@ -240,3 +242,20 @@ def test_appended_rows_get_their_defaults_and_a_bad_one_is_rejected_alone(databa
         [{"n": 1, "s": "a"}, {"n": 2, "s": "\0"}, {"n": "x"}, {"n": 4}]
     )
     assert (rows(database, table), len(harness.dead_letters)) == ([(1, "a"), (4, "none")], 2)
+
+
+@pytest.mark.parametrize(
+    ("constraint", "key"),
+    [
+        ("PRIMARY KEY (id) DEFERRABLE", []),
+        ("UNIQUE (id) DEFERRABLE INITIALLY DEFERRED", ["id"]),
+        ("PRIMARY KEY (id, valid WITHOUT OVERLAPS)", []),
+    ],
+)
+def test_a_key_that_on_conflict_cannot_use_still_identifies_rows(database, constraint, key):
+    database.run("CREATE EXTENSION IF NOT EXISTS btree_gist")
+    table = database.table(f"id int, valid daterange, price int, {constraint}")
+    harness = SinkHarness(PostgresSink, database.settings | {"table": table, "key": key})
+    for changes in ([(1, 5), (1, 6), (2, 7)], [(2, 8), (3, 9)]):
+        harness.write({"id": n, "valid": "[2026-01-01,2027-01-01)", "price": price} for n, price in changes)
+    assert database.run(f"SELECT id, price FROM {table} ORDER BY id") == [(1, 6), (2, 8), (3, 9)]

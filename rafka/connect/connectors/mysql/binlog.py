@@ -45,8 +45,10 @@ WITHOUT_CHANGES = frozenset((3, ROTATE, 5, 9, 11, 13, 14, FORMAT, 17, 28, 29, 35
 """The event types that can be ignored: file boundaries, the context of statements, and the servers' own notes."""
 IGNORABLE, ARTIFICIAL = 0x80, 0x20
 """Flags of an event: a replica may skip it if its type is unknown; the server made it up, so it is in no file."""
-NON_BLOCKING, THROUGH_GTID = 1, 4
-"""Flags of the dump commands: end at the log's end instead of waiting; start from a set of GTIDs."""
+NON_BLOCKING, WITH_ANNOTATIONS, THROUGH_GTID = 1, 2, 4
+"""Flags of the dump commands: end at the log's end instead of waiting; send MariaDB's notes on statements too, so that
+the events' sizes add up to their offsets; start from a set of GTIDs.
+"""
 UNAVAILABLE = 1236
 """The server's error for a log that it cannot send."""
 HEADER = struct.Struct("<IBIIIH")
@@ -200,7 +202,9 @@ class BinlogStream:
             self._send(COMMAND.COM_BINLOG_DUMP_GTID, head + packed)
         else:
             self._connection.query(f"SET @slave_connect_state = '{done}', @slave_gtid_strict_mode = 1")
-            self._send(COMMAND.COM_BINLOG_DUMP, struct.pack("<IHI", FIRST_OFFSET, 0, server_id))
+            self._send(
+                COMMAND.COM_BINLOG_DUMP, struct.pack("<IHI", FIRST_OFFSET, WITH_ANNOTATIONS, server_id)
+            )
 
     def event_at(self, file: str, offset: int) -> BinlogEvent | None:
         """Return the event that begins at an offset of a log file, or None if the log ends there.
@@ -250,6 +254,10 @@ class BinlogStream:
             body = body[:-4]
             if zlib.crc32(packet[1:-4]) != int.from_bytes(packet[-4:], "little"):
                 raise UnexplainedError(f"the event before offset {end} of {self.file} has a wrong checksum")
+        if (
+            not end and kind != FORMAT
+        ):  # since 11.4, MariaDB writes no end into the events within a transaction
+            end = self.offset + size
         if kind == ROTATE:
             self.file = body[8:].decode()
             self.offset = FIRST_OFFSET

@@ -45,7 +45,12 @@ class Publication:
         """Whether the source's user may alter the publication."""
         self.is_via_root: bool = self._options["pubviaroot"]
         """Whether the changes of partitions are sent under the name of their partitioned table."""
-        self._members: dict[int, dict[str, Any]] = dict(catalogue.rows(MEMBERS, self._options["oid"]))
+        listed = catalogue.rows(MEMBERS, self._options["oid"])
+        self._excluded = {oid for oid, row in listed if row.get("prexcept")}
+        """The tables of FOR ALL TABLES EXCEPT, which PostgreSQL 19 lists in the same catalogue as the members."""
+        self._members: dict[int, dict[str, Any]] = {
+            oid: row for oid, row in listed if oid not in self._excluded
+        }
         """By oid, each table's row in pg_publication_rel: "prattrs" is its column list, "prqual" its row filter."""
         self._entries = defaultdict[int, list[str]](list)
         """By table oid, the catalogue entries that publish the table: directly, or through its schema."""
@@ -65,9 +70,12 @@ class Publication:
         two times, no change between them was left out.
         """
         ways = [way for oid in (table.oid, *table.ancestors) for way in self._entries[oid]]
-        if self._options.get("puballtables"):
+        if self._options.get("puballtables") and not self.excludes(table):
             ways.append("all")
         return [f"{self._options['oid']}.{self._options['xmin']}/{way}" for way in ways]
+
+    def excludes(self, table: CapturedTable) -> bool:
+        return not self._excluded.isdisjoint((table.oid, *table.ancestors))
 
     def publishes(self, operation: str) -> bool:
         return bool(self._options.get(f"pub{operation}"))

@@ -45,6 +45,10 @@ class PublicationCheck:
 
     def check_table(self, table: CapturedTable) -> None:
         """Raise FatalError unless a table's rows and changes can be read, and the application can go on changing it."""
+        if self._publication.excludes(table):
+            raise FatalError(
+                f"the publication {self._publication.name} excludes {table.label}: remove it from the list after EXCEPT"
+            )
         for leaf in table.leaves:
             name = (
                 f"the table {leaf.label}" if leaf is table else f"the partition {leaf.label} of {table.label}"

@@ -84,6 +84,12 @@ FROM pg_class c WHERE c.oid = to_regclass(%s)
 """For one table: whether it is plain (no view, rules or row security), has inheriting tables, has triggers, and is
 referred to by foreign keys; the tables that it refers to; and its comment.
 """
+UNFIT_KEYS = """
+SELECT ARRAY(SELECT attname::text FROM pg_attribute WHERE attrelid = conrelid AND attnum = ANY(conkey))
+FROM pg_constraint k JOIN pg_index i ON i.indexrelid = k.conindid
+WHERE conrelid = to_regclass(%s) AND contype IN ('p', 'u') AND (condeferrable OR i.indisexclusion)
+"""
+"""The columns of each key that ON CONFLICT cannot use, because it is deferrable or WITHOUT OVERLAPS."""
 TYPE = """
 SELECT typbasetype, typtypmod, CASE WHEN typoutput = 'array_out'::regproc THEN typelem END, format_type(oid, -1)
 FROM pg_type WHERE oid = %s
@@ -141,6 +147,7 @@ class PostgresDatabase:
         self._tables: dict[str, str] = {}
         self._types: dict[tuple[int, int], DataType] = {}
         self._takes_copy: dict[str, bool] = {}
+        self._unfit_keys: dict[str, list[set[str]]] = {}
         self._targets: dict[str, str] = {}
         """How UPDATE and DELETE name each table: with ONLY, unless a trigger or a rule may route rows to child
         tables.
@@ -201,6 +208,7 @@ class PostgresDatabase:
         properties = self.execute(TABLE_PROPERTIES, [table]).fetchone()
         is_plain, has_heirs, has_triggers, is_referenced, parents, comment = properties
         self._takes_copy[name] = is_plain
+        self._unfit_keys[name] = [set(key) for (key,) in self.execute(UNFIT_KEYS, [table])]
         excludes_heirs = has_heirs and is_plain and not has_triggers
         self._targets[name] = ("ONLY " if excludes_heirs else "") + self.table(name)
         columns = [_ColumnRow(*row) for row in rows]
@@ -305,6 +313,9 @@ class PostgresDatabase:
 
     def write(self, action: RowAction, columns: Sequence[ColumnCells]) -> None:
         head, ending = insertion(self, action)
+        if not action.is_deletion and set(action.key) in self._unfit_keys.get(action.table, ()):
+            absent = self.update(action, columns)
+            columns, ending = [[cells[number] for number in absent] for cells in columns], ""
         if action.is_deletion:
             self._over_rows(
                 "DELETE FROM {table} t USING {rows} WHERE {same}",
