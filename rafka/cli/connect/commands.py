@@ -129,6 +129,7 @@ def supervise(
     Meanwhile, publish their statuses and their lineage, which is the record of what they read and write. `what`
     names the workers in the first log line.
     """
+    from rafka.cli.network.absence import is_absent, watching_for_absence
     from rafka.client.blocking.registrar import ProgramRegistrar
     from rafka.client.reports.pipelines import STATUS_TOPIC
     from rafka.connect.supervisor.publisher import StatusPublisher
@@ -141,14 +142,25 @@ def supervise(
             stack.enter_context(
                 serving_metrics(metrics_listen, lambda: metrics_text(supervisor.statuses), log)
             )
-        stack.enter_context(closing(StatusPublisher(cluster, supervisor.statuses, log)))
-        stack.enter_context(
-            closing(ProgramRegistrar(cluster.admin, supervisor.lineage_records, [STATUS_TOPIC]))
-        )
         stack.enter_context(supervisor.counting_signals())
-        log(f"running {what}; Ctrl-C stops")
-        _warn_of_absence(cluster.bootstrap)
-        supervisor.run()
+
+        def give_up() -> None:
+            log("no broker can be reached, so the connectors end at once")
+            supervisor.stop_requests += 1
+
+        with ExitStack() as reporters:
+            publisher = reporters.enter_context(closing(StatusPublisher(cluster, supervisor.statuses, log)))
+            reporters.enter_context(
+                closing(ProgramRegistrar(cluster.admin, supervisor.lineage_records, [STATUS_TOPIC]))
+            )
+            log(f"running {what}; Ctrl-C stops")
+            _warn_of_absence(cluster.bootstrap)
+            with watching_for_absence(
+                cluster.bootstrap, lambda: publisher.brokers, lambda: supervisor.stop_requests > 0, give_up
+            ):
+                supervisor.run()
+            if supervisor.stop_requests and is_absent(cluster.bootstrap, publisher.brokers):
+                reporters.pop_all()  # their last reports would only time out, and their threads end with the process
 
 
 @connect.command(

@@ -8,6 +8,7 @@ import attrs
 
 from rafka.client.blocking import Producer
 from rafka.client.errors import ClientError
+from rafka.client.network.topology import Topology
 from rafka.client.reports.pipelines import REPEAT_MS, STATUS_TOPIC, ConnectorStatus
 from rafka.connect.cluster import ConnectCluster, ensure_state_topic
 from rafka.formats.shown_text import without_record_contents
@@ -35,6 +36,8 @@ class StatusPublisher:
     ) -> None:
         self._cluster, self._statuses, self._log = cluster, statuses, log
         self._sent: dict[bytes, ConnectorStatus] = {}
+        self.brokers: list[tuple[str, int]] = []
+        """The addresses of the brokers, as last heard of."""
         self._closing = threading.Event()
         self._thread = threading.Thread(target=self._run, daemon=True)
         self._thread.start()
@@ -48,7 +51,10 @@ class StatusPublisher:
         while True:
             try:
                 with self._cluster.admin() as admin:
-                    ensure_state_topic(admin, STATUS_TOPIC, CONFIGS)
+                    try:
+                        ensure_state_topic(admin, STATUS_TOPIC, CONFIGS)
+                    finally:
+                        self._note_brokers(admin.machine.cluster.topology)
                 with self._cluster.producer(allow_auto_create_topics=False) as producer:
                     while not self._closing.wait(PUBLISH_EVERY_S):
                         self._publish(producer)
@@ -60,7 +66,11 @@ class StatusPublisher:
             if self._closing.wait(RETRY_S):
                 return
 
+    def _note_brokers(self, topology: Topology) -> None:
+        self.brokers = list(topology.addresses.values()) or self.brokers
+
     def _publish(self, producer: Producer) -> None:
+        self._note_brokers(producer.machine.cluster.topology)
         now_ms, statuses = time.time_ns() // 1_000_000, list(self._statuses)
         for key in self._sent.keys() - {status.key for status in statuses}:
             producer.confirmed(producer.enqueue(STATUS_TOPIC, None, key=key, partition=0))
