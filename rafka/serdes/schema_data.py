@@ -12,11 +12,11 @@ import msgspec
 from rafka.formats.strict_json import load_json
 from rafka.schemas.avro.schema import AvroSchema
 from rafka.schemas.json_schema import JsonSchema
-from rafka.schemas.protobuf.labels import is_repeated
+from rafka.schemas.protobuf.labels import is_repeated, map_value
 from rafka.schemas.protobuf.schema import ProtobufSchema
-from rafka.schemas.protobuf.values import json_of_message, map_value, symbol
+from rafka.schemas.protobuf.values import json_of_message, symbol
 from rafka.schemas.source import AVRO, PROTOBUF, SchemaSource
-from rafka.serdes.plain import JSON
+from rafka.serdes.plain import JSON, dump_model
 
 NATIVE_TYPES = (bytes, datetime, date, time, timedelta, Decimal, UUID)
 FinerTime = Callable[[str], Any]
@@ -41,7 +41,12 @@ def writer_of(source: SchemaSource, message: str | None) -> Callable[[Any], byte
     if source.kind == AVRO:
         avro = AvroSchema(source)
         return lambda value: avro.encode(msgspec.to_builtins(value, builtin_types=NATIVE_TYPES), None)
-    schema = ProtobufSchema(source) if source.kind == PROTOBUF else JsonSchema(source)
+    if source.kind == PROTOBUF:
+        protobuf = ProtobufSchema(source)
+        return lambda value: protobuf.encode(
+            msgspec.to_builtins(value, str_keys=True, enc_hook=dump_model), message
+        )
+    schema = JsonSchema(source)
     return lambda value: schema.encode(load_json(JSON.encode(value), is_exact=True), message)
 
 

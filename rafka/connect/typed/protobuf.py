@@ -17,8 +17,7 @@ from rafka.connect.typed.conversions import (
 )
 from rafka.formats.datatypes import DataType, plain_json
 from rafka.formats.strict_json import JsonText, dump_json
-from rafka.schemas.protobuf.labels import is_repeated
-from rafka.schemas.protobuf.values import map_value
+from rafka.schemas.protobuf.labels import is_repeated, map_value
 
 SCALARS: Mapping[int, DataType] = {
     Field.CPPTYPE_BOOL: DataType("boolean"),

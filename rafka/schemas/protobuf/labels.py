@@ -1,4 +1,7 @@
-"""Whether a field is repeated or required. Version 5 of the library has only `label`, and version 7 lacks it."""
+"""Whether a field is repeated, required or a map.
+
+Version 5 of the library has only `label`, and version 7 lacks it.
+"""
 
 from typing import Any
 
@@ -11,3 +14,9 @@ def is_repeated(field: Any) -> bool:
 def is_required(field: Any) -> bool:
     """Return whether a message without this field is invalid."""
     return bool(field.is_required if hasattr(field, "is_required") else field.label == field.LABEL_REQUIRED)
+
+
+def map_value(field: Any) -> Any:
+    """Return the field that describes a map's values; None for any other field."""
+    entry = field.message_type
+    return entry.fields_by_name["value"] if entry is not None and entry.GetOptions().map_entry else None

@@ -73,6 +73,8 @@ class ProtobufSchema:
         """Whether the two ways of counting give some message different indexes."""
         self._has_two_counts = self._is_shifted and not self._compiled.has_entries
         """Whether data may use either way of counting, depending on the client that wrote it."""
+        self._targets: dict[str | None, tuple[Any, bytes]] = {}
+        """For each name that `encode` was given, the message's descriptor and its encoded indexes."""
 
     def texts(self, *, normalize: bool) -> list[str]:
         """Return the text that a registry stores, and then another spelling that a stored schema may have.
@@ -126,17 +128,23 @@ class ProtobufSchema:
         return list(file_problems(writer.file, self.file))
 
     def encode(self, value: Any, message: str | None) -> bytes:
+        if (target := self._targets.get(message)) is None:
+            target = self._targets[message] = self._target_of(message)
+        descriptor, prefix = target
+        data: bytes = message_of_json(value, descriptor, self._pool).SerializeToString(deterministic=True)
+        return prefix + data
+
+    def _target_of(self, message: str | None) -> tuple[Any, bytes]:
         indexes = self.indexes_of(message)
         descriptor = self._messages[indexes]
         if self._has_two_counts and (other := self._declared.get(indexes, descriptor)) is not descriptor:
             raise ValueError(
                 f"Java would read a {descriptor.full_name} as a {other.full_name}. {_BEFORE_MAPS}"
             )
-        parsed = message_of_json(value, descriptor, self._pool)
         out = bytearray()
         for number in indexes if indexes == (0,) else (len(indexes), *indexes):
             write_varint(out, number)
-        return bytes(out + parsed.SerializeToString(deterministic=True))
+        return descriptor, bytes(out)
 
     def decode(self, data: bytes) -> Any:
         return json_of_message(self.message_of(data), self._pool)

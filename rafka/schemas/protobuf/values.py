@@ -4,6 +4,7 @@ The library's converter fails on a whole message if the mapping cannot express o
 the fields of such a value instead.
 """
 
+import math
 import re
 from base64 import b64encode
 from contextlib import suppress
@@ -16,8 +17,9 @@ from google.protobuf.message import DecodeError
 from google.protobuf.message_factory import GetMessageClass
 
 from rafka.schemas.floats import json_of_double, json_of_float
-from rafka.schemas.protobuf.labels import is_repeated
+from rafka.schemas.protobuf.labels import is_repeated, map_value
 from rafka.schemas.protobuf.repairs import written_name
+from rafka.schemas.protobuf.usual import usual_message
 
 _LONGS = (FieldDescriptor.CPPTYPE_INT64, FieldDescriptor.CPPTYPE_UINT64)
 _INTEGERS = (
@@ -26,6 +28,7 @@ _INTEGERS = (
     FieldDescriptor.CPPTYPE_UINT32,
     FieldDescriptor.CPPTYPE_ENUM,
 )
+_FLOATS = (FieldDescriptor.CPPTYPE_FLOAT, FieldDescriptor.CPPTYPE_DOUBLE)
 _BASE64 = re.compile(r"[\w+/\s-]*[=\s]*", re.ASCII)
 _TO_URL_SAFE = str.maketrans("+/", "-_")
 """Protobuf's parser uses Python's URL-safe base64 decoder, which will drop `+` and `/` in a future Python."""
@@ -59,15 +62,11 @@ def json_of_message(message: Any, pool: Any) -> Any:
 
 def message_of_json(value: Any, kind: Any, pool: Any) -> Any:
     """Return the message of a descriptor `kind` with this content. Raises ValueError, or an error of the library."""
+    if (message := usual_message(value, kind)) is not None:
+        return message
     if not (isinstance(value, dict) or kind.full_name.startswith(_WELL_KNOWN)):
         raise TypeError(f"a {kind.full_name} is a JSON object")
     return json_format.ParseDict(_checked(value, kind), GetMessageClass(kind)(), descriptor_pool=pool)
-
-
-def map_value(field: Any) -> Any:
-    """Return the field that describes a map's values; None for any other field."""
-    entry = field.message_type
-    return entry.fields_by_name["value"] if entry is not None and entry.GetOptions().map_entry else None
 
 
 def symbol(field: Any, number: int) -> str | int:
@@ -127,7 +126,7 @@ def _checked(value: Any, descriptor: Any) -> Any:
         values = map_value(field)
         if values is not None and isinstance(content, dict):
             checked[name] = {key: _checked_item(element, values) for key, element in content.items()}
-        elif is_repeated(field) and isinstance(content, list):
+        elif is_repeated(field) and isinstance(content, list | tuple):
             checked[name] = [_checked_item(element, field) for element in content]
         else:
             checked[name] = _checked_item(content, field)
@@ -161,6 +160,8 @@ def _checked_item(item: Any, field: Any) -> Any:
                 if number != int(number):
                     raise ValueError(f"{field.full_name}: {str(item)[:40]} is not an integer")
                 return int(number)
+    if field.cpp_type in _FLOATS and isinstance(item, float) and not math.isfinite(item):
+        return json_of_double(item)
     if field.type == FieldDescriptor.TYPE_BYTES and isinstance(item, str):
         if not _BASE64.fullmatch(item):
             raise ValueError(f"{field.full_name}: '{item[:40]}' is not base64")
