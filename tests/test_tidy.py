@@ -223,6 +223,7 @@ def test_a_method_without_a_caller_is_found():
 
 PUBLIC_MODULES = {
     "rafka.testing.nodes",
+    *(f"rafka.jobs.{name}" for name in ("attempts", "job", "tasks")),
     *(f"rafka.client.{name}" for name in ("aio", "on_trio", "errors", "outputs")),
     *(f"rafka.client.blocking.{name}" for name in ("admin", "consumer", "producer", "view")),
     *(f"rafka.native.{name}" for name in ("aio", "asynchronous", "blocking", "on_trio", "errors", "values")),

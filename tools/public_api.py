@@ -6,6 +6,7 @@ PUBLIC = [
     "rafka.connect",
     "rafka.connect.hl7",
     "rafka.connect.testing",
+    "rafka.jobs",
     "rafka.native",
     "rafka.native.aio",
     "rafka.native.on_trio",

@@ -6,9 +6,11 @@ import os
 import shutil
 from abc import ABC, abstractmethod
 from collections.abc import Callable, Iterator, Mapping, Sequence
+from contextlib import contextmanager
 from datetime import timedelta
 from functools import partial
 from pathlib import Path
+from tempfile import TemporaryDirectory
 from typing import TYPE_CHECKING, Any, Literal, Self, TypedDict, TypeVar, get_args, overload
 
 from rafka.clocks import monotonic_s, wall_ns
@@ -52,6 +54,7 @@ from rafka.tls.references import with_references_resolved
 if TYPE_CHECKING:
     from rafka.client.consumer.partition import ConsumerRecord
     from rafka.core.types import Now
+    from rafka.jobs.app import Jobs
     from rafka.testing.groups.assignment import NodeSighting
     from rafka.testing.routes import Routes
     from rafka.testing.security import DeploymentSecurity
@@ -498,6 +501,22 @@ class Deployment(FaultTarget, ABC):
                 self._at_nodes(partial(shorten_pauses, INT32_MAX, group))
         hint = "" if skip_pauses else " (to retry failed jobs without their pauses, pass skip_pauses=True)"
         raise WaitTimeout(f"waited {timeout_s:g} s for the jobs of share group {group}: {problem}{hint}")
+
+    @contextmanager
+    def run_jobs(self, jobs: Jobs, *, concurrency: int = 8) -> Iterator[None]:
+        """Within the block, an application's jobs use this cluster and its clock, and a worker runs them in threads.
+
+        So `advance` brings their delays, retries and schedules forward. It needs the extra `jobs`.
+        """
+        (bootstrap, options), now_ms = jobs.client.target, jobs.client.now_ms
+        jobs.connect(self.bootstrap, security=self.client_settings())
+        jobs.client.now_ms = self.now_ms
+        try:
+            with TemporaryDirectory() as folder, jobs.worker(concurrency=concurrency, state_dir=folder):
+                yield
+        finally:
+            jobs.connect(bootstrap, **options)
+            jobs.client.now_ms = now_ms
 
     def wait_for_assignment(
         self,

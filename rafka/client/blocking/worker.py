@@ -35,7 +35,7 @@ class Worker:
     starts at the beginning, runs committed jobs, retries with a growing pause, and has the dead letters `dlq.GROUP`.
     With `declare=False`, or without the permissions, a new group must already have a start and a dead-letter topic.
     `prefetch` is the number of further records that may wait for the handler. A stop or a crash uses up one of their
-    deliveries. The `options` are those of `ShareConsumer`.
+    deliveries. With `by_priority`, the topics are in order of priority. The `options` are those of `ShareConsumer`.
 
     Call `run` or `run_async`, or let the worker run in the background of a `with` or an `async with` block.
     """
@@ -49,6 +49,7 @@ class Worker:
         reject_on: type[Exception] | Sequence[type[Exception]] = (),
         declare: bool = True,
         prefetch: int = 0,
+        by_priority: bool = False,
         environment: ClientEnvironment = SYSTEM,
         **options: Unpack[ShareConsumerOptions],
     ) -> None:
@@ -65,7 +66,9 @@ class Worker:
             bootstrap,
             options,
             environment,
-            WorkerSettings(tuple(dict.fromkeys(topic_names(topics))), concurrency, prefetch, declare),
+            WorkerSettings(
+                tuple(dict.fromkeys(topic_names(topics))), concurrency, prefetch, declare, by_priority
+            ),
             handler,
             iscoroutinefunction(handler) or iscoroutinefunction(type(handler).__call__),
             (reject_on,) if isinstance(reject_on, type) else tuple(reject_on),

@@ -41,6 +41,14 @@ _CALLERS: Final = (__name__, django_jobs.__name__)
 _LOG = logging.getLogger("rafka.client")
 
 
+class RejectJob(Exception):
+    """Makes a job a dead letter with an exception that the handler has already described and logged."""
+
+    def __init__(self, exception: JobException) -> None:
+        super().__init__(exception)
+        self.exception = exception
+
+
 @mutable(repr=False)
 class WorkerSpec:
     """What all runs of one `Worker` share."""
@@ -223,13 +231,16 @@ class WorkerRun(BlockingClient[WorkerMachine]):
         self._do(finish)
 
     def _fail(self, job: ShareRecord, error: BaseException) -> None:
-        is_rejected = isinstance(error, self._spec.reject_on) and error is not self.error
-        outcome = "rejected" if is_rejected else "released for another delivery, if it has one left"
-        place = f"{job.topic}-{job.partition} at offset {job.offset}"
-        _LOG.error(
-            "%s has failed in delivery %d, and is %s", place, job.delivery_count, outcome, exc_info=error
-        )
-        exception = _described(error)
+        is_rejected = isinstance(error, (RejectJob, *self._spec.reject_on)) and error is not self.error
+        if isinstance(error, RejectJob):
+            exception = error.exception
+        else:
+            outcome = "rejected" if is_rejected else "released for another delivery, if it has one left"
+            place = f"{job.topic}-{job.partition} at offset {job.offset}"
+            _LOG.error(
+                "%s has failed in delivery %d, and is %s", place, job.delivery_count, outcome, exc_info=error
+            )
+            exception = described_exception(error)
 
         def fail() -> None:
             self._stop_if_asked()
@@ -282,14 +293,15 @@ class WorkerRun(BlockingClient[WorkerMachine]):
             self._wakeups.put(None)
 
 
-def _described(error: BaseException) -> JobException:
+def described_exception(error: BaseException, callers: Sequence[str] = _CALLERS) -> JobException:
+    """Return an exception as text. Its traceback begins below the frames of the modules in `callers`."""
     kind = type(error)
     module = "" if kind.__module__ in ("builtins", "__main__") else f"{kind.__module__}."
     message = ""
     with suppress(Exception):
         message = str(error)
     handler_frames = error.__traceback__
-    while handler_frames is not None and handler_frames.tb_frame.f_globals.get("__name__") in _CALLERS:
+    while handler_frames is not None and handler_frames.tb_frame.f_globals.get("__name__") in callers:
         handler_frames = handler_frames.tb_next
     lines = traceback.format_exception(kind, error, handler_frames, limit=-FRAMES_MAX)
     return JobException(module + kind.__qualname__, message, "".join(lines))

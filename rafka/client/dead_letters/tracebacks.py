@@ -52,6 +52,11 @@ class JobException(NamedTuple):
         """The type and the message, as in the last line of a traceback."""
         return f"{self.type_name}: {self.message}" if self.message else self.type_name
 
+    def shortened(self) -> "JobException":
+        """Return the exception with texts that are short enough to store, and are valid Unicode."""
+        texts = self.type_name[:TEXT_MAX], self.message[:TEXT_MAX], self.stack_trace[-STACK_TRACE_MAX:]
+        return JobException(*(_encoded(text).decode() for text in texts))
+
 
 def write_traceback(
     topology: Topology, queue: str, group: str, job: ShareRecord, exception: JobException, now_ms: int
@@ -143,8 +148,7 @@ def _stored(record: DeadLetter) -> _Stored:
             *(headers.get(TRACEBACK_PREFIX + name) for name in ("message", "stacktrace")),
         )
     )
-    exception = JobException(type_name[:TEXT_MAX], message[:TEXT_MAX], stack_trace[-STACK_TRACE_MAX:])
-    return _Stored(record.timestamp, exception)
+    return _Stored(record.timestamp, JobException(type_name, message, stack_trace).shortened())
 
 
 def _encoded(text: str) -> bytes:

@@ -7,11 +7,12 @@ not imported and configured Django. Sources: Django's `close_old_connections` an
 import sys
 from collections.abc import Awaitable, Callable
 from contextlib import suppress
+from typing import TypeVar
 
-from rafka.client.share.records import ShareRecord
+J = TypeVar("J")
 
 
-def call_in_thread(handler: Callable[[ShareRecord], object], job: ShareRecord) -> object:
+def call_in_thread(handler: Callable[[J], object], job: J) -> object:
     """Call a handler. The thread's connections last as long as `CONN_MAX_AGE` says, unless they are broken."""
     _close_old_connections()
     try:
@@ -20,18 +21,17 @@ def call_in_thread(handler: Callable[[ShareRecord], object], job: ShareRecord) -
         _close_old_connections()
 
 
-async def call_in_task(handler: Callable[[ShareRecord], Awaitable[object]], job: ShareRecord) -> None:
+async def call_in_task(handler: Callable[[J], Awaitable[object]], job: J) -> object:
     """Await a handler. Django runs its queries in a thread of this job's own, whose connections end with the job."""
     from rafka.client.drivers.job_loops import is_asyncio_task  # it imports asyncio, which threads do without
 
     if not _uses_django() or not is_asyncio_task():  # Django does not run on trio
-        await handler(job)
-        return
+        return await handler(job)
     from asgiref.sync import ThreadSensitiveContext, sync_to_async
 
     async with ThreadSensitiveContext():
         try:
-            await handler(job)
+            return await handler(job)
         finally:
             await sync_to_async(_close_connections)()
 

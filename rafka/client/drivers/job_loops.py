@@ -3,8 +3,9 @@
 import asyncio
 from collections.abc import AsyncIterator, Callable, Coroutine
 from contextlib import AbstractAsyncContextManager, asynccontextmanager, suppress
-from typing import Any, Protocol
+from typing import Any, Protocol, TypeVar
 
+T = TypeVar("T")
 Spawn = Callable[[Callable[[], Coroutine[Any, Any, None]]], object]
 """Starts a task in a task group."""
 
@@ -20,6 +21,12 @@ class JobLoop(Protocol):
 
     async def woken(self) -> None:
         """Wait for `wake`."""
+
+    async def woken_within(self, timeout_s: float | None) -> bool:
+        """Wait for `wake` up to a timeout, and return whether it has come."""
+
+    async def in_thread(self, function: Callable[[], T]) -> T:
+        """Call a blocking function in another thread."""
 
     async def sleep(self, seconds: float, *, is_shielded: bool = False) -> None:
         """Sleep. With `is_shielded`, a cancellation that has already been raised does not end the sleep."""
@@ -60,6 +67,16 @@ class _AsyncioLoop:
         self._event.clear()
         self._is_woken = False
 
+    async def woken_within(self, timeout_s: float | None) -> bool:
+        with suppress(TimeoutError):
+            async with asyncio.timeout(timeout_s):
+                await self.woken()
+                return True
+        return False
+
+    async def in_thread(self, function: Callable[[], T]) -> T:
+        return await asyncio.to_thread(function)
+
     async def sleep(self, seconds: float, *, is_shielded: bool = False) -> None:
         del is_shielded  # asyncio raises each cancellation only once
         await asyncio.sleep(seconds)
@@ -89,6 +106,15 @@ class _TrioLoop:
         await self._event.wait()
         self._event = self._trio.Event()
         self._is_woken = False
+
+    async def woken_within(self, timeout_s: float | None) -> bool:
+        with self._trio.move_on_after(float("inf") if timeout_s is None else timeout_s):
+            await self.woken()
+            return True
+        return False
+
+    async def in_thread(self, function: Callable[[], T]) -> T:
+        return await self._trio.to_thread.run_sync(function, abandon_on_cancel=True)
 
     async def sleep(self, seconds: float, *, is_shielded: bool = False) -> None:
         with self._trio.CancelScope(shield=is_shielded):

@@ -30,6 +30,7 @@ from rafka.client.share.failures import JobFailureReporter
 from rafka.client.share.finished_jobs import trim_finished_jobs
 from rafka.client.share.first_start import no_dead_letters, prepare_worker
 from rafka.client.share.machine import ShareConsumerMachine, record_key
+from rafka.client.share.priorities import TopicPriorities
 from rafka.client.share.records import AcknowledgeKind, ShareRecord
 from rafka.client.share.session import LockedRecord
 from rafka.client.share.suspects import Suspects
@@ -57,6 +58,7 @@ class WorkerSettings(NamedTuple):
     concurrency: int
     prefetch: int
     declare: bool
+    by_priority: bool = False
 
 
 class WorkerPhase(Enum):
@@ -114,6 +116,7 @@ class WorkerMachine(ShareConsumerMachine):
         """The digests of the jobs that have succeeded, but whose acceptance has failed, oldest first."""
         self._inbox.on_unaccepted = self._remember_unaccepted
         self._suspects = Suspects()
+        self._priorities = TopicPriorities(working.topics) if working.by_priority else None
         self._reports: list[_Report] = []
         self._review_at = self._gather_until = self._trim_at = MonoNs(0)
         self._topic_ids: set[Uuid] = set()
@@ -330,6 +333,12 @@ class WorkerMachine(ShareConsumerMachine):
             self._fetched.appendleft(suspect)
         self._offer_jobs()
 
+    def _wants(self, job: ShareRecord) -> bool:
+        """Return whether to keep a fetched job. Another broker's may have come first, or more urgent ones may wait."""
+        if self._room <= 0:
+            return False
+        return self._priorities is None or not self._priorities.defers(job.topic, len(self._member.held))
+
     def _take_records(self, now: Now) -> None:
         """Move the fetched records to those whose locks are renewed."""
         if not self._has_records(now):
@@ -344,10 +353,12 @@ class WorkerMachine(ShareConsumerMachine):
                 continue
             elif locked.is_suspect:
                 self._suspects.waiting.append(locked)
-            elif self._room <= 0 and locked.session.takes_returns:  # another broker's job has come first
+            elif locked.session.takes_returns and not self._wants(locked.record):
                 self._acknowledge(locked.record, AcknowledgeKind.RETURN, now)
             else:
                 self._fetched.append(locked)
+        if self._priorities:
+            self._priorities.end_fetch()
         self._gather_until = MonoNs(now.mono + GATHER_MS * MS)
         self._offer_jobs()
 
