@@ -174,3 +174,8 @@ def json_line(value: Any, plain: Callable[[Any], object] = _no_json) -> str:
 def dump_json(value: object, plain: Callable[[Any], object] = _no_json) -> bytes:
     """Return `json_line` in UTF-8. Half of a surrogate pair stays an escape."""
     return json_line(value, plain).encode(errors="backslashreplace")
+
+
+def dump_standard_json(value: object) -> bytes:
+    """Like `dump_json`, but faster for a nested value. It must not hold an ExactFloat or a JsonText."""
+    return _encode(value).encode(errors="backslashreplace")

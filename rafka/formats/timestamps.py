@@ -3,6 +3,7 @@
 import re
 import time
 from datetime import UTC, datetime
+from functools import lru_cache
 
 MS = {"ms": 1, "min": 60_000, "s": 1000, "m": 60_000, "h": 3_600_000, "d": 86_400_000}
 TERM = re.compile(rf"(\d{{1,9}}(?:\.\d+)?) ?({'|'.join(MS)})", re.ASCII)
@@ -48,7 +49,11 @@ def iso(timestamp: int | None) -> str:
     if timestamp is None:
         return ""
     try:
-        moment = datetime.fromtimestamp(timestamp // 1000, UTC)
+        return f"{_second_text(timestamp // 1000)}.{timestamp % 1000:03d}Z"
     except (ValueError, OverflowError, OSError):
         return str(timestamp)
-    return f"{moment:%Y-%m-%dT%H:%M:%S}.{timestamp % 1000:03d}Z"
+
+
+@lru_cache(256)  # neighbouring records mostly have the same second
+def _second_text(seconds: int) -> str:
+    return f"{datetime.fromtimestamp(seconds, UTC):%Y-%m-%dT%H:%M:%S}"

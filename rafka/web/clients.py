@@ -164,7 +164,7 @@ class Caller:
         return producer, opened
 
     @asynccontextmanager
-    async def consumer(self, isolation_level: str) -> AsyncIterator[Consumer]:
+    async def consumer(self, isolation_level: str, fetch_bytes: int) -> AsyncIterator[Consumer]:
         """Open a consumer without a group, which counts against READERS_MAX within the block."""
         if self._readers >= READERS_MAX:
             raise HttpError(429, f"A user may read with {READERS_MAX} requests at once: close one.")
@@ -174,8 +174,8 @@ class Caller:
                 self._bootstrap,
                 auto_offset_reset="earliest",
                 isolation_level=isolation_level,
-                fetch_max_bytes=1 << 20,
-                max_partition_fetch_bytes=256 << 10,
+                fetch_max_bytes=fetch_bytes,
+                max_partition_fetch_bytes=min(fetch_bytes, 256 << 10),
                 **self._options,
             ) as consumer:
                 yield consumer

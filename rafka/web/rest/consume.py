@@ -21,7 +21,7 @@ from rafka.client.reports.descriptions import offline_partitions
 from rafka.core.errors import RafkaError
 from rafka.formats.http_error import HttpError
 from rafka.formats.json_fields import JsonObject
-from rafka.formats.strict_json import dump_json
+from rafka.formats.strict_json import dump_json, dump_standard_json
 from rafka.formats.timestamps import iso
 from rafka.schemas.client import DecodedRecord
 from rafka.schemas.wire import SchemaData, schema_data
@@ -35,6 +35,9 @@ from rafka.web.serving import until_shutdown
 
 PAGE_BYTES = 4 << 20
 """A page ends with the record that reaches this size."""
+FETCH_BYTES = 1 << 20
+RECORD_BYTES_USUAL = 500
+"""Sizes the fetches for a page, since what they bring beyond it is read for nothing."""
 POLL_S = 0.25
 POLL_RECORDS = 100
 HEARTBEAT_S = 15.0
@@ -115,7 +118,6 @@ class _Reader:
             {"name": name, "value": None if data is None else b64encode(data).decode()}
             for name, data in record.headers
         ]
-        head = {"partition_id": record.partition, "offset": record.offset, "timestamp": iso(record.timestamp)}
         items = self._items(record)
         key, value = [
             await payload_json(
@@ -123,12 +125,13 @@ class _Reader:
             )
             for data, wanted, item in zip((record.key, record.value), self.types, items, strict=True)
         ]
-        # The key and the value are JSON already, so splice them in after removing the closing brace of `head`.
-        return b'%b,"key":%b,"value":%b,"headers":%b}' % (
-            dump_json(head)[:-1],
+        return b'{"partition_id":%d,"offset":%d,"timestamp":"%b","key":%b,"value":%b,"headers":%b}' % (
+            record.partition,
+            record.offset,
+            iso(record.timestamp).encode(),
             key,
             value,
-            dump_json(headers),
+            dump_standard_json(headers),
         )
 
     async def follow_topic(self) -> None:
@@ -153,7 +156,9 @@ async def read_records(call: RestCall) -> Response:
     def has_room() -> bool:
         return len(lines) < limit and size_bytes < PAGE_BYTES and time.monotonic() < deadline
 
-    async with _reading(call, "earliest") as reader:
+    async with _reading(
+        call, "earliest", min(max(limit, POLL_RECORDS) * RECORD_BYTES_USUAL, FETCH_BYTES)
+    ) as reader:
         while has_room() and not call.request.app.state.stopping.done():
             if (lines or time.monotonic() >= wait_until) and await reader.has_reached_ends():
                 break
@@ -180,7 +185,7 @@ async def stream_records(call: RestCall) -> ASGIApp:
     """Follow a topic, by default from its end. An event's data is a Record, and its id is a cursor."""
 
     async def respond(scope: Scope, receive: Receive, send: Send) -> None:
-        async with _reading(call, "latest") as reader:
+        async with _reading(call, "latest", FETCH_BYTES) as reader:
             events = until_shutdown(call.request, _events(reader))
             response = StreamingResponse(
                 events, media_type="text/event-stream", headers={"x-accel-buffering": "no"}
@@ -219,7 +224,7 @@ async def _events(reader: _Reader) -> AsyncGenerator[bytes, None]:
 
 
 @asynccontextmanager
-async def _reading(call: RestCall, default_start: str) -> AsyncIterator[_Reader]:
+async def _reading(call: RestCall, default_start: str, fetch_bytes: int) -> AsyncIterator[_Reader]:
     """Open a consumer at the position that the request asks for."""
     topic = call.topic
     types = (_choice(call, "key_type"), _choice(call, "value_type"))
@@ -229,7 +234,7 @@ async def _reading(call: RestCall, default_start: str) -> AsyncIterator[_Reader]
     offline = offline_partitions(call.metadata)
     # If no partition has a leader, ask for all of them, which waits for a leader.
     online = [partition for partition in partitions if partition not in offline] or partitions
-    async with call.caller.consumer(_choice(call, "isolation_level")) as consumer:
+    async with call.caller.consumer(_choice(call, "isolation_level"), fetch_bytes) as consumer:
         ends = await consumer.end_offsets(online)
         offsets = await start_offsets(call, consumer, partitions, ends, default_start)
         reader = _Reader(call, consumer, types, offsets, ends, has_bare_unions)

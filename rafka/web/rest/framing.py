@@ -14,6 +14,15 @@ _INSIDE_STRING = re.compile(rb'[^"\\]*(?:\\.[^"\\]*)*', re.DOTALL)
 _BRACES = {ord("{"): 1, ord("}"): -1}
 
 
+def _object_pattern(depth: int) -> bytes:
+    inner = b"|" + _object_pattern(depth - 1) if depth else b""
+    return rb'\{(?:[^{}"]++|"[^"\\]*+(?:\\.[^"\\]*+)*+"%b)*+\}' % inner
+
+
+_WHOLE_OBJECT = re.compile(_object_pattern(8), re.DOTALL)
+"""Finds the end of the usual object in one call. A deeper or incomplete one is scanned brace by brace."""
+
+
 class ObjectFramer:
     """Splits a byte stream into JSON objects by matching braces and quotes. Parsing is left to the caller."""
 
@@ -36,6 +45,10 @@ class ObjectFramer:
                     raise HttpError(
                         400, "The body must be JSON objects in UTF-8, one after another, without commas."
                     )
+                if whole := _WHOLE_OBJECT.match(data, 0, self._bytes_max):
+                    yield bytes(whole[0])
+                    del data[: whole.end()]
+                    continue
             self._at = self._after(_INSIDE_STRING if self._is_in_string else _OUTSIDE_STRING)
             if self._at >= self._bytes_max:
                 raise HttpError(413, f"The JSON of a record may have {self._bytes_max} bytes.")

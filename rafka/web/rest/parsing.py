@@ -3,6 +3,7 @@
 It may run in a worker process, so the data of keys and values is returned as JSON text, which is cheap to copy.
 """
 
+import re
 from typing import Any
 
 from rafka.formats.documents import Scanner, bytes_of
@@ -11,27 +12,31 @@ from rafka.formats.stream import InputError
 from rafka.formats.strict_json import JsonText, dump_json, load_json
 from rafka.web.large_json import check_values, is_large
 
+_MINUS_ZERO = re.compile(rb"-0(?![0-9.eE])")
+"""The only number whose digits `load_json` does not keep."""
+
 
 def parse_records(data: bytes, is_batch: bool) -> Any:
     """Parse the body of a request: one record, or a batch. Raises HttpError.
 
     In a key or value of the type JSON, "data" is replaced by a JsonText whose numbers are not rounded, or by the
-    HttpError that says why that is impossible. This takes a second pass, with a parser that keeps the digits.
+    HttpError that says why that is impossible.
     """
     try:
         body = load_json(data, has_unique_names=True)
         is_compacted = is_large(data)
-        exact = []  # the payloads whose data comes from the second pass
+        exact = []  # the payloads whose data must keep its digits
         for index, side, payload in _payloads(body, is_batch=is_batch):
             if str(payload.get("type")).upper() == "JSON":
                 if isinstance(payload["data"], str):
                     payload["data"] = JsonText(dump_json(payload["data"]))
                 else:
                     exact.append((index, side, payload))
-                    payload["data"] = None  # frees its memory for the second pass
             elif is_compacted and isinstance(payload["data"], dict | list):
                 payload["data"] = JsonText(dump_json(payload["data"]))
-        content: Any = Scanner([data.lstrip()]).document().content if exact else None
+        content: Any = body
+        if exact and _MINUS_ZERO.search(data):
+            content = Scanner([data.lstrip()]).document().content
     except (ValueError, RecursionError, InputError) as error:
         raise HttpError(400, f"The body is not JSON: {error}.") from error
     for index, side, payload in exact:

@@ -162,7 +162,9 @@ async def payload_json(
     if wanted == "JSON" or (wanted == "AUTO" and data.startswith((b"{", b"["))):
         with suppress(HttpError):
             if (is_exact := await off_loop(_is_compact, data)) is not None:
-                remarks = dump_json({"type": "JSON", **problem, **({} if is_exact else _INEXACT)})
+                remarks = b'{"type":"JSON"}'
+                if problem or not is_exact:
+                    remarks = dump_json({"type": "JSON", **problem, **({} if is_exact else _INEXACT)})
                 # Insert the stored JSON before the closing brace without encoding it again, so that its numbers
                 # keep their digits. Line ends become spaces.
                 return b'%b,"data":%b}' % (remarks[:-1], data.translate(_LINE_ENDS))

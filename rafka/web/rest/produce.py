@@ -18,7 +18,7 @@ from rafka.core.append import FRESH_MS
 from rafka.core.errors import RafkaError
 from rafka.formats.http_error import HttpError
 from rafka.formats.json_fields import JsonObject, json_object, optional, required
-from rafka.formats.strict_json import dump_json
+from rafka.formats.strict_json import dump_standard_json
 from rafka.formats.timestamps import iso, ms_of
 from rafka.schemas.client import SchemaValue
 from rafka.schemas.wire import ID_HEADERS, split_header
@@ -143,7 +143,7 @@ class _ProduceStream:
         while report is not None:
             if lines and report.delivery is not None and not report.delivery.is_done:
                 await flush()
-            lines.append(dump_json(await _result(self._call, self._producer, report)) + b"\n")
+            lines.append(dump_standard_json(await _result(self._call, self._producer, report)) + b"\n")
             if self._reports.empty() or len(lines) == RECORDS_PER_TURN:
                 await flush()
             report = await self._reports.get()
