@@ -87,6 +87,8 @@ class ExtentOperation(IntEnum):
     COMMIT = 8
     COLLECT = 20
     RETIRE = 21
+    EVICT = 22
+    """A follower's request to its leader, not to this coordinator: see `node/tiering/eviction.py`."""
 
 
 @mutable

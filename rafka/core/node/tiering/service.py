@@ -58,6 +58,7 @@ class TieringService:
         self._has_store = STORE_URL in settings.given
         self._interval_ns = settings.number(TASK_INTERVAL) * MS
         self.archivers: dict[Partition, Archiver] = {}
+        self._eviction = Eviction(node, self.archivers)
         self.cache = ChunkCache(out, settings.number(CACHE_BYTES), settings.number(CHUNK_BYTES))
         self.collector = Collector(out, node.coordinators, settings.number(ORPHAN_INTERVAL) * MS)
         self._pin: Pin | None = None
@@ -65,7 +66,7 @@ class TieringService:
         self.store_check = StoreCheck(node, STORE_URL, _MOVE_REMEDY)
         """Verifies that the configured store is the one with this cluster's objects. Uploads wait for that."""
         routes.on_garbage = self._collect
-        routes.take = self._take_upload
+        routes.take = self._answer_as_leader
         chunk_bytes = self.cache.chunk_bytes
         uploads = ScriptPool(out, settings.number(UPLOADS), out.scheduler.task("tiering"))
         client = ExtentClient(node.brokers)
@@ -97,7 +98,7 @@ class TieringService:
         self._is_serving = self._has_store
         self._check_store(now)
         if self._has_store:
-            self._node.partitions.space.make_room = Eviction(self._node, self.archivers).make_room
+            self._node.partitions.space.make_room = self._eviction.make_room
             self._check(now)
         else:
             self._node.out.note("error", "tiered topics unavailable", reason=f"{STORE_URL} is not set")
@@ -229,15 +230,15 @@ class TieringService:
 
     # ---- for the parts -------------------------------------------------------------------------------
 
-    def _take_upload(self, event: Requested, now: Now) -> bool:
-        """Answer a fork's leader that asks for this partition's newest records to be uploaded.
+    def _answer_as_leader(self, event: Requested, now: Now) -> bool:
+        """Answer a fork's leader that needs the newest records uploaded, or a follower that is short of space.
 
         A fork is a new topic that shares the uploaded objects of its parent topic. Returns False for any other request.
         A new leader answers only once it has committed everything that the previous leader may have committed.
         """
         request = event.body
         assert isinstance(request, UpdateExtentsRequest)
-        if request.operation != ExtentOperation.UPLOAD:
+        if request.operation not in (ExtentOperation.UPLOAD, ExtentOperation.EVICT):
             return False
         partition = (self._node.partitions.by_id(request.topic_id) or {}).get(request.partition_index)
         archiver = None if partition is None else self.archivers.get(partition)
@@ -246,7 +247,10 @@ class TieringService:
             leading = archiver.partition.leading
             knows_its_extents = archiver.partition.log.remote is not None
             if knows_its_extents and (leading is None or leading.is_caught_up):
-                wanted = archiver.upload(request.offset, now)
+                if request.operation == ExtentOperation.EVICT:
+                    wanted = self._eviction.give_way(archiver, request.offset, now)
+                else:
+                    wanted = archiver.upload(request.offset, now)
                 response = UpdateExtentsResponse(end_offset=archiver.end_offset, wanted_offset=wanted)
         self._node.out.effects.append(Reply(event.conn, event.correlation, response))
         return True
