@@ -21,6 +21,10 @@ from rafka.core.types import Now
 
 HEADER_NS = 2_000
 """The estimated CPU time of passing a batch."""
+MANY_LOADS = 100
+"""A fetch that waits for more loads than this lets them gather; see `ReadWindow.pause_ns`."""
+LOAD_NS = 250_000
+"""A load takes the node at least about this long, so a pause of this much for each one does not slow a consumer."""
 
 
 class RemoteChunk:
@@ -94,7 +98,7 @@ class ReadWindow:
     its end.
     """
 
-    __slots__ = ("ahead", "missing", "used_bytes")
+    __slots__ = ("ahead", "loading", "missing", "ready", "ready_bytes", "used_bytes")
 
     def __init__(self) -> None:
         self.used_bytes = 0
@@ -103,6 +107,21 @@ class ReadWindow:
         """The readers and offsets whose chunks the fetch needs now."""
         self.ahead: list[tuple[RemoteReads, int]] = []
         """The readers and offsets whose chunks it will need next."""
+        self.loading = 0
+        """The number of the fetch's partitions whose chunks are being loaded."""
+        self.ready = 0
+        """The number of its partitions whose chunks are in memory."""
+        self.ready_bytes = 0
+        """The size of the records that the fetch has taken from those."""
+
+    @property
+    def pause_ns(self) -> int:
+        """How long the fetch should let its loads gather before it looks at its partitions again; 0: not at all.
+
+        Only a few loads run at once. If each round of them led to another pass over all partitions, the cost would
+        grow with the square of their number.
+        """
+        return self.loading * LOAD_NS if self.loading > max(MANY_LOADS, self.ready) else 0
 
     def fill(self, now: Now) -> None:
         """Begin the loads that have room, in the order of the fetch."""

@@ -59,6 +59,8 @@ class FetchState(Enum):
     """It waits at the scheduler, to be read again."""
     PACED = auto()
     """It waits in the queue of the fetches that have many partitions and no session."""
+    GATHERING = auto()
+    """It lets many loads from the object store proceed, without being read again after each of them."""
     DIVIDED = auto()
     """It waits for the turn that continues its attempt."""
     LOOKING_UP = auto()
@@ -73,6 +75,7 @@ PARKED: Final = FetchState.PARKED
 MARKED: Final = FetchState.MARKED
 POSTPONED: Final = FetchState.POSTPONED
 PACED: Final = FetchState.PACED
+GATHERING: Final = FetchState.GATHERING
 DIVIDED: Final = FetchState.DIVIDED
 LOOKING_UP: Final = FetchState.LOOKING_UP
 ENDED: Final = FetchState.ENDED
@@ -268,6 +271,17 @@ class FetchAttempt:
         self.loads.append(
             SliceLoad(partition, data, ConsumerView(partition.log, offset, readable_end, version))
         )
+
+    def gathering_ns(self, fetch: DelayedFetch, now: Now) -> int:
+        """Return how long the fetch should pause for its loads from the object store; 0 or less if not at all.
+
+        Errors and local records never wait for the store, and records from the store wait for one pause at most.
+        """
+        window = self.window
+        if window is None or self.lookups or self.size_bytes > (window.ready_bytes if self.is_first else 0):
+            return 0
+        pause_ns = min(window.pause_ns, fetch.until_ns - now.mono)
+        return 0 if pause_ns and any(row.is_refused for row in self.rows) else pause_ns
 
     def is_outdated(self, fetch: DelayedFetch) -> bool:
         """Return whether a partition has changed since it was read or skipped."""

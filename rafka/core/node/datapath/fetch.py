@@ -11,6 +11,7 @@ A fetch is always in one `FetchState`. It begins in READING, and returns there f
     READING      LOOKING_UP   the position of its records must be found on disk (`lookups.py`)
     READING      DIVIDED      it has more partitions than one turn of the event loop may read
     READING      PACED        it has many partitions and no session, and must wait its turn (`wide_fetches.py`)
+    READING      GATHERING    many of its partitions are being loaded from the object store (`remote_reads.py`)
     PARKED       MARKED       one of its partitions has changed, or the leader needs its follower's next fetch
     MARKED       READING      the turn ends, and has room for an attempt
     MARKED       POSTPONED    the turn ends without that room
@@ -18,11 +19,12 @@ A fetch is always in one `FetchState`. It begins in READING, and returns there f
     LOOKING_UP   READING      its lookups are done
     DIVIDED      READING      its next step is due, which continues the same attempt
     PACED        READING      its turn has come
+    GATHERING    READING      its pause is over
     any          ENDED        its connection has closed
 
-In the states PARKED, MARKED, POSTPONED and PACED, the fetch has a *ticket*, its number in the purgatory. From each of
-them it also returns to READING when its time is up. Its *account* is its connection's queue at the scheduler, which
-shares the node's thread.
+In the states PARKED, MARKED, POSTPONED, PACED and GATHERING, the fetch has a *ticket*, its number in the purgatory.
+From each of them it also returns to READING when its time is up. Its *account* is its connection's queue at the
+scheduler, which shares the node's thread.
 
 Sources: KIP-227, KIP-516, KIP-951; Kafka's `DelayedFetch`.
 """
@@ -42,6 +44,7 @@ from rafka.core.node.datapath.awaited_followers import SOON_NS, AwaitedFollowers
 from rafka.core.node.datapath.delayed_fetch import (
     DIVIDED,
     ENDED,
+    GATHERING,
     IDS_FROM,
     LOOKING_UP,
     MARKED,
@@ -80,7 +83,7 @@ WORK_A_STEP = 3000
 """The most work that one fetch does in one step: the newest batches of 300 partitions, or older ones of 100."""
 WIDE_PARTITIONS = 100
 """A consumer's fetch without a session is paced if it has more partitions than this."""
-_STATES_IN_PURGATORY = (PARKED, MARKED, POSTPONED, PACED)
+_STATES_IN_PURGATORY = (PARKED, MARKED, POSTPONED, PACED, GATHERING)
 
 
 @hot
@@ -232,6 +235,10 @@ class FetchHandler:
         if attempt.window is not None:
             # Begin to load the records that this fetch needs from the object store.
             attempt.window.fill(now)
+            pause_ns = attempt.gathering_ns(fetch, now)
+            if pause_ns > 0:
+                self._park(fetch, GATHERING, pause_ns, now)
+                return
         is_all_missing = fetch.missing is not None and len(fetch.missing) == len(fetch.context)
         is_enough = attempt.is_urgent or attempt.size_bytes >= fetch.request.min_bytes
         is_due = is_enough or now.mono >= fetch.until_ns or is_all_missing
@@ -279,7 +286,7 @@ class FetchHandler:
 
     @hot
     def _park(self, fetch: DelayedFetch, state: FetchState, wait_ns: int, now: Now) -> None:
-        """Put a fetch into the purgatory, as PARKED or PACED."""
+        """Put a fetch into the purgatory, as PARKED, PACED or GATHERING."""
         wait_ms = -(-wait_ns // 1_000_000)  # rounded up
         fetch.context.ticket = self.purgatory.park(fetch, self._end_wait, now, wait_ms, fetch.account)
         self._suspend(fetch, state)

@@ -49,6 +49,7 @@ def read_remote(
         records, end = chunk.cut(offset, max(room_bytes, 0), at_least_one=not attempt.size_bytes)
         # A chunk that has been read to its end makes room for the chunk of another partition.
         window.used_bytes -= len(chunk.data) if end == chunk.end_offset else 0
+        window.ready_bytes += len(records)
         data.records = bytearray(records) if fetch.is_native else records
         attempt.is_urgent = True  # the following records need another fetch
         if records and chunk.may_have_fillers and fetch.hides_fillers:

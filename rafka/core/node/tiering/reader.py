@@ -75,11 +75,13 @@ class RemoteReader:
         chunk, end = self._cached(offset)
         if chunk is not None:
             window.used_bytes += len(chunk.data)
+            window.ready += 1
             window.ahead.append((self, end))
             return chunk
         retry_at, error = self._failed.get(end, (0, None))
         if end in self._loading:
             window.used_bytes += self._size_at(offset)
+            window.loading += 1
             return None
         if now.mono >= retry_at:
             window.missing.append((self, offset))
@@ -94,6 +96,7 @@ class RemoteReader:
         """Load the chunk of an offset if the window has room, and then wake the fetches."""
         if self._has_room(window):
             window.used_bytes += self._size_at(offset)
+            window.loading += 1
             self._load(offset, self._cached(offset)[1])
 
     def read_ahead(self, offset: int, window: ReadWindow, now: Now) -> None:
