@@ -29,6 +29,7 @@ class DescribedStorageTopic(Message):
         "store_reads",
         "is_stalled",
         "loss",
+        "bundled_bytes",
     )
     VERSIONS = range(0, 1)
     FLEXIBLE_FROM = 0
@@ -52,6 +53,7 @@ class DescribedStorageTopic(Message):
         ("store_reads", "int64", None, "0+", "", "", 0, False),
         ("is_stalled", "bool", None, "0+", "", "0:0+", False, False),
         ("loss", "string", None, "0+", "", "1:0+", "", False),
+        ("bundled_bytes", "int64", None, "0+", "", "2:0+", 0, False),
     )
 
     def __init__(
@@ -76,6 +78,7 @@ class DescribedStorageTopic(Message):
         store_reads: int = 0,
         is_stalled: bool = False,
         loss: str = "",
+        bundled_bytes: int = 0,
     ) -> None:
         self.name: str = name
         self.topic_id: Uuid = topic_id
@@ -96,6 +99,7 @@ class DescribedStorageTopic(Message):
         self.store_reads: int = store_reads
         self.is_stalled: bool = is_stalled
         self.loss: str = loss
+        self.bundled_bytes: int = bundled_bytes
 
 
 class DescribedServiceFailure(Message):

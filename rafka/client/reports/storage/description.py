@@ -40,6 +40,8 @@ class TopicStorage:
     stored_bytes: int
     inherited_bytes: int
     stored_objects: int
+    bundled_bytes: int
+    """The newest records of a diskless topic, which are in shared objects, and not yet among `stored_bytes`."""
     lag_bytes: int
     """The bytes that wait for their upload. `lag_ms` is the longest wait."""
     lag_ms: int
@@ -47,6 +49,11 @@ class TopicStorage:
     """The partitions whose leaders wait for the list of their stored objects. `unlisted_ms` is the longest wait."""
     unlisted_ms: int
     problem: str
+
+    @property
+    def total_stored_bytes(self) -> int:
+        """The size of all its records in the store."""
+        return self.stored_bytes + self.bundled_bytes
 
 
 @value
@@ -64,7 +71,7 @@ class StorageReport:
         return [_summed(rows[name]) for name in sorted(rows)]
 
     def billed_bytes(self) -> dict[str, int]:
-        """Return each topic's part of the store: its own uploads, and a share of the objects that only forks keep."""
+        """Return each topic's part of the store: its uploads, and a share of the objects that only forks keep."""
         topics = self.topics()
         uploaded = {topic.name: topic.stored_bytes - topic.inherited_bytes for topic in topics}
         inherited = sum(topic.inherited_bytes for topic in topics)
@@ -73,7 +80,9 @@ class StorageReport:
         # inherit.
         kept = min(max(whole - sum(uploaded.values()), 0), inherited)
         return {
-            topic.name: uploaded[topic.name] + kept * topic.inherited_bytes // max(inherited, 1)
+            topic.name: uploaded[topic.name]
+            + topic.bundled_bytes
+            + kept * topic.inherited_bytes // max(inherited, 1)
             for topic in topics
         }
 
@@ -137,6 +146,7 @@ def _summed(rows: list[DescribedStorageTopic]) -> TopicStorage:
         stored_bytes=sum(row.stored_bytes for row in rows),
         inherited_bytes=sum(row.inherited_bytes for row in rows),
         stored_objects=sum(row.stored_objects for row in rows),
+        bundled_bytes=sum(row.bundled_bytes for row in rows),
         lag_bytes=sum(row.lag_bytes for row in rows),
         lag_ms=max(row.lag_ms for row in rows),
         unlisted_partitions=sum(row.unlisted_partitions for row in rows),

@@ -189,5 +189,8 @@ def _add_remote(row: DescribedStorageTopic, archiver: "Archiver", now: Now) -> N
     row.inherited_bytes += extents.size_bytes - extents.bytes_by_uploader.get(row.topic_id, 0)
     row.stored_bytes += extents.size_bytes
     row.stored_objects += len(extents)
+    # A diskless partition's other records are in bundles. The estimate includes those of the next bundle.
+    if (commits := archiver.partition.stored) is not None and commits.end_offset > archiver.end_offset:
+        row.bundled_bytes += archiver.local_only_bytes
     row.lag_bytes += lag.size_bytes
     row.lag_ms = max(row.lag_ms, lag.age_ms)

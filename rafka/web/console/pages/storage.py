@@ -12,7 +12,7 @@ from rafka.web.console.page import PageRequest, SortKeys
 ORDERS: SortKeys[TopicStorage] = {
     "Topic": lambda topic: topic.name,
     "On disks": lambda topic: topic.disk_bytes,
-    "In the store": lambda topic: topic.stored_bytes,
+    "In the store": lambda topic: topic.total_stored_bytes,
     "Objects": lambda topic: topic.stored_objects,
     "To upload": lambda topic: topic.lag_bytes,
     "Behind by": lambda topic: topic.lag_ms,

@@ -8,6 +8,7 @@ from rafka.core.metadata.topics.names import REMOTE_EXTENTS
 from rafka.core.node.tiering.reader import PROBLEM_NS
 from rafka.core.store.failures import StoreFailure
 from rafka.core.types import Now
+from tests.core.node.tiering.diskless import UPLOAD_MS, Diskless
 from tests.core.node.tiering.tiered import BATCH_BYTES, VALUES, Tiered, delete, report
 
 
@@ -21,6 +22,20 @@ def test_a_topic_has_its_sizes_and_its_traffic():
     assert row.store_reads == world.store.requests["get"] == 6
     assert REMOTE_EXTENTS in [one.name for one in report(world).topics() if not one.is_tiered]
     assert report(world).problems() == []
+
+
+def test_a_diskless_topic_is_billed_for_its_part_of_the_bundles_until_it_has_objects_of_its_own():
+    def described():
+        (topic,) = (found := report(world, only_tiered=True)).topics()
+        return found.billed_bytes()["jobs"], topic.bundled_bytes, topic.stored_objects
+
+    world = Diskless()
+    for offset in range(3):
+        world.write(offset)
+    assert described() == (3 * BATCH_BYTES, 3 * BATCH_BYTES, 0)
+    world.wait(UPLOAD_MS)
+    world.write(3)
+    assert described() == (4 * BATCH_BYTES, BATCH_BYTES, 1)
 
 
 def test_a_partition_tells_the_size_that_only_the_store_has():
