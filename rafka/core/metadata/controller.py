@@ -49,6 +49,7 @@ from rafka.core.types import ZERO_UUID, MonoNs, NodeId, Now, Uuid
 if TYPE_CHECKING:
     from rafka.core.metadata.draft import Draft
     from rafka.core.metadata.partitions.elections import PeriodicElection
+    from rafka.core.metadata.partitions.spreading import DisklessSpreading
     from rafka.core.quota.limit import MutationAllowance
 
 HEAL_INTERVAL_MS: Final = 300_000
@@ -168,6 +169,8 @@ class Controller:
     _balancing: "PeriodicElection | None" = None
     _electing_uncleanly: "PeriodicElection | None" = None
     """The two periodic elections, which are created when they are first due."""
+    _spreading: "DisklessSpreading | None" = None
+    """Follows each election of preferred leaders, and is created with the first."""
 
     def __attrs_post_init__(self) -> None:
         assert self.image.node_id == self.node_id, "an image is one node's"
@@ -184,7 +187,7 @@ class Controller:
         self.is_active, self.leader_id = True, self.node_id
         self.heartbeats.begin(self.image, now.mono)
         self._log_reports = LogReports()
-        self._balancing = self._electing_uncleanly = None
+        self._balancing = self._electing_uncleanly = self._spreading = None
         self._balance_at = now.mono + self._balance_interval_ns
         self._unclean_at = now.mono + self._unclean_interval_ns
         self._heal_at = None if self._heal_interval_ns is None else now.mono + self._heal_interval_ns
@@ -292,6 +295,7 @@ class Controller:
         from rafka.core.metadata.nodes.brokers import fence_overdue
         from rafka.core.metadata.partitions.elections import PeriodicElection, end_moves
         from rafka.core.metadata.partitions.partition_change import ElectionType
+        from rafka.core.metadata.partitions.spreading import DisklessSpreading
 
         assert self.is_active
         self.heartbeats.watch(self.image, now.mono)
@@ -299,6 +303,8 @@ class Controller:
         draft = Draft(self.image)
         fence_overdue(draft, self.heartbeats, now.mono)
         if draft.records:
+            if self._spreading is not None:
+                self._spreading.forget_fenced(draft)
             return Decision(draft.records, [])
         if self._limits_racks and self._limit_at <= now.mono:
             self._limit_at = now.mono + RACK_CHECK_NS
@@ -306,7 +312,9 @@ class Controller:
         elif self._balance_at is not None and self._balance_at <= now.mono:
             self._balance_at = now.mono + self._balance_interval_ns
             self._balancing = self._balancing or PeriodicElection(ElectionType.PREFERRED)
-            if self.settings.auto_leader_rebalance_enable and self._balancing.step(draft):
+            self._spreading = self._spreading or DisklessSpreading()
+            is_enabled = self.settings.auto_leader_rebalance_enable
+            if is_enabled and (self._balancing.step(draft) or self._spreading.step(draft)):
                 self._balance_at = now.mono  # the pass over the partitions is not finished
         elif self._unclean_at is not None and self._unclean_at <= now.mono:
             self._unclean_at = now.mono + self._unclean_interval_ns

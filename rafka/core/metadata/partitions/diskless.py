@@ -4,14 +4,14 @@ The records of such a partition are in the object store. Its single replica is o
 over at once.
 """
 
-from collections.abc import Mapping
+from collections.abc import Callable, Mapping
 from zlib import crc32
 
 from rafka.core.metadata.draft import Draft
 from rafka.core.metadata.image import NO_LEADER, TopicImage
 from rafka.core.metadata.nodes.directories import LOST
 from rafka.core.metadata.partition_image import PartitionImage
-from rafka.core.types import Uuid
+from rafka.core.types import ReplicaIds, Uuid
 
 
 def placed(
@@ -33,18 +33,20 @@ def placed(
 
     if draft.may_lead_from(wanted, directory_of(wanted)):
         return wanted, directory_of(wanted)
-    candidates = tuple(
-        broker_id
-        for broker_id in sorted(draft.image.brokers)
-        if draft.may_lead_from(broker_id, directory_of(broker_id))
-    )
-    # Prefer brokers that are not cordoned, and among them those in preferred.leader.rack.
-    candidates = (
-        tuple(broker_id for broker_id in candidates if not draft.image.is_cordoned(broker_id)) or candidates
-    )
-    candidates = draft.in_leader_rack(topic, candidates) or candidates
+    candidates = candidates_for(draft, topic, directory_of)
     if not candidates:
         return NO_LEADER, directory_of(wanted)
     # A hash spreads the partitions over the candidates.
     chosen = candidates[crc32(topic.topic_id + partition.index.to_bytes(4)) % len(candidates)]
     return chosen, directory_of(chosen)
+
+
+def candidates_for(draft: Draft, topic: TopicImage, directory_of: Callable[[int], Uuid]) -> ReplicaIds:
+    """Return the brokers that can lead. Prefer those that are not cordoned, and then preferred.leader.rack."""
+    able = tuple(
+        broker_id
+        for broker_id in sorted(draft.image.brokers)
+        if draft.may_lead_from(broker_id, directory_of(broker_id))
+    )
+    candidates = tuple(broker_id for broker_id in able if not draft.image.is_cordoned(broker_id)) or able
+    return draft.in_leader_rack(topic, candidates) or candidates

@@ -1,5 +1,7 @@
 """The one replica of a diskless partition moves at once to a broker that can lead."""
 
+from collections import Counter
+
 import pytest
 
 from rafka.core.errors import ErrorCode
@@ -12,10 +14,17 @@ from tests.core.metadata.partition_requests import move
 
 def begun(count=1, **how):
     cluster = ControllerWithBrokers((1, 2, 3), **how)
-    cluster.topic("t", *[[1]] * count)
-    record = ConfigRecord(resource_type=TOPIC, resource_name="t", name="diskless.enable", value="true")
-    cluster.commit(ControllerResult(None, [record]))
+    create(cluster, "t", [1] * count)
     return cluster
+
+
+def create(cluster, name, leaders, **configs):
+    cluster.topic(name, *[[leader] for leader in leaders])
+    records = [
+        ConfigRecord(resource_type=TOPIC, resource_name=name, name=key.replace("_", "."), value=text)
+        for key, text in (configs | {"diskless_enable": "true"}).items()
+    ]
+    cluster.commit(ControllerResult(None, records))
 
 
 def state(cluster, index=0):
@@ -50,3 +59,51 @@ def test_a_reassignment_is_complete_at_once_and_needs_one_active_broker():
     assert move(cluster, [3]) == ErrorCode.INVALID_REPLICA_ASSIGNMENT
     assert not move(cluster, [2])
     assert state(cluster) == (2, (2,), 1)
+
+
+def led_after_a_check(cluster, *names):
+    """Wait for the controller's next balancing, and return the number of partitions that each broker leads."""
+    for _ in range(301):
+        cluster.advance(1000)
+        cluster.beat()
+        cluster.tick()
+    return Counter(one.leader for name in names for one in cluster.image.topic(name).partitions)
+
+
+def test_after_a_restart_of_all_brokers_each_topic_and_all_together_are_spread_again():
+    cluster = ControllerWithBrokers((1, 2, 3))
+    create(cluster, "wide", [1, 2, 3] * 70)
+    narrow = [f"narrow-{number}" for number in range(6)]
+    for number, name in enumerate(narrow):
+        create(cluster, name, [1 + number % 3])
+    assert led_after_a_check(cluster, "wide") == {1: 70, 2: 70, 3: 70}
+    cluster.fence(1, 2, 3)
+    for node_id in (2, 1, 3):
+        cluster.register(node_id, incarnation=2)
+        cluster.heartbeat(node_id)
+    assert {one.leader for one in cluster.image.topic("wide").partitions} == {2}
+    assert led_after_a_check(cluster, "wide") == {1: 70, 2: 70, 3: 70}
+    assert led_after_a_check(cluster, *narrow) == {1: 2, 2: 2, 3: 2}
+
+
+def test_a_reassignment_stays_until_a_broker_returns():
+    cluster = begun(3)
+    assert led_after_a_check(cluster, "t") == {1: 1, 2: 1, 3: 1}
+    for index in range(3):
+        assert not move(cluster, [1], index=index)
+    assert led_after_a_check(cluster, "t") == {1: 3}
+    cluster.fence(3)
+    cluster.heartbeat(3)
+    assert led_after_a_check(cluster, "t") == {1: 2, 3: 1}
+
+
+def test_partitions_return_to_the_preferred_rack():
+    cluster = ControllerWithBrokers((1, 2, 3), racks={1: "near", 2: "far", 3: "far"})
+    create(cluster, "t", [1, 1], preferred_leader_rack="near")
+    cluster.fence(1)
+    cluster.heartbeat(1)
+    assert led_after_a_check(cluster, "t") == {1: 2}
+
+
+def test_nothing_moves_back_where_balancing_is_switched_off():
+    assert led_after_a_check(begun(3, **{"auto.leader.rebalance.enable": "false"}), "t") == {1: 3}
