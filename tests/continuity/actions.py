@@ -340,7 +340,7 @@ class Operator:
         with self._programs_stopped():
             if not loses_changes:
                 self._await_standby()
-            self._mirror("failover", *(["--consistent"] if is_consistent else []))
+            self._mirror("failover", "--consistent" if is_consistent else "--newest")
             self._former_broker = shop.broker
             shop.broker = shop.standby
             shop.standby = None
@@ -348,12 +348,12 @@ class Operator:
     def fail_over_unevenly(self, topic):
         """Fail over while one topic's copy lags behind the other topics and the groups' offsets."""
         self._await_standby()
-        self._mirror("failover", "--topic", topic)
+        self._mirror("failover", "--newest", "--topic", topic)
         self.trade()
         self.may_have_lost = True
         with self._programs_stopped():
             time.sleep(3)
-            self._mirror("failover")
+            self._mirror("failover", "--newest")
             self.shop.broker.kill()
             self.shop.broker = self.shop.standby
             self.shop.standby = None

@@ -1,4 +1,4 @@
-"""What a program concludes from the end of a log after a failover without `--consistent`."""
+"""What a program concludes from the end of a log after a failover to the newest records."""
 
 import rafka.testing
 from rafka.client import Admin, Producer
@@ -42,7 +42,7 @@ def test_only_a_log_that_ends_with_the_stored_offset_is_whole():
             first.send("open", b"")
             command(standby, "mirror", "create", "main", "--from", source.bootstrap)
             wait_until(lambda: all(map(is_copied, ends)))
-            command(standby, "mirror", "failover", "main")
+            command(standby, "mirror", "failover", "main", "--newest")
 
         assert split("whole", 3) is None
         assert split("whole", None) is None

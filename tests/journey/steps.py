@@ -176,7 +176,7 @@ def failover(shop):
     east.kill()
 
     shop.write("DELETE FROM orders WHERE id = 100; INSERT INTO parcels VALUES (6, 1, 60)")
-    west.admin("mirror", "failover", "east")
+    west.admin("mirror", "failover", "east", "--newest")
     shop.site = west
     shop.start()
 

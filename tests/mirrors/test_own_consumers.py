@@ -87,7 +87,7 @@ def test_a_failover_cuts_what_a_sink_and_an_application_have_processed(clusters)
     clusters.send(east, 2, 3)
     assert (clusters.archive(east), clusters.count(east)[0]) == (([0, 1, 2, 3], 0), 4)
 
-    clusters.mirror(west, "failover", "dr")
+    clusters.mirror(west, "failover", "dr", "--newest")
     clusters.send(west, 10, 11, 12)
     assert clusters.archive(west) == ([0, 1, 2, 3, 10, 11, 12], 1)
     assert clusters.archive(west) == ([0, 1, 2, 3, 10, 11, 12], 0)
@@ -109,14 +109,14 @@ def fail_over_after_a_drill(clusters, real_numbers):
     clusters.send(east, 0, 1)
     clusters.follow()
     until(lambda: len(west.records("orders")) == 2, "the records have followed")
-    clusters.mirror(west, "failover", "dr", "--drill")
+    clusters.mirror(west, "failover", "dr", "--newest", "--drill")
     clusters.send(west, 98, 99)
     assert clusters.archive(west) == ([0, 1, 98, 99], 0)
     end_the_sinks_session(west)
     clusters.send(east, *real_numbers)
     clusters.mirror(west, "rejoin", "dr")
     until(lambda: west.records("orders") == east.records("orders"), "the real records have followed")
-    clusters.mirror(west, "failover", "dr")
+    clusters.mirror(west, "failover", "dr", "--newest")
 
 
 @pytest.mark.parametrize("real_numbers", [[2], [2, 3, 4]])
@@ -184,7 +184,7 @@ def test_an_application_whose_offsets_outran_the_copied_records_reports_both_los
     for number in (2, 3):
         clusters.send(east, number)
         clusters.count(east)
-    clusters.mirror(west, "failover", "dr")
+    clusters.mirror(west, "failover", "dr", "--newest")
     commit(west, stamped_offset(east)._replace(offset=2))  # a mirror lowers an offset to its own end
     clusters.send(west, 10, 11, 12)
     count, status = clusters.count(west)
@@ -216,7 +216,7 @@ def test_an_application_notices_that_a_failover_has_lost_the_end_of_a_transactio
     clusters.follow()
     until(lambda: west.committed("app") == {("orders", 0): 2}, "the offsets have followed")
     until(lambda: len(west.records("app-counts-changelog")) > 0, "the state has followed")
-    clusters.mirror(west, "failover", "dr")
+    clusters.mirror(west, "failover", "dr", "--newest")
     clusters.send(west, 2)
     count, status = clusters.count(west)
     assert count == 2, "the local copy, which has counted the lost update, is built again"
@@ -327,7 +327,7 @@ def test_the_mirror_connector_follows_a_promotion_and_stops_at_a_cut(clusters):
         clusters.mirror(east, "pause", "dr")
         clusters.send(west, 2, 3)
         assert copy(west, count=4) == [0, 1, 2, 3]
-        clusters.mirror(east, "failover", "dr")
+        clusters.mirror(east, "failover", "dr", "--newest")
         clusters.send(east, 10, 11, 12)
         with pytest.raises(FatalError, match="has lost offsets 3 to 4 of orders-0"):
             copy(east, count=5)

@@ -87,6 +87,6 @@ def test_a_point_without_share_groups_is_refused_if_one_would_lose_work(monkeypa
     east, west = queue(*sites(1, 1))
     stored_point(east, west)
     work(east)
-    with pytest.raises(ClientError, match=r"lacks the share group workers.*without --consistent"):
+    with pytest.raises(ClientError, match=r"lacks the share group workers.*with --newest"):
         fail_over_later(east, west)
     assert (west.status().state, west.values("results")) == ("mirroring", JOBS)

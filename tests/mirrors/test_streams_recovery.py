@@ -110,7 +110,7 @@ def test_applications_count_once_across_a_drill_a_failover_and_a_failback(tmp_pa
             until(lambda: has_counted_all(east), "production has started", 90)
             at_west(f"mirror create east --from {east.bootstrap} --set consistent.interval.ms=600000")
             await_point()
-            at_west("mirror failover east --drill")
+            at_west("mirror failover east --drill --newest")
             count_all(west, tmp_path / "drill")
             assert (
                 "only for a drill"
@@ -130,7 +130,7 @@ def test_applications_count_once_across_a_drill_a_failover_and_a_failback(tmp_pa
             )
         east.kill()
 
-        assert "words-counts.unmirrored" in at_west.json("mirror failover east --consistent")["saved"]
+        assert "words-counts.unmirrored" in at_west.json("mirror failover east")["saved"]
         send(west, 10)
         count_all(west, tmp_path / "failover")
 

@@ -47,7 +47,7 @@ from rafka.cli.terminal.output import show_json, show_listing
 from rafka.cli.terminal.text import printable
 from rafka.client.mirrors import failover as moves
 from rafka.client.mirrors import omissions, rewind
-from rafka.client.mirrors.consistent import fail_over_consistently
+from rafka.client.mirrors.consistent import fail_over_consistently, needs_point
 from rafka.client.mirrors.findings import FOLLOWS
 from rafka.client.mirrors.inventory import ItemKind
 from rafka.client.mirrors.procedure import MirrorProcedure, MirrorSide, Patience, at, status_of
@@ -467,6 +467,7 @@ def promote(  # noqa: PLR0913 – the options of a command
     examples=[
         "rafka mirror failover east",
         "rafka mirror failover east --consistent",
+        "rafka mirror failover east --newest",
         "rafka mirror failover east --drill",
     ],
 )
@@ -475,17 +476,19 @@ def promote(  # noqa: PLR0913 – the options of a command
 @click.option(
     "--consistent",
     is_flag=True,
-    help="Go back to the last point at which every transaction is whole, together with its offsets.",
+    help="Go back to the last point at which every transaction is whole, or fail if there is none.",
 )
+@click.option("--newest", is_flag=True, help="Keep all copied records, even if that splits transactions.")
 @click.option("--drill", is_flag=True, help="Fail over only as a test, which `rafka mirror rejoin` undoes.")
 @with_dry_run
 @with_timeout
 @with_broker
-def failover(
+def failover(  # noqa: PLR0913 – one for each option
     *,
     name: str,
     topics: tuple[str, ...],
     consistent: bool,
+    newest: bool,
     drill: bool,
     dry_run: bool,
     timeout: float,
@@ -494,14 +497,20 @@ def failover(
 ) -> None:
     """Stop the mirror NAME, abort the transactions that are open in its topics, and make them writable.
 
+    If the topics have transactions and the mirror has a consistent point, they first go back to that point, and the
+    later records are saved in TOPIC.unmirrored.
+
     Records that were not copied yet stay at the source, until you run `rafka mirror reverse` there, which saves them.
     """
+    if consistent and newest:
+        raise click.UsageError("give --consistent or --newest, not both")
     if consistent and topics:
         raise click.UsageError(
             "--consistent fails all topics over, because a transaction can span them: omit --topic"
         )
     with clusters_of(bootstrap) as clusters:
         before = clusters.run(status_of(name))
+        consistent = consistent or (not newest and needs_point(before, topics))
         if dry_run:
             findings = move_findings(clusters, before, topics, waits=False)
             findings += point_findings(before, int(time.time() * 1000)) if consistent else ()

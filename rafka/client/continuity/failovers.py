@@ -1,4 +1,4 @@
-"""Checks whether a failover without `--consistent` has split one of a program's transactions.
+"""Checks whether a failover to the newest records has split one of a program's transactions.
 
 A mirror copies each partition, and the program's positions, separately. The offset at which a partition's copied
 records end is its *cut*. Nothing is split if each output partition has exactly the records that the copied positions

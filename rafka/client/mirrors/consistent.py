@@ -17,6 +17,8 @@ point has its log `start`, its last `stable` offset and its `end`. The partition
 A *drill* is a failover that can be undone.
 """
 
+from collections.abc import Sequence
+
 from rafka.client.errors import ClientError
 from rafka.client.mirrors.failover import chosen, fail_over
 from rafka.client.mirrors.group_moves import StartOffsets, move_share_groups_back
@@ -70,6 +72,28 @@ def why_no_point(status: MirrorStatus) -> str:
     return status.point_problem or "none has been copied yet"
 
 
+def needs_point(status: MirrorStatus, names: Sequence[str]) -> bool:
+    """Return whether a failover of these topics (all, without names) goes to the point unless the user says otherwise.
+
+    It does if there is a point, and the newest records may have a part of a transaction. Raises ClientError if the
+    names leave out some topics, since only all of them can go to the point.
+    """
+    topics = chosen(status, names, MIRRORING)
+    transactional = [
+        topic.name
+        for topic in topics
+        if any(partition.may_have_transactions for partition in topic.partitions)
+    ]
+    if status.point_ms < 0 or not transactional:
+        return False
+    if len(topics) < len(chosen(status, (), MIRRORING)):
+        raise ClientError(
+            f"{transactional[0]} may have transactions, which a failover of only some topics can split: "
+            "omit --topic to go back to the consistent point, or accept that with --newest"
+        )
+    return True
+
+
 def fail_over_consistently(
     name: str, codecs: Codecs, *, is_drill: bool = False
 ) -> MirrorProcedure[ConsistentFailover]:
@@ -90,7 +114,7 @@ def fail_over_consistently(
         changed = yield from groups.restore()
     except ClientError as error:
         raise ClientError(
-            f"{error}. The mirror is paused: repeat the command, or resume the mirror"
+            f"{error}. The mirror is paused: repeat the command, fail over with --newest, or resume the mirror"
         ) from error
     deleted = groups.unread_before((yield from at(TARGET, offsets_of, names, EARLIEST)))
     saved = yield from _return_to(name, names, ranges, codecs)
@@ -106,7 +130,7 @@ def _need_point(status: MirrorStatus) -> MirrorProcedure[None]:
     if status.point_ms < 0:
         raise ClientError(
             f"the mirror {status.name} has no consistent point ({why_no_point(status)}): "
-            "fail over without --consistent"
+            "fail over with --newest"
         )
     if status.point_share_starts is not None:
         return
@@ -116,7 +140,7 @@ def _need_point(status: MirrorStatus) -> MirrorProcedure[None]:
             raise ClientError(
                 f"the consistent point of the mirror {status.name} lacks the share group {group_id}, whose jobs would "
                 "lose their results, because a node of either cluster ran an earlier release: "
-                "fail over without --consistent"
+                "fail over with --newest"
             )
 
 

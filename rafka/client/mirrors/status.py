@@ -46,6 +46,8 @@ class MirrorPartitionStatus:
     facts: Mapping[str, tuple[int, ...]]
     """The events that the metadata records for the partition, such as its failover: numbers by `MirrorFact`."""
     is_paused: bool = False
+    may_have_transactions: bool = True
+    """False if its leader says that no producer has recently used transactions in it."""
 
     @property
     def lag(self) -> int:
@@ -394,5 +396,12 @@ def _partition(
     facts = {fact.kind: tuple(fact.numbers) for fact in newest.facts}
     error = at_leader.problem if at_leader.end_offset >= 0 else "it has no leader here that answers"
     return MirrorPartitionStatus(
-        index, at_leader.end_offset, at_leader.source_end_offset, at_leader.lag_ms, error, facts, is_paused
+        index,
+        at_leader.end_offset,
+        at_leader.source_end_offset,
+        at_leader.lag_ms,
+        error,
+        facts,
+        is_paused,
+        at_leader.may_have_transactions,
     )

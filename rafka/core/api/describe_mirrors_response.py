@@ -176,6 +176,7 @@ class DescribedMirrorPartition(Message):
         "stable_offset",
         "confirmed_epoch",
         "least_point_end",
+        "may_have_transactions",
     )
     VERSIONS = range(0, 1)
     FLEXIBLE_FROM = 0
@@ -188,6 +189,7 @@ class DescribedMirrorPartition(Message):
         ("stable_offset", "int64", None, "0+", "", "0:0+", -1, False),
         ("confirmed_epoch", "int32", None, "0+", "", "1:0+", -1, False),
         ("least_point_end", "int64", None, "0+", "", "2:0+", 0, False),
+        ("may_have_transactions", "bool", None, "0+", "", "3:0+", True, False),
     )
 
     def __init__(
@@ -201,6 +203,7 @@ class DescribedMirrorPartition(Message):
         stable_offset: int = -1,
         confirmed_epoch: int = -1,
         least_point_end: int = 0,
+        may_have_transactions: bool = True,
     ) -> None:
         self.end_offset: int = end_offset
         self.source_end_offset: int = source_end_offset
@@ -210,6 +213,7 @@ class DescribedMirrorPartition(Message):
         self.stable_offset: int = stable_offset
         self.confirmed_epoch: int = confirmed_epoch
         self.least_point_end: int = least_point_end
+        self.may_have_transactions: bool = may_have_transactions
 
 
 class DescribedMirrorTopic(Message):

@@ -330,7 +330,7 @@ def test_the_mirror_continues_after_its_target_has_moved(source, mirror, name, m
             if (
                 move == "failover"
             ):  # it loses one record, so the marker brings the log to the checkpoint's end
-                cli("mirror failover copies")
+                cli("mirror failover copies --newest")
             source.produce(name, "c", partition=0)
             wait_until(lambda: run.progress.written == 3)
         cli(f"mirror create state --from {old.bootstrap} --topic connect-{task.pipeline}-offsets")

@@ -74,7 +74,7 @@ def make_topics(origin, broker, prefix):
         until(lambda topic=topic: end_of(broker, topic) == end_of(origin, topic), f"{topic} is copied")
     rafka(broker, "mirror", "verify", prefix)
     rafka(broker, "mirror", "promote", prefix, "--topic", promoted)
-    rafka(broker, "mirror", "failover", prefix, "--topic", failed_over)
+    rafka(broker, "mirror", "failover", prefix, "--newest", "--topic", failed_over)
     expected[promoted] += write(broker, promoted, "c")  # in the other topic, the marker stays the last batch
     return expected
 

@@ -121,7 +121,7 @@ def mirrored(last_command, request, directory):
         until(lambda: site.logs.keys() <= set(site.admin.list_topics()), "the topics are created")
         until(lambda: all(site.end_of(log.topic) == log.end for log in site.logs.values()), "all is copied")
         if last_command:
-            site.run("mirror", last_command, "copy")
+            site.run("mirror", *last_command.split(), "copy")
             note_new_ends(site)
         yield site
 
@@ -148,7 +148,7 @@ SITES = {
     "restored": restored,  # before the promotion, which leaves the cluster's topics read-only
     "mirror": partial(mirrored, None),
     "promoted": partial(mirrored, "promote"),
-    "failed-over": partial(mirrored, "failover"),
+    "failed-over": partial(mirrored, "failover --newest"),
 }
 
 

@@ -156,6 +156,10 @@ class MirrorService:
         if partition is not None and partition.following is None:
             described.end_offset = partition.high_watermark
             described.stable_offset = partition.last_stable_offset
+            transactions = partition.log.transactions
+            described.may_have_transactions = transactions is not None and bool(
+                transactions.open or transactions.coordinator_epochs
+            )
             if link is not None and (copier := link.copiers.get(partition)) is not None:
                 described.problem = copier.problem
                 # The copier's "floor" says which points this copy can still be truncated to (`point_floor.py`).
