@@ -74,7 +74,7 @@ class BucketSettings:
         if not re.fullmatch(r"[\w-]+", self.region, re.ASCII):
             raise BucketSettingError("region", 'expected a name such as "eu-west-1"')
         check_role(self.role, self.token_file, self.token_endpoint)
-        if self.role is not None and (self._credentials() or self.credentials_file):
+        if self.role is not None and (self.fixed_keys() or self.credentials_file):
             raise BucketSettingError("role", "set either a role or keys, not both")
         if self.role is None and self.credentials_file is None:
             for name in ("access_key", "secret_key"):
@@ -82,14 +82,15 @@ class BucketSettings:
                     raise BucketSettingError(
                         name, "this setting is required without role or credentials_file"
                     )
-        for name, text in self._credentials().items():
+        for name, text in self.fixed_keys().items():
             if not KEY_TEXT.fullmatch(text):
                 # The error names the setting, such as secret_key, and not the library's secret_access_key.
                 raise BucketSettingError(
                     name.removesuffix("_id").replace("secret_access", "secret"), "expected ASCII text"
                 )
 
-    def _credentials(self) -> dict[str, str]:
+    def fixed_keys(self) -> dict[str, str]:
+        """Return the keys that are given directly, under the names that the library has for them."""
         credentials = {
             "access_key_id": self.access_key,
             "secret_access_key": self.secret_key,
@@ -118,13 +119,13 @@ class BucketSettings:
         """Return a client. By default it retries only briefly, because its callers have their own retries. Raises
         ObjectStoreRefusal.
         """
-        config: Any = self._credentials() if self.role is None else self._role_config()
+        config: Any = self.fixed_keys() if self.role is None else self._role_config()
         provider: Any = None
         if self.credentials_file is not None:
-            provider = CredentialsFile(self.credentials_file, self._credentials())
+            provider = CredentialsFile(self.credentials_file, self.fixed_keys())
         elif self.role is None and self.session_token is None and has_foreign_token(config["access_key_id"]):
             # Only a provider keeps the library from adding the environment's token, with which every request fails.
-            provider = partial(dict, self._credentials(), token=None, expires_at=None)
+            provider = partial(dict, self.fixed_keys(), token=None, expires_at=None)
         config["region"] = self.region
         # Some stores that are compatible with S3 refuse checksums.
         if self.checksum or (self.checksum is None and self.endpoint is None):

@@ -5,8 +5,9 @@ The settings always name a key or a role, so the library never falls back to the
 
 import re
 from collections.abc import Iterator, Mapping, Sequence
-from contextlib import contextmanager
-from datetime import timedelta
+from contextlib import contextmanager, suppress
+from datetime import UTC, datetime, timedelta
+from http.client import HTTPException
 from itertools import chain
 from pathlib import Path
 from typing import Any, TypeAlias
@@ -19,6 +20,7 @@ from rafka.core.config.remote import store as names
 from rafka.core.config.security.secret import Secret
 from rafka.core.events import Entry
 from rafka.core.store.failures import StoreFailure
+from rafka.objects.abandoned_uploads import abort_abandoned_uploads
 from rafka.objects.bucket import BucketSettings, check_place, is_refusal, summary
 from rafka.objects.credentials import check_role, readable_token_file
 from rafka.objects.errors import BucketSettingError, ObjectStoreRefusal, StoreRequestError
@@ -32,6 +34,9 @@ PART_RETRIES = 6
 """How often a failed request of such an upload is repeated. The pauses add up to a few seconds."""
 _REPEATABLE_PARTS = 5
 """More parts than the library reads before it reports the failure of the first."""
+SEARCH_INTERVAL = timedelta(hours=1)
+"""The least time between two searches for abandoned uploads in one cluster's folder."""
+_CLUSTER_FOLDER = re.compile(r"(?:segments|backups)/[0-9a-f]+")
 _CLOUDS_OF_SETTING = {
     names.STORE_ROLE: ("s3", "az"),
     names.STORE_TOKEN_FILE: ("s3", "az"),
@@ -84,6 +89,9 @@ class CloudStore:
         given = {row.name: row.default for row in BROKER_SETTINGS.values() if row.default} | dict(given)
         _check_credentials(scheme, given)
         self._client, self._multipart_client = _clients(scheme, place, given)
+        bucket, _, prefix = place.partition("/")
+        self._s3_settings = _s3(bucket, prefix, given) if scheme == "s3" else None
+        self._searched_at: dict[str, datetime] = {}
         # Some stores that are compatible with S3 refuse checksums, and Cloudflare R2 refuses only those of parts.
         # So each kind of upload has a client without checksums to fall back on, until its first success.
         self._fallback: Client | None = None
@@ -163,7 +171,7 @@ class CloudStore:
         return []
 
     def entries(self, folder: str, after: str, count: int) -> list[Entry]:
-        """List objects. Some stores ignore the start of a listing."""
+        """List objects, and abort abandoned uploads. Some stores ignore the start of a listing."""
         listed: list[Entry] = []
         with _errors(missing=StoreFailure.DENIED):
             for page in self._client.list(folder or None, offset=after or None, chunk_size=count):
@@ -179,7 +187,17 @@ class CloudStore:
                 )
                 if len(listed) >= count:
                     break
+        if cluster_folder := _CLUSTER_FOLDER.match(folder):
+            self._abort_abandoned(cluster_folder[0])
         return sorted(listed, key=lambda entry: entry.name)[:count]
+
+    def _abort_abandoned(self, folder: str) -> None:
+        now, searched_at = datetime.now(UTC), self._searched_at.get(folder)
+        if self._s3_settings is not None and (searched_at is None or now - searched_at >= SEARCH_INTERVAL):
+            self._searched_at[folder] = now
+            # Not every store has these requests or allows them, and the listing must succeed without them.
+            with suppress(OSError, HTTPException, ValueError, ObjectStoreRefusal):
+                abort_abandoned_uploads(self._s3_settings, folder, now)
 
 
 def _check_credentials(scheme: str, given: Mapping[str, str]) -> None:

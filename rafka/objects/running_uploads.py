@@ -2,6 +2,7 @@
 
 S3 and Google Cloud keep and bill the parts of an unfinished upload, and no listing of objects shows them. obstore
 cannot list such uploads, but it aborts an upload whose iterator of chunks raises an exception.
+`abandoned_uploads.py` deals with the uploads of a process that was killed.
 """
 
 import atexit

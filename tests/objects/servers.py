@@ -89,6 +89,7 @@ class FakeBucket(ThreadingHTTPServer):
     """As much of S3's and Google's API as the check of a store uses, and the uploads in parts of all three clouds.
 
     error: a status and a code that answer everything; is_silent: no answer comes; cuts: gets end too early.
+    unfinished_uploads: the time at which each began, by key. A listing returns all, whatever its prefix.
     trouble: called with each request's handler; it may block, and may return an error for that request.
     """
 
@@ -98,6 +99,7 @@ class FakeBucket(ThreadingHTTPServer):
         self.objects = {}
         self.parts = {}
         self.aborted_uploads = []
+        self.unfinished_uploads = {}
         self.received_bytes = []
         self.error = None
         self.trouble = lambda _request: None
@@ -159,7 +161,15 @@ class _Handler(BaseHTTPRequestHandler):
 
     def answer_upload(self, name, query, body):
         bucket = self.server
-        if "uploads" in query:
+        if "uploads" in query and self.command == "GET":
+            uploads = "".join(
+                f"<Upload><Key>{key}</Key><UploadId>1</UploadId><Initiated>{began:%FT%T.000Z}</Initiated></Upload>"
+                for key, began in bucket.unfinished_uploads.items()
+            )
+            self.send(
+                200, f'<Result xmlns="http://s3.amazonaws.com/doc/2006-03-01/">{uploads}</Result>'.encode()
+            )
+        elif "uploads" in query:
             self.send(200, b"<Result><UploadId>1</UploadId></Result>")
         elif part := query.get("partNumber") or query.get("blockid"):
             bucket.parts[name, part] = body

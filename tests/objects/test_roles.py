@@ -130,6 +130,13 @@ def test_a_role_is_renewed_with_the_current_identity_token(bucket, tokens, schem
     until(lambda: token_of_a_put(bucket, store) == "for-second", "the credentials are renewed")
 
 
+def test_a_role_aborts_abandoned_uploads(bucket, tokens):
+    bucket.unfinished_uploads["segments/00/o"] = datetime.now(UTC) - timedelta(days=2)
+    open_at(bucket, "s3", role_settings("s3", tokens)).entries("segments/00", "", 1)
+    assert bucket.aborted_uploads == ["/lake/segments/00/o"]
+    assert bucket.headers[-1]["x-amz-security-token"] == "for-first"
+
+
 @pytest.mark.parametrize("scheme", ["s3", "az"])
 def test_a_refused_identity_token_is_explained_and_not_shown(bucket, tokens, scheme):
     tokens.file.write_text(LONG_TOKEN)
