@@ -7,6 +7,7 @@ from rafka.sim.knobs import Knob
 STEPS: Final = ("promote", "failover", "trim", "outage", "restore", "recreate")
 RECOVERY_STEPS: Final = ("drill", "consistent_failover", "promote", "outage")
 GROUP_STEPS: Final = ("promote", "failover", "outage")
+WORK_STEPS: Final = ("consistent_failover", "redo", "promote")
 MIRRORS: Final = Knob(
     "mirrors",
     "Whether the hosts are three clusters with mirrors. --nodes counts them all: 3, 5, 7 or 9, by default the seed's.",
@@ -27,5 +28,11 @@ GROUPS_AND_ACLS: Final = Knob(
     "mirror_groups",
     "Whether groups of every type, group settings and ACLs change, and the mirrors copy them. The steps of the "
     f"operator are then: {', '.join(GROUP_STEPS)}.",
+    default=False,
+)
+WORK: Final = Knob(
+    "mirror_work",
+    "Whether a share group and a consumer group work on jobs, and are reset and deleted. The steps of the operator "
+    f"are then: {', '.join(WORK_STEPS)}.",
     default=False,
 )

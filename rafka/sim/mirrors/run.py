@@ -14,7 +14,8 @@ where the writes are. `operator.wait` polls a function until it returns "" inste
 
 `operator.writer` is the cluster that takes the writes, `operator.sources` has the source of each mirroring cluster,
 and `operator.history` returns what a cluster has committed in a partition. A run with drills takes the steps of
-`RecoverySteps` instead, which test the recovery of an exactly-once application.
+`RecoverySteps` instead, which test the recovery of an exactly-once application. A run with work takes those of
+`WorkSteps`, and its other applications stop once the mirrors run.
 """
 
 import time
@@ -45,11 +46,21 @@ from rafka.sim.mirrors.clients import (
 )
 from rafka.sim.mirrors.exactly_once import ExactlyOnceCounter
 from rafka.sim.mirrors.groups_and_acls import AUTHORIZER, GroupsAndAcls
-from rafka.sim.mirrors.knobs import DRILLS, GROUP_STEPS, GROUPS_AND_ACLS, RECOVERY_STEPS, STEP, STEPS
+from rafka.sim.mirrors.knobs import (
+    DRILLS,
+    GROUP_STEPS,
+    GROUPS_AND_ACLS,
+    RECOVERY_STEPS,
+    STEP,
+    STEPS,
+    WORK,
+    WORK_STEPS,
+)
 from rafka.sim.mirrors.oracle import MirrorOracle, SeenReplicas, end_alike
 from rafka.sim.mirrors.recovery_steps import RecoverySteps
 from rafka.sim.mirrors.site import MIRROR, OperatedCluster
 from rafka.sim.mirrors.steps import MirrorOperator
+from rafka.sim.mirrors.work import POINT_INTERVAL_MS, WorkSteps
 from rafka.sim.oracles.ledger import Ledger, Violation
 from rafka.sim.outcome import Outcome
 from rafka.sim.profile import Profile, ProfileError, knobs_of, levels_of
@@ -109,10 +120,9 @@ class MirrorRun:
         self._knobs = knobs.changed({"nodes": nodes})
         self._segment_bytes = min(knobs.segment_bytes, SEGMENT_BYTES_MAX)
         self._has_groups = bool(self._knobs[GROUPS_AND_ACLS])
-        if self._has_groups and self._knobs[DRILLS]:
-            raise ProfileError(
-                f"{GROUPS_AND_ACLS.name} and {DRILLS.name} choose different steps: set only one"
-            )
+        self._has_work = bool(self._knobs[WORK])
+        if len(kinds := [knob.name for knob in (GROUPS_AND_ACLS, DRILLS, WORK) if self._knobs[knob]]) > 1:
+            raise ProfileError(f"{' and '.join(kinds)} choose different steps: set only one")
         order = chance.fork("sizes")
         # Choose the clusters with three nodes at random. The north is the least likely one.
         shuffled = sorted(NAMES, key=lambda name: order.draw() + (0.5 if name == "north" else 0))
@@ -145,6 +155,7 @@ class MirrorRun:
         mirror_settings, is_thin = self._connect()
         self._operator = MirrorOperator(self._clusters, self._oracle, choices, mirror_settings, is_thin)
         self._recovery = RecoverySteps(self._operator, self._oracle, choices)
+        self._work = WorkSteps(self._operator, self._recovery, self._ledger, chance.fork("work"))
         self._operator.begin_writes, self._operator.end_writes = self._begin_writes, self._end_writes
         self._operator.has_writes = lambda: bool(self._writing)
         self._groups: GroupsAndAcls | None = None
@@ -159,7 +170,9 @@ class MirrorRun:
         min_isr = dict.fromkeys(("min.insync.replicas", "transaction.state.log.min.isr"), str(size // 2 + 1))
         out_of_bounds = {"log.segment.bytes": str(self._segment_bytes)}
         hosts = [f"{name}-{number}" for number in range(1, size + 1)]
-        settings = SETTINGS | factors | min_isr | (_for_groups(size) if self._has_groups else {})
+        settings = (
+            SETTINGS | factors | min_isr | (_for_groups(size) if self._has_groups or self._has_work else {})
+        )
         plain = cluster(hosts, settings, f"{name}-cluster", out_of_bounds)
         boots: list[Boot] = [partial(self._boot, boot, name, index) for index, boot in enumerate(plain)]
         return boots if wrap is None else list(map(wrap, boots))
@@ -196,8 +209,11 @@ class MirrorRun:
             "bytes.per.second": limit,
             "consistent.interval.ms": interval_ms if self._has_drills else 0,
         }
+        if self._has_work:
+            settings["consistent.interval.ms"] = POINT_INTERVAL_MS
         is_thin = min(filter(None, rates)) <= THIN_BYTES_PER_S
         copied = {"acls.enable": "true"} if self._has_groups else {"group.settings.enable": "false"}
+        copied = {} if self._has_work else copied
         return {key: str(number) for key, number in settings.items()} | copied, is_thin
 
     def outcome(self) -> Outcome:
@@ -206,7 +222,7 @@ class MirrorRun:
         try:
             self._begin()
             steps = self._chance.fork("steps")
-            names = RECOVERY_STEPS if self._has_drills else GROUP_STEPS if self._has_groups else STEPS
+            _, names = self._steps()
             chosen = self._knobs[STEP]
             for _ in range(max(self._time_ms // STEP_MS, 1)):
                 # The first two steps are twice as likely. The knob, if it is set, selects a step by its number.
@@ -224,6 +240,14 @@ class MirrorRun:
             self.world, self._profile, self._knobs, violation, self._began_s, self._ledger.counts
         )
         return evolve(outcome, excused=self._ledger.excused, allowances=self._ledger.allowances.counts)
+
+    def _steps(self) -> tuple[object, tuple[str, ...]]:
+        """Return the object whose methods are the steps of this run, and their names."""
+        if self._has_work:
+            return self._work, WORK_STEPS
+        if self._has_drills:
+            return self._recovery, RECOVERY_STEPS
+        return self._operator, GROUP_STEPS if self._has_groups else STEPS
 
     # ---- phases --------------------------------------------------------------------------------------
 
@@ -244,6 +268,8 @@ class MirrorRun:
             operator.delete_records(IDLE)
         # The group MOVED gets offset 1 in the east, and then 2 in the west. The mirror must never move it back.
         east.admin("alter_group_offsets", MOVED, {BUSY: 1})
+        if self._has_work:
+            self._work.begin()
         operator.create_mirrors()
         operator.wait(lambda: "" if operator.history(west, BUSY).end > 2 else "nothing is copied")
         operator.wait(lambda: "" if west.admin("group_offsets", MOVED) else "no offset is copied")
@@ -252,6 +278,9 @@ class MirrorRun:
             self._groups = GroupsAndAcls(operator, self._ledger)
             self._groups.begin(east)
             operator.wait(self._groups.difference)
+        if self._has_work:
+            self._end_writes(east)
+            return
         for applications in map(self._applications, NAMES):
             script = partial(applications.watch, partial(self._saw_offset, applications.cluster))
             self._clients[applications.cluster].start(
@@ -268,7 +297,7 @@ class MirrorRun:
         until_ns = world.time_ns + min(self._time_ms, STEP_MS) * MS
         world.at(until_ns, self._heal, None)
         world.pass_time(delay_ms)
-        getattr(self._recovery if self._has_drills else self._operator, name)()
+        getattr(self._steps()[0], name)()
         self._ledger.count(f"steps: {name}")
         world.pass_time(max(until_ns - world.time_ns, 0) // MS + 2 * NEMESIS_MS)
         self._await_nodes()
@@ -389,6 +418,8 @@ class MirrorRun:
         return ClusterApplications(name, shared, self._oracle)
 
     def _begin_writes(self, site: OperatedCluster) -> None:
+        if self._has_work and self._phase != "boot":
+            return
         if self._groups is not None:
             if self._phase == "promote":
                 self._groups.check_promotion(self._operator.standby, site)

@@ -3,8 +3,8 @@
 Each call starts a client of rafka.client in the simulated world, and advances the world until the client is done.
 """
 
-from collections.abc import Callable, Generator, Mapping
-from contextlib import closing
+from collections.abc import Callable, Generator, Iterator, Mapping
+from contextlib import closing, contextmanager
 from typing import Any, Concatenate, ParamSpec, TypeVar
 
 from rafka.client import ClientEnvironment, make_admin
@@ -105,6 +105,12 @@ class OperatedCluster:
     ) -> T:
         """Run a client's script, with retries."""
         return self.run(make_admin, _performing(lambda topology: script(topology, *args, **named)))
+
+    @contextmanager
+    def session(self) -> Iterator[Callable[[Callable[[Topology], Steps[Any]]], Any]]:
+        """Yield a function that runs scripts over the same connections."""
+        with closing(_Command(self, make_admin, {})) as command:
+            yield lambda script: command.call(_performing(script))
 
     def status(self, name: str = MIRROR) -> MirrorStatus:
         """Describe a mirror."""

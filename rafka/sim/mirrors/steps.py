@@ -259,15 +259,16 @@ class MirrorOperator:
         The source is also restarted before the pause. Its cleaner keeps working, and may compact uncopied records.
         """
         cluster = self._chance.one_of(*self.sources)
-        self._restart(self.sources[cluster])
+        self.restart(self.sources[cluster])
         self.linger()
         self._alter(cluster, MirrorAction.PAUSE)
         for victim in (self.sources[cluster], self.sources[cluster], cluster):
-            self._restart(victim)
+            self.restart(victim)
             self.linger()
         self._alter(cluster, MirrorAction.RESUME)
 
-    def _restart(self, cluster: OperatedCluster) -> None:
+    def restart(self, cluster: OperatedCluster) -> None:
+        """Cut the power of all running nodes of a cluster, and start them again."""
         for host in cluster.hosts:
             if host.process is not None and host.process.is_alive:
                 host.crash(power=True)
@@ -304,7 +305,7 @@ class MirrorOperator:
         self.create_topic(JOURNAL)
         for cluster in self.sources:
             if self._chance.happens(0.5):
-                self._restart(cluster)
+                self.restart(cluster)
             self.wait(partial(self._awaits_report, cluster))
             self._delete(cluster)
         self.wait(self._lacks_topic)

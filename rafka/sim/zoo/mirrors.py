@@ -14,15 +14,17 @@ the bug's source, a description, the checkers that may report it (such as "LO1")
 
 from typing import Any
 
-from rafka.client.mirrors import consistent, failover, rewind
+from rafka.client.mirrors import consistent, failover, group_moves, rewind
 from rafka.core.config.log import DRILL_HOLD, Hold
 from rafka.core.log.state import NEVER, LogState
 from rafka.core.metadata.mirrors import admin
 from rafka.core.node.mirrors import group_rounds, handover
 from rafka.core.node.mirrors.copier import PartitionCopier
+from rafka.core.node.mirrors.deletion_rounds import DeletionRounds
 from rafka.core.node.mirrors.group_rounds import GroupRounds
 from rafka.core.node.mirrors.history_guard import HistoryGuard
 from rafka.core.node.mirrors.link import MirrorLink
+from rafka.core.node.mirrors.share_rounds import ShareGroupRounds
 from rafka.core.record.batch import Header, patch
 from rafka.core.record.marker import PRODUCER_RESET, ProducerIdAndEpoch, TransactionMarker
 from rafka.sim.zoo.registry import Plant, family
@@ -31,6 +33,8 @@ from rafka.sim.zoo.registry import Plant, family
 PROMOTE, FAILOVER, TRIM, OUTAGE, RESTORE, RECREATE = range(1, 7)
 DRILL, CONSISTENT_FAILOVER = 1, 2
 """Its values in a run with the knob `mirror_drills`."""
+BACK_TO_POINT, REDO = 1, 2
+"""Its values in a run with the knob `mirror_work`."""
 BUGS, bug = family("mirrors", "calm", mirrors=True, nodes=3, segment_bytes=500)
 
 
@@ -279,3 +283,59 @@ def _compacts_in_a_drill(plant: Plant) -> None:
         return original(log, initial)
 
     plant.patch(LogState, "hold", hold)
+
+
+@bug(
+    "MR17",
+    "here",
+    "a consistent failover leaves the share groups where they were copied last",
+    "MR13",
+    mirror_work=True,
+    mirror_step=BACK_TO_POINT,
+)
+def _keeps_start_offsets(plant: Plant) -> None:
+    plant.replace_result(consistent._PointGroups, "_starts_for", lambda *_: None)
+
+
+def _promote_groups_that_are_ahead(plant: Plant) -> None:
+    """Keep a promotion from waiting for the groups whose progress the source has taken back."""
+
+    def taken_back(*_: Any) -> Any:
+        yield from ()
+        return {}
+
+    plant.patch(group_moves, "_taken_back", taken_back)
+
+
+@bug(
+    "MR18",
+    "here",
+    "the copy of a share group does not follow a reset",
+    "MR13",
+    mirror_work=True,
+    mirror_step=REDO,
+)
+def _forgets_placed_starts(plant: Plant) -> None:
+    def offsets_in(original: Any, rounds: ShareGroupRounds, *arguments: Any) -> Any:
+        offsets, unread = original(rounds, *arguments)
+        for row in offsets.values():
+            if row.is_placed:
+                plant.hit()
+                row.is_placed = False
+        return offsets, unread
+
+    plant.patch(ShareGroupRounds, "_offsets_in", offsets_in)
+    _promote_groups_that_are_ahead(plant)
+
+
+@bug(
+    "MR19",
+    "here",
+    "the copy of a deleted group keeps its offsets",
+    "MR13",
+    mirror_work=True,
+    mirror_step=REDO,
+)
+def _keeps_deleted_groups(plant: Plant) -> None:
+    plant.replace_result(DeletionRounds, "_unseen_offsets", lambda *_: [])
+    _promote_groups_that_are_ahead(plant)
