@@ -202,6 +202,7 @@ CALLED_BY_LIBRARIES += [*dir(asyncio.AbstractEventLoop), *dir(asyncio.Transport)
 CALLED_BY_LIBRARIES += ["pytest_configure", "pytest_cmdline_main", "pytest_runtest_logreport"]
 CALLED_BY_LIBRARIES += ["pytest_collection_finish", "pytest_collection_modifyitems", "pytest_plugins"]
 CALLED_BY_LIBRARIES += ["pytest_addoption", "pytest_runtest_logstart"]
+CALLED_BY_LIBRARIES += ["RafkaJobsConfig"]  # Django's
 CALLED_BY_LIBRARIES += ["emit"]  # logging's
 CALLED_BY_LIBRARIES += dir(trio.abc.Clock)
 CALLED_BY_LIBRARIES += ["new_data_location", "new_input", "new_output", "to_input_file"]  # pyiceberg's

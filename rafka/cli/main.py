@@ -67,6 +67,7 @@ GROUPS = {
         "connect": "rafka.cli.connect.commands:connect",
         "transform": "rafka.cli.transform.commands:transform",
         "streams": "rafka.cli.streams.commands:streams",
+        "worker": "rafka.cli.worker.commands:worker",
         "compare": "rafka.cli.results.commands:compare",
         "rebuild": "rafka.cli.results.commands:rebuild",
     },
@@ -116,7 +117,7 @@ GROUPS = {
 """The commands under the headings that `rafka --help` shows."""
 COMMANDS = {name: location for group in GROUPS.values() for name, location in group.items()}
 """The module and attribute of each command."""
-YIELDING_COMMANDS = ("up", "dead-letters", "migrate")
+YIELDING_COMMANDS = ("up", "dead-letters", "migrate", "worker")
 """The commands that are newer than plug-ins. An installed plug-in may have such a name already, and then keeps it."""
 
 

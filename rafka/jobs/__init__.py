@@ -17,6 +17,7 @@ if TYPE_CHECKING:
     from rafka.jobs.app import Jobs
     from rafka.jobs.attempts import Attempt, Outcome, Retry, current_job
     from rafka.jobs.job import Job, JobCancelled, JobFailed
+    from rafka.jobs.outbox import outbox_table
     from rafka.jobs.policy import TaskOptions
     from rafka.jobs.tasks import Call, Task
     from rafka.jobs.worker import JobWorker
@@ -27,6 +28,7 @@ else:
             "app": "Jobs",
             "attempts": "Attempt Outcome Retry current_job",
             "job": "Job JobCancelled JobFailed JobState JobStatus",
+            "outbox": "outbox_table",
             "policy": "TaskOptions",
             "tasks": "Call Task",
             "worker": "JobWorker",
@@ -48,4 +50,5 @@ __all__ = [
     "Task",
     "TaskOptions",
     "current_job",
+    "outbox_table",
 ]

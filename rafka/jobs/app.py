@@ -41,13 +41,21 @@ class Jobs:
 
     Without `bootstrap`, the cluster is that of RAFKA_BOOTSTRAP or else 127.0.0.1:9092, and the credentials are in the
     variables RAFKA_SECURITY_*, RAFKA_SASL_* and RAFKA_SSL_*. The `options` are the fields of `ClientSettings`.
+
+    `outbox` is the database in whose transactions jobs are enqueued: a URL of PostgreSQL or SQLite, or a function that
+    returns a new connection.
     """
 
     def __init__(
-        self, name: str, bootstrap: str | Sequence[str] | None = None, **options: Unpack[ClientOptions]
+        self,
+        name: str,
+        bootstrap: str | Sequence[str] | None = None,
+        *,
+        outbox: str | Callable[[], Any] | None = None,
+        **options: Unpack[ClientOptions],
     ) -> None:
         self.name = name
-        self.client = JobClient(name, bootstrap, options)
+        self.client = JobClient(name, bootstrap, options, outbox)
         self.topics = self.client.topics
         self.tasks: dict[str, Task[..., Any]] = {}
         self.schedules: dict[str, Schedule] = {}

@@ -12,6 +12,7 @@ from rafka.client.jobs.topics import JobTopics
 from rafka.client.settings import ClientOptions
 from rafka.jobs.connection import JobConnection
 from rafka.jobs.deliveries import needs_dispatcher
+from rafka.jobs.outbox import connector, insert, insert_async
 
 T = TypeVar("T")
 _SECURITY_VARIABLES: Final = ("RAFKA_SECURITY_", "RAFKA_SASL_", "RAFKA_SSL_")
@@ -31,8 +32,15 @@ class JobOptions(NamedTuple):
 class JobClient:
     """The cluster of one `Jobs`. It connects when it is first used."""
 
-    def __init__(self, name: str, bootstrap: str | Sequence[str] | None, options: Mapping[str, Any]) -> None:
+    def __init__(
+        self,
+        name: str,
+        bootstrap: str | Sequence[str] | None,
+        options: Mapping[str, Any],
+        outbox: str | Callable[[], Any] | None,
+    ) -> None:
         self.name = name
+        self.connect_to_outbox = None if outbox is None else connector(outbox)
         self.topics = JobTopics(name)
         self.now_ms: Callable[[], int] = lambda: now().wall
         """The clock of delays and schedules."""
@@ -48,16 +56,22 @@ class JobClient:
         """Store a job or a flow."""
         record = self._record(jobs, options)
         if options.connection is not None:
-            raise NotImplementedError
-        self.connection.send([self.connection.record(*record)])
+            insert(options.connection, self.name, record)
+        else:
+            self.connection.send([self.connection.record(*record)])
 
     async def submit_async(self, jobs: list[JobRecord], options: JobOptions) -> None:
         if options.connection is not None:
-            raise NotImplementedError
-        await in_thread(partial(self.submit, jobs, options))
+            await insert_async(options.connection, self.name, self._record(jobs, options))
+        else:
+            await in_thread(partial(self.submit, jobs, options))
 
     def _record(self, jobs: list[JobRecord], options: JobOptions) -> tuple[str, bytes, bytes]:
         """Return a topic, a key and a value. Only the dispatcher drops a repeated id, as from an outbox's relay."""
+        if options.connection is not None and self.connect_to_outbox is None:
+            raise ValueError(
+                "no worker would find this job: name the connection's database in Jobs(outbox=…)"
+            )
         last = jobs[0]
         is_flow = len(jobs) > 1 or last.gathers is not None
         if not (is_flow or needs_dispatcher(last) or options.id or options.connection is not None):

@@ -11,6 +11,7 @@ import threading
 import time
 from collections.abc import Iterator, Mapping
 from contextlib import ExitStack, contextmanager
+from itertools import starmap
 from typing import Any, Final, Self
 
 import msgspec
@@ -34,6 +35,7 @@ from rafka.client.view_reader.follower import TopicFollower
 from rafka.jobs.attempts import Executor
 from rafka.jobs.client import JobClient
 from rafka.jobs.deliveries import JobDelivery
+from rafka.jobs.outbox import OutboxRelay
 from rafka.jobs.tasks import Task
 from rafka.jobs.threads import ThreadExecutor
 from rafka.jobs.topology import SETTINGS, dispatcher_topology
@@ -213,6 +215,12 @@ class JobWorker:
             supervisor.start()
             stack.callback(supervisor.join)
             stack.callback(self._stopping.set)
+            if (connect := self._client.connect_to_outbox) is not None:
+                relay = OutboxRelay(
+                    connect, self._client.name, lambda rows: connection.send(starmap(connection.record, rows))
+                )
+                relay.start()
+                stack.callback(relay.stop)
             yield
         if self._error is not None:
             raise self._error

@@ -151,6 +151,7 @@ def test_every_command_that_answers_does_it_in_json_too():
         "streams run",
         "transform run",
         "up",
+        "worker run",
     ]
 
 

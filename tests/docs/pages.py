@@ -91,7 +91,8 @@ def uses_a_broker(page_blocks):
     return not starts_one and any(
         DOCUMENTED in block.code
         or re.search(
-            r"rafka (apply|top|topic|produce|consume|group|bench|connect run|health --strict)", block.code
+            r"rafka (apply|top|topic|produce|consume|group|bench|worker|connect run|health --strict)",
+            block.code,
         )
         for block in page_blocks
         if block.kind in ("bash", "python")

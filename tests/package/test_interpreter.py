@@ -38,7 +38,8 @@ def test_every_module_imports_without_a_warning():
     code = (
         "import importlib, pkgutil, rafka\n"
         "for module in pkgutil.walk_packages(rafka.__path__, 'rafka.'):\n"
-        "    if module.name != 'rafka.__main__': importlib.import_module(module.name)"
+        # Django 6 needs Python 3.12, so tests/jobs/running/test_django.py imports its modules.
+        "    if not module.name.startswith(('rafka.__main__', 'rafka.jobs.django.')): importlib.import_module(module.name)"
     )
     command = [sys.executable, "-W", "error", "-c", code]
     done = subprocess.run(command, env=ENVIRONMENT, capture_output=True, text=True, check=False)

@@ -31,6 +31,11 @@ def check_project(project: ProjectFile, *, is_local: bool) -> None:
     _check_pipelines(project)
     for name, table in tables.topologies.items():
         _check_topology(project, name, table)
+    for name, worker in tables.workers.items():
+        with project.locating("workers", name, "target"):
+            from rafka.jobs.loading import load_jobs
+
+            load_jobs(worker.target)
 
 
 def check_broker_addresses(project: ProjectFile) -> None:

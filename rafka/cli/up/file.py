@@ -29,7 +29,12 @@ from rafka.hosting.project_folder import (
 )
 
 NAME = re.compile(r"[A-Za-z0-9][\w.-]{0,79}", re.ASCII)
-EXTRAS = {"views": ("sql", "schemas"), "transforms": ("wasm", "schemas"), "topologies": ("streams",)}
+EXTRAS = {
+    "views": ("sql", "schemas"),
+    "transforms": ("wasm", "schemas"),
+    "topologies": ("streams",),
+    "workers": ("jobs",),
+}
 """The optional dependencies that each table may need."""
 
 
@@ -106,8 +111,29 @@ class TopologyTable:
 
 
 @attrs.frozen(kw_only=True)
+class WorkerTable:
+    """A `rafka worker`, which runs the jobs of `rafka.jobs`."""
+
+    target: str = ""
+    processes: int | None = None
+    threads: int | None = None
+    stop_timeout: timedelta = timedelta(seconds=30)
+
+    def __attrs_post_init__(self) -> None:
+        if not self.target:
+            raise SettingError(
+                (), 'expected a target such as "tasks:jobs"; any other worker goes into [programs.NAME]'
+            )
+        for key, count in {"processes": self.processes, "threads": self.threads}.items():
+            if count is not None and count < 1:
+                raise SettingError(key, "expected at least 1")
+        if self.processes and self.threads:
+            raise SettingError("threads", "give either processes or threads")
+
+
+@attrs.frozen(kw_only=True)
 class ProgramTable:
-    """Any other command, such as a worker or a web server."""
+    """Any other command, such as a web server."""
 
     command: str
     port: int | None = None
@@ -137,11 +163,12 @@ class ProjectTables:
     views: dict[str, ViewTable] = attrs.Factory(dict)
     transforms: dict[str, TransformTable] = attrs.Factory(dict)
     topologies: dict[str, TopologyTable] = attrs.Factory(dict)
+    workers: dict[str, WorkerTable] = attrs.Factory(dict)
     programs: dict[str, ProgramTable] = attrs.Factory(dict)
 
     def __attrs_post_init__(self) -> None:
         _check_variables(self.env)
-        for section in ("queues", "views", "transforms", "topologies", "programs"):
+        for section in ("queues", "views", "transforms", "topologies", "workers", "programs"):
             for name in getattr(self, section):
                 if not NAME.fullmatch(name):
                     raise SettingError(
@@ -167,8 +194,7 @@ def contents_of_project(table: Mapping[str, Any], content_keys: Collection[str])
     known_keys = [*content_keys, *attrs.fields_dict(ProjectTables)]
     for key in table:
         if key not in known_keys:
-            hint = "a worker goes into [programs.NAME]" if key == "workers" else suggestion(key, known_keys)
-            raise SettingError(key, f"{UNKNOWN}; {hint}")
+            raise SettingError(key, f"{UNKNOWN}; {suggestion(key, known_keys)}")
     return {key: content for key, content in table.items() if key in content_keys}
 
 

@@ -22,7 +22,7 @@ from typing import Any
 import click
 import tomli_w
 
-from rafka.cli.up.file import ProgramTable, ProjectFile, TopologyTable
+from rafka.cli.up.file import ProgramTable, ProjectFile, TopologyTable, WorkerTable
 from rafka.cli.up.process import OWN_NAME, ProjectCommand
 from rafka.cli.web.options import listen_address
 from rafka.core.errors import RafkaError
@@ -76,8 +76,10 @@ class LaunchPlan:
         self.processors = [command for command in self._processors(without) if command.name not in without]
         """Rafka's own commands for views, transforms, topologies and pipelines."""
         self.programs = [
-            self._program(name, table) for name, table in tables.programs.items() if name not in without
+            *(self._worker(name, table) for name, table in tables.workers.items() if name not in without),
+            *(self._program(name, table) for name, table in tables.programs.items() if name not in without),
         ]
+        """The commands that run the user's code. They stop from the last to the first."""
 
     def setup_step(self, *arguments: str) -> ProjectCommand:
         """Return the command for a step of `setup.py`."""
@@ -114,7 +116,7 @@ class LaunchPlan:
         tables = self._project.tables
         names = [section for section in ("views", "transforms") if getattr(tables, section)]
         names += [file.stem for file in tables.pipelines]
-        for section in ("topologies", "programs"):
+        for section in ("topologies", "workers", "programs"):
             for name in getattr(tables, section):
                 if name in (*names, OWN_NAME, "broker", "setup"):
                     place = self._project.place(section, name)
@@ -175,6 +177,15 @@ class LaunchPlan:
         for key, setting in table.settings.items():
             arguments += ["--set", f"{key}={setting}"]
         return self._rafka(name, "streams", "run", table.target, *arguments)
+
+    def _worker(self, name: str, table: WorkerTable) -> ProjectCommand:
+        arguments: list[object] = ["--state-dir", self.state_dir / "state"]
+        if table.processes:
+            arguments += ["--processes", table.processes]
+        if table.threads:
+            arguments += ["--threads", table.threads]
+        stop_timeout_s = table.stop_timeout.total_seconds()
+        return self._rafka(name, "worker", "run", table.target, *arguments, stop_timeout_s=stop_timeout_s)
 
     def _program(self, name: str, table: ProgramTable) -> ProjectCommand:
         environment = ChainMap(dict(table.env), self.environment)
@@ -243,5 +254,5 @@ def _check_module(name: str, environment: Mapping[str, str]) -> None:
     if name == "uvicorn":  # the server of the template `shop`
         from rafka.hosting.extras import missing_extra
 
-        raise RafkaError(missing_extra(ImportError(name=name), "web", "sql"))
+        raise RafkaError(missing_extra(ImportError(name=name), "web", "sql", "jobs"))
     raise RafkaError(f"{sys.executable} has no module {name}")

@@ -152,11 +152,7 @@ class RowIndex:
         ]
         terms = [_stored_term(cell) for cell in usable]
         for indexed in [tuple(terms)] if is_key and terms else [(term,) for term in terms]:
-            if indexed not in self._indexed:
-                name = f"by_{len(self._indexed)}"
-                with self._using() as database:
-                    database.execute(f"CREATE INDEX {name} ON rows ({', '.join(indexed)}, key)")
-                self._indexed.add(indexed)
+            self._ensure_index(indexed)
         conditions = [f"{_stored_term(cell)} IS {_compared(cell, _PARAMETER)}" for cell in usable]
         parameters: list[object] = [cell.as_json() for cell in usable]
         if after is not None:
@@ -164,6 +160,20 @@ class RowIndex:
             parameters.append(after)
         query = f"SELECT key, value FROM rows WHERE {' AND '.join(conditions) or 1} ORDER BY key"  # noqa: S608
         return self._database.execute(query, parameters)
+
+    def count(self, cell: WantedCell) -> int:
+        """Return the number of rows that have a text in a column."""
+        term = _stored_term(cell)
+        self._ensure_index((term,))
+        query = f"SELECT count(*) FROM rows WHERE {term} IS {_PARAMETER}"  # noqa: S608
+        return int(self._database.execute(query, [cell.as_json()]).fetchone()[0])
+
+    def _ensure_index(self, terms: tuple[str, ...]) -> None:
+        if terms not in self._indexed:
+            name = f"by_{len(self._indexed)}"
+            with self._using() as database:
+                database.execute(f"CREATE INDEX {name} ON rows ({', '.join(terms)}, key)")
+            self._indexed.add(terms)
 
 
 def _stored_term(cell: WantedCell) -> str:

@@ -4,6 +4,7 @@ import importlib
 import sys
 import traceback
 from pathlib import Path
+from types import ModuleType
 
 import rafka
 from rafka.core.errors import RafkaError
@@ -18,8 +19,8 @@ def default_name(target: str) -> str:
     return _split(target)[1].rpartition(".")[2]
 
 
-def load_topology(target: str) -> StreamTopology:
-    """Import `FILE.py:NAME` or `MODULE:NAME`; without a name, take the module's only topology. Raises RafkaError.
+def import_target(target: str) -> tuple[ModuleType, str]:
+    """Import `FILE.py:NAME` or `MODULE:NAME`, and return the module and the name, if any. Raises RafkaError.
 
     A file is imported under its own name, by which the classes in its state are found again.
     """
@@ -38,6 +39,12 @@ def load_topology(target: str) -> StreamTopology:
         raise RafkaError(f"{target} cannot be loaded:\n{user_traceback(error)}") from error
     if file is not None and Path(getattr(module, "__file__", None) or "").resolve() != file.resolve():
         raise RafkaError(f"{file}: Python has another module named {module_name}; rename the file")
+    return module, attribute
+
+
+def load_topology(target: str) -> StreamTopology:
+    """Import a target; without a name, take the module's only topology. Raises RafkaError."""
+    module, attribute = import_target(target)
     topologies = {name: value for name, value in vars(module).items() if isinstance(value, StreamTopology)}
     if attribute in topologies or (not attribute and len(topologies) == 1):
         return topologies[attribute or next(iter(topologies))]
@@ -47,7 +54,7 @@ def load_topology(target: str) -> StreamTopology:
             f"{target} is a {type_name}, not a topology: end with .to(topic), or call topology(…)"
         )
     raise RafkaError(
-        f"{target}: name a topology after a colon; {module_name} has {', '.join(topologies) or 'none'}"
+        f"{target}: name a topology after a colon; {module.__name__} has {', '.join(topologies) or 'none'}"
     )
 
 

@@ -50,6 +50,8 @@ VIEWS: Mapping[str, str] = {
     "/groups": "groups:listing",
     "/group": "groups:detail",
     "/group/settings": "configs:of_group",
+    "/jobs": "jobs:listing",
+    "/jobs/{application}": "jobs:application",
     "/dead-letters": "dead_letters:listing",
     "/dead-letters/{topic}": "dead_letters:queue",
     "/mirrors": "mirrors:listing",
