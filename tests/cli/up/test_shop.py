@@ -34,8 +34,9 @@ def test_the_shop_logs_in_to_a_secure_broker(tmp_path):
     with (written("shop", tmp_path) / "rafka.toml").open("a") as file:
         file.write("[broker]\nsecure = true")
     with rafka.testing.project(tmp_path, without=["web", "report"]) as project:
-        order = '{"id": "1", "customer": "ada", "amount": "4.50"}'
-        project.broker.produce("orders", order, order, order.replace('"1"', '"2"'))
+        order = '{"task": "charge", "args": {"order_id": "1", "customer": "ada", "amount": "4.50"}}'
+        project.broker.wait_for_assignment("shop-jobs", timeout_s=60)
+        project.broker.produce("shop-jobs", order, order, order.replace('"1"', '"2"'))
         project.broker.wait_for("payments", 3, timeout_s=60)
         project.wait_until(lambda: project.rows("revenue") == [{"customer": "ada", "orders": 2, "total": 9}])
 

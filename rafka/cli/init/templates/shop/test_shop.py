@@ -16,6 +16,5 @@ def test_paid_orders_reach_the_report(rafka_project: Project) -> None:
         expected = [{"customer": "ada", "orders": 2, "total": "24.99"}]
         rafka_project.wait_until(lambda: web.get("/report").json() == expected)
 
-    rafka_project.broker.wait_for_jobs("billing", "orders", skip_pauses=True)
-    [(_, letter)] = rafka_project.broker.records("dlq.billing")
-    assert json.loads(letter or b"")["amount"] == "5000"
+    [(_, letter)] = rafka_project.wait_until(lambda: rafka_project.broker.records("dlq.shop-jobs"))
+    assert json.loads(letter or b"")["args"]["amount"] == "5000"

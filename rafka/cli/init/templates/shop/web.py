@@ -1,34 +1,27 @@
-"""The shop's web service, which takes orders and shows the report. A FastAPI application takes the same `lifespan`."""
+"""The shop's web service, which takes orders and shows the report."""
 
+import asyncio
 import json
 import re
 import sqlite3
-from collections.abc import AsyncIterator
-from contextlib import asynccontextmanager, closing
+from contextlib import closing
+from decimal import Decimal
 from pathlib import Path
 from uuid import uuid4
 
-from cluster import BOOTSTRAP, SECURITY
 from starlette.applications import Starlette
 from starlette.requests import Request
 from starlette.responses import JSONResponse
 from starlette.routing import Route
+from tasks import charge
 
 from rafka.client import ClientError
-from rafka.client.aio import Producer
 
 REPORT = Path("run/report.db")
 AMOUNT = re.compile(r"[0-9]{1,10}(\.[0-9]{1,2})?")
 EXAMPLE = {"customer": "ada", "amount": 19.99}
-
-
-@asynccontextmanager
-async def lifespan(app: Starlette) -> AsyncIterator[None]:
-    """Share one producer among all requests. Its timeouts limit how long a request waits during an outage."""
-    async with Producer(
-        BOOTSTRAP, security=SECURITY, request_timeout_ms=5_000, delivery_timeout_ms=10_000
-    ) as app.state.producer:
-        yield
+OUTAGE_S = 10
+"""How long a request waits for the cluster."""
 
 
 def new_order(body: bytes) -> dict[str, str]:
@@ -41,15 +34,16 @@ def new_order(body: bytes) -> dict[str, str]:
 
 
 async def place_order(request: Request) -> JSONResponse:
-    """Answer once the broker has stored the order."""
+    """Answer once the broker has stored the job that charges the order."""
     try:
         order = new_order(await request.body())
     except ValueError as error:
         return JSONResponse({"error": str(error), "example": EXAMPLE}, 400)
     try:
-        await request.app.state.producer.send("orders", json.dumps(order), key=order["id"])
-    except ClientError as error:
-        return JSONResponse({"error": f"the order may not be stored: {error}", "id": order["id"]}, 503)
+        async with asyncio.timeout(OUTAGE_S):
+            await charge.enqueue_async(order["id"], order["customer"], Decimal(order["amount"]))
+    except (ClientError, TimeoutError) as error:
+        return JSONResponse({"error": f"the order may not be stored: {error!r}", "id": order["id"]}, 503)
     return JSONResponse(order, 202)
 
 
@@ -67,4 +61,4 @@ def report(_request: Request) -> JSONResponse:
 
 
 routes = [Route("/orders", place_order, methods=["POST"]), Route("/report", report), Route("/", report)]
-app = Starlette(routes=routes, lifespan=lifespan)
+app = Starlette(routes=routes)
