@@ -61,6 +61,7 @@ class JobConnection(BlockingClient[AdminMachine]):
             bootstrap,
             allow_auto_create_topics=False,
             max_request_size=EVENT_BYTES_MAX + 1024,
+            linger_ms=0,
             raise_unread_errors=False,
             **options,
         )
@@ -114,6 +115,10 @@ class JobConnection(BlockingClient[AdminMachine]):
     def status(self, job_id: str) -> JobStatus:
         self.declare()
         return self.perform(lambda _: self._finder.status(job_id), "looking up a job")
+
+    def forget(self, job_id: str) -> None:
+        self.declare()
+        self.perform(lambda _: self._finder.forget(job_id), "forgetting a job")
 
     def watch(self, job_id: str, on_end: Callable[[], None] = lambda: None) -> Pending[JobStatus]:
         """Begin to wait for a job's final status, after `declare`. The caller must `end` the result."""

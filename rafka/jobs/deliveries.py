@@ -77,7 +77,7 @@ class JobDelivery:
 
     def is_reported(self, status: JobStatus) -> bool:
         """Return whether an earlier delivery has run the job and reported it, and only its acknowledgement is lost."""
-        if status.ticket == self.ticket or status.state is JobState.DONE:
+        if status.ticket == self.ticket:
             return True
         return status.ticket > self.ticket if self.job.ticket else status.attempts > 1
 

@@ -148,8 +148,10 @@ class Dispatcher:
                     self._on_enqueued(job)
                     self._settle()
             case Cancelled():
-                self._on_cancelled(event.id)
+                self._for_each_step(event.id, self._cancel)
             case Asked():
+                if event.forgets:
+                    self._for_each_step(event.id, self._drop_data)
                 self._on_asked(event.id)
             case Announced():
                 self._on_announced(event)
@@ -202,7 +204,9 @@ class Dispatcher:
             row.stage = _Stage.RELEASED
             row.status = status_after(row.status, event)
             self._return_rate_permit_later(row)
-            self._save(row)
+        self._save(
+            row
+        )  # a look-up applies the events after the published status, so even an ignored one is noted
 
     def _on_ended(self, event: Ended) -> None:
         row = self._row(event.id) or _direct_row(event.id)
@@ -224,6 +228,8 @@ class Dispatcher:
                 self._save(row)
             else:
                 self._end(row, JobState.DONE)
+        else:
+            self._save(row)
 
     def _is_awaited(self, row: _Row, event: Started | Ended) -> bool:
         if row.stage is _Stage.RELEASED:
@@ -233,15 +239,25 @@ class Dispatcher:
         # A redrive copies the record. That of a direct job has a new ticket, since the ticket is only its timestamp.
         if row.job is None:
             return event.ticket != row.ticket
-        return isinstance(event, Ended) and event.is_redriven and event.ticket == row.ticket
+        return isinstance(event, Ended) and event.is_redriven
 
-    def _on_cancelled(self, job_id: str) -> None:
+    def _for_each_step(self, job_id: str, action: Callable[[_Row], None]) -> None:
         row = self._row(job_id) or _direct_row(job_id)
-        # An earlier step may have ended the last one, while other steps still wait.
         for number in range(row.job.steps if row.job else 0):
             if (step := self._row(step_id(job_id, number))) is not None:
-                self._cancel(step)
+                action(step)
+        action(row)
+
+    def _drop_data(self, row: _Row) -> None:
+        """End a job without waiting for its worker, since an erasure may remove its record from the queue."""
         self._cancel(row)
+        self._drop_results(row)
+        row.status, row.missing = JobStatus(row.status.id, JobState.CANCELLED, row.status.task), 0
+        self._end(row, JobState.CANCELLED)
+
+    def _drop_results(self, row: _Row) -> None:
+        for key in _result_keys(row.job) if row.job and row.missing else ():
+            self._store.delete(key)
 
     def _cancel(self, row: _Row) -> None:
         job_id = row.status.id
@@ -274,7 +290,7 @@ class Dispatcher:
         elif kind == _DUE and row.stage is _Stage.TIME and row.status.due_ms == time_ms:
             self._advance(row)
         elif kind == _EXPIRY and row.stage is _Stage.ENDED and row.expires_ms == time_ms:
-            self._forget(row)
+            self._expire(row)
 
     # ---- a job's stages ------------------------------------------------------------------------------
 
@@ -391,11 +407,10 @@ class Dispatcher:
                 step, JobState.DEAD if status.state is JobState.DEAD else JobState.CANCELLED, status.error
             )
 
-    def _forget(self, row: _Row) -> None:
+    def _expire(self, row: _Row) -> None:
         job_id = row.status.id
         self._store.delete(job_id.encode())
-        for key in _result_keys(row.job) if row.job and row.missing else ():
-            self._store.delete(key)
+        self._drop_results(row)
         if row.is_published:
             self._write(self._topics.states, job_id, None)
         if row.is_cancelled:

@@ -76,6 +76,13 @@ class Job(Generic[R_co]):
         connection.send([connection.event_record(Cancelled(status.id))])
         return True
 
+    def forget(self) -> None:
+        """Cancel the job, and have the dispatcher drop its data, as before an erasure. This needs a running worker.
+
+        For a flow, this applies to all steps. The job's key is free at once, even if the job is still running.
+        """
+        self._client.connection.forget(self.id)
+
     async def status_async(self) -> JobStatus:
         """Like `status`, on asyncio or trio."""
         return await in_thread(self.status)

@@ -14,8 +14,8 @@ from rafka.streams.dsl.sources import stream
 from rafka.streams.dsl.topology import StreamTopology
 from rafka.streams.operators.operation import Push, Wiring
 
-SETTINGS: Final = {"commit_interval_ms": 25, "idle_ms": 0, "quiet_ms": 0}
-"""The interval is also that of the timers. Neither input waits for the other."""
+SETTINGS: Final = {"commit_interval_ms": 25}
+"""The interval is also that of the timers."""
 _LOG: Final = logging.getLogger("rafka.jobs")
 
 
@@ -26,7 +26,7 @@ def dispatcher_topology(topics: JobTopics, dead_letters: str, now_ms: Callable[[
         stream(topic, "bytes", key="bytes", time=lambda _: 0).flow for topic in (topics.events, dead_letters)
     )
     build = partial(_operator, topics, now_ms)
-    flow = events.stateful("dispatch", build, letters, layout="private", name="state")
+    flow = events.stateful("dispatch", build, letters, layout="private", name="state", timing="any")
     outputs = flow.with_new_keys().with_new_values()
     sinks = (*topics.queues.values(), topics.states, topics.cancels)
     return StreamTopology(tuple(outputs.port(topic).written(topic, "text", "bytes") for topic in sinks))

@@ -8,6 +8,7 @@ from rafka.client.batches.ranges import LOG_END, AtDeleted, RangeReader, committ
 from rafka.client.cleanup_policies import cleanup_policies
 from rafka.client.dead_letters.letters import LetterOrigin
 from rafka.client.dead_letters.queues import program_graph
+from rafka.client.jobs.topics import DISPATCHER_SUFFIX, is_job_queue
 from rafka.client.network.topology import Topology
 from rafka.client.offsets import READ_UNCOMMITTED, TopicPartition
 from rafka.client.reports.lineage.graph import INTERNAL, VIEW, WRITES, LineageGraph
@@ -18,13 +19,16 @@ from rafka.core.record.compression import Codecs
 
 def owner_refusal(graph: LineageGraph, topic: str) -> str | None:
     """Return a phrase that follows "the letter" if a view or an application computes the topic's records."""
+    is_queue = is_job_queue(topic)
     for program, role in graph.users(topic):
-        if program.kind in (VIEW, APPLICATION) and role in (WRITES, INTERNAL):
+        is_dispatcher = is_queue and program.name.endswith(DISPATCHER_SUFFIX)
+        if program.kind in (VIEW, APPLICATION) and role in (WRITES, INTERNAL) and not is_dispatcher:
             return (
                 f"came from {topic}, which belongs to {program.title}: repair the reader's result instead, "
                 "as `rafka rebuild` does for a sink"
             )
-    if graph.may_hide_programs and topic in graph.protections and graph.protections[topic].origins:
+    is_derived = topic in graph.protections and graph.protections[topic].origins
+    if graph.may_hide_programs and is_derived and not is_queue:
         return (
             f"came from {topic}, which is computed from other topics and may belong to a view or an application "
             "that you may not see: redrive it as a user who sees all programs"

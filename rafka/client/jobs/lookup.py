@@ -119,6 +119,14 @@ class JobFinder:
                 return status
             job_id = status.duplicate_of
 
+    def forget(self, job_id: str) -> Steps[None]:
+        """Wait until the dispatcher has dropped a job's data."""
+        with self._noting_errors():
+            yield from self._find_leaders()
+            offset = yield from listed_offset(self._topology, self._states, LATEST)
+            if (yield from self._ask(Asked(job_id, forgets=True), offset)) is None:
+                raise Unanswered("no worker runs the dispatcher")
+
     @contextmanager
     def _noting_errors(self) -> Iterator[None]:
         try:
@@ -146,7 +154,7 @@ class JobFinder:
         events, states = (range(starts[log], ends[log]) if starts[log] >= 0 else range(0) for log in logs)
         if len(events) + len(states) > READ_RECORDS_MAX:
             with suppress(NotAuthorized):  # a user who may only read has to read on
-                if (answer := (yield from self._ask(job_id, ends[self._states]))) is not None:
+                if (answer := (yield from self._ask(Asked(job_id), ends[self._states]))) is not None:
                     return status if answer.state is JobState.UNKNOWN else answer
         for _, value, *_ in (yield from self._rows_of(key, self._states, states)):
             status = _readable_status(value) or untraced_status(job_id, now_ms)
@@ -164,11 +172,11 @@ class JobFinder:
             found += [row for row in rows if row[0] == key]
         return found
 
-    def _ask(self, job_id: str, offset: int) -> Steps[JobStatus | None]:
+    def _ask(self, question: Asked, offset: int) -> Steps[JobStatus | None]:
         """Return the dispatcher's answer, which comes after `offset` in the states, or None if it gives none."""
-        key, writer = job_id.encode(), BatchWriter(_NO_PRODUCER)
-        question = Record(key, encode(Asked(job_id)), ())
-        batch = writer.build(self._events, [question], record_time(job_id, self._now_ms()))
+        key, writer = question.id.encode(), BatchWriter(_NO_PRODUCER)
+        record = Record(key, encode(question), ())
+        batch = writer.build(self._events, [record], record_time(question.id, self._now_ms()))
         asked_at = (yield from writer.send(self._topology, {self._events: batch}, PROBE_MS))[self._events]
         if isinstance(asked_at, ClientError):
             raise asked_at

@@ -169,6 +169,9 @@ class Cancelled(_Event):
 class Asked(_Event):
     """Somebody wants the dispatcher to publish a job's status."""
 
+    forgets: bool = False
+    """Whether the dispatcher should first end the job, and drop its arguments, its result and its error."""
+
 
 class Schedule(Struct):
     """A job that is enqueued by a cron expression."""

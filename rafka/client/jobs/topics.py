@@ -16,6 +16,7 @@ from rafka.client.share.finished_jobs import JOB_TOPIC_MARK
 from rafka.core.config import resolve
 from rafka.core.metadata.image import TOPIC
 
+DISPATCHER_SUFFIX: Final = "-jobs-dispatcher"
 _NAME: Final = re.compile(r"[A-Za-z0-9][\w.-]{0,99}", re.ASCII)
 _OWN_TIMES: Final = {"message.timestamp.type": "CreateTime"}
 """Tickets and look-ups rely on the timestamps that the writers choose."""
@@ -43,7 +44,7 @@ class JobTopics:
         """The status of each job that has waited in the dispatcher, has run for a while, or has failed."""
         self.cancels = f"{self.queue}-cancels"
         """The ids of the cancelled jobs that may be in a queue. Every worker holds them all."""
-        self.dispatcher = f"{self.queue}-dispatcher"
+        self.dispatcher = name + DISPATCHER_SUFFIX
         """The name of the stream application."""
 
     @property
@@ -55,6 +56,11 @@ class JobTopics:
             self.states: _TABLE,
             self.cancels: _TABLE,
         }
+
+
+def is_job_queue(topic: str) -> bool:
+    """Return whether a topic has the name of a queue. Its dispatcher writes it, but so may anybody else."""
+    return topic.endswith(("-jobs", "-jobs-high", "-jobs-low"))
 
 
 def declare_topics(topology: Topology, topics: JobTopics) -> Steps[None]:
