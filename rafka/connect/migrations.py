@@ -61,7 +61,8 @@ def jetstream_position(stored: Any) -> Any:
         return None
     sequence = progress["sequence"]
     time = progress["time"] if identity is None else identity
-    return position_in(time, {"seen": sequence} | progress)
+    began = {"began": progress["began"]} if "began" in progress else {}
+    return position_in(time, {"sequence": sequence, "seen": progress.get("seen", sequence), **began})
 
 
 def checkpoint_epoch(checkpoint: Mapping[str, Any]) -> int:
