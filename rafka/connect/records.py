@@ -13,6 +13,7 @@ from rafka.client.consumer.partition import ConsumerRecord
 from rafka.client.offsets import TopicPartition
 from rafka.connect.errors import RejectedRecord
 from rafka.formats.datatypes import DataType, exact_number, plain_json
+from rafka.formats.quick_json import json_lines
 from rafka.formats.strict_json import JsonText, json_line, json_reader
 from rafka.formats.table_header import TABLE_HEADER
 
@@ -68,7 +69,20 @@ def is_row_of_table(record: ConnectRecord) -> bool:
 
 _UNFROZEN = {name: getattr(object, name) for name in ("__init__", "__setattr__", "__delattr__")}
 _UnfrozenRecord = type("_UnfrozenRecord", (ConnectRecord,), {"__slots__": (), **_UNFROZEN})
-"""A mutable subclass for `untyped_records`. Setting the fields of a frozen class takes several times as long."""
+"""A mutable subclass for the functions below. Setting the fields of a frozen class takes several times as long."""
+
+
+def row_record(
+    value: Any, key: Any, topic: str, value_schema: DataType, key_schema: DataType | None, is_new: bool
+) -> ConnectRecord:
+    """Return the record of a table's row, in a fraction of the constructor's time."""
+    record = _UnfrozenRecord()
+    record.value, record.key, record.topic = value, key, topic
+    record.value_schema, record.key_schema, record.is_new = value_schema, key_schema, is_new
+    record.timestamp = record.partition = record.origin = record.dropped_row = None
+    record.headers, record.refusal, record.place = (), "", ""
+    record.__class__ = ConnectRecord
+    return record  # type: ignore[no-any-return]
 
 
 def untyped_records(
@@ -143,6 +157,11 @@ class EncodedRecord(NamedTuple):
     partition: int | None = None
 
 
+def encoded_records(fields: Iterable[tuple[Any, ...]]) -> list[EncodedRecord]:
+    """Return a record of each tuple of all six fields, without the cost of calling the constructor."""
+    return list(map(tuple.__new__, repeat(EncodedRecord), fields))
+
+
 def to_json(content: object) -> str:
     """Return JSON, with times in ISO 8601, decimals as text and bytes in base64. Raises RejectedRecord."""
     try:
@@ -161,6 +180,13 @@ def to_bytes(content: object) -> bytes | None:
         return (content if isinstance(content, str) else to_json(content)).encode()
     except UnicodeEncodeError as error:
         raise RejectedRecord("its text is not valid Unicode") from error
+
+
+def to_json_each(contents: list[Any]) -> list[bytes]:
+    """Return `to_json` of each, in UTF-8. Raises RejectedRecord."""
+    with suppress(TypeError, ValueError, RecursionError):
+        return json_lines(contents)
+    return [to_bytes(to_json(content)) or b"" for content in contents]
 
 
 _read = json_reader(exact_number)

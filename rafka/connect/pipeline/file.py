@@ -24,6 +24,7 @@ from rafka.connect.pipeline.topics import (
     NAME_RULE,
     PLACEHOLDER,
     RECORD_BYTES,
+    RECORD_BYTES_MAX,
     TOPIC_NAME,
     TopicSinkSettings,
     TopicSourceSettings,
@@ -275,6 +276,11 @@ def _tasks(top: _TopLevel, name: str, reader: SettingsReader) -> tuple[ConnectTa
     if "writes" in sink and ("reads" in source or shared["has_rows"]):
         shared["is_compactable"] = _is_compactable(source, transforms, sink["writes"].topic)
     first = {"transforms": transforms, "definition": _definition(top, reader), **_hiding(top, source)}
+    # One large row must not end the capture of all tables.
+    is_database = bool(captured_operations(source.get("type_name", TOPIC), source.get("settings")))
+    record_bytes = ByteSize(RECORD_BYTES_MAX) if is_database else RECORD_BYTES
+    if "writes" in sink and "max_record" not in top.sink:
+        sink["writes"] = attrs.evolve(sink["writes"], max_record=record_bytes)
     if "reads" in source or "writes" in sink:
         if top.max_record is not None:
             raise SettingError(
@@ -287,7 +293,7 @@ def _tasks(top: _TopLevel, name: str, reader: SettingsReader) -> tuple[ConnectTa
         ConnectTask(
             **shared,
             **source,
-            writes=TopicSinkSettings(topic=link, partitions=1, max_record=top.max_record or RECORD_BYTES),
+            writes=TopicSinkSettings(topic=link, partitions=1, max_record=top.max_record or record_bytes),
             is_linked=True,
             links_types=sink["connector"].takes_types,
             links_table=sink_task.keeps_table,

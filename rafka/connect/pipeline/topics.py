@@ -6,9 +6,12 @@ between a pipeline's two connectors, in which each record's last header has its 
 """
 
 import re
-from collections.abc import Callable, Sequence
+from collections.abc import Callable, Iterable, Sequence
 from contextlib import suppress
 from functools import lru_cache, partial
+from itertools import repeat
+from math import inf
+from operator import attrgetter
 from typing import TYPE_CHECKING, Any, Literal, TypeAlias
 
 import attrs
@@ -16,15 +19,18 @@ import attrs
 from rafka.client.reports.pipelines import STATUS_TOPIC
 from rafka.connect.errors import RejectedRecord, SettingError
 from rafka.connect.pipeline.registry import REGISTRY_FORMATS, RegistrySettings, check_registry
+from rafka.connect.pipeline.runs import in_runs
 from rafka.connect.records import (
     GENERATION_HEADER,
     ConnectRecord,
     EncodedRecord,
     RecordOrigin,
+    encoded_records,
     from_json,
     from_json_each,
     to_bytes,
     to_json,
+    to_json_each,
     untyped_records,
 )
 from rafka.connect.settings import ByteSize, check_range
@@ -44,10 +50,13 @@ NAME_RULE = "a topic's name has up to 249 letters, digits, '.', '_' and '-'"
 RESERVED = re.compile(rf"connect-.+-offsets|{STATUS_TOPIC}")
 PLACEHOLDER = "{topic}"
 DataFormat = Literal["auto", "bytes", "text", "json", "connect", "registry", "avro", "json-schema"]
+AS_THEY_ARE = ("auto", "bytes", "text")
+"""The formats that write bytes and text unchanged."""
 RECORD_BYTES = ByteSize(1_000_000)
 RECORD_BYTES_MAX = 64 << 20
 TOPICS_KEPT = 2000
 """The size of the cache of checked topic names."""
+_Headers: TypeAlias = tuple[tuple[str, bytes | None], ...]
 _PartReader: TypeAlias = Callable[[bytes, RecordOrigin], tuple[Any, DataType | None]]
 
 
@@ -95,7 +104,9 @@ class TopicSinkSettings:
     compact: bool | None = None
     """Whether a new topic is compacted, as by default a table's is. With false, a table's rows may expire."""
     max_record: ByteSize = RECORD_BYTES
-    """The largest record, up to 64 MiB. A database source can need nine times a row's size in memory."""
+    """The largest record, up to 64 MiB, which is the default for a database source. That can need nine times a row's
+    size in memory.
+    """
 
     def __attrs_post_init__(self) -> None:
         if not TOPIC_NAME.fullmatch(self.topic.replace(PLACEHOLDER, "x")):
@@ -295,9 +306,13 @@ class TopicDecoder:
         return self._with_table_header(record) if headers else record
 
 
-def _header_bytes(name: str, content: bytes | None) -> int:
+def _header_bytes(headers: Iterable[tuple[str, bytes | None]]) -> int:
     """Return an upper bound: a character has at most 4 bytes in UTF-8, and each of the two lengths at most 5."""
-    return 4 * len(name) + len(content or b"") + 10
+    return sum(4 * len(name) + len(content or b"") + 10 for name, content in headers)
+
+
+def _column(records: Sequence[ConnectRecord], field: str) -> list[Any]:
+    return list(map(attrgetter(field), records))
 
 
 class TopicEncoder:
@@ -316,6 +331,8 @@ class TopicEncoder:
         self._has_types = has_types
         self._registry = _registry_format(settings.registry)
         self.adds_table_headers = True
+        self.topic_bytes_max: Callable[[str], float] = lambda _: inf
+        """Returns the size of the largest record that an existing topic takes."""
         self.topic_of = lru_cache(TOPICS_KEPT)(self._checked_topic)
 
     def _checked_topic(self, stream: str) -> str:
@@ -326,19 +343,28 @@ class TopicEncoder:
             raise RejectedRecord(f"its topic would be {topic}, which holds a pipeline's own state")
         return topic
 
-    def _bytes(
+    def _bytes_each(
+        self, contents: list[Any], declared: DataType | None, form: DataFormat, topic: str, side: str
+    ) -> list[Any]:
+        """Encode keys or values of one class, as `side` says. `declared` is their type, if that is known."""
+        kind = type(contents[0])
+        if contents[0] is None or (kind is bytes and form in AS_THEY_ARE):
+            return contents
+        if form in (*AS_THEY_ARE, "json"):
+            if kind is UnchangedFields:
+                return [content.data for content in contents]
+            if kind is dict:
+                return to_json_each(contents)
+        if form in AS_THEY_ARE:
+            return list(map(to_bytes, contents))
+        return [self._structured(content, declared, form, topic, side) for content in contents]
+
+    def _structured(
         self, content: Any, declared: DataType | None, form: DataFormat, topic: str, side: str
     ) -> bytes | None:
-        """Encode a key or value, as `side` says, in the format `form`. `declared` is its type, if that is known."""
-        if content is None:
-            return None
-        if form in ("auto", "bytes", "text"):
-            return content.data if type(content) is UnchangedFields else to_bytes(content)
         # Raw bytes come from a source that does not parse them, so they are parsed here for a structured format.
         is_raw = isinstance(content, bytes) and (declared is None or declared.kind != "bytes")
         if form == "json":
-            if type(content) is UnchangedFields:
-                return content.data
             return to_bytes(to_json(from_json(content) if is_raw else content))
         if is_raw and form == "registry":
             content = from_json(content) if side == "value" else content.decode(errors="replace")
@@ -350,40 +376,90 @@ class TopicEncoder:
 
     def _table_header(self, record: ConnectRecord) -> tuple[str, bytes] | None:
         """Return the header that keeps the types of a row which is written as plain JSON."""
-        if not self.adds_table_headers:
-            return None
         is_plain_json = self._settings.format in ("auto", "json") and isinstance(record.value, dict)
-        if self._is_link or not is_plain_json or record.value_schema is None or table_header(record.headers):
+        if self._is_link or not (is_plain_json and self.adds_table_headers) or record.value_schema is None:
             return None
         return header_for_rows(record.value_schema, record.key_schema)
 
     def __call__(self, record: ConnectRecord) -> EncodedRecord:
         """Encode one record. Raises RejectedRecord."""
-        settings = self._settings
-        key = record.key
-        value = record.value
-        headers = record.headers
-        topic = self.topic_of(stream := record.topic or self._fallback)
+        return self._encode_run([record])[0]
+
+    def each(self, records: Sequence[ConnectRecord]) -> Sequence[EncodedRecord | RejectedRecord]:
+        """Return each record as it is written, or the reason to reject it."""
+        # Types are compared by identity, which is faster, and tells apart those that differ only in their traits.
+        kinds = [
+            (
+                record.topic,
+                type(record.key),
+                type(record.value),
+                id(record.key_schema),
+                id(record.value_schema),
+            )
+            for record in records
+        ]
+        return in_runs(self._encode_run, records, kinds)
+
+    def _encode_run(self, run: Sequence[ConnectRecord]) -> list[EncodedRecord]:
+        """Encode records that have the same topic and schemas, and keys and values of the same classes."""
+        settings, first = self._settings, run[0]
+        keys, values, headers = _column(run, "key"), _column(run, "value"), _column(run, "headers")
+        topic = self.topic_of(stream := first.topic or self._fallback)
+        partitions = repeat(None) if self._is_link else _column(run, "partition")
+        link_headers: _Headers = ()
         if self._is_link:
             link = link_writing(
                 stream,
-                record.key_schema if self._has_types and isinstance(key, dict) else None,
-                record.value_schema if self._has_types and isinstance(value, dict) else None,
+                first.key_schema if self._has_types and isinstance(first.key, dict) else None,
+                first.value_schema if self._has_types and isinstance(first.value, dict) else None,
             )
-            key = converted(link.key, key)
-            value = converted(link.value, value)
-            headers = (*headers, link.header)
-        key = self._bytes(key, record.key_schema, settings.key_format, topic, "key")
-        value = self._bytes(value, record.value_schema, settings.format, topic, "value")
-        size = len(key or b"") + len(value or b"")
-        for name, content in headers:
-            size += _header_bytes(name, content)
-        if size > settings.max_record:
-            raise RejectedRecord(f"its {size:,} bytes are more than max_record ({settings.max_record:,})")
-        if key is None and settings.compact:
+            keys = [converted(link.key, key) for key in keys] if link.key else keys
+            values = [converted(link.value, value) for value in values] if link.value else values
+            link_headers = (link.header,)
+        keys = self._bytes_each(keys, first.key_schema, settings.key_format, topic, "key")
+        values = self._bytes_each(values, first.value_schema, settings.format, topic, "value")
+        table = self._table_header(first)
+
+        def completed(own: _Headers, content_bytes: int) -> _Headers:
+            """Check a record's size, and return its headers. The table header is left out where it has no room."""
+            size = content_bytes + _header_bytes((*own, *link_headers))
+            self._check_size(topic, size)
+            if (
+                table
+                and not table_header(own)
+                and size + _header_bytes([table]) <= self._bytes_max(topic, size)
+            ):
+                return (*own, table)
+            return (*own, *link_headers)
+
+        largest = sum(max(map(len, parts)) for parts in (keys, values) if parts[0] is not None)
+        all_headers = (*first.headers, *link_headers, *filter(None, [table]))
+        is_small = largest + _header_bytes(all_headers) < min(settings.max_record, RECORD_BYTES) // 2
+        if is_small and headers.count(first.headers) == len(run):
+            headers = [completed(first.headers, largest)] * len(run)
+        else:
+            sizes = (len(key or b"") + len(value or b"") for key, value in zip(keys, values, strict=True))
+            headers = list(map(completed, headers, sizes))
+        if first.key is None and settings.compact:
             raise RejectedRecord("it has no key, which a compacted topic needs")
-        table = self._table_header(record)
-        if table and size + _header_bytes(*table) <= settings.max_record:
-            headers = (*headers, table)
-        partition = None if self._is_link else record.partition
-        return EncodedRecord(topic, key, value, headers, record.timestamp, partition)
+        return encoded_records(
+            zip(repeat(topic), keys, values, headers, _column(run, "timestamp"), partitions)
+        )
+
+    def _bytes_max(self, topic: str, size: int) -> float:
+        """Return the limit for a record of about this size. The cluster is asked only about large records."""
+        max_record = self._settings.max_record
+        return max_record if size <= RECORD_BYTES // 2 else min(max_record, self.topic_bytes_max(topic))
+
+    def _check_size(self, topic: str, size: int) -> None:
+        max_record = self._settings.max_record
+        if size > max_record:
+            advice = f", so raise it, up to {RECORD_BYTES_MAX >> 20} MiB" * (max_record < RECORD_BYTES_MAX)
+            raise RejectedRecord.plain(
+                f"its {size:,} bytes are more than max_record ({max_record:,}){advice}"
+            )
+        if size > self._bytes_max(topic, size):
+            raise RejectedRecord.plain(
+                f"its {size:,} bytes are more than the topic {topic} takes, so run"
+                f" `rafka topic config {topic} --set max.message.bytes={max_record + (1 << 16)}`"
+            )

@@ -1,11 +1,10 @@
 """Looks up who has written the rows in a source's topic. The read is bounded, since the source waits for it."""
 
-from collections.abc import Iterator, Sequence
 from contextlib import suppress
 from typing import Final
 
 from rafka.client.errors import NotAuthorized, NotThere
-from rafka.connect.records import GENERATION_HEADER, EncodedRecord
+from rafka.connect.records import GENERATION_HEADER, ConnectRecord, EncodedRecord
 from rafka.connect.worker.ports import SourceOutput
 
 RECORDS_MAX: Final = 100_000
@@ -43,16 +42,16 @@ class SnapshotTombstones:
         """The hash of the topic and the key of each row. A collision only keeps a tombstone."""
         self._had_rows: dict[str, bool] = {}
 
-    def needed(self, records: Sequence[EncodedRecord]) -> Iterator[EncodedRecord]:
-        """Yield those of the records that must be written."""
-        for record in records:
-            row = hash((record.topic, record.key))
-            if record.value is not None:
-                self._written.add(row)
-                self.is_active &= len(self._written) <= RECORDS_MAX
-            elif self.is_active and row not in self._written and not self._has_other_rows(record.topic):
-                continue
-            yield record
+    def is_needed(self, read: ConnectRecord, record: EncodedRecord) -> bool:
+        """Whether a record must be written. `read` is the source's record that it was made of."""
+        if not self.is_active or read.value is None:
+            return True
+        row = hash((record.topic, record.key))
+        if record.value is None:
+            return row in self._written or self._has_other_rows(record.topic)
+        self._written.add(row)
+        self.is_active = len(self._written) <= RECORDS_MAX
+        return True
 
     def _has_other_rows(self, topic: str) -> bool:
         if topic not in self._had_rows:

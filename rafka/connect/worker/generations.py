@@ -16,7 +16,7 @@ source with its sink.
 """
 
 import sqlite3
-from collections.abc import Callable, Collection, Iterable, Iterator
+from collections.abc import Callable, Collection, Iterable, Iterator, Sequence
 from contextlib import closing, suppress
 from enum import IntEnum
 from functools import cache
@@ -39,6 +39,7 @@ from rafka.connect.records import (
     RecordOrigin,
     SourceBatch,
     SourcePositions,
+    encoded_records,
     to_bytes,
 )
 from rafka.connect.worker.earlier_rows import row_writers
@@ -270,16 +271,24 @@ class RowGenerations:
     def _header(self, table: str) -> bytes:
         return f"{self._task.pipeline}/{table}/{self._tables[table].name}".encode()
 
-    def marked(self, table: str, record: EncodedRecord) -> EncodedRecord:
-        """Return a record with its generation header. That header comes first, since a link's must be the last."""
-        if (generation := self._tables.get(table)) is None:
-            generation = self._tables[table] = _TableGeneration()
-        if record.topic not in generation.topics:
-            generation.topics.append(record.topic)
+    def marked(self, tables: Sequence[str | None], records: Sequence[EncodedRecord]) -> list[EncodedRecord]:
+        """Return records with their generation headers. `tables` has each one's table, or None if it gets no header."""
+        marked = []
+        known: dict[tuple[str | None, str, int], _Headers] = {}  # the records of a run share one object
+        for table, (topic, key, value, headers, timestamp, partition) in zip(tables, records, strict=True):
+            if (new := known.get(kind := (table, topic, id(headers)))) is None:
+                new = known[kind] = self._marked_headers(table, topic, headers)
+            marked.append((topic, key, value, new, timestamp, partition))
+        return encoded_records(marked)
+
+    def _marked_headers(self, table: str | None, topic: str, headers: _Headers) -> _Headers:
+        if table is None:
+            return headers
+        generation = self._tables.setdefault(table, _TableGeneration())
+        if topic not in generation.topics:
+            generation.topics.append(topic)
             self._changed.add(table)
-        topic, key, value, headers, timestamp, partition = record
-        headers = ((GENERATION_HEADER, self._header(table)), *headers)
-        return EncodedRecord(topic, key, value, headers, timestamp, partition)
+        return ((GENERATION_HEADER, self._header(table)), *headers)  # first, since a link's must be the last
 
     def follow(self, batch: SourceBatch) -> None:
         """Note the new generations and the sweeps that a batch asks for. Call it after marking the batch's records."""

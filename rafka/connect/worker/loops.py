@@ -13,7 +13,7 @@ import threading
 import time
 from collections.abc import Callable, Mapping, Sequence
 from contextlib import closing, suppress
-from itertools import groupby
+from itertools import compress, groupby
 from operator import attrgetter
 
 import attrs
@@ -38,6 +38,7 @@ from rafka.connect.records import (
 from rafka.connect.results.table_source import TableSource
 from rafka.connect.worker.cuts import TransactionalSource, state_of
 from rafka.connect.worker.earlier_rows import SnapshotTombstones
+from rafka.connect.worker.encoding import encode_batch
 from rafka.connect.worker.generations import RowGenerations
 from rafka.connect.worker.other_writers import OtherWriters
 from rafka.connect.worker.policy import FailurePolicy, closed_afterwards, connecting
@@ -191,6 +192,7 @@ def _run_source_instance(run: TaskRun, output: SourceOutput) -> bool:
     """Run one instance of a source. Return whether another must follow, because a rebuild begins or has ended."""
     task = run.task
     encode = task.encoder()
+    encode.topic_bytes_max = output.record_bytes_max
     positions = output.take_over()
     committed = dict(positions)
     # A source may mark each row with its table's "generation", which changes when it reads the table anew. A "sweep"
@@ -221,19 +223,16 @@ def _run_source_instance(run: TaskRun, output: SourceOutput) -> bool:
 
     def commit(batch: SourceBatch) -> None:
         dead_letters = [dead_letter(record, reason) for record, reason in batch.rejected]
-        records: list[EncodedRecord] = []
-        marks_rows = source.marks_rows()
-        for record in batch.records:
-            try:
-                encoded = list(map(encode, task.transformed(record))) if task.transforms else [encode(record)]
-                if first_snapshot.is_active and record.value is not None:
-                    encoded = list(first_snapshot.needed(encoded))
-                if marks_rows and record.key is not None:
-                    encoded = [generations.marked(record.topic, result) for result in encoded]
-                records += encoded
-            except RejectedRecord as error:
-                dead_letters.append(dead_letter(record, error))
-                source.note_rejection(batch, record, task.scrub(str(error)))
+        transform = task.transformed if task.transforms else None
+        records, inputs, rejected = encode_batch(batch.records, transform, encode)
+        for record, error in rejected:
+            dead_letters.append(dead_letter(record, error))
+            source.note_rejection(batch, record, task.scrub(str(error)))
+        if first_snapshot.is_active:
+            are_needed = list(map(first_snapshot.is_needed, inputs, records))
+            records, inputs = list(compress(records, are_needed)), list(compress(inputs, are_needed))
+        if source.marks_rows():
+            records = generations.marked([None if row.key is None else row.topic for row in inputs], records)
         other_writers.check_topics(records)
         generations.check_first_snapshots(run.progress.topics)
         generations.follow(batch)
@@ -462,16 +461,12 @@ def run_copy(run: TaskRun, topics: SinkInput) -> None:
     topics.join(lambda _: None, run.new_context())
     while not run.context.stopping.is_set():
         polled = topics.poll(POLL_S, COPY_RECORDS, COPY_BYTES)
-        records: list[EncodedRecord] = []
-        dead_letters: list[EncodedRecord] = []
-        for consumed in polled:
-            try:
-                results = [encode(result) for result in task.transformed(decode(consumed))]
-                if any(result.topic in task.reads.topic for result in results):
-                    raise FatalError(CIRCLE)
-                records += results
-            except RejectedRecord as error:
-                dead_letters.append(task.dead_letter(consumed, error))
+        records, _, rejected = encode_batch(
+            polled, lambda consumed: task.transformed(decode(consumed)), encode
+        )
+        if not {record.topic for record in records}.isdisjoint(task.reads.topic):
+            raise FatalError(CIRCLE)
+        dead_letters = [task.dead_letter(consumed, error) for consumed, error in rejected]
         if polled:
             other_writers.check_topics(records)
             topics.forward(records + dead_letters)

@@ -2,6 +2,7 @@
 
 import json
 from collections.abc import Callable, Iterator, Mapping, Sequence
+from math import inf
 from typing import Any
 
 import attrs
@@ -43,6 +44,10 @@ class MemoryOutput:
 
     def mark_cut(self, state: CaptureState) -> None:
         del state
+
+    def record_bytes_max(self, topic: str) -> float:
+        del topic
+        return inf
 
     def declare_tables(self, tables: Mapping[str, TableHeader]) -> None:
         del tables

@@ -4,6 +4,8 @@ The package `kafka` implements them for a real cluster, and `memory.py` for test
 """
 
 from collections.abc import Callable, Iterator, Mapping, Sequence
+from itertools import groupby
+from operator import attrgetter
 from typing import Protocol, TypeAlias
 
 from rafka.client.cuts import CaptureState
@@ -21,11 +23,11 @@ OffsetLookup: TypeAlias = Callable[
 
 def size_of(records: Sequence[RecordOrigin] | Sequence[EncodedRecord]) -> int:
     """Return the bytes of records' keys, values and headers."""
-    size = 0
-    for record in records:
-        size += len(record.key or b"") + len(record.value or b"")
-        for name, content in record.headers:
-            size += len(name) + len(content or b"")
+    size = sum(sum(map(len, filter(None, map(attrgetter(side), records)))) for side in ("key", "value"))
+    for headers, equal_ones in groupby(map(attrgetter("headers"), records)):
+        count = len(list(equal_ones))
+        for name, content in headers:
+            size += count * (len(name) + len(content or b""))
     return size
 
 
@@ -45,6 +47,9 @@ class SourceOutput(Protocol):
 
     def mark_cut(self, state: CaptureState) -> None:
         """Store the cut that a capture has reached without any further record, if it has."""
+
+    def record_bytes_max(self, topic: str) -> float:
+        """Return the size of the largest record that a topic takes; infinite if it is missing or does not say."""
 
     def declare_tables(self, tables: Mapping[str, TableHeader]) -> None:
         """Create the topics of tables, and store their columns, as far as the cluster allows."""

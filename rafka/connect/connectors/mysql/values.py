@@ -13,6 +13,7 @@ import struct
 from collections.abc import Callable, Mapping, Sequence
 from functools import partial
 from ipaddress import IPv4Address, IPv6Address
+from operator import methodcaller
 from typing import Any, NamedTuple, TypeAlias
 from uuid import UUID
 
@@ -20,6 +21,7 @@ import attrs
 
 from rafka.connect.connectors.mysql.settings import MysqlSourceSettings
 from rafka.connect.connectors.sql.changes import TableRow
+from rafka.connect.connectors.sql.row_loops import named_cells
 from rafka.formats.column_traits import Parameter, Trait, labels_trait
 from rafka.formats.datatypes import DataType, ExactDecimal, NativeType, TypeKind
 from rafka.formats.strict_json import JsonText, load_json
@@ -131,7 +133,7 @@ class CharacterSets:
     def decoder(self, charset: str) -> Callable[[bytes], str]:
         if codec := UNICODE.get("utf8" if charset == "binary" else charset):
             errors = "surrogateescape" if codec == "utf-8" else "surrogatepass"
-            return lambda data: data.decode(codec, errors)  # such a text is rejected later, with its record
+            return methodcaller("decode", codec, errors)  # such a text is rejected later, with its record
         if self.widths[charset] > 1:
             return lambda data: data.decode() if data.isascii() else self._convert(charset, data)
         if charset not in self._tables:
@@ -208,25 +210,19 @@ class RowFinisher:
         is_in_utc: bool,
     ) -> None:
         zone = {Parameter.ZONE.of("UTC")} if is_in_utc else set()
-        self._names = [column.name for column in columns]
-        self._hidden = [name for name in self._names if name.startswith(("!hidden!", "DB_ROW_HASH_"))]
-        self.columns = [column for column in columns if column.name not in self._hidden]
+        hidden = {column.name for column in columns if column.name.startswith(("!hidden!", "DB_ROW_HASH_"))}
+        self.columns = [column for column in columns if column.name not in hidden]
         self.types = {
             column.name: attrs.evolve(
                 data_type(column), traits=traits[column.name] | zone | _enum_order(column)
             )
             for column in self.columns
         }
-        self._steps = [
-            (column.name, step) for column in self.columns if (step := _finish(column, charsets, settings))
-        ]
-
-    def row(self, raw: Sequence[Any]) -> TableRow:
-        row = dict(zip(self._names, raw, strict=True))
-        for name, step in self._steps:
-            content = row[name]
-            if content is not None:
-                row[name] = step(content)
-        for name in self._hidden:
-            del row[name]
-        return row
+        self.row: Callable[[Sequence[Any]], TableRow] = partial(
+            named_cells,
+            [
+                (index, column.name, _finish(column, charsets, settings))
+                for index, column in enumerate(columns)
+                if column.name not in hidden
+            ],
+        )

@@ -34,7 +34,7 @@ from rafka.connect.connectors.postgres.scans import PostgresChunk
 from rafka.connect.connectors.postgres.server import keyless_log_error
 from rafka.connect.connectors.postgres.settings import PostgresSourceSettings
 from rafka.connect.connectors.postgres.snapshots import WATERMARK, TableSnapshots
-from rafka.connect.connectors.sql.changes import ChangeOp, TableRow, times_of
+from rafka.connect.connectors.sql.changes import ChangeOp, TableRow
 from rafka.connect.connectors.sql.chunks import BATCH_BYTES, CELL_BYTES, FULL_SHARE
 from rafka.connect.connectors.sql.snapshots import GoneRows, delete_all_rows
 from rafka.connect.errors import RejectedRecord
@@ -113,6 +113,14 @@ class WalDecoder:
         self._remaining_bytes = BATCH_BYTES
         while waiting and self._remaining_bytes > 0:
             match message := waiting[0]:
+                case WalChange() | WalTruncate() | WalNote():
+                    assert self._transaction is not None
+                    message_position = (self._transaction.commit_lsn, self._changes_in_transaction + 1)
+                    if self.partial is None or message_position > self.partial:
+                        if not self._take_new(message, batch):
+                            break
+                        self.partial = message_position
+                    self._changes_in_transaction += 1
                 case WalBegin():
                     self._transaction = message
                     self._changes_in_transaction = 0
@@ -122,14 +130,6 @@ class WalDecoder:
                     self.partial = self._transaction = None
                     if is_continuation or self._remaining_bytes < (1 - FULL_SHARE) * BATCH_BYTES:
                         self._remaining_bytes = 0
-                case WalChange() | WalTruncate() | WalNote():
-                    assert self._transaction is not None
-                    message_position = (self._transaction.commit_lsn, self._changes_in_transaction + 1)
-                    if self.partial is None or message_position > self.partial:
-                        if not self._take_new(message, batch):
-                            break
-                        self.partial = message_position
-                    self._changes_in_transaction += 1
                 case WalRelation():
                     self._relations[message.oid] = message
                     self._layouts.pop(message.oid, None)
@@ -145,7 +145,7 @@ class WalDecoder:
         """Return False if the message has to wait for the next batch."""
         if isinstance(message, WalChange):
             layout = self._layout(message.oid) if message.op in self._ops else None
-            if layout and message.new and layout.learn_labels(message.new):
+            if layout and layout.labels and message.new and layout.learn_labels(message.new):
                 del self._layouts[message.oid]  # so that the record's header has the enum's new order
                 if layout := self._layout(message.oid):
                     layout.learn_labels(message.new)  # the label may have been renamed since
@@ -322,6 +322,7 @@ class WalDecoder:
             snapshot = "incremental"
         else:
             snapshot = "true"
+        time_ns = 1000 * begun.time_us if begun else time.time_ns()
         return {
             "connector": "postgresql",
             "name": self._context.pipeline,
@@ -330,7 +331,9 @@ class WalDecoder:
             "sequence": f'[{last_commit},"{lsn}"]',
             "schema": schema,
             "table": table,
-            **times_of(1000 * begun.time_us if begun else time.time_ns()),
+            "ts_ms": time_ns // 1_000_000,
+            "ts_us": time_ns // 1000,
+            "ts_ns": time_ns,
             "txId": begun.xid if begun else None,
             "lsn": lsn,
         }

@@ -5,7 +5,9 @@ Source: PostgreSQL's manual, "Logical Replication Message Formats".
 
 from enum import Enum
 from struct import Struct, unpack_from
-from typing import Literal, NamedTuple, TypeAlias
+from typing import Any, Literal, NamedTuple, TypeAlias
+
+from rafka.speedups import hot
 
 EPOCH_US = 946_684_800_000_000
 """PostgreSQL counts microseconds from the year 2000."""
@@ -89,19 +91,22 @@ class WalKeepalive(NamedTuple):
 
 
 WalMessage: TypeAlias = WalBegin | WalCommit | WalRelation | WalChange | WalTruncate | WalNote | WalKeepalive
-OPS: dict[int, Literal["c", "u", "d"]] = {ord("I"): "c", ord("U"): "u", ord("D"): "d"}
+OPS: dict[int, str] = {ord("I"): "c", ord("U"): "u", ord("D"): "d"}
 # The first byte of a message.
 KEEPALIVE = ord("k")
 BEGIN = ord("B")
 COMMIT = ord("C")
+NEW_ROW = ord("N")
 # The first byte of a value in a row.
 AS_TEXT = ord("t")
 AS_UNCHANGED = ord("u")
-_begin = Struct("!xQqI").unpack_from
-_commit = Struct("!10xQ").unpack_from
-_change_head = Struct("!xQ17xI").unpack_from
-"""Reads the LSN from the streaming header, and the table's oid after the message's type byte."""
-_length = Struct("!xI").unpack_from
+BEGIN_FIELDS = Struct("!xQqI")
+COMMIT_FIELDS = Struct("!10xQ")
+CHANGE_HEAD = Struct("!xQ17xI")
+"""The LSN in the streaming header, and the table's oid after the message's type byte."""
+UNCHANGED = Toasted.UNCHANGED
+NEW_TUPLE: Any = tuple.__new__
+"""Makes a named tuple of all its fields, without the cost of its constructor."""
 
 
 def _string(data: bytes, position: int) -> tuple[bytes, int]:
@@ -109,19 +114,22 @@ def _string(data: bytes, position: int) -> tuple[bytes, int]:
     return data[position:end], end + 1
 
 
-def _tuple(data: bytes, position: int) -> tuple[WalTuple, int]:
+@hot
+def _tuple(data: bytes, position: int) -> tuple[list[Any], int]:
     count = data[position] << 8 | data[position + 1]
     position = position + 2
-    values: WalTuple = []
+    values: list[Any] = []
     for _ in range(count):
         kind = data[position]
         if kind == AS_TEXT:
             start = position + 5
-            position = start + _length(data, position)[0]
+            position = start + (
+                data[start - 4] << 24 | data[start - 3] << 16 | data[start - 2] << 8 | data[start - 1]
+            )
             values.append(data[start:position].decode())
         else:
             position += 1
-            values.append(Toasted.UNCHANGED if kind == AS_UNCHANGED else None)
+            values.append(UNCHANGED if kind == AS_UNCHANGED else None)
     return values, position
 
 
@@ -140,30 +148,36 @@ def _relation(data: bytes) -> WalRelation:
     return WalRelation(int.from_bytes(data[1:5]), schema.decode(), name.decode(), identity.decode(), columns)
 
 
-def _change(op: Literal["c", "u", "d"], data: bytes) -> WalChange:
-    lsn, oid = _change_head(data)
+@hot
+def _change(op: str, data: bytes) -> Any:
+    lsn, oid = CHANGE_HEAD.unpack_from(data, 0)
     position = HEADER + 5  # after the type byte and the oid
-    old = new = None
-    if data[position] in b"KO":  # the old row's key, or the whole old row
+    old: Any = None
+    new: Any = None
+    if data[position] != NEW_ROW:  # the old row's key, or the whole old row
         old, position = _tuple(data, position + 1)
     if op != "d":
-        new, _ = _tuple(data, position + 1)
-    return WalChange(op, oid, old, new, lsn)
+        new, position = _tuple(data, position + 1)
+    return NEW_TUPLE(WalChange, (op, oid, old, new, lsn))
 
 
-def parse_message(data: bytes) -> WalMessage | None:
-    """Return a message of the replication stream; None for one that says nothing about rows."""
+@hot
+def parse_message(data: bytes) -> Any:
+    """Return a WalMessage of the replication stream; None for one that says nothing about rows."""
     if data[0] == KEEPALIVE:
-        return WalKeepalive(*unpack_from("!Q8x?", data, 1))
+        return WalKeepalive._make(unpack_from("!Q8x?", data, 1))
     letter = data[HEADER]
     if letter in OPS:
         return _change(OPS[letter], data)
     if letter == BEGIN:
-        lsn, time_us, xid = _begin(data, HEADER)
-        return WalBegin(lsn, EPOCH_US + time_us, xid)
+        lsn, time_us, xid = BEGIN_FIELDS.unpack_from(data, HEADER)
+        return NEW_TUPLE(WalBegin, (lsn, EPOCH_US + time_us, xid))
     if letter == COMMIT:
-        return WalCommit(*_commit(data, HEADER))
-    data = data[HEADER:]
+        return NEW_TUPLE(WalCommit, COMMIT_FIELDS.unpack_from(data, HEADER))
+    return _rare_message(data[HEADER:])
+
+
+def _rare_message(data: bytes) -> WalMessage | None:
     match data[:1]:
         case b"R":
             return _relation(data)

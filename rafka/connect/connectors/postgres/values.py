@@ -12,6 +12,7 @@ import attrs
 import psycopg
 
 from rafka.connect.connectors.sql.changes import TableRow
+from rafka.connect.connectors.sql.row_loops import float_of_text, moment_of_text, named_cells
 from rafka.formats.datatypes import DataType, ExactDecimal, NativeType
 from rafka.formats.strict_json import JsonText, without_space
 
@@ -45,28 +46,31 @@ def _number(text: str) -> ExactDecimal | str:
     return ExactDecimal(text) if text[-1].isdigit() else text
 
 
-def _float(text: str) -> float | str:
-    return float(text) if text[-1].isdigit() else text
-
-
-def _moment(text: str) -> str:
-    """Convert a timestamp to ISO 8601. One that ends in "BC" is left as it is."""
-    return text if text[-1] == "C" else text.replace(" ", "T").replace("+00", "Z")
+def _jsonb(text: str) -> JsonText:
+    """Remove the white space of a jsonb, whose text has just one space after each colon and comma."""
+    if "\\" in text:
+        return JsonText(without_space(text).encode())
+    parts = text.split('"')  # without escapes, every second part is a string
+    parts[::2] = '"'.join(parts[::2]).replace(" ", "").split('"')
+    return JsonText('"'.join(parts).encode())
 
 
 def _array(element: ValueReader, text: str) -> Any:
     """Parse an array literal into nested lists. One with explicit bounds, such as [0:1]={a,b}, stays text."""
     if text[0] == "[":
         return text
+    inner = text[1:-1]
+    if inner and '"' not in inner and "{" not in inner:
+        return [None if part == "NULL" else element(part) for part in inner.split(",")]
     stack: list[list[Any]] = [[]]
     for part in ARRAY_PART.findall(text):
         if part == "{":
             stack.append([])
         elif part == "}":
-            inner = stack.pop()
-            stack[-1].append(inner)
+            finished = stack.pop()
+            stack[-1].append(finished)
         elif part[0] == '"':
-            stack[-1].append(element(ESCAPE.sub(r"\1", part[1:-1])))
+            stack[-1].append(element(ESCAPE.sub(r"\1", part[1:-1]) if "\\" in part else part[1:-1]))
         else:
             stack[-1].append(None if part == "NULL" else element(part))
     return stack[0][0]
@@ -80,17 +84,17 @@ BY_OID = {
     23: ColumnReader(DataType("int32"), int),
     26: ColumnReader(DataType("int64"), int),  # oid
     114: ColumnReader(DataType("json"), lambda text: JsonText(text.encode())),
-    700: ColumnReader(DataType("float32"), _float),
-    701: ColumnReader(DataType("float64"), _float),
+    700: ColumnReader(DataType("float32"), float_of_text),
+    701: ColumnReader(DataType("float64"), float_of_text),
     1082: ColumnReader(DataType("date")),
     1083: ColumnReader(DataType("time", precision=6)),
-    1114: ColumnReader(DataType("timestamp", precision=6), _moment),
-    1184: ColumnReader(DataType("timestamp", precision=6, has_zone=True), _moment),
+    1114: ColumnReader(DataType("timestamp", precision=6), moment_of_text),
+    1184: ColumnReader(DataType("timestamp", precision=6, has_zone=True), moment_of_text),
     INTERVAL: ColumnReader(DataType("duration", precision=6)),
     1266: ColumnReader(DataType("time", precision=6, has_zone=True)),
     NUMERIC: ColumnReader(DataType("decimal")),
     2950: ColumnReader(DataType("uuid")),
-    3802: ColumnReader(DataType("json"), lambda text: JsonText(without_space(text).encode())),  # jsonb
+    3802: ColumnReader(DataType("json"), _jsonb),
 }
 AS_TEXT = ColumnReader(DataType("string"))
 
@@ -150,17 +154,9 @@ class RowReader:
 
     def __init__(self, columns: Mapping[str, ColumnReader], hidden: Sequence[str] = ()) -> None:
         self.names = tuple(columns)
-        self._hidden = hidden
         self.columns = {name: column for name, column in columns.items() if name not in hidden}
         self.types = {name: column.type for name, column in self.columns.items()}
-        self._readers = [(name, column.read) for name, column in self.columns.items() if column.read]
-
-    def row(self, texts: Sequence[Any]) -> TableRow:
-        row = dict(zip(self.names, texts, strict=True))
-        for name, read in self._readers:
-            text = row[name]
-            if text is not None:
-                row[name] = read(text)
-        for name in self._hidden:
-            del row[name]
-        return row
+        self.row: Callable[[Sequence[Any]], TableRow] = partial(
+            named_cells,
+            [(index, name, columns[name].read) for index, name in enumerate(columns) if name not in hidden],
+        )

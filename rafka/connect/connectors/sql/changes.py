@@ -13,9 +13,10 @@ from zlib import crc32
 
 import attrs
 
+from rafka.connect.connectors.sql.row_loops import picked
 from rafka.connect.errors import FatalError, RejectedRecord
 from rafka.connect.pipeline.fields import text_of_field
-from rafka.connect.records import ConnectRecord, SourceBatch, to_bytes
+from rafka.connect.records import ConnectRecord, SourceBatch, row_record, to_bytes
 from rafka.formats.datatypes import DataType, struct_type
 
 ChangeFormat = Literal["rows", "debezium", "outbox"]
@@ -66,7 +67,7 @@ class ChangeRecords(ABC):
     """The key's columns; empty for a table without a key."""
 
     def key_of(self, row: TableRow) -> TableRow | None:
-        return {name: row[name] for name in self.key} or None
+        return picked(row, tuple(self.key))
 
     @abstractmethod
     def add_snapshot(self, rows: Iterable[TableRow], source: Mapping[str, Any], batch: SourceBatch) -> None:
@@ -106,7 +107,7 @@ class TableRecords(ChangeRecords):
     ) -> None:
         self._table = table
         self._topic = topic_of_table(table)
-        self.key = key
+        self.key = self._key_names = tuple(key)
         self._form = form
         required = {name: attrs.evolve(columns[name], is_optional=False) for name in key}
         self._key_type = (
@@ -148,9 +149,13 @@ class TableRecords(ChangeRecords):
             return [self._record(after, row, is_new=op == "c")]
         if self._form == "outbox":
             return [self._event(row)] if op == "c" else []
-        envelope = {"before": before, "after": after, "source": source, "op": op, **times_of(time.time_ns())}
-        tombstone = [self._record(None, row)] if op == "d" and self.key else []
-        return [self._record(envelope, row, is_new=op == "c"), *tombstone]
+        now_ns = time.time_ns()
+        envelope = {
+            "before": before, "after": after, "source": source, "op": op,
+            "ts_ms": now_ns // 1_000_000, "ts_us": now_ns // 1000, "ts_ns": now_ns,
+        }  # fmt: skip
+        record = self._record(envelope, row, is_new=op == "c")
+        return [record, self._record(None, row)] if op == "d" and self.key else [record]
 
     def blank_rows(self) -> list[ConnectRecord]:
         # A table without a key may get one before its first row, and then needs a compacted topic.
@@ -158,14 +163,8 @@ class TableRecords(ChangeRecords):
         return [self._record(row, row)] if self._form == "rows" and self.key else []
 
     def _record(self, value: object, row: TableRow, *, is_new: bool = False) -> ConnectRecord:
-        return ConnectRecord(
-            value,
-            self.key_of(row),
-            self._topic,
-            value_schema=self._value_type,
-            key_schema=self._key_type,
-            is_new=is_new,
-        )
+        key = picked(row, self._key_names)
+        return row_record(value, key, self._topic, self._value_type, self._key_type, is_new)
 
     def _event(self, row: TableRow) -> ConnectRecord:
         """Route as Debezium's outbox event router does by default."""

@@ -129,6 +129,9 @@ class KafkaOutput:
         if self._cuts and self._cuts.is_outdated(state):
             self.commit([], {}, state)
 
+    def record_bytes_max(self, topic: str) -> float:
+        return self._writer.record_bytes_max(topic)
+
     def declare_tables(self, tables: Mapping[str, TableHeader]) -> None:
         writer = self._writer
         if topics := list(filter(writer.create_table_topic, tables)):

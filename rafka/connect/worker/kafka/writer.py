@@ -11,7 +11,7 @@ from typing import NamedTuple
 
 from rafka.client.continuity.compaction import expiry_text, look_up_cleanup
 from rafka.client.dead_letters.topics import ensure_lasting_topic
-from rafka.client.errors import BrokerError, ClientError, NotAuthorized
+from rafka.client.errors import BrokerError, ClientError, NotAuthorized, NotThere
 from rafka.client.offsets import LATEST, TopicPartition
 from rafka.client.producer.batches import BatchDelivery
 from rafka.client.protections import look_up_protections, plain_outputs
@@ -21,6 +21,7 @@ from rafka.connect.records import EncodedRecord
 from rafka.connect.worker.ports import size_of
 from rafka.connect.worker.retention import time_bounds
 from rafka.connect.worker.task import LETTER_BYTES_MAX, ConnectTask
+from rafka.core.errors import ErrorCode
 
 TOPICS_MAX = 1000
 """A route by a field with endless values would otherwise fill the cluster with topics."""
@@ -35,6 +36,8 @@ CHUNK_RECORDS, CHUNK_BYTES = 5000, 4 << 20
 """What is handed to the producer at once."""
 BUFFER_BYTES = 16 << 20
 DELIVERY_TIMEOUT_MS = 45_000
+LIMIT_KEPT_S = 5.0
+REFUSED_SETTING = (ErrorCode.POLICY_VIOLATION, ErrorCode.INVALID_CONFIG)
 
 
 class TopicLimits(NamedTuple):
@@ -70,6 +73,8 @@ class TaskWriter:
         """Those of them that hold a table, and so refuse a record without a key."""
         self._table_topics: set[str] = set()
         """The topics that `create_table_topic` has found or created."""
+        self._record_limits: dict[str, tuple[float, float]] = {}
+        """The largest record that each topic takes, and until when that is trusted."""
         self.has_positions = False
         """Whether the pipeline has run before. The owner of the writer sets it."""
         self.admin = stack.enter_context(cluster.admin())
@@ -98,9 +103,30 @@ class TaskWriter:
         if self._task.is_linked and self._task.writes and self._message_bytes > DEFAULT_MESSAGE_BYTES:
             topic = self._task.writes.topic
             configs = {MESSAGE_BYTES: str(self._message_bytes)}
-            ensure_topic(self.admin, topic, 1, configs | self._task.topic_configs(has_keys=False))
-            if int(self.admin.describe_configs(topic)[MESSAGE_BYTES].value or 0) < self._message_bytes:
-                self.admin.alter_configs(topic, configs)
+            self._ensure_output(topic, 1, configs | self._task.topic_configs(has_keys=False))
+            with suppress(BrokerError):  # a record that is too large then names the setting
+                if int(self.admin.describe_configs(topic)[MESSAGE_BYTES].value or 0) < self._message_bytes:
+                    self.admin.alter_configs(topic, configs)
+
+    def _ensure_output(
+        self, topic: str, partitions: int, configs: dict[str, str], origins: Sequence[str] = ()
+    ) -> None:
+        """Create an output topic, with the cluster's own limit on records if the cluster refuses a higher one."""
+        try:
+            ensure_topic(self.admin, topic, partitions, configs, origins)
+        except BrokerError as error:
+            if error.code not in REFUSED_SETTING or configs.pop(MESSAGE_BYTES, None) is None:
+                raise
+            ensure_topic(self.admin, topic, partitions, configs, origins)
+
+    def record_bytes_max(self, topic: str) -> float:
+        """Implements `SourceOutput.record_bytes_max`."""
+        limit, expiry = self._record_limits.get(topic, (inf, 0.0))
+        if time.monotonic() >= expiry:
+            with suppress(NotAuthorized, NotThere):
+                limit = float(self.admin.describe_configs(topic)[MESSAGE_BYTES].value or inf) - HEAD_BYTES
+            self._record_limits[topic] = limit, time.monotonic() + LIMIT_KEPT_S
+        return limit
 
     def create_topics(self, records: Sequence[EncodedRecord]) -> None:
         """Create those of the records' topics that are missing. Raises FatalError if one does not suit its records."""
@@ -145,7 +171,7 @@ class TaskWriter:
             self.admin.perform(lambda cluster: create(cluster.topology), f"creating topic {topic}")
         else:
             configs |= task.topic_configs(has_keys=has_keys or bool(task.writes.compact))
-            ensure_topic(self.admin, topic, task.writes.partitions or -1, configs, origins)
+            self._ensure_output(topic, task.writes.partitions or -1, configs, origins)
             if task.keeps_rows and not task.is_linked:
                 self._check_cleanup(topic)
         if origins:

@@ -1,0 +1,66 @@
+"""Writes JSON with msgspec, with the same bytes as `strict_json.json_line`.
+
+msgspec is several times faster, but spells some values differently: very large and very small floats, times, and all
+classes of our own. Those are replaced by their finished text first.
+"""
+
+from typing import Any
+
+from msgspec import Raw
+from msgspec.json import Encoder
+
+from rafka.formats.datatypes import plain_json
+from rafka.formats.strict_json import json_line
+from rafka.speedups import hot
+
+ENCODE = Encoder().encode
+
+
+def _written(value: Any) -> Any:
+    return Raw(json_line(value, plain_json).encode())
+
+
+def _nested(value: Any) -> Any:
+    """Compiled code has no limit on its depth, so it recurses through this function."""
+    return _prepared(value)
+
+
+@hot
+def _is_plain(cell: Any) -> bool:
+    kind = type(cell)
+    if kind is str or kind is int or cell is None or kind is bool or kind is bytes:
+        return True
+    return kind is float and 0.0001 <= abs(cell) < 1e16  # these need no exponent
+
+
+@hot
+def _prepared(value: Any) -> Any:
+    """Return a value that msgspec spells rightly. A container is copied only if something in it is replaced."""
+    result: Any = value
+    if type(value) is dict:
+        fields: dict[Any, Any] = value
+        for name, cell in fields.items():
+            if type(name) is not str:
+                return _written(value)
+            if not _is_plain(cell):
+                replacement = _nested(cell)
+                if replacement is not cell:
+                    result = fields.copy() if result is value else result
+                    result[name] = replacement
+    elif type(value) is list:
+        items: list[Any] = value
+        for index in range(len(items)):
+            if not _is_plain(items[index]):
+                replacement = _nested(items[index])
+                if replacement is not items[index]:
+                    result = items.copy() if result is value else result
+                    result[index] = replacement
+    elif not _is_plain(value):
+        result = _written(value)
+    return result
+
+
+@hot
+def json_lines(values: list[Any]) -> list[bytes]:
+    """Return each value as JSON in UTF-8. Raises TypeError, ValueError and RecursionError."""
+    return [ENCODE(_prepared(value)) for value in values]
