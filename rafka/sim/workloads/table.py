@@ -59,6 +59,7 @@ TABLE: dict[str, tuple[str, str]] = {
         "rafka.sim.overload.workload",
         "more requests than a broker can take, whose work takes time",
     ),
+    "store-limits": ("rafka.sim.tiering.limits", "tiered topics on small disks, and a store that throttles"),
 }
 """The module and a line of help, by the name of the workload's profile."""
 

@@ -21,9 +21,11 @@ from rafka.core.log.log import Log
 from rafka.core.log.state import NEVER, LogState
 from rafka.core.log.tiered import policy
 from rafka.core.machine import bind
+from rafka.core.node.share.batch_cache import BatchCache
 from rafka.core.node.tiering.archiver import Archiver
 from rafka.core.node.tiering.chunks import ChunkCache
 from rafka.core.node.tiering.collector import Collector
+from rafka.core.node.tiering.eviction import Eviction
 from rafka.core.node.tiering.reader import RemoteReader
 from rafka.core.node.tiering.tails import TailWait
 from rafka.core.script import Script
@@ -210,3 +212,38 @@ def _expects_a_segment(plant: Plant) -> None:
         return original(log, extents, end)
 
     plant.patch(policy, "bytes_from", bytes_from)
+
+
+@bug(
+    "TS15", "here", "local copies of stored records stay on a disk that fills", "SL1", profile="store-limits"
+)
+def _keeps_local_copies(plant: Plant) -> None:
+    def make_room(*_: Any) -> bool:
+        plant.hit()
+        return False
+
+    plant.patch(Eviction, "make_room", make_room)
+
+
+@bug(
+    "TS16",
+    "here",
+    "a follower that is short of space does not tell its leader",
+    "SL1",
+    profile="store-limits",
+    nodes=3,
+    factor=3,
+)
+def _keeps_quiet_as_a_follower(plant: Plant) -> None:
+    plant.patch(Eviction, "_ask_leader", lambda *_: plant.hit())
+
+
+@bug(
+    "TS17", "here", "a share group repeats a failed read of the store at once", "SL2", profile="store-limits"
+)
+def _floods_the_store(plant: Plant) -> None:
+    def failed(_original: Any, cache: BatchCache, _offsets: range, code: ErrorCode, _now: Any) -> None:
+        plant.hit()
+        cache.error = cache.partition.read_refusal(code)
+
+    plant.patch(BatchCache, "_failed", failed)

@@ -117,7 +117,8 @@ def test_workloads_with_listeners_of_their_own_go_together():
 def test_any_round_of_seeds_has_every_workload_on_one_node_and_on_three(row):
     job = Job("all")
     turns = Counter((one.profile, one.nodes) for one in map(job.of_seed, range(7, 7 + len(job.turns()))))
-    names = [name for name in TABLE if name not in ("mirrors", "backup", "mixed", "hanging-disk", "overload")]
+    left_out = ("mirrors", "backup", "mixed", "hanging-disk", "overload", "store-limits")
+    names = [name for name in TABLE if name not in left_out]
     clusters = {(name, 3): 1 for name in (*names, "operator", "outage")}
     assert turns == {(name, 1): 3 for name in names} | clusters
     assert [(one.profile, one.nodes) for one in Job("all", nodes=1).turns()] == [(name, 1) for name in names]
