@@ -2,7 +2,6 @@
 
 import json
 from collections.abc import Iterable
-from operator import attrgetter
 from typing import Any
 
 from rafka.client.continuity.notes import OffsetNotes
@@ -31,12 +30,12 @@ class PositionRecords:
         """The cuts that `decode` has found, from the oldest to the newest."""
 
     def decode(self, records: Iterable[RecordOrigin]) -> SourcePositions:
-        """Return the positions, given the last record of each key. Raises FatalError."""
+        """Return the positions, given the last record of each key in their order. Raises FatalError."""
         positions = {}
         self.output_notes = []
         self.cuts = []
         try:
-            for record in sorted(records, key=attrgetter("offset")):
+            for record in records:
                 if record.key and record.value:
                     positions[json.loads(record.key)[1]["stream"]] = full_position(record)
                 elif notes := OffsetNotes.decode(dict(record.headers).get(OUTPUT_HEADER) or b""):

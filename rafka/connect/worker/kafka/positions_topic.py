@@ -4,6 +4,8 @@ A source's positions are stored as Kafka Connect does for an exactly-once source
 topic of the connector's own, written by the transactional producer that writes the records.
 """
 
+from operator import attrgetter
+
 from rafka.client.blocking import Admin
 from rafka.client.offsets import LATEST
 from rafka.connect.cluster import ConnectCluster
@@ -38,4 +40,4 @@ def read_positions(
             if records := consumer.poll(0.05):
                 last_by_key.update((record.key, record) for record in records)
                 leader_epoch = consumer.leader_epoch_before(partition, records[-1].offset + 1)
-    return position_records.decode(last_by_key.values()), leader_epoch
+    return position_records.decode(sorted(last_by_key.values(), key=attrgetter("offset"))), leader_epoch
