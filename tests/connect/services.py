@@ -105,6 +105,10 @@ class Service:
         with root_privileges():
             shutil.rmtree(self.folder, ignore_errors=True)
 
+    @property
+    def pid(self):
+        return self._process.pid
+
     def _spawn(self, command, **options):
         words = list(map(str, command))
         with root_privileges() if self._user else nullcontext():  # the change of user drops them again

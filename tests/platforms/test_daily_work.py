@@ -11,6 +11,7 @@ import pytest
 
 import rafka.testing
 from rafka.hosting.ports import steady_port
+from rafka.jobs import JobFailed, Jobs
 from tests.cli.process import rafka as rafka_on_linux
 from tests.platforms.systems import HERE, PATIENCE_S
 
@@ -336,3 +337,34 @@ visit(rafka, click.Context(rafka))
     write(system, "program.py", program)
     system.run(*system.python, "program.py")
     assert json.loads(system.run(*system.rafka, "doctor", "--json").stdout)
+
+
+TASKS = """
+import os, time
+from rafka.jobs import Jobs
+
+jobs = Jobs("shop")
+
+@jobs.task(retries=0, timeout="5s")
+def work(how: str) -> str:
+    if how == "crash":
+        os._exit(7)
+    if how == "hang":
+        sum(range(10**15))
+    return how
+"""
+
+
+def test_a_worker_replaces_its_job_processes_until_ctrl_c(system, broker):
+    write(system, "tasks.py", TASKS)
+    with (
+        Jobs("shop", broker.bootstrap) as jobs,
+        system.terminal(*command(system, broker, "worker", "tasks:jobs", "--processes", "1")) as run,
+    ):
+        work = jobs.task(name="work")(lambda how: how)
+        run.expect("running the jobs")
+        for how, error in {"crash": "exited with the code 7", "hang": "over 5 s"}.items():
+            with pytest.raises(JobFailed, match=error):
+                work.enqueue(how).result(PATIENCE_S)
+        assert work.enqueue(TEXT).result(PATIENCE_S) == TEXT
+        assert run.ctrl_c() == 0, run.output

@@ -52,7 +52,7 @@ def install_wheels(packages):
         PYTHON_VERSION,
     ]
     command += ["--only-binary", ":all:", "--link-mode", "copy", "--constraints", "requirements.lock"]
-    command += ["-r", "pyproject.toml", "--extra", "web", "--extra", "sql", *LIBRARIES]
+    command += ["-r", "pyproject.toml", "--extra", "web", "--extra", "sql", "--extra", "jobs", *LIBRARIES]
     subprocess.run(command, cwd=ROOT, env={"UV_DEFAULT_INDEX": index_url()} | os.environ, check=True)
 
 
