@@ -35,9 +35,7 @@ def test_every_tool_refuses_and_the_printed_command_works(shop, reason):
     with served(rest_app(ClusterAccess(shop.broker.bootstrap))) as http:
         refusals.append(http.patch("/v3/clusters/-/topics/stock", json={"partitions_count": 4}).text)
     with console_of(shop.broker) as console:
-        refusals.append(
-            console.go("/topics/stock/partitions").press("Continue", count="4", confirmed="1").text
-        )
+        refusals.append(console.go("/topics/stock/partitions").press("Continue", count="4").text)
     assert [f"stock is {reason}" in refusal for refusal in refusals] == [True] * 5
     assert ("`rafka rebuild words --application FILE`" in refusals[0]) == ("written" in reason)
     assert partition_count(shop) == 1

@@ -82,7 +82,8 @@ def add_in_console(console, user, operation, kind, name, pattern):
         "pattern": pattern,
         "permission": "ALLOW",
     }
-    return console.go("/acls").press("Continue", principal=user, confirmed="1", **fields)
+    page = console.go("/acls").press("Continue", principal=user, **fields)
+    return page.press("Add ACL") if "Add ACL" in page.forms else page
 
 
 @pytest.mark.parametrize(
@@ -116,9 +117,7 @@ def test_a_super_user_is_denied_nothing(admin, console, http, run, apply):
     resource = {"resource_type": "TOPIC", "resource_name": "pay", "pattern_type": "LITERAL"}
     answers = [
         run("acl", "add", "--for", "admin", "read", "pay", "--deny").stderr,
-        console.go("/acls")
-        .press("Continue", resource="TOPIC", name="pay", pattern="LITERAL", confirmed="1", **rule)
-        .text,
+        console.go("/acls").press("Continue", resource="TOPIC", name="pay", pattern="LITERAL", **rule).text,
         http.post("/v3/clusters/-/acls", json=rule | resource).json()["message"],
         apply('[[acls]]\nuser = "admin"\noperations = ["read"]\nresources = ["pay"]\ndeny = true')[1],
     ]
@@ -147,7 +146,7 @@ def test_a_tenants_user_gets_no_acl_outside_its_tenant(admin, console, http, run
 def test_a_quota_that_can_match_nothing_is_refused(admin, console, run, apply, kind, name):
     before = admin.describe_client_quotas()
     assert run("quota", "set", f"--{kind}", name, "producer_byte_rate=1000").returncode == 2
-    fields = {kind: name, "key": "producer_byte_rate", "limit": "1000", "confirmed": "1"}
+    fields = {kind: name, "key": "producer_byte_rate", "limit": "1000"}
     assert "no effect" in console.go("/quotas").press("Continue", **fields).text
     code, output = apply(f'[[quotas]]\n{kind.replace("-", "_")} = "{name}"\nproducer_byte_rate = 1000')
     assert (code, "no effect" in output) == (1, True), output
@@ -162,7 +161,9 @@ def test_a_quota_applies_to_the_user_that_was_meant_or_is_refused(admin, console
             admin.alter_client_quotas({"user": name}, {"producer_byte_rate": None})
         return names
 
-    console.go("/quotas").press("Continue", user=typed, key="producer_byte_rate", limit="1000", confirmed="1")
+    console.go("/quotas").press("Continue", user=typed, key="producer_byte_rate", limit="1000").press(
+        "Set quota"
+    )
     assert users() == ["shop"]
     done = run("quota", "set", "--user", typed, "producer_byte_rate=1000")
     assert (done.returncode, users()) == ((2, []) if typed == "shop " else (0, ["shop"]))

@@ -1,5 +1,8 @@
 """Turns exceptions into the console's error pages, with an HTTP status and a message for the user."""
 
+from collections.abc import Awaitable
+from typing import TypeVar
+
 from starlette.responses import Response
 
 from rafka.client.errors import (
@@ -14,10 +17,11 @@ from rafka.client.errors import (
     is_retriable,
     meaning,
 )
-from rafka.core.errors import ErrorCode
+from rafka.core.errors import ErrorCode, RafkaError
 from rafka.formats.http_error import HttpError
 from rafka.web.console.page import PageError, PageRequest
 
+T = TypeVar("T")
 TITLES = {403: "Not allowed", 404: "Not found", 501: "Not supported", 503: "Not available"}
 MISSING = (ErrorCode.GROUP_ID_NOT_FOUND, ErrorCode.TRANSACTIONAL_ID_NOT_FOUND)
 
@@ -43,6 +47,19 @@ def explained(error: Exception) -> PageError:
             return PageError(f"This cluster lacks a request that the page needs: {error}", 501)
         case _:
             return PageError(str(error))
+
+
+async def part_of_page(fetching: Awaitable[T]) -> tuple[T | None, str]:
+    """Return the data for one part of a page, or None and the reason if its source is not available.
+
+    The macro `unavailable` shows that reason in the part's place, so that the rest of the page stays.
+    """
+    try:
+        return await fetching, ""
+    except RafkaError as error:
+        if (problem := explained(error)).status != 503:
+            raise
+        return None, str(problem)
 
 
 def error_page(page: PageRequest, error: Exception) -> Response:

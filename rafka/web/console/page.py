@@ -1,6 +1,7 @@
 """A request as a page's handler sees it: its parameters, its session, and the ways to answer."""
 
 import asyncio
+import hmac
 import re
 import secrets
 from base64 import b64encode
@@ -83,6 +84,8 @@ class ConsoleState:
     query_users: list[str | None] = attrs.Factory(list)
     """The user of each SQL query that is running."""
     views: OpenViews = attrs.Factory(OpenViews)
+    seal_key: bytes = attrs.Factory(secrets.token_bytes)
+    """Ties a confirmation to what its page showed."""
 
 
 @attrs.define(repr=False)
@@ -279,11 +282,7 @@ class PageRequest:
         remember(self.session.notices, key, notice, NOTICES_MAX)
         return RedirectResponse(f"{target}{'&' if '?' in target else '?'}done={key}", 303)
 
-    @property
-    def is_confirmed(self) -> bool:
-        return "confirmed" in self.form
-
-    def confirm(
+    def question(
         self,
         action: str,
         effect: str,
@@ -291,15 +290,38 @@ class PageRequest:
         *,
         table: Sequence[Sequence[object]] = (),
         plan: Mapping[str, object] | None = None,
-    ) -> Response:
-        """Ask the user to confirm a change. The answer posts the same form again, with the field `confirmed`.
+        basis: object = None,
+    ) -> Response | None:
+        """Return the page that asks the user to confirm a change, or None if exactly this change is confirmed.
 
-        `table` is a header row followed by data rows. `plan` holds further fields to post, so that the change is
-        exactly the one that was shown.
+        The answer posts the same form again, so a handler looks at the cluster and calls this both times. If it
+        would show anything else the second time, it asks again. `table` is a header row followed by data rows.
+
+        Where a figure may move meanwhile, as the number of records does, `basis` is what must stay the same
+        instead, and `plan` has further fields to post, which say how far the confirmed change reaches.
         """
-        fields = [(name, value) for name, value in self.form.multi_items() if name != "token"]
-        shown = {"action": action, "effect": effect, "back": back, "table": table}
-        return self.render("confirm.html", fields=[*fields, *(plan or {}).items()], **shown)
+        shown = repr((self.path, action, (effect, table) if basis is None else basis))
+        # The key keeps a basis with a secret from being guessed.
+        seal = hmac.new(self.state.seal_key, shown.encode(errors="replace"), "sha256").hexdigest()
+        if self.form.get("confirmed") == seal:
+            return None
+        own = {**(plan or {}), "confirmed": seal}
+        fields = [
+            (name, value)
+            for name, value in self.form.multi_items()
+            if isinstance(value, str) and name not in ("token", *own)
+        ]
+        is_outdated = "confirmed" in self.form
+        return self.render(
+            "confirm.html",
+            409 if is_outdated else 200,
+            fields=[*fields, *own.items()],
+            action=action,
+            effect=effect,
+            back=back,
+            table=table,
+            is_outdated=is_outdated,
+        )
 
 
 PageHandler = Callable[[PageRequest], Awaitable[Response]]

@@ -49,6 +49,12 @@ def visible(text: str) -> str:
     return INVISIBLE.sub(lambda match: f"\\u{ord(match[0]):04x}", text)
 
 
+def edged(text: str) -> str:
+    """Show the spaces at the ends of a text, which a table's cell would hide."""
+    start, end = len(text) - len(text.lstrip(" ")), len(text.rstrip(" "))
+    return "␣" * start + text[start:end] + "␣" * (len(text) - max(start, end))
+
+
 def json_tokens(text: str, *, is_indented: bool) -> Iterator[tuple[str, str]]:
     """Yield the style and text of each token. Numbers keep their digits, and the text may be cut off.
 
@@ -91,7 +97,7 @@ def _unescaped(string: str) -> str:
         return string
 
 
-def _setting_hint(text: str | None, name: str) -> str:
+def setting_hint(text: str | None, name: str) -> str:
     """Return a setting's milliseconds or bytes in larger units."""
     if text is None or not re.fullmatch(r"[0-9]{5,19}", text):
         return ""
@@ -132,5 +138,6 @@ TEMPLATES.filters.update(
     words=lambda name: re.findall(r"[^._/-]+[._/-]*|[._/-]+", name),
     counted=counted,
     visible=visible,
-    setting_hint=_setting_hint,
+    edged=edged,
+    setting_hint=setting_hint,
 )

@@ -37,6 +37,7 @@ USER_SESSIONS_MAX = 10
 SESSION_S = 8 * 3600
 RETRY_S = 10.0
 """The time until a session's login is checked again, if the last check got no answer."""
+TRANSACTION_MS = 300_000
 PRODUCER_BUFFER_BYTES = 16 << 20
 
 
@@ -86,6 +87,19 @@ class SessionGrant:
         return now + min(LOGIN_S, (self.expires_at - now) / 2 if self.renew else inf)
 
 
+@attrs.define(repr=False)
+class KeptFile:
+    """An uploaded file, which is kept from the question until its answer."""
+
+    name: str
+    data: bytes
+    id: str = attrs.Factory(secrets.token_hex)
+    kind: str = ""
+    """How it was read: one of `FILE_KINDS`."""
+    transactional_id: str | None = None
+    """The id under which it will be sent, if the user can have a transaction."""
+
+
 @attrs.define(eq=False, repr=False)
 class ConsoleSession:
     """One user's connections to the cluster, and what the console remembers between their requests."""
@@ -107,6 +121,8 @@ class ConsoleSession:
     """The CSRF token that each form must send back."""
     notices: dict[str, str] = attrs.Factory(dict)
     """The messages that report completed changes, by the id in the redirect's link."""
+    uploads: dict[str, KeptFile] = attrs.Factory(dict)
+    """The files that wait for the user's confirmation, by id."""
     rates: dict[tuple[str, str], RateHistory] = attrs.Factory(dict)
     """The measured write rates, by topic ("" for all) and time span."""
 
@@ -114,13 +130,16 @@ class ConsoleSession:
     def user(self) -> str | None:
         return None if self.grant.login is None else self.grant.login.user
 
-    def producer(self) -> Producer:
+    def producer(self, transactional_id: str | None = None) -> Producer:
         """Return a new producer. The topic's limit decides on the size of a record."""
         timeout_ms = self.admin.machine.settings.request_timeout_ms
         return Producer(
             self.grant.access.bootstrap,
             security=self.grant.access.security,
             client_id="rafka-console",
+            transactional_id=transactional_id,
+            transaction_timeout_ms=TRANSACTION_MS,
+            operation_timeout_ms=3 * timeout_ms,
             allow_auto_create_topics=False,
             request_timeout_ms=timeout_ms,
             topic_timeout_ms=timeout_ms,

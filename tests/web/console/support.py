@@ -81,6 +81,11 @@ class Page(HTMLParser):
         )
         return Page(self.client, response)
 
+    def upload(self, /, file=None, **fields):
+        """Send a file, and confirm it unless it is refused."""
+        page = self.press("Send file", file, **fields)
+        return page.press("Send records") if "Send records" in page.forms else page
+
     def submit(self, button, /, **fields):
         """Send a form that only asks."""
         action, filled = self.forms[button]

@@ -223,11 +223,12 @@ def test_a_new_topic_is_followed_live_and_gets_a_file(person, console, broker):
         "[type=file]", {"name": "a.csv", "mimeType": "text/csv", "buffer": b"a;b\r\n1;2\r\n"}
     )
     person.press("Send file")
+    person.press("Send records")
     person.sees("Sent 1 record")
     person.press("Produce", "link")
     person.field("Value").fill("two\nlines")
     person.press("Send record")
-    person.sees("Wrote offset 2")
+    person.sees("Wrote offset 3")  # after the marker of the upload's transaction
     assert broker.records("returns")[1:] == [(None, b'{"a":"1","b":"2"}'), (None, b"two\nlines")]
 
 

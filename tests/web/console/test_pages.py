@@ -45,7 +45,7 @@ def test_the_life_of_a_topic(broker, console):
     assert name.endswith(".")
     assert value.startswith("3600000 (60 min)")
     assert source.startswith("topic instead of")
-    assert settings.press("Change", value="soon").press("Change setting").status == 400
+    assert settings.press("Change", value="soon").status == 400
     assert settings.press("Change", value="7200000").press("Change setting").rows[0][1].startswith("7200000")
     assert "Reset" not in settings.press("Reset", reset="yes").press("Change setting").forms
 
@@ -305,6 +305,15 @@ def test_the_secrets_of_a_connector_are_hidden_and_survive_an_edit(broker):
     assert configs == {MARKUP: config | {"topics": "b"}}
 
 
+def test_the_page_of_connectors_stays_if_kafka_connect_is_gone(broker):
+    with served(connect_app({})) as connect:
+        url = str(connect.base_url)
+    with console_of(broker, connect_url=url) as console:
+        page = console.go("/connectors")
+    assert (page.status, "Kafka Connect cannot be shown now" in page.text) == (200, True)
+    assert "runs none" not in page.text
+
+
 def avro(*fields):
     return json.dumps(
         {"type": "record", "name": "Order", "fields": [{"name": "item", "type": "string"}, *fields]}
@@ -326,9 +335,9 @@ def test_schemas_are_registered_and_encode_and_decode_records(broker, topic, mon
         assert row[-2:] == ['Protobuf #1 {"id": "k"}', 'Avro #2 {"item": "pear"}']
 
         lines = b"".join(b'{"item": "f%d"}\n' % n for n in range(100, 250))
-        refused = form.press("Send file", file=("a.jsonl", lines + b'{"item": 1}'), by_schema="on")
+        refused = form.upload(file=("a.jsonl", lines + b'{"item": 1}'), by_schema="on")
         assert "Nothing was sent. Line 151: The data does not match" in refused.text
-        assert "Sent 150 records" in form.press("Send file", file=("a.jsonl", lines), by_schema="on").text
+        assert "Sent 150 records" in form.upload(file=("a.jsonl", lines), by_schema="on").text
         assert (None, b"\0\0\0\0\2\x08f249") in broker.records(topic)
         calls = Mock(wraps=to_process.run_sync)
         monkeypatch.setattr(to_process, "run_sync", calls)
@@ -481,6 +490,6 @@ def test_the_menu_groups_its_pages_under_headings(console):
 
 def test_a_file_with_records_that_retention_would_delete_is_not_sent(broker, console, topic):
     lines = b'{"value": "new"}\n{"value": "old", "timestamp": 1700000000000}\n'
-    page = console.go(f"/topics/{topic}/produce").press("Send file", kind="records", file=("x.jsonl", lines))
+    page = console.go(f"/topics/{topic}/produce").upload(kind="records", file=("x.jsonl", lines))
     assert f"Nothing was sent. Line 2: the retention of {topic}" in page.text
     assert broker.records(topic) == []

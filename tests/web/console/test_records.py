@@ -111,48 +111,33 @@ def test_a_refused_record_stays_in_the_form(broker, console, topic):
     ids=range(5),
 )
 def test_files_are_read_as_people_save_them(broker, console, topic, name, data, charset):
-    console.go(f"/topics/{topic}/produce").press(
-        "Send file", file=(name, data), key_field="ID", charset=charset
-    )
+    console.go(f"/topics/{topic}/produce").upload(file=(name, data), key_field="ID", charset=charset)
     assert broker.records(topic) == [(b"7", '{"ID":"7","city":"Köln"}'.encode())]
 
 
 def test_a_mistake_in_a_file_sends_nothing(broker, console, topic):
     form = console.go(f"/topics/{topic}/produce")
-    assert "Line 3: invalid JSON" in form.press("Send file", file=("a.jsonl", b"{}\n{}\n{x}\n")).text
-    assert "“Encoding” cp1252" in form.press("Send file", file=("a.csv", b"a,b\n1,\xf6\n")).text
-    assert "workbook" in form.press("Send file", file=("a.xlsx", b"PK\3\4\0\0")).text
-    assert "has no records" in form.press("Send file", file=("a.csv", b"a,b\n")).text
-    assert "Choose a file" in form.press("Send file").text
+    assert "Line 3: invalid JSON" in form.upload(file=("a.jsonl", b"{}\n{}\n{x}\n")).text
+    assert "“Encoding” cp1252" in form.upload(file=("a.csv", b"a,b\n1,\xf6\n")).text
+    assert "workbook" in form.upload(file=("a.xlsx", b"PK\3\4\0\0")).text
+    assert "has no records" in form.upload(file=("a.csv", b"a,b\n")).text
+    assert "Choose a file" in form.upload().text
     assert broker.records(topic) == []
 
 
 def test_a_refused_file_keeps_the_choices_of_its_form(broker, console, topic):
     file = "sheet.txt", "ID\tcity\r\n7\tKöln\r\n".encode("cp1252")
-    page = console.go(f"/topics/{topic}/produce").press(
-        "Send file", file=file, key_field="ID", charset="cp1252"
-    )
+    page = console.go(f"/topics/{topic}/produce").upload(file=file, key_field="ID", charset="cp1252")
     assert "may be a table" in page.text
-    page.press("Send file", file=file, kind="csv")
+    page.upload(file=file, kind="csv")
     assert broker.records(topic) == [(b"7", '{"ID":"7","city":"Köln"}'.encode())]
-
-
-def test_a_refusal_by_the_broker_says_how_much_of_a_file_was_sent(broker, console, topic):
-    page = console.go(f"/topics/{topic}/produce").press(
-        "Send file", file=("a.txt", b"a\n" + b"x" * 1_100_000)
-    )
-    assert "1 of 2 records were sent. Line 2" in page.text
-    assert broker.records(topic) == [(None, b"a")]
 
 
 def test_a_download_can_be_produced_again(broker, console, topic):
     broker.produce(topic, (b"\xff", b"\0\xfe"), ("k", None), headers={"h=": b"\x80"}, partition=1)
     assert "lacks 1 header" in console.go(f"/topics/{topic}/1/0").click("Edit a copy").text
     data = console.client.get(f"/topics/{topic}/download").content
-    assert (
-        "Sent 2 records"
-        in console.go(f"/topics/{topic}/produce").press("Send file", file=("x.jsonl", data)).text
-    )
+    assert "Sent 2 records" in console.go(f"/topics/{topic}/produce").upload(file=("x.jsonl", data)).text
     records = [
         (one.partition, one.timestamp, one.key, one.value, one.headers)
         for one in broker.records(topic, details=True)

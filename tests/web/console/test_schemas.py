@@ -161,8 +161,8 @@ def test_the_cells_of_a_table_get_the_types_of_the_schema(console, topic, regist
     register(f"{topic}-value", schema, kind)
     form = console.go(f"/topics/{topic}/produce")
     file = "a.csv", b"id;price;zip;paid;note\n9007199254740993;1234567890123456,78;007;TRUE;\n"
-    assert "“Decimal comma” reads" in form.press("Send file", file=file, by_schema="on").text
-    form.press("Send file", file=file, by_schema="on", comma="on")
+    assert "“Decimal comma” reads" in form.upload(file=file, by_schema="on").text
+    form.upload(file=file, by_schema="on", comma="on")
     (row,) = console.go(f"/topics/{topic}", columns="id,price,zip,paid,note").rows
     assert row[4:] == ["9007199254740993", "1234567890123456.78", "007", "true", "null"]
 
@@ -176,14 +176,11 @@ def test_the_keys_of_a_file_get_their_schema(broker, console, topic, register, s
     prefix = register(f"{topic}-key", schema)
     form, ticked = console.go(f"/topics/{topic}/produce"), {"key_field": "id", "keys_by_schema": "on"}
     for file in (("a.csv", b"id,n\n7,a\n"), ("a.jsonl", b'{"id": 7}')):
-        form.press("Send file", file=file, **ticked)
+        form.upload(file=file, **ticked)
     if key == b"\x0e":
-        assert (
-            "Nothing was sent. Line 2"
-            in form.press("Send file", file=("a.csv", b"id,n\nx,a\n"), **ticked).text
-        )
+        assert "Nothing was sent. Line 2" in form.upload(file=("a.csv", b"id,n\nx,a\n"), **ticked).text
     decoded = console.client.get(f"/topics/{topic}/download?decoded=on").content
-    form.press("Send file", file=("a.jsonl", decoded), keys_by_schema="on")
+    form.upload(file=("a.jsonl", decoded), keys_by_schema="on")
     assert [one[0] for one in broker.records(topic)] == [prefix + key] * 4
 
 

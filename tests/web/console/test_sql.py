@@ -73,6 +73,12 @@ def test_committed_records_are_queried_within_a_period(broker, console, topic):
     assert run(console, query, since="1h").rows == [[MARKUP, "21", "NULL"]]
 
 
+def test_spaces_at_the_ends_of_a_cell_show_and_a_long_query_is_refused(console):
+    assert run(console, "SELECT 'Oslo ', ' O o', '  '").rows == [["Oslo␣", "␣O o", "␣␣"]]
+    assert "maxlength" not in console.go("/sql").attributes
+    assert "longer than 8,000" in run(console, "SELECT 1" + " " * 8000).text
+
+
 def test_a_teams_view_is_listed_and_has_its_current_rows(broker, console):
     broker.create_topic("visits")
     create = "CREATE MATERIALIZED VIEW visitors AS SELECT id, count(*) AS n FROM visits GROUP BY id"

@@ -71,9 +71,9 @@ async def create(page: PageRequest) -> Response:
     )
     if why := await page.admin.perform(why_ineffective_here, acl):
         raise PageError(f"The rule would have no effect: {why}.")
-    if not page.is_confirmed:
-        dangers = "".join(f" {danger}." for danger in dangers_of_granting(acl))
-        return page.confirm("Add ACL", f"This rule applies at once: {acl}.{dangers}", url("/acls"))
+    dangers = "".join(f" {danger}." for danger in dangers_of_granting(acl))
+    if question := page.question("Add ACL", f"This rule applies at once: {acl}.{dangers}", url("/acls")):
+        return question
     await page.admin.create_acls([acl])
     return page.done(f"Added the rule: {acl}.", url("/acls"))
 
@@ -81,10 +81,9 @@ async def create(page: PageRequest) -> Response:
 async def delete(page: PageRequest) -> Response:
     """Delete exactly one ACL."""
     acl = _acl(page)
-    if not page.is_confirmed:
-        return page.confirm(
-            "Delete ACL", f"This rule ends at once, also for connected clients: {acl}.", url("/acls")
-        )
+    effect = f"This rule ends at once, also for connected clients: {acl}."
+    if question := page.question("Delete ACL", effect, url("/acls")):
+        return question
     deleted = await page.admin.delete_acls([acl])
     return page.done(
         f"Deleted the rule: {acl}." if deleted else "The rule was deleted already.", url("/acls")

@@ -1,6 +1,7 @@
 """The settings of a topic, a group or a broker, each with the broker's description of it."""
 
 import re
+import time
 from collections.abc import Sequence
 from functools import partial
 from typing import NamedTuple
@@ -8,18 +9,22 @@ from typing import NamedTuple
 from starlette.responses import Response
 
 from rafka.client.admin import BROKER, GROUP, TOPIC
-from rafka.client.configs import describe_configs
+from rafka.client.configs import alter_configs, describe_configs, setting_steps
 from rafka.client.errors import NotAuthorized, check_exists
+from rafka.client.offsets import EARLIEST, TopicPartition
 from rafka.client.reports.coverage import copies_left_plain
 from rafka.client.reports.descriptions import DEFAULT_SOURCE
 from rafka.client.reports.groups import SHARE
+from rafka.client.reports.offset_reset import ResetGoal, reset_targets
+from rafka.client.reports.records import offsets_at
 from rafka.core.api.describe_configs_response import DescribeConfigsResourceResult
 from rafka.core.config.security.encryption import ENCRYPTION_KEY
 from rafka.core.config.topic import TOPIC_SETTINGS
+from rafka.formats.units import counted, setting_in_base_unit
 from rafka.web.console.page import PageError, PageRequest, SortKeys
 from rafka.web.console.records.content import MASK
-from rafka.web.console.rendering import url
-from rafka.web.console.topics import RETENTION_KEYS, topic_page
+from rafka.web.console.rendering import setting_hint, url
+from rafka.web.console.topics import RETENTION_KEYS, settings_of, topic_page
 
 TOPIC_SOURCE, GROUP_SOURCE = 1, 8
 """Kafka's `ConfigSource` numbers for a value that is set on the topic, or on the group."""
@@ -97,22 +102,46 @@ async def _alter(page: PageRequest, kind: int, owner: str, back: str) -> Respons
     `kind` is Kafka's resource type, `owner` is the name of the topic or group, and `back` is the page to return to.
     """
     name, text = page.text("name"), None if page.text("reset") else page.text("value").strip()
+    text = text and setting_in_base_unit(name, text)
     keys = {owner: text} if text and (kind, name) == (TOPIC, ENCRYPTION_KEY) else {}
     if keys and (copies := await page.admin.perform(copies_left_plain, keys)):
         raise PageError(f"{'; '.join(copies)}.", 409)
-    if page.is_confirmed:
-        await page.admin.alter_configs(owner, {name: text}, kind)
-        return page.done(f"{'Reset' if text is None else 'Changed'} {name}.", back)
     row = next((setting for setting in await _settings(page, kind, owner) if setting.name == name), None)
     if row is None:
         raise PageError(f"{'Topics' if kind == TOPIC else 'Groups'} have no setting {name}.")
+    steps = {(kind, owner): setting_steps({name: text})}
+    await page.admin.perform(lambda _: alter_configs(steps, on_refusal=check_exists, validate_only=True))
     effect = f"This changes a setting of {owner}. {row.sentence.replace('`', '')}"
     if "retention" in name or name == "cleanup.policy":
         effect += " Records that the new value does not keep are deleted for good."
     after = row.inherited or "the default" if text is None else text
-    return page.confirm(
-        "Change setting", effect, back, table=[("Setting", "Now", "After"), (name, row.value, after)]
-    )
+    if (kind, name) == (TOPIC, "retention.ms") and after.isdecimal():
+        effect += await _expiring(page, int(after))
+    table = [("Setting", "Now", "After"), (name, _with_unit(name, row.value), _with_unit(name, after))]
+    if question := page.question("Change setting", effect, back, table=table, basis=table):
+        return question
+    await page.admin.alter_configs(owner, {name: text}, kind)
+    return page.done(f"{'Reset' if text is None else 'Changed'} {name}.", back)
+
+
+def _with_unit(name: str, text: str | None) -> str | None:
+    return f"{text} ({hint})" if (hint := setting_hint(text, name)) else text
+
+
+async def _expiring(page: PageRequest, retention_ms: int) -> str:
+    """Return a sentence that counts the records of the page's topic that a retention would not keep."""
+    topic = await page.topic()
+    name = page.text("topic")
+    if "delete" not in (await settings_of(page, [name], RETENTION_KEYS)).get(name, {}).get(
+        "cleanup.policy", ""
+    ):
+        return ""
+    partitions = [TopicPartition(name, partition.partition_index) for partition in topic.partitions]
+    goal = ResetGoal("datetime", max(0, time.time_ns() // 1_000_000 - retention_ms))
+    kept_from = await page.admin.perform(reset_targets, dict.fromkeys(partitions), goal)
+    starts = await page.admin.perform(offsets_at, partitions, EARLIEST)
+    count = sum(max(kept_from[partition] - starts[partition], 0) for partition in partitions)
+    return f" Now, that is up to {counted(count, 'record')}." if count else " Now, no record is that old."
 
 
 async def _settings(

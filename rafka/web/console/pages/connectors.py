@@ -15,6 +15,7 @@ from starlette.responses import Response
 
 from rafka.client.reports.pipelines import STATUS_TOPIC, ConnectorStatus, connector_statuses
 from rafka.core.security.acl.model import AclOperation
+from rafka.web.console.errors import part_of_page
 from rafka.web.console.page import PageError, PageRequest, SortKeys
 from rafka.web.console.permissions import need_cluster_right
 from rafka.web.console.records.content import MASK, may_hold
@@ -49,7 +50,10 @@ OWN_TOPICS = {"records": "Records on their way", "offsets": "Positions of the so
 
 async def listing(page: PageRequest) -> Response:
     """Show the connectors and their states."""
-    connectors = await _call(page, "GET", "/connectors?expand=status") if page.settings.connect_url else {}
+    listed, connect_failure = None, ""
+    if page.settings.connect_url:
+        listed, connect_failure = await part_of_page(_call(page, "GET", "/connectors?expand=status"))
+    connectors = listed or {}
     orders: SortKeys[str] = {
         "Connector": str.casefold,
         "State": lambda name: connectors[name]["status"]["connector"]["state"],
@@ -60,6 +64,7 @@ async def listing(page: PageRequest) -> Response:
         "services/connectors.html",
         names=page.listed(sorted(connectors), orders=orders),
         connectors=connectors,
+        connect_failure=connect_failure,
         pipelines=page.listed(
             await _statuses(page, now_ms), lambda status: status.pipeline, orders=PIPELINE_ORDERS
         ),
@@ -130,9 +135,6 @@ async def configure(page: PageRequest) -> Response:
     """Replace a connector's settings. A secret that is still masked keeps its value."""
     name, before = page.text("name"), await _call(page, "GET", f"{_path(page)}/config")
     after = {key: before.get(key) if value == MASK else value for key, value in _config(page).items()}
-    if page.is_confirmed:
-        await _call(page, "PUT", f"{_path(page)}/config", after)
-        return page.done(f"Changed the settings of {name}.", url("/connector", name=name))
     old, new = _masked(before), _masked(after)
     rows = [
         (key, old.get(key), new.get(key))
@@ -140,16 +142,22 @@ async def configure(page: PageRequest) -> Response:
         if before.get(key) != after.get(key)
     ]
     effect, table = f"{name} restarts its tasks with these changes.", [("Setting", "Now", "After"), *rows]
-    return page.confirm("Change settings", effect, url("/connector", name=name), table=table)
+    back = url("/connector", name=name)
+    await need_cluster_right(page, AclOperation.ALTER)
+    if question := page.question("Change settings", effect, back, table=table, basis=sorted(before.items())):
+        return question
+    await _call(page, "PUT", f"{_path(page)}/config", after)
+    return page.done(f"Changed the settings of {name}.", back)
 
 
 async def control(page: PageRequest) -> Response:
     """Pause, resume, restart or delete a connector."""
     name, action = page.text("name"), page.choice("action", ACTIONS)
     method, path, result, effect = ACTIONS[action]
-    if effect and not page.is_confirmed:
-        question = f"{action.capitalize()} connector"
-        return page.confirm(question, f"This {action}s {name}. {effect}", url("/connector", name=name))
+    await need_cluster_right(page, AclOperation.ALTER)
+    title, back = f"{action.capitalize()} connector", url("/connector", name=name)
+    if effect and (question := page.question(title, f"This {action}s {name}. {effect}", back)):
+        return question
     await _call(page, method, _path(page) + path)
     return page.done(f"{result} the connector {name}.", url("/connectors"))
 

@@ -6,7 +6,7 @@ to append the failed record to its original topic again. A letter is "waiting" u
 """
 
 import time
-from collections.abc import AsyncIterator, Callable
+from collections.abc import AsyncIterator, Callable, Mapping
 from contextlib import asynccontextmanager, suppress
 from typing import TypeVar
 
@@ -43,6 +43,7 @@ REASONS_MAX = 5
 """The number of different reasons for skipped letters that the notice of a redrive gives."""
 SCRIPT_MS = 120_000
 """The time for a plan or for one step of a redrive, which may read thousands of letters."""
+PASSED = "This letter was redriven before, or dismissed."
 DISMISSAL = "A dismissed letter no longer waits, and “Redrive all” leaves it out. It may be deleted if over a week old."
 NO_COPY = RecordContent("no copy", "", None)
 """Shown in place of a value if a letter has no copy of its record, and the original cannot be read."""
@@ -118,6 +119,9 @@ async def queue(page: PageRequest) -> Response:
     errors = [*query.errors, *result.errors.values()]
     if errors and not result.records:
         raise errors[0]
+    has_letter = any(letter.origin or letter.convention for letter in facts.values())
+    if not has_letter and query.topic not in await page.admin.perform(lambda _: queue_names(graph)):
+        raise PageError(f"{query.topic} is no dead-letter queue.", 404)
     ranges = {TopicPartition(query.topic, index): log for index, log in logs.items()}
     progress = await _visible_progress(page, list(ranges))
     try:
@@ -153,22 +157,13 @@ async def redrive_one(page: PageRequest) -> Response:
     assert letter.origin is not None
     target = letter.origin.topic_partition
     back = url("/dead-letters", letter.queue.topic)
-    if not page.is_confirmed:
-        plan = await page.admin.perform(plan_one, letter.queue, letter.offset, CODECS)
-        effects = [
-            f"This appends the failed record to {target}.",
-            *plan.effects(),
-        ]
-        if (await _visible_progress(page, [letter.queue]))[letter.queue].has_passed(letter.offset):
-            return page.confirm(
-                "Redrive letter", " ".join(["This letter was redriven before, or dismissed.", *effects]), back
-            )
-        # The field makes it harmless to submit the form twice.
-        return page.confirm("Redrive letter", " ".join(effects), back, plan={"once": "yes"})
+    plan = await page.admin.perform(plan_one, letter.queue, letter.offset, CODECS)
+    has_passed = await _has_passed(page, letter)
+    effects = [*[PASSED] * has_passed, f"This appends the failed record to {target}.", *plan.effects()]
+    if question := page.question("Redrive letter", " ".join(effects), back, basis=has_passed):
+        return question
     async with _redriving(page) as job:
-        await _run(
-            page, lambda: job.send_one(page.admin.topology, letter, _now_ms(), again="once" not in page.form)
-        )
+        await _run(page, lambda: job.send_one(page.admin.topology, letter, _now_ms(), again=has_passed))
     if letter.id not in job.sent:
         raise PageError(_sentence(letter.offset, job.skipped[letter.id]))
     offset = job.sent[letter.id]
@@ -184,12 +179,6 @@ async def redrive_all(page: PageRequest) -> Response:
     """Send back the records of the letters that were waiting when the question was asked."""
     topic = page.text("topic")
     back = url("/dead-letters", topic)
-    if page.is_confirmed:
-        ends = {index: offsets.stop for index, offsets in ranges_of(page.content("plan")).items()}
-        async with _redriving(page) as job:
-            while await _run(page, lambda: job.send_next(page.admin.topology, ends, _now_ms())):
-                pass
-        return page.done(_summary(job), back)
     plan = await _run(page, lambda: plan_all(page.admin.topology, topic, CODECS, LETTERS_MAX))
     effects = [
         f"This appends the failed records of {counted(plan.targets.total(), 'letter')} to their topics.",
@@ -199,17 +188,30 @@ async def redrive_all(page: PageRequest) -> Response:
         effects.append(f"One redrive takes at most {LETTERS_MAX:,} letters: repeat it for the rest.")
     table = [("To topic", "Letters"), *plan.targets.most_common()]
     ranges = {partition.partition: offsets for partition, offsets in plan.ranges.items()}
-    return page.confirm(
-        "Redrive all", " ".join(effects), back, table=table, plan={"plan": ranges_text(ranges)}
-    )
+    if question := page.question(
+        "Redrive all",
+        " ".join(effects),
+        back,
+        table=table,
+        plan={"plan": ranges_text(ranges)},
+        basis=_starts(ranges),
+    ):
+        return question
+    ends = {index: offsets.stop for index, offsets in ranges_of(page.content("plan")).items()}
+    async with _redriving(page) as job:
+        while await _run(page, lambda: job.send_next(page.admin.topology, ends, _now_ms())):
+            pass
+    return page.done(_summary(job), back)
 
 
 async def dismiss_one(page: PageRequest) -> Response:
     """Stop one letter from waiting."""
     letter = dead_letter(*await linked_record(page))
     back = url("/dead-letters", letter.queue.topic)
-    if not page.is_confirmed:
-        return page.confirm("Dismiss letter", DISMISSAL, back)
+    if await _has_passed(page, letter):
+        raise PageError(f"{PASSED} It no longer waits.", 409)
+    if question := page.question("Dismiss letter", DISMISSAL, back):
+        return question
     await _dismiss(page, {letter.queue: range(letter.offset, letter.offset + 1)})
     return page.done("Dismissed the letter.", back)
 
@@ -218,13 +220,23 @@ async def dismiss_all(page: PageRequest) -> Response:
     """Dismiss the letters that were waiting when the question was asked."""
     topic = page.text("topic")
     back = url("/dead-letters", topic)
-    if page.is_confirmed:
-        planned = ranges_of(page.content("plan"))
-        await _dismiss(page, {TopicPartition(topic, index): offsets for index, offsets in planned.items()})
-        return page.done("Dismissed the letters.", back)
     ranges, letters = await _run(page, lambda: waiting_letters(page.admin.topology, topic, CODECS))
-    plan = ranges_text({partition.partition: offsets for partition, offsets in ranges.items()})
-    return page.confirm("Dismiss all", f"This dismisses {letters}. {DISMISSAL}", back, plan={"plan": plan})
+    waiting = {partition.partition: offsets for partition, offsets in ranges.items()}
+    effect, plan = f"This dismisses {letters}. {DISMISSAL}", {"plan": ranges_text(waiting)}
+    if question := page.question("Dismiss all", effect, back, plan=plan, basis=_starts(waiting)):
+        return question
+    planned = ranges_of(page.content("plan"))
+    await _dismiss(page, {TopicPartition(topic, index): offsets for index, offsets in planned.items()})
+    return page.done("Dismissed the letters.", back)
+
+
+def _starts(ranges: Mapping[int, range]) -> dict[int, int]:
+    """Return where the waiting letters begin. That moves when somebody else redrives or dismisses them."""
+    return {index: offsets.start for index, offsets in ranges.items()}
+
+
+async def _has_passed(page: PageRequest, letter: DeadLetter) -> bool:
+    return (await _visible_progress(page, [letter.queue]))[letter.queue].has_passed(letter.offset)
 
 
 async def _dismiss(page: PageRequest, ranges: dict[TopicPartition, range]) -> None:

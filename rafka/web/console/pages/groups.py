@@ -1,8 +1,4 @@
-"""The console's pages for groups of every type: members, lag in records and in seconds, and offset resets.
-
-A handler that changes something runs twice: first it shows the effect with `page.confirm`, and then, with
-`page.is_confirmed`, it acts.
-"""
+"""The console's pages for groups of every type: members, lag in records and in seconds, and offset resets."""
 
 import asyncio
 import re
@@ -19,7 +15,7 @@ from rafka.client.dead_letters.progress import check_deletable
 from rafka.client.errors import ClientError, NotAuthorized, check
 from rafka.client.group.requests import find_coordinator
 from rafka.client.network.topology import Topology
-from rafka.client.offsets import EARLIEST, TopicPartition
+from rafka.client.offsets import EARLIEST, LATEST, TopicPartition
 from rafka.client.reports.descriptions import GroupListing, MemberDescription, offline_partitions
 from rafka.client.reports.groups import SHARE
 from rafka.client.reports.lag import GroupLag, PartitionLag, committed_in, group_lag
@@ -29,6 +25,7 @@ from rafka.client.script import Steps
 from rafka.core.api.metadata_response import MetadataResponse
 from rafka.core.errors import ErrorCode
 from rafka.core.tenant.names import name_beside
+from rafka.formats.timestamps import iso
 from rafka.formats.units import counted
 from rafka.web.console.page import INT64_MAX, PageError, PageRequest, SortKeys
 from rafka.web.console.records.scan import CODECS
@@ -195,34 +192,47 @@ async def reset(page: PageRequest) -> Response:
     """Show the effect of a reset, and then commit exactly the offsets that were shown."""
     name = page.text("id")
     lag = await _inactive(page)
-    if page.is_confirmed:
-        planned = filter(None, map(PLANNED.fullmatch, page.content("plan").split()))
-        offsets = {TopicPartition(match[1], int(match[2])): int(match[3]) for match in planned}
-        await page.admin.alter_group_offsets(name, offsets)
-        return page.done(
-            f"Reset the offsets of {counted(len(offsets), 'partition')}.", url("/group", id=name)
-        )
     before = await _chosen(page, lag)
-    after = await page.admin.perform(reset_targets, before, _goal(page))
+    goal = _goal(page)
+    after = await page.admin.perform(reset_targets, before, goal)
+    starts = await page.admin.perform(offsets_at, before, EARLIEST)
+    # A group whose offset is below the log's start would go on at that start.
     moves = {
-        partition: after[partition] - offset for partition, offset in before.items() if offset is not None
+        partition: after[partition] - max(offset, starts[partition])
+        for partition, offset in before.items()
+        if offset is not None
     }
     again = sum(-move for move in moves.values() if move < 0)
     skipped = sum(move for move in moves.values() if move > 0)
     effect = f"{name} will read {counted(again, 'record')} again, and skip {counted(skipped, 'record')}."
+    if new := [partition for partition in before if partition not in moves]:
+        ends = await page.admin.perform(offsets_at, new, LATEST)
+        waiting = sum(ends[partition] - after[partition] for partition in new)
+        effect += (
+            f" In {counted(len(new), 'partition')} new to it, it will read {counted(waiting, 'record')}."
+        )
+    if goal.kind == "datetime":
+        effect += f" The time is {iso(goal.number)}, in UTC."
     if lag.group.type == SHARE:
         effect += " It forgets its acknowledgements and delivery counts in these partitions."
     rows = [
         (*partition, offset, after[partition], _move_text(moves.get(partition)))
         for partition, offset in before.items()
     ]
-    return page.confirm(
+    back = url("/group", id=name)
+    if question := page.question(
         "Reset offsets",
         effect,
-        url("/group", id=name),
+        back,
         table=[("Topic", "Partition", "Now", "After", "Effect"), *rows],
         plan={"plan": " ".join(f"{topic}:{index}:{offset}" for (topic, index), offset in after.items())},
-    )
+        basis=before,
+    ):
+        return question
+    planned = filter(None, map(PLANNED.fullmatch, page.content("plan").split()))
+    offsets = {TopicPartition(match[1], int(match[2])): int(match[3]) for match in planned}
+    await page.admin.alter_group_offsets(name, offsets)
+    return page.done(f"Reset the offsets of {counted(len(offsets), 'partition')}.", back)
 
 
 async def delete(page: PageRequest) -> Response:
@@ -230,14 +240,15 @@ async def delete(page: PageRequest) -> Response:
     name = page.text("id")
     await page.admin.perform(lambda _: check_deletable(name))
     lag = await _inactive(page)
-    if page.is_confirmed:
-        await page.admin.delete_group(name)
-        return page.done(f"Deleted the group {name}.", url("/groups"))
     effect = (
         f"This deletes {name} and its offsets in {counted(len(lag.partitions), 'partition')}. "
         "A consumer that joins it later starts as in a new group."
     )
-    return page.confirm("Delete group", effect, url("/group", id=name))
+    offsets = {partition: progress.committed for partition, progress in lag.partitions.items()}
+    if question := page.question("Delete group", effect, url("/group", id=name), basis=offsets):
+        return question
+    await page.admin.delete_group(name)
+    return page.done(f"Deleted the group {name}.", url("/groups"))
 
 
 async def delete_topic_offsets(page: PageRequest) -> Response:
@@ -253,12 +264,13 @@ async def delete_topic_offsets(page: PageRequest) -> Response:
     }
     if not offsets:
         raise PageError(f"{name} has no offsets in {topic}.", 404)
-    if not page.is_confirmed:
-        effect = (
-            f"This deletes the offsets of {name} in {topic}. It would read that topic as a new group does."
-        )
-        rows = [(*partition, offset) for partition, offset in offsets.items()]
-        return page.confirm("Delete offsets", effect, back, table=[("Topic", "Partition", "Offset"), *rows])
+    effect = f"This deletes the offsets of {name} in {topic}. It would read that topic as a new group does."
+    table = [
+        ("Topic", "Partition", "Offset"),
+        *((*partition, offset) for partition, offset in offsets.items()),
+    ]
+    if question := page.question("Delete offsets", effect, back, table=table):
+        return question
 
     def delete_at_coordinator(topology: Topology) -> Steps[OffsetRefusals]:
         node = yield from find_coordinator(topology, name)

@@ -5,18 +5,18 @@ and offset.
 """
 
 import asyncio
-import time
 from collections.abc import Mapping, Sequence
 
 from starlette.responses import Response
 
-from rafka.client.expiry import expiry_refusal, oldest_kept_ms
 from rafka.core.errors import RafkaError
 from rafka.core.record.builder import Record
+from rafka.core.security.acl.model import AclOperation
 from rafka.formats.stream import InputError
 from rafka.formats.units import counted
 from rafka.web.console.errors import explained
 from rafka.web.console.page import PageError, PageRequest
+from rafka.web.console.permissions import need_topic_right
 from rafka.web.console.records.query import RecordQuery, linked_record
 from rafka.web.console.rendering import indented, url
 from rafka.web.console.topics import topic_page
@@ -29,8 +29,9 @@ from rafka.web.console.writing.fields import (
     is_faithful,
     posted_headers,
 )
-from rafka.web.console.writing.files import CHARSETS, FILE_KINDS, SEPARATORS, file_records, reworded
+from rafka.web.console.writing.files import CHARSETS, FILE_KINDS, SEPARATORS, kept_file, reworded
 from rafka.web.console.writing.schemas import FormSchema, offered_schema, offered_subjects, posted_schema
+from rafka.web.console.writing.upload import question_about, send_file
 from rafka.web.serving import BODY_BYTES_MAX
 
 FIELDS = ("key", "key_encoding", "value", "value_encoding", "headers", "partition")
@@ -57,66 +58,33 @@ async def one_record(page: PageRequest) -> Response:
 async def again(page: PageRequest) -> Response:
     """Append an exact copy of a record to its partition."""
     origin, row = await linked_record(page)
-    if page.is_confirmed:
-        return await _send(page, Record(*row[:3]), origin.partition)
+    await need_topic_right(page, AclOperation.WRITE)
     effect = (
         f"This appends a copy of offset {row[4]} to {origin}. Every group that reads the topic will get it."
     )
-    return page.confirm("Produce again", effect, url("/topics", *origin, row[4]))
+    if question := page.question("Produce again", effect, url("/topics", *origin, row[4]), basis=row):
+        return question
+    return await _send(page, Record(*row[:3]), origin.partition)
 
 
 async def upload(page: PageRequest) -> Response:
-    """Write the records of a file. The file is parsed twice, so a mistake in it sends nothing."""
-    topic, partitions = page.text("topic"), len((await page.topic()).partitions)
-    notices: list[str] = []
-    total = 0
+    """Check a file and ask. With the answer, write its records in one transaction."""
     try:
-        kept_ms = await page.admin.run(oldest_kept_ms(page.admin.topology, topic), "the retention")
-        async for entries in file_records(page, partitions, notices.append):
-            total += len(entries)
-            for line, record, _ in entries:
-                _check_age(topic, record, line, kept_ms)
+        await need_topic_right(page, AclOperation.WRITE)
+        file = await kept_file(page)
+        if question := await question_about(page, file):
+            return question
     except InputError as error:
         return await _form(
             page, {}, PageError(f"Nothing was sent. Line {error.line}: {reworded(str(error))}")
         )
     except RafkaError as error:
         return await _form(page, {}, explained(error))
-    if not total:
-        return await _form(page, {}, PageError("Nothing was sent. The file has no records."))
-    sent = 0
-    async with page.session.producer() as producer:
-        async for entries in file_records(page, partitions, lambda _: None):
-            deliveries = []
-            for line, record, index in entries:
-                delivery = await producer.enqueue(
-                    topic,
-                    record.value,
-                    key=record.key,
-                    headers=record.headers,
-                    partition=index,
-                    timestamp=record.timestamp,
-                )
-                deliveries.append((line, delivery))
-            await producer.flush()
-            failures = [
-                (line, explained(delivery.error))
-                for line, delivery in deliveries
-                if delivery.error is not None
-            ]
-            sent += len(deliveries) - len(failures)
-            if failures:
-                line, why = failures[0]
-                raise PageError(f"{sent:,} of {total:,} records were sent. Line {line}: {why}", why.status)
-    remarks = "".join(f" Note: {reworded(notice)}." for notice in notices)
-    return page.done(f"Sent {counted(sent, 'record')}.{remarks}", url("/topics", topic))
-
-
-def _check_age(topic: str, record: Record, line: int, kept_ms: float) -> None:
-    """Raise InputError for a record that is older than the topic keeps records."""
-    now_ms = time.time_ns() // 1_000_000
-    if record.timestamp is not None and 0 <= record.timestamp < now_ms - kept_ms:
-        raise InputError(line, expiry_refusal(topic, now_ms - record.timestamp))
+    if page.session.uploads.pop(file.id, None) is None:  # the form was sent twice
+        raise PageError("This file is being sent already.", 409)
+    return page.done(
+        f"Sent {counted(await send_file(page, file), 'record')}.", url("/topics", page.text("topic"))
+    )
 
 
 async def _form(

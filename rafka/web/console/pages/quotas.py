@@ -48,11 +48,10 @@ async def alter(page: PageRequest) -> Response:
         raise PageError(f"The quota would have no effect: {why}.")
     if problem := quota.wrong_entity(entity) or quota.wrong_quota(key, float(limit), quota.keys_of(entity)):
         raise PageError(problem)
-    if not page.is_confirmed:
-        effect = (
-            f"This sets {key} of {quota.entity_text(entity)} to {limit}. Clients above it are slowed down."
-        )
-        return page.confirm("Set quota", effect, url("/quotas"))
+    before = await _limit_text(page, entity, key)
+    effect = f"This sets {key} of {quota.entity_text(entity)} to {limit}{before}. Clients above it are slowed down."
+    if question := page.question("Set quota", effect, url("/quotas")):
+        return question
     await page.admin.alter_client_quotas(dict(entity), {key: float(limit)})
     return page.done(f"Set {key} of {quota.entity_text(entity)}.", url("/quotas"))
 
@@ -60,13 +59,20 @@ async def alter(page: PageRequest) -> Response:
 async def delete(page: PageRequest) -> Response:
     """Remove one quota."""
     entity, key = _entity({kind: page.text(kind) for kind in quota.ENTITY_TYPES}), page.text("key")
-    if not page.is_confirmed:
-        effect = (
-            f"This removes {key} of {quota.entity_text(entity)}. A more general quota, if any, then applies."
-        )
-        return page.confirm("Remove quota", effect, url("/quotas"))
+    before = await _limit_text(page, entity, key)
+    effect = f"This removes {key} of {quota.entity_text(entity)}{before}. A more general quota, if any, then applies."
+    if question := page.question("Remove quota", effect, url("/quotas")):
+        return question
     await page.admin.alter_client_quotas(dict(entity), {key: None})
     return page.done(f"Removed {key} of {quota.entity_text(entity)}.", url("/quotas"))
+
+
+async def _limit_text(page: PageRequest, entity: quota.QuotaEntity, key: str) -> str:
+    """Return a remark with the entity's present limit, or "" if it has none."""
+    for entry in await page.admin.describe_client_quotas(dict(entity)):
+        if entry.entity == dict(entity) and key in entry.values:
+            return f" (it is {entry.values[key]:,.15g} now)"
+    return ""
 
 
 def _entity(fields: dict[str, str]) -> quota.QuotaEntity:

@@ -99,7 +99,7 @@ async def of_topic(page: PageRequest) -> Response:
 
 async def register(page: PageRequest) -> Response:
     """Add a version to a subject, which may be new. A trial only says whether that would be accepted."""
-    subject = page.text("subject")
+    subject = page.text("subject").strip()
     try:
         references = json.loads(page.content("references").strip() or "[]")
     except (ValueError, RecursionError) as error:
@@ -132,15 +132,14 @@ async def delete(page: PageRequest) -> Response:
     """Soft-delete a subject, or one of its versions."""
     subject, version = page.text("subject"), page.number("version", 0, low=1)
     path, back = subject_path(subject), url("/schema", subject=subject)
-    if page.is_confirmed and not version:
-        await _call(page, "DELETE", path)
-        return page.done(f"Deleted the subject {subject}.", url("/schemas"))
     versions = await _call(page, "GET", f"{path}/versions")
-    if page.is_confirmed:
-        await _call(page, "DELETE", f"{path}/versions/{version}")
-        return page.done(
-            f"Deleted version {version} of {subject}.", back if versions[1:] else url("/schemas")
-        )
+    for number in [version] if version else versions:
+        if users := await _call(page, "GET", f"{path}/versions/{number}/referencedby"):
+            ids = ", ".join(map(str, users[:10]))
+            raise PageError(
+                f"Other schemas refer to version {number} of {subject}. Delete those first: their ids are {ids}.",
+                409,
+            )
     what = (
         f"version {version} of {subject}"
         if version
@@ -149,7 +148,15 @@ async def delete(page: PageRequest) -> Response:
     effect = (
         f"This deletes {what}. Producers that look it up will fail. Records can still be read by schema id."
     )
-    return page.confirm(f"Delete {'version' if version else 'subject'}", effect, back)
+    if question := page.question(
+        f"Delete {'version' if version else 'subject'}", effect, back, basis=versions
+    ):
+        return question
+    if not version:
+        await _call(page, "DELETE", path)
+        return page.done(f"Deleted the subject {subject}.", url("/schemas"))
+    await _call(page, "DELETE", f"{path}/versions/{version}")
+    return page.done(f"Deleted version {version} of {subject}.", back if versions[1:] else url("/schemas"))
 
 
 def _content(version: Mapping[str, Any]) -> RecordContent:

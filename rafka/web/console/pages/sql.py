@@ -11,7 +11,7 @@ from starlette.responses import Response
 from rafka.hosting.extras import missing_extra
 from rafka.platforms import refusal_on_windows
 from rafka.web.console import sql_process
-from rafka.web.console.page import NAME_CHARS_MAX, PageError, PageRequest
+from rafka.web.console.page import PageError, PageRequest
 from rafka.web.console.topics import is_internal
 
 QUERIES_MAX: Final = 3
@@ -33,7 +33,6 @@ async def editor(page: PageRequest) -> Response:
         obstacle=_obstacle(),
         topics=sorted(topics)[:TOPICS_SHOWN],
         periods=PERIODS,
-        chars_max=NAME_CHARS_MAX,
         timeout_s=sql_process.TIMEOUT_S,
         rows_max=sql_process.ROWS_MAX,
     )

@@ -17,14 +17,23 @@ from rafka.client.safety import danger_of_deleting
 from rafka.client.script import Steps
 from rafka.core.api.metadata_response import MetadataResponsePartition, MetadataResponseTopic
 from rafka.core.record.schema_id import SCHEMAS_TOPIC
+from rafka.core.security.acl.model import AclOperation
 from rafka.formats.timestamps import duration_ms
 from rafka.formats.units import counted, size_text, without_unit
 from rafka.web.console.page import INT32_MAX, PageError, PageRequest, SortKeys
 from rafka.web.console.pages.lineage import lineage_of
+from rafka.web.console.permissions import need_topic_right
 from rafka.web.console.rates import known_rates, past_growth
 from rafka.web.console.records.query import ranges_of, ranges_text
 from rafka.web.console.rendering import url
-from rafka.web.console.topics import is_internal, retentions_of, topic_page, usages_of
+from rafka.web.console.topics import (
+    RETENTION_KEYS,
+    is_internal,
+    retentions_of,
+    settings_of,
+    topic_page,
+    usages_of,
+)
 
 DAY_S, HOURS = 86_400, 24
 POLICIES = {
@@ -101,32 +110,32 @@ async def create(page: PageRequest) -> Response:
 
 
 async def delete(page: PageRequest) -> Response:
-    """Delete a topic, unless it was recreated since the user was asked to confirm."""
+    """Delete a topic, unless it was recreated or has got another reader since the user was asked to confirm."""
     name = page.text("topic")
-    topic_id = await _confirmed_topic_id(page)
-    if page.is_confirmed:
-        await page.admin.delete_topic(name)
-        return page.done(f"Deleted the topic {name}.", url("/topics"))
+    topic_id = await _deletable_topic_id(page)
     usage = await _usage(page)
     effect = (
         f"This deletes {name} with its {counted(len(usage.partitions), 'partition')}, {_contents(usage)}, "
         "and the offsets of groups in it. It cannot be undone."
     )
     back = url("/topics", name, "settings")
-    return page.confirm("Delete topic", effect + await _affected(page), back, plan={"id": topic_id})
+    affected = await _affected(page)
+    if question := page.question("Delete topic", effect + affected, back, basis=(topic_id, affected)):
+        return question
+    await page.admin.delete_topic(name)
+    return page.done(f"Deleted the topic {name}.", url("/topics"))
 
 
 async def delete_records(page: PageRequest) -> Response:
     """Delete the records that a topic had when the question was asked."""
     name = page.text("topic")
-    topic_id = await _confirmed_topic_id(page)
-    if page.is_confirmed:
-        ends = {
-            TopicPartition(name, index): offsets.stop
-            for index, offsets in ranges_of(page.content("plan")).items()
-        }
-        await page.admin.delete_records(ends)
-        return page.done(f"Deleted the records of {name}.", url("/topics", name))
+    topic_id = await _deletable_topic_id(page)
+    if (await settings_of(page, [name], RETENTION_KEYS)).get(name, {}).get("cleanup.policy") == "compact":
+        raise PageError(
+            f"{name} is only compacted, so its records cannot be deleted by offset. Write tombstones for their keys,"
+            " or first set its cleanup.policy to compact,delete.",
+            409,
+        )
     usage = await _usage(page)
     if usage.records is None:
         raise PageError(f"A partition of {name} has no leader now. Try again when all have one.", 503)
@@ -135,9 +144,13 @@ async def delete_records(page: PageRequest) -> Response:
         f"This deletes {_contents(usage)} from {name}. Records written from now on stay. It cannot be undone."
     )
     back = url("/topics", name, "settings")
-    return page.confirm(
-        "Delete records", effect + await _affected(page), back, plan={"id": topic_id, "plan": plan}
-    )
+    affected = await _affected(page)
+    basis = topic_id, affected
+    if question := page.question("Delete records", effect + affected, back, plan={"plan": plan}, basis=basis):
+        return question
+    planned = ranges_of(page.content("plan"))
+    await page.admin.delete_records({TopicPartition(name, index): planned[index].stop for index in planned})
+    return page.done(f"Deleted the records of {name}.", url("/topics", name))
 
 
 async def add_partitions(page: PageRequest) -> Response:
@@ -147,15 +160,16 @@ async def add_partitions(page: PageRequest) -> Response:
     graph = await lineage_of(page, LineageDetail.EDGES)
     if refusal := await page.admin.perform(growth_refusal, graph, name, count):
         raise PageError(f"{refusal}.", 403)
-    if page.is_confirmed:
-        await page.admin.create_partitions(name, count)
-        await _await_partitions(page, name, count)
-        return page.done(f"{name} now has {count:,} partitions.", back)
+    await need_topic_right(page, AclOperation.ALTER)
     effect = (
         f"{name} grows from {before:,} to {count:,} partitions, and cannot shrink again. "
         "New records of a key may go to another partition than its older ones."
     )
-    return page.confirm("Add partitions", effect + _sentences(graph.caveats), back)
+    if question := page.question("Add partitions", effect + _sentences(graph.caveats), back):
+        return question
+    await page.admin.create_partitions(name, count)
+    await _await_partitions(page, name, count)
+    return page.done(f"{name} now has {count:,} partitions.", back)
 
 
 async def _await_partitions(page: PageRequest, name: str, count: int) -> None:
@@ -170,14 +184,13 @@ async def _await_partitions(page: PageRequest, name: str, count: int) -> None:
         await page.admin.perform(probe)
 
 
-async def _confirmed_topic_id(page: PageRequest) -> str:
+async def _deletable_topic_id(page: PageRequest) -> str:
     topic = await page.topic()
     if topic.is_internal or danger_of_deleting(topic.name or ""):
         raise PageError(
             f"{topic.name} holds the state of the cluster, and the console does not delete it.", 403
         )
-    if page.is_confirmed and page.text("id") != topic.topic_id.hex():
-        raise PageError(f"{topic.name} has been created anew since you were asked. Nothing was deleted.", 409)
+    await need_topic_right(page, AclOperation.DELETE)
     return topic.topic_id.hex()
 
 

@@ -11,7 +11,8 @@ from rafka.client.reports.transactions import (
     list_transactions,
 )
 from rafka.formats.units import counted
-from rafka.web.console.page import PageRequest, SortKeys
+from rafka.web.console.errors import part_of_page
+from rafka.web.console.page import PageError, PageRequest, SortKeys
 from rafka.web.console.rendering import url
 
 ORDERS: SortKeys[TransactionDescription] = {
@@ -31,12 +32,16 @@ async def listing(page: PageRequest) -> Response:
     transactions = sorted(
         await page.admin.perform(list_transactions), key=lambda transaction: not transaction.is_open
     )
+    hanging, search_failure = None, ""
+    if page.text("hanging"):
+        hanging, search_failure = await part_of_page(page.admin.perform(hanging_transactions, None))
     return page.render(
         "transactions.html",
         transactions=page.listed(
             transactions, lambda transaction: transaction.transactional_id, orders=ORDERS
         ),
-        hanging=await page.admin.perform(hanging_transactions, None) if page.text("hanging") else None,
+        hanging=hanging,
+        search_failure=search_failure,
         now_ms=time.time_ns() // 1_000_000,
     )
 
@@ -44,15 +49,18 @@ async def listing(page: PageRequest) -> Response:
 async def abort(page: PageRequest) -> Response:
     """Abort the open transaction of an id."""
     name = page.text("id")
-    if page.is_confirmed:
-        summary = abort_summary(name, await page.admin.abort_transaction(name))
-        return page.done(f"{summary[0].upper()}{summary[1:]}.", url("/transactions"))
-    partitions = (await page.admin.describe_transaction(name)).partitions
+    transaction = await page.admin.describe_transaction(name)
+    if transaction.state != "Ongoing":
+        raise PageError(f"The transaction of {name} has ended, so nothing was aborted.", 409)
+    partitions = transaction.partitions
     effect = (
         f"This aborts the open transaction of {name} in {counted(len(partitions), 'partition')}, "
         "and fences its producer, which must then be restarted. "
         "Consumers with read_committed never get the transaction's records."
     )
-    return page.confirm(
-        "Abort transaction", effect, url("/transactions"), table=[("Topic", "Partition"), *partitions]
-    )
+    back, table = url("/transactions"), [("Topic", "Partition"), *partitions]
+    identity = transaction.producer_id, transaction.producer_epoch, transaction.started_ms
+    if question := page.question("Abort transaction", effect, back, table=table, basis=identity):
+        return question
+    summary = abort_summary(name, await page.admin.abort_transaction(name))
+    return page.done(f"{summary[0].upper()}{summary[1:]}.", back)

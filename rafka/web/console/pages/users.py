@@ -73,12 +73,12 @@ async def delete(page: PageRequest) -> Response:
         raise PageError(f"Nothing was changed: {danger}.", 409)
     if name == page.session.user:
         raise PageError("This is your own user: delete it as another administrator.", 409)
-    if not page.is_confirmed:
-        effect = f"{name} can no longer log in. Its connections and tokens end. ACLs stay."
-        return page.confirm("Delete user", effect, url("/users"))
     mechanisms = (await _users(page)).get(name)
     if not mechanisms:
         raise PageError(f"There is no user {name}, or you may not see it.", 404)
+    effect = f"{name} can no longer log in. Its connections and tokens end. ACLs stay."
+    if question := page.question("Delete user", effect, url("/users")):
+        return question
     for mechanism in mechanisms:
         await _alter(page, deletion(name, mechanism))
     return page.done(f"Deleted the user {name}.", url("/users"))

@@ -69,9 +69,12 @@ on("click", "#zone", () => {
 
 /** Gives a typed or picked time its offset, so that a link means the same moment to everybody. */
 function withOffset(text) {
-  const [, day, time = "00:00"] = text.trim().match(/^(\d{4}-\d\d-\d\d)(?:[T ](\d\d:\d\d(?::[\d.]+)?))?$/) ?? [];
-  const date = new Date(`${day}T${time}`);
-  return day && !isNaN(date) ? `${day} ${time}${offsetText(date)}` : text;
+  const parts = text.trim().match(/^(\d{4})-?(\d\d)-?(\d\d)(?:\D(\d\d)(?::?(\d\d)(?::?(\d\d)(?:[.,](\d+))?)?)?)?$/);
+  if (!parts) return text;
+  const [, year, month, day, hour = "00", minute = "00", second, fraction] = parts;
+  const time = `${hour}:${minute}${second ? `:${second}` : ""}${fraction ? `.${fraction}` : ""}`;
+  const date = new Date(`${year}-${month}-${day}T${time}`);
+  return isNaN(date) ? text : `${year}-${month}-${day} ${time}${offsetText(date)}`;
 }
 on("change", "[type=datetime-local]", (picker) => (find("[data-for]", picker.form).value = withOffset(picker.value)));
 on("submit", "form", (form) => findAll("[data-for]", form).forEach((input) => (input.value = withOffset(input.value))));
@@ -84,7 +87,9 @@ async function refresh(region) {
     await sleep(pause);
     const began = performance.now();
     const fresh = document.hidden ? null : (await load(region.dataset.refresh))?.getElementById(region.id);
-    if (fresh && !isInUse() && fresh.innerHTML !== region.innerHTML) {
+    const isOutdated = fresh && fresh.innerHTML !== region.innerHTML;
+    region.classList.toggle("paused", Boolean(isOutdated && isInUse()));
+    if (isOutdated && !isInUse()) {
       const scrolled = findAll(".scroll", region).map((one) => one.scrollLeft);
       region.replaceChildren(...fresh.childNodes);
       findAll(".scroll", region).forEach((one, index) => (one.scrollLeft = scrolled[index]));
@@ -240,6 +245,7 @@ on("change", "[data-megabytes]", (input) => {
   const isTooLarge = input.files[0]?.size > input.dataset.megabytes * 1e6;
   input.setCustomValidity(isTooLarge ? `Send a file above ${input.dataset.megabytes} MB with rafka produce --file.` : "");
 });
+on("input", "dialog form", (form) => find(".notice", form)?.remove()); // it was about other contents
 on("submit", "form[method=post]", (form, event) => {
   if (form.ariaBusy) return event.preventDefault(); // a double click must not produce twice
   form.ariaBusy = "true";

@@ -10,7 +10,7 @@ from uuid import UUID
 
 from rafka.core.errors import RafkaError
 from rafka.core.record.reader import Headers
-from rafka.formats.strict_json import JsonText
+from rafka.formats.strict_json import JsonText, load_json
 from rafka.schemas.numbers import NUMBER_FORMATS, likely_number, read_number, write_number
 from rafka.schemas.wire import ID_HEADERS, split_header
 from rafka.web.console.page import PageError, PageRequest
@@ -143,7 +143,7 @@ def _plain_bytes(text: str, encoding: str) -> bytes | None:
 def _from_json(data: bytes, encoding: str) -> bytes:
     """Check JSON, and return it as it is or as MessagePack. Raises ValueError."""
     if encoding != "msgpack":
-        json.loads(data.decode())
+        load_json(data.decode())
         return data
     import msgpack
 

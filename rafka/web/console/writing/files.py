@@ -27,6 +27,7 @@ from rafka.formats.table import TableFormat
 from rafka.schemas.errors import RegistryError
 from rafka.schemas.wire import schema_data
 from rafka.web.console.page import PageError, PageRequest
+from rafka.web.console.sessions import KeptFile, remember
 from rafka.web.console.writing.outline import ANY, TEXT, ColumnType, SchemaOutline
 from rafka.web.console.writing.schemas import FormSchema, outline_for, posted_schema
 from rafka.web.large_json import is_large
@@ -64,15 +65,34 @@ OPTION_NAMES = {
 }
 """For each mention of a command line option in the parsers' messages, the form's wording that replaces it."""
 RECORDS_PER_FLUSH = 2000
+KEPT_FILES_MAX = 2
+
+
+async def kept_file(page: PageRequest) -> KeptFile:
+    """Return the form's file, or the one that its confirmation names."""
+    if name := page.text("upload"):
+        if name not in page.session.uploads:
+            raise PageError(
+                "This file was sent already, or is no longer kept. Look at the topic before you repeat it.",
+                409,
+            )
+        return page.session.uploads[name]
+    posted = page.form.get("file")
+    if not isinstance(posted, UploadFile) or not posted.filename:
+        raise PageError("Choose a file.")
+    file = KeptFile(posted.filename, await posted.read())
+    remember(page.session.uploads, file.id, file, KEPT_FILES_MAX)
+    return file
 
 
 async def file_records(
-    page: PageRequest, partitions: int, notify: Callable[[str], None]
+    page: PageRequest, file: KeptFile, notify: Callable[[str], None]
 ) -> AsyncIterator[list[InputRecord]]:
     """Yield the records of the form's file as they will be sent. Raises InputError."""
+    partitions = len((await page.topic()).partitions)
     value_schema, value_outline = await _chosen(page, "value", "by_schema")
     key_schema, key_outline = await _chosen(page, "key", "keys_by_schema")
-    entries = _entries(page, notify, value_outline.columns)
+    entries = _entries(page, file, notify, value_outline.columns)
     while batch := await asyncio.to_thread(lambda: list(islice(entries, RECORDS_PER_FLUSH))):
         for entry in batch:
             if (entry.partition or 0) >= partitions:
@@ -160,23 +180,19 @@ def _number_cast(page: PageRequest) -> str:
 
 
 def _entries(
-    page: PageRequest, notify: Callable[[str], None], columns: Mapping[str, ColumnType]
+    page: PageRequest, file: KeptFile, notify: Callable[[str], None], columns: Mapping[str, ColumnType]
 ) -> Iterator[InputRecord]:
     """Yield the records of the form's file. `columns` gives the types of a table's cells. Raises InputError."""
-    file = page.form.get("file")
-    if not isinstance(file, UploadFile) or not file.filename:
-        raise PageError("Choose a file.")
     charset, key = page.choice("charset", CHARSETS), page.text("key_field").strip() or None
 
     def text() -> Iterator[bytes]:
-        file.file.seek(0)
-        chunks = iter(lambda: file.file.read(CHUNK_BYTES), b"")
+        chunks = (file.data[start : start + CHUNK_BYTES] for start in range(0, len(file.data), CHUNK_BYTES))
         return text_of(chunks, None if charset == CHARSETS[0] else charset)
 
-    if reason := why_not_text(suffix_in(file.filename)):
+    if reason := why_not_text(suffix_in(file.name)):
         raise InputError(1, f"this {reason}")
     kind = page.choice("kind", FILE_KINDS)
-    kind = _kind_of(file.filename, next(text())) if kind == "auto" else kind
+    kind = file.kind = _kind_of(file.name, next(text())) if kind == "auto" else kind
     if key is not None and kind in ("records", "lines"):
         raise PageError("A key field applies only to CSV and to JSON values.")
     if kind == "csv":
