@@ -12,7 +12,6 @@ from rafka.cli.command import Command
 
 @click.command(
     cls=Command,
-    short_help="Print a completion script for a shell.",
     examples=[
         "rafka completion bash > ~/.rafka-completion.bash",
         "rafka completion fish > ~/.config/fish/completions/rafka.fish",

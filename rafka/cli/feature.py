@@ -31,7 +31,6 @@ _dry_run = click.option(
 
 @click.group(
     cls=CommandGroup,
-    short_help="Show and change the cluster's feature levels.",
     examples=["rafka feature list", "rafka feature upgrade"],
 )
 def feature() -> None:

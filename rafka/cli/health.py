@@ -37,7 +37,6 @@ ANSWER_S = 10.0
 
 @click.command(
     cls=Command,
-    short_help="Check cluster health, or wait until it is healthy.",
     examples=["rafka health", "rafka health --wait 60", "rafka health --programs"],
 )
 @click.option(

@@ -56,7 +56,6 @@ ANSWER_S = 5.0
 
 @click.command(
     cls=Command,
-    short_help="Show what reads and writes each topic.",
     examples=[
         "rafka lineage",
         "rafka lineage orders --json",

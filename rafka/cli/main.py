@@ -1,6 +1,6 @@
-"""The command `rafka`: the table of subcommands, and the mapping of errors to messages and exit codes.
+"""The command `rafka`: its top-level group, and the mapping of errors to messages and exit codes.
 
-To start quickly, a subcommand's module is imported only when it runs or help lists it. Exit codes: 0 done, 1 failure
+To start quickly, a subcommand's module is imported only when it runs. Exit codes: 0 done, 1 failure
 (one sentence on stderr), 2 usage error, 3 too few records or a plan with changes,
 130 interrupted (128 + SIGINT), 141 closed output (128 + SIGPIPE).
 """
@@ -15,6 +15,7 @@ from typing import Any
 
 import click
 
+from rafka.cli.command_table import COMMANDS, GROUPS
 from rafka.cli.lazy import LazyGroup
 from rafka.core.errors import RafkaError
 from rafka.formats.migrations import refuse_compatibility_variable
@@ -27,96 +28,6 @@ SIGNALLED = 128
 INTERRUPTED = 130
 NO_READER = 141
 
-GROUPS = {
-    "Get started": {
-        "run": "rafka.cli.node.run:run",
-        "produce": "rafka.cli.records.produce:produce",
-        "consume": "rafka.cli.records.consume:consume",
-        "sql": "rafka.cli.sql.command:sql",
-        "console": "rafka.cli.web.console:console",
-        "init": "rafka.cli.init.command:init",
-        "up": "rafka.cli.up.command:up",
-    },
-    "Topics and groups": {
-        "topic": "rafka.cli.topic.commands:topic",
-        "group": "rafka.cli.group.commands:group",
-        "txn": "rafka.cli.txn.commands:txn",
-        "erase": "rafka.cli.topic.erase:erase",
-        "why": "rafka.cli.records.why:why",
-        "dead-letters": "rafka.cli.records.dead_letters:dead_letters",
-        "receipt": "rafka.cli.receipts.receipt:receipt",
-        "verify": "rafka.cli.receipts.verify:verify",
-    },
-    "Security and tenants": {
-        "user": "rafka.cli.user.commands:user",
-        "acl": "rafka.cli.acl.commands:acl",
-        "quota": "rafka.cli.quota.commands:quota",
-        "tenant": "rafka.cli.tenant.commands:tenant",
-        "audit": "rafka.cli.audit.commands:audit",
-        "tls": "rafka.cli.node.tls:tls",
-        "key": "rafka.cli.node.key:key",
-    },
-    "Configuration as code": {
-        "plan": "rafka.cli.contents.commands:plan",
-        "apply": "rafka.cli.contents.commands:apply",
-        "export": "rafka.cli.contents.commands:export",
-    },
-    "Integration and stream processing": {
-        "registry": "rafka.cli.web.apis:registry",
-        "http": "rafka.cli.web.apis:http",
-        "connect": "rafka.cli.connect.commands:connect",
-        "transform": "rafka.cli.transform.commands:transform",
-        "streams": "rafka.cli.streams.commands:streams",
-        "worker": "rafka.cli.worker.commands:worker",
-        "compare": "rafka.cli.results.commands:compare",
-        "rebuild": "rafka.cli.results.commands:rebuild",
-    },
-    "Monitoring and diagnostics": {
-        "health": "rafka.cli.health:health",
-        "top": "rafka.cli.top:top",
-        "lineage": "rafka.cli.lineage:lineage",
-        "metrics": "rafka.cli.broker.metrics:metrics",
-        "slo": "rafka.cli.slo.commands:slo",
-        "cost": "rafka.cli.cost.command:cost",
-        "bench": "rafka.cli.bench.command:bench",
-        "bundle": "rafka.cli.bundle.command:bundle",
-    },
-    "Backup and disaster recovery": {
-        "backup": "rafka.cli.backup.commands:backup",
-        "restore": "rafka.cli.backup.restore:restore",
-        "mirror": "rafka.cli.mirror.commands:mirror",
-        "migrate": "rafka.cli.mirror.migrate:migrate",
-    },
-    "Cluster administration": {
-        "broker": "rafka.cli.broker.commands:broker",
-        "balance": "rafka.cli.balance.command:balance",
-        "quorum": "rafka.cli.quorum:quorum",
-        "upgrade": "rafka.cli.cluster.upgrade:upgrade",
-        "feature": "rafka.cli.feature:feature",
-        "unregister": "rafka.cli.unregister:unregister",
-    },
-    "Deployment and local storage": {
-        "cluster": "rafka.cli.cluster.commands:cluster",
-        "operator": "rafka.cli.operator.command:operator",
-        "doctor": "rafka.cli.node.doctor:doctor",
-        "format": "rafka.cli.node.storage:format_",
-        "random-uuid": "rafka.cli.node.storage:random_uuid",
-        "log": "rafka.cli.node.log:log",
-    },
-    "Simulation and debugging": {
-        "sim": "rafka.cli.sim.commands:sim",
-        "replay": "rafka.cli.sim.replay:replay",
-        "check": "rafka.cli.sim.check:check",
-    },
-    "Command-line setup": {
-        "profile": "rafka.cli.profile.commands:profile",
-        "plugin": "rafka.cli.plugin.commands:plugin",
-        "completion": "rafka.cli.completion:completion",
-    },
-}
-"""The commands under the headings that `rafka --help` shows."""
-COMMANDS = {name: location for group in GROUPS.values() for name, location in group.items()}
-"""The module and attribute of each command."""
 YIELDING_COMMANDS = ("up", "dead-letters", "migrate", "worker")
 """The commands that are newer than plug-ins. An installed plug-in may have such a name already, and then keeps it."""
 
@@ -139,20 +50,19 @@ class UsageErrorAsJson(ErrorAsJson):
 class Root(LazyGroup):
     """The top-level group. It turns expected errors into one sentence, and a closed pipe into an exit code."""
 
-    def format_commands(self, ctx: click.Context, formatter: click.HelpFormatter) -> None:
+    def format_commands(self, ctx: click.Context, formatter: click.HelpFormatter) -> None:  # noqa: ARG002
         """Write the commands in groups, each with a heading."""
         width = max(map(len, COMMANDS)) + 2
-        for heading, names in GROUPS.items():
+        for heading, entries in GROUPS.items():
             with formatter.section(heading):
-                for name in names:
-                    command = super().get_command(ctx, name)
-                    assert command is not None, "it is in the table"
-                    text = command.get_short_help_str(formatter.width - width)
-                    formatter.write(f"{'':>{formatter.current_indent}}{name:<{width}}{text}\n")
+                for name, entry in entries.items():
+                    formatter.write(f"{'':>{formatter.current_indent}}{name:<{width}}{entry.summary}\n")
 
     def get_command(self, ctx: click.Context, cmd_name: str) -> click.Command | None:
         """Return one of Rafka's commands, or that of a plug-in. Raises RafkaError if it cannot be loaded."""
         command = super().get_command(ctx, cmd_name)
+        if command is not None and cmd_name in COMMANDS:
+            command.short_help = COMMANDS[cmd_name].summary  # a shell's completion shows it
         if (command is None or cmd_name in YIELDING_COMMANDS) and not ctx.resilient_parsing:
             from rafka.plugins import load_plugin
 
@@ -208,7 +118,7 @@ def show_version(ctx: click.Context, _param: click.Parameter, is_given: bool) ->
 
 @click.group(
     cls=Root,
-    elsewhere=COMMANDS,
+    elsewhere={name: f"rafka.cli.{entry.location}" for name, entry in COMMANDS.items()},
     context_settings={"help_option_names": ["-h", "--help"]},
     examples=[
         "rafka run --data-dir ./data",

@@ -50,7 +50,6 @@ _nodes = click.argument("nodes", nargs=-1, required=True, type=click.IntRange(mi
 
 @click.group(
     cls=CommandGroup,
-    short_help="Show and change the voters of the metadata quorum.",
     examples=["rafka quorum describe", "rafka quorum add 4"],
 )
 def quorum() -> None:

@@ -23,7 +23,6 @@ DEFAULT_LIMIT = 10
 
 @click.command(
     cls=Command,
-    short_help="Show which clients, topics and tasks load the brokers.",
     examples=["rafka top", "rafka top --broker 2 --by api --by class", "rafka top --json"],
 )
 @click.option(

@@ -29,9 +29,7 @@ FENCING_S = 10.0
 """The time that a stopped broker may still be listed: a little longer than its session timeout."""
 
 
-@click.command(
-    cls=Command, short_help="Unregister nodes that will not return.", examples=["rafka unregister 4"]
-)
+@click.command(cls=Command, examples=["rafka unregister 4"])
 @click.argument("nodes", nargs=-1, required=True, type=click.IntRange(min=0), metavar="NODE...")
 @with_broker
 def unregister(*, nodes: tuple[int, ...], bootstrap: str, as_json: bool) -> None:

@@ -10,7 +10,8 @@ import click
 import pytest
 from click.testing import CliRunner
 
-from rafka.cli.main import COMMANDS, GROUPS, VERSION, rafka
+from rafka.cli.command_table import COMMANDS, GROUPS
+from rafka.cli.main import VERSION, rafka
 from tests.cli.process import ENVIRONMENT, Background
 
 ROOT = Path(__file__).parents[2]
@@ -52,6 +53,13 @@ def test_help_lists_every_command_under_a_heading():
     assert [group.splitlines()[0] for group in groups] == [f"{heading}:" for heading in GROUPS]
     listed = [line.split()[0] for group in groups for line in group.splitlines()[1:]]
     assert listed == list(COMMANDS)
+
+
+def test_help_imports_no_command():
+    modules = imported_by(
+        "from rafka.cli.main import rafka; rafka.get_help(rafka.make_context('rafka', ['run']))"
+    )
+    assert not modules & {f"rafka.cli.{entry.location.partition(':')[0]}" for entry in COMMANDS.values()}
 
 
 @pytest.mark.parametrize("module", ["main", "node.run"])

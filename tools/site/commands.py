@@ -8,7 +8,8 @@ from pathlib import Path
 import click
 
 from rafka.cli.command import Command
-from rafka.cli.main import COMMANDS, GROUPS, rafka
+from rafka.cli.command_table import COMMANDS, GROUPS
+from rafka.cli.main import rafka
 from tools.site.navigation import Entry
 from tools.site.pages import Page
 from tools.source_tree import ROOT

@@ -108,7 +108,6 @@ def _with_scope(command: F) -> F:
 
 @click.group(
     cls=CommandGroup,
-    short_help="Decide what each user may do.",
     examples=["rafka acl add --for alice produce orders", "rafka acl explain --as alice produce orders"],
 )
 def acl() -> None:

@@ -32,7 +32,6 @@ _PLAIN = re.compile(r"[\w.:/@*-]+", re.ASCII)
 
 @click.group(
     cls=CommandGroup,
-    short_help="Show and verify the audit log.",
     examples=["rafka audit show --event denied --since 1h", "rafka audit verify"],
 )
 def audit() -> None:

@@ -52,7 +52,6 @@ _ALL_BROKERS: Final = ConfigTarget(BROKER, "")
 
 @click.group(
     cls=CommandGroup,
-    short_help="Back up a running cluster to an object store.",
     examples=["rafka backup enable", "rafka backup status", "rafka backup list --store /mnt/store"],
 )
 def backup() -> None:

@@ -59,7 +59,6 @@ def _read_brokers(_ctx: click.Context, _param: click.Parameter, text: str | None
 
 @click.command(
     cls=Command,
-    short_help="Restore a node or a cluster to a point in time.",
     examples=[
         "rafka restore --store /mnt/store --data-dir restored",
         "rafka restore --config server.properties --at 2026-03-01T12:00:00Z --data-dir restored",

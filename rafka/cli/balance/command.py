@@ -38,7 +38,6 @@ class Rate(click.ParamType[int]):
 
 @click.command(
     cls=Command,
-    short_help="Balance partitions across brokers, or drain a broker.",
     examples=[
         "rafka balance --dry-run",
         "rafka balance --drain 4 --throttle 50 --yes",

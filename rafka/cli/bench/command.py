@@ -14,7 +14,6 @@ from rafka.cli.terminal.output import show_json
 
 @click.command(
     cls=Command,
-    short_help="Measure a cluster's throughput and latency.",
     context_settings={"show_default": True},
     examples=[
         "rafka bench",

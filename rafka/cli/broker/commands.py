@@ -29,7 +29,6 @@ with_broker_id = click.argument("node", metavar="[ID]", type=click.IntRange(min=
 
 @click.group(
     cls=CommandGroup,
-    short_help="List brokers, their settings and their disk usage.",
     examples=["rafka broker list", "rafka broker config 1", "rafka broker disks"],
 )
 def broker() -> None:

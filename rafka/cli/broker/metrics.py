@@ -15,7 +15,6 @@ from rafka.observe.dashboards import DASHBOARDS, dashboard_model
 
 @click.group(
     cls=CommandGroup,
-    short_help="Write Grafana dashboards and Prometheus alert rules.",
     examples=["rafka metrics dashboards --out monitoring"],
 )
 def metrics() -> None:

@@ -30,7 +30,6 @@ _DIRECTORY = click.Path(exists=True, file_okay=False)
 
 @click.command(
     cls=Command,
-    short_help="Collect diagnostics for a bug report.",
     examples=["rafka bundle", "rafka bundle --out crash.zip --log broker.log --record ./flight"],
 )
 @click.option(

@@ -39,7 +39,6 @@ with_node = click.argument("node_id", metavar="NODE", type=click.IntRange(min=1)
 @click.group(
     cls=LazyGroup,
     elsewhere={"add": "rafka.cli.cluster.resize:add", "remove": "rafka.cli.cluster.resize:remove"},
-    short_help="Run a local cluster for development and testing.",
     examples=["rafka cluster up", "rafka cluster kill 2", "rafka cluster down"],
 )
 def cluster() -> None:

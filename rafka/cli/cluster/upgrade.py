@@ -78,7 +78,6 @@ class _Findings:
 
 @click.group(
     cls=CommandGroup,
-    short_help="Check, finalize or roll back an upgrade.",
     examples=["rafka upgrade check", "rafka upgrade finalize", "rafka upgrade rollback"],
 )
 def upgrade() -> None:

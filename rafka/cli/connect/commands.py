@@ -38,7 +38,6 @@ INCOMPLETE = 3
 
 @click.group(
     cls=CommandGroup,
-    short_help="Move records between topics and other systems.",
     examples=["rafka connect list", "rafka connect run orders.toml"],
 )
 def connect() -> None:

@@ -85,7 +85,6 @@ def _with_files(command: CommandFunction) -> CommandFunction:
 
 @click.command(
     cls=Command,
-    short_help="Show how a cluster differs from its files.",
     examples=["rafka plan .", "rafka plan . --prefix shop. --prune --profile prod"],
 )
 @_with_files
@@ -114,7 +113,6 @@ def plan(**options: Unpack[ContentsOptions]) -> None:
 
 @click.command(
     cls=Command,
-    short_help="Make topics, users and more match their files.",
     examples=["rafka apply .", "rafka apply . --prefix shop. --prune --profile prod"],
 )
 @click.option(
@@ -142,7 +140,6 @@ def apply(*, force: bool, **options: Unpack[ContentsOptions]) -> None:
 
 @click.command(
     cls=Command,
-    short_help="Print a cluster's contents for `rafka apply`.",
     examples=["rafka export", "rafka export --prefix shop. --registry http://localhost:8081"],
 )
 @click.option(

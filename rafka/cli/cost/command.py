@@ -31,7 +31,6 @@ _Row = dict[str, float | None]
 
 @click.command(
     cls=Command,
-    short_help="Estimate what topics and tenants cost in a month.",
     examples=["rafka cost prices.toml", "rafka cost prices.toml --by tenant --measure 1h"],
 )
 @click.argument("file", metavar="PRICES", type=click.Path(exists=True, dir_okay=False, path_type=Path))

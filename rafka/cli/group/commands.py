@@ -40,7 +40,6 @@ LagRow = dict[str, str | int | None]
 @click.group(
     cls=LazyGroup,
     elsewhere=ELSEWHERE,
-    short_help="Inspect, configure and delete groups, and reset offsets.",
     examples=["rafka group list", "rafka group describe billing"],
 )
 def group() -> None:

@@ -48,7 +48,6 @@ def template_folder(name: str) -> Path:
 
 @click.command(
     cls=Command,
-    short_help="Write the files of a working project.",
     examples=["rafka init --template shop", "rafka init --template sensors greenhouse"],
 )
 @click.argument("folder", required=False, type=click.Path(file_okay=False, path_type=Path))

@@ -187,7 +187,6 @@ def _left_behind(offsets: range) -> str:
 @click.group(
     cls=LazyGroup,
     elsewhere={"rehearse": "rafka.cli.mirror.rehearse:rehearse"},
-    short_help="Follow topics of another cluster, and fail over.",
     examples=["rafka mirror create east --from east-1:9092", "rafka mirror promote east"],
 )
 def mirror() -> None:

@@ -33,7 +33,6 @@ DAMAGE_REMEDY = (
 
 @click.group(
     cls=CommandGroup,
-    short_help="Prepare a migration from Apache Kafka.",
     examples=["rafka migrate check --bootstrap kafka:9092"],
 )
 def migrate() -> None:

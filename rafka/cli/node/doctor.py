@@ -37,7 +37,6 @@ DoctorReport = dict[str, Fact]
 
 @click.command(
     cls=Command,
-    short_help="Check whether this machine suits a broker.",
     examples=["rafka doctor", "rafka doctor --data-dir /var/lib/rafka --json"],
 )
 @click.option(

@@ -18,7 +18,6 @@ from rafka.core.record.encryption import Keyring, fingerprint_in, fingerprint_of
 
 @click.group(
     cls=CommandGroup,
-    short_help="Create and inspect keys for encryption at rest.",
     examples=["rafka key create main --key-file rafka.keys"],
 )
 def key() -> None:

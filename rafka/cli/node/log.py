@@ -51,7 +51,6 @@ KEY_PROVIDER = click.option("--key-provider", metavar="MODULE:FUNCTION", help="G
 
 @click.group(
     cls=CommandGroup,
-    short_help="Dump, verify and repair log segments without a broker.",
     examples=["rafka log dump ./data/orders-0 --records", "rafka log verify ./data"],
 )
 def log() -> None:

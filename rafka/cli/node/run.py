@@ -74,7 +74,6 @@ def with_add_scram(purpose: str) -> Callable[[Callable[..., None]], Callable[...
 
 @click.command(
     cls=Command,
-    short_help="Run a broker.",
     examples=[
         "rafka run",
         "rafka run --secure",

@@ -28,7 +28,6 @@ DEFAULT_DATA_DIR = "./data"
 @click.command(
     "format",
     cls=Command,
-    short_help="Format a data directory for a node of a cluster.",
     examples=[
         "rafka format --config controller.properties --standalone",
         "rafka format --config broker.properties --cluster-id q1Sh-9_ISia_zwGINzRvyQ",
@@ -122,7 +121,6 @@ def format_(  # noqa: PLR0913 – one parameter for each option
 @click.command(
     "random-uuid",
     cls=Command,
-    short_help="Print an id for a cluster or a directory.",
     examples=["rafka random-uuid"],
 )
 @with_json

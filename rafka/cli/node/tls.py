@@ -9,7 +9,7 @@ from rafka.cli.terminal.output import show_json, show_plain
 _BROKER_COMMENT = "# The listener of --listen is named PLAINTEXT. This map gives it the protocol SSL.\n"
 
 
-@click.group(cls=CommandGroup, short_help="Create certificates for development.", examples=["rafka tls init"])
+@click.group(cls=CommandGroup, examples=["rafka tls init"])
 def tls() -> None:
     """Create certificates for development and tests."""
 

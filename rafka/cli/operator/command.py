@@ -15,7 +15,6 @@ SERVICE_ACCOUNT = "/var/run/secrets/kubernetes.io/serviceaccount"
 
 @click.command(
     cls=Command,
-    short_help="Run the clusters of a Kubernetes namespace.",
     examples=["rafka operator", "rafka operator --definitions"],
 )
 @click.option(

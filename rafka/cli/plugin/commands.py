@@ -17,7 +17,6 @@ KINDS = ("source", "sink", "transform", "serde", "store", "key-provider", "templ
 
 @click.group(
     cls=CommandGroup,
-    short_help="Write, list and test plug-ins.",
     examples=["rafka plugin list", "rafka plugin new shout --kind transform"],
 )
 def plugin() -> None:

@@ -59,7 +59,7 @@ _KINDS = {
     ),
     "template": _Kind(lambda: NAMES, template_folder, contracts.TemplateContract),
     "command": _Kind(
-        lambda: import_module("rafka.cli.main").COMMANDS,
+        lambda: import_module("rafka.cli.command_table").COMMANDS,
         lambda name: load_plugin("command", name, click.Command),
         contracts.CommandContract,
     ),

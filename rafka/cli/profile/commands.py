@@ -15,7 +15,6 @@ from rafka.core.errors import RafkaError
 
 @click.group(
     cls=CommandGroup,
-    short_help="Save connection profiles, and switch between them.",
     examples=[
         "rafka profile add prod --bootstrap broker-1:9092,broker-2:9092",
         "rafka topic list --profile prod",

@@ -48,7 +48,6 @@ def _with_entity(command: F) -> F:
 
 @click.group(
     cls=CommandGroup,
-    short_help="Limit the rates of users, clients and addresses.",
     examples=["rafka quota set --user alice producer_byte_rate=10MB", "rafka quota list"],
 )
 def quota() -> None:

@@ -23,7 +23,6 @@ _NUMBER = click.IntRange(0, (1 << 63) - 1)
 
 @click.command(
     cls=Command,
-    short_help="Get the signed proof that a record is in a topic.",
     examples=[
         "rafka receipt orders 0 42 --with-record",
         "rafka receipt orders 0 --head",

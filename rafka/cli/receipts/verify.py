@@ -35,7 +35,7 @@ def _read_keys(_ctx: click.Context, _param: click.Parameter, keys: tuple[str, ..
     return {key.lower() for key in keys}
 
 
-@click.command(cls=Command, short_help="Check a receipt without a broker.", examples=["rafka verify -"])
+@click.command(cls=Command, examples=["rafka verify -"])
 @click.argument("file", type=DOCUMENT_FILE)
 @click.option(
     "--keys",

@@ -132,7 +132,10 @@ class Window(NamedTuple):
         )
 
 
-@click.command(cls=Command, examples=EXAMPLES, short_help="Print the records of topics.")
+@click.command(
+    cls=Command,
+    examples=EXAMPLES,
+)
 @click.argument("topics", nargs=-1, required=True, metavar="TOPIC...", shell_complete=suggested("topics"))
 @click.option("-r", "--regex", is_flag=True, help="Take each TOPIC as a regular expression for whole names.")
 @with_partitions

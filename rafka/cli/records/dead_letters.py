@@ -50,7 +50,6 @@ PREVIEW_BYTES = 200
     name="dead-letters",
     cls=LazyGroup,
     elsewhere={},
-    short_help="List, read and redrive dead letters.",
     examples=["rafka dead-letters list", "rafka dead-letters redrive dlq.orders"],
 )
 def dead_letters() -> None:

@@ -94,7 +94,10 @@ def read_casts(_ctx: click.Context, _param: click.Parameter, pairs: tuple[str, .
     return casts
 
 
-@click.command(cls=Command, examples=EXAMPLES, short_help="Send records to a topic.")
+@click.command(
+    cls=Command,
+    examples=EXAMPLES,
+)
 @click.argument("topic", shell_complete=suggested("topics"))
 @click.argument("values", nargs=-1, metavar="[VALUE]...")
 @click.option(

@@ -21,7 +21,6 @@ LABEL_WIDTH_MAX = 40
 
 @click.command(
     cls=Command,
-    short_help="Show what happened to one record.",
     examples=["rafka why orders 0 42", "rafka why orders 0 42 --dead-letter-topic failed-orders"],
 )
 @click.argument("topic", shell_complete=suggested("topics"))

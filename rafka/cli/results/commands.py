@@ -89,7 +89,6 @@ def _warn(text: str) -> None:
 
 @click.command(
     cls=Command,
-    short_help="Compare a view, a sink or a captured topic with its input.",
     examples=[
         "rafka compare revenue",
         "rafka compare report.toml --limit 0 --json",
@@ -242,7 +241,6 @@ def _compare_chain(
 
 @click.command(
     cls=Command,
-    short_help="Rebuild the result of a view, pipeline or application.",
     examples=[
         "rafka rebuild revenue --dry-run",
         "rafka rebuild capture --pipelines pipelines/",

@@ -29,7 +29,6 @@ class UnreadableHistory(click.ClickException):
 
 @click.command(
     cls=Command,
-    short_help="Check a history of client operations for anomalies.",
     examples=["rafka check history.jsonl", "rafka check history.edn --allow unseen --json"],
 )
 @click.argument("history", type=click.Path(exists=True, dir_okay=False, allow_dash=True))

@@ -111,7 +111,6 @@ class _SimGroup(LazyGroup):
     cls=_SimGroup,
     elsewhere=COMMANDS,
     invoke_without_command=True,
-    short_help="Simulate a broker under faults, from a seed.",
     examples=[
         "rafka sim --seed 7 --timeline run.html",
         "rafka sim --seed 5 --nodes 3 --time 1000",

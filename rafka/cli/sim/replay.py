@@ -67,7 +67,6 @@ def _range(_ctx: click.Context, _param: click.Parameter, text: str | None) -> ra
 
 @click.command(
     cls=Command,
-    short_help="Replay a recording of a broker.",
     examples=[
         "rafka replay ./flight",
         "rafka replay ./flight --show 1..5 --until 20",

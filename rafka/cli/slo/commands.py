@@ -52,7 +52,6 @@ with_tenants = click.option(
 
 @click.group(
     cls=CommandGroup,
-    short_help="Measure availability and latency, and report them.",
     examples=["rafka slo probe", "rafka slo report --month last"],
 )
 def slo() -> None:

@@ -47,7 +47,10 @@ def read_memory(_ctx: click.Context, _param: click.Parameter, text: str) -> int:
     return int(size)
 
 
-@click.command(cls=Command, examples=EXAMPLES, short_help="Query topics with SQL.")
+@click.command(
+    cls=Command,
+    examples=EXAMPLES,
+)
 @click.argument("query", required=False)
 @with_partitions
 @click.option(

@@ -53,7 +53,6 @@ _with_state_dir = click.option(
 
 @click.group(
     cls=CommandGroup,
-    short_help="Run, draw, upgrade and reset stream processors.",
     examples=["rafka streams run app.py:topology --workers 4", "rafka streams describe app.py:topology"],
 )
 def streams() -> None:

@@ -84,7 +84,6 @@ def with_lifetime_and_users(command: F) -> F:
 @click.group(
     cls=LazyGroup,
     elsewhere={"usage": "rafka.cli.tenant.usage:usage"},
-    short_help="Create, inspect and delete tenants.",
     examples=["rafka tenant create pr-123 --ttl 2h --admin ci", "rafka tenant list"],
 )
 def tenant() -> None:

@@ -34,7 +34,6 @@ with_regex = click.option(
         "fork": "rafka.cli.topic.fork:fork",
         "trim": "rafka.cli.topic.trim:trim",
     },
-    short_help="Create, inspect, configure, trim and delete topics.",
     examples=["rafka topic create orders --partitions 3", "rafka topic list", "rafka topic describe orders"],
 )
 def topic() -> None:

@@ -66,7 +66,6 @@ def _read_wait(_ctx: click.Context, _param: click.Parameter, text: str | None) -
 
 @click.command(
     cls=Command,
-    short_help="Remove a person's records from topics and their copies.",
     examples=[
         "rafka erase visits --key p-17",
         "rafka erase --keys-from people.txt --dry-run",

@@ -34,7 +34,6 @@ WORST_FIRST = ("failed", "restarting", "waiting", "rejecting", "starting", "runn
 
 @click.group(
     cls=CommandGroup,
-    short_help="Filter, map and route records with WebAssembly.",
     examples=["rafka transform init shout --language rust", "rafka transform list"],
 )
 def transform() -> None:

@@ -33,7 +33,6 @@ with_topics = click.option(
 @click.group(
     cls=LazyGroup,
     elsewhere={},
-    short_help="Inspect and abort transactions.",
     examples=["rafka txn list --open", "rafka txn describe billing-1", "rafka txn abort --hanging"],
 )
 def txn() -> None:

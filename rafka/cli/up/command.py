@@ -17,7 +17,6 @@ from rafka.platforms import refusal_on_windows
 
 @click.command(
     cls=Command,
-    short_help="Run a project: its broker, topics, views and programs.",
     examples=["rafka up", "rafka up --without web", "rafka up --profile prod", "rafka up --check"],
 )
 @click.argument("folder", default=".", type=click.Path(path_type=Path))

@@ -98,7 +98,6 @@ def with_password(command: F) -> F:
 @click.group(
     cls=LazyGroup,
     elsewhere={"revoke": "rafka.cli.user.revoke:revoke", "token": "rafka.cli.user.tokens:token"},
-    short_help="Manage users and delegation tokens.",
     examples=["rafka user create alice", "rafka user list", "rafka user token create"],
 )
 def user() -> None:

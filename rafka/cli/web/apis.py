@@ -34,7 +34,6 @@ def check_subject_acls(access: "ClusterAccess", *, is_on: bool) -> None:
 
 @click.command(
     cls=Command,
-    short_help="Serve a schema registry.",
     examples=["rafka registry", "rafka registry -b broker:9092 --listen 0.0.0.0:8081 --anonymous"],
 )
 @options.with_listener("127.0.0.1:8081")
@@ -73,7 +72,6 @@ def registry(
 
 @click.command(
     cls=Command,
-    short_help="Serve records and topics over HTTP.",
     examples=["rafka http", "rafka http --registry http://127.0.0.1:8081"],
 )
 @options.with_listener("127.0.0.1:8082")

@@ -266,7 +266,6 @@ def _with_cluster_options(command: options.CommandFunction) -> options.CommandFu
 
 @click.command(
     cls=Command,
-    short_help="Serve the web console.",
     examples=[
         "rafka console",
         "rafka console -b broker:9092 --read-only --mask email",

@@ -47,7 +47,6 @@ class _WorkerGroup(CommandGroup):
 
 @click.group(
     cls=_WorkerGroup,
-    short_help="Run background jobs, and see their states.",
     examples=["rafka worker app:jobs --processes 4", "rafka worker status", "rafka worker list shop"],
 )
 def worker() -> None:
