@@ -2,10 +2,12 @@
 
 import asyncio
 import json
+import sys
 from collections import Counter
 from datetime import UTC, date, datetime, timedelta, timezone
 from decimal import Decimal
 from itertools import islice
+from pathlib import Path
 from random import Random
 from types import SimpleNamespace
 
@@ -331,3 +333,25 @@ def test_the_console_shows_stale_rows_on_request_and_a_large_view_by_pages(monke
             ["user-50", "1", "50"],
             ["user-51", "1", "51"],
         ]
+
+
+@pytest.mark.skipif(sys.platform != "linux", reason="reads unnamed files through /proc")
+def test_an_open_reader_writes_no_row_to_a_file_once_its_view_is_encrypted(monkeypatch):
+    def on_disk(text):
+        files = [path for path in Path("/proc/self/fd").iterdir() if "etilqs" in str(path.resolve())]
+        return any(text.encode() in path.read_bytes() for path in files)
+
+    def write(prefix):
+        broker.produce("totals", *((json.dumps([who, 1]), json.dumps({"who": who, "shop": 1, "total": 1}))
+                                   for who in (f"{prefix}{number}{'.' * 500}" for number in range(400))))  # fmt: skip
+
+    monkeypatch.setattr("rafka.client.drivers.row_index.CACHE_KIB", 40)
+    with rafka.testing.broker(settings={"encryption.keys": "pay=" + "a" * 64}) as broker:
+        send(broker, "orders", who="ann", shop=1, amount=1)
+        sql(broker, TOTALS.format("totals", "orders"))
+        with View(broker.bootstrap, "totals", allow_stale=True) as view, Admin(broker.bootstrap) as admin:
+            write("public")
+            assert (view.find().total, on_disk("public")) == (400, True)
+            admin.alter_configs("totals", {"encryption.key": "pay"})
+            write("secret")
+            assert (view.find().total, on_disk("secret")) == (800, False)

@@ -15,8 +15,7 @@ from rafka.formats.view_cells import CellKind, WantedCell
 
 CACHE_KIB: Final = 32 << 10
 """The memory that the database may take before it writes to a temporary file, which has no name."""
-_SCHEMA: Final = f"""
-PRAGMA cache_size = -{CACHE_KIB}; PRAGMA journal_mode = OFF; PRAGMA synchronous = OFF; PRAGMA secure_delete = FAST;
+_SCHEMA: Final = """
 CREATE TABLE rows (key BLOB, part INT, value BLOB, headers INT, time INT, place INT, PRIMARY KEY (key, part));
 CREATE TABLE headers (id INTEGER PRIMARY KEY, content BLOB UNIQUE);
 CREATE TABLE changed (key BLOB, part INT, old BLOB, PRIMARY KEY (key, part));
@@ -33,14 +32,15 @@ _NEEDS_ESCAPES: Final = re.compile(r'["\\\0-\x1f]')
 class RowIndex:
     """Rows in the order of their keys, with an index for each combination of columns that has been asked for.
 
-    With `is_secret`, no row reaches a disk. With `notes_changes`, it keeps the earlier value of each changed row
+    With `notes_changes`, it keeps the earlier value of each changed row
     until `take_changes`. The caller keeps threads apart.
     """
 
-    def __init__(self, *, is_secret: bool = False, notes_changes: bool = False) -> None:
-        self._database = sqlite3.connect(":memory:" if is_secret else "", check_same_thread=False)
-        weakref.finalize(self, self._database.close)
-        self._database.executescript(_SCHEMA + "PRAGMA temp_store = MEMORY;" * is_secret)
+    def __init__(self, *, notes_changes: bool = False) -> None:
+        self.is_secret = False
+        """Whether `keep_secret` was called."""
+        self._database = self._open()
+        self._database.executescript(_SCHEMA)
         self._notes_changes = notes_changes
         self._indexed: set[tuple[str, ...]] = set()
         self.has_failed = False
@@ -48,6 +48,24 @@ class RowIndex:
         self.last_headers: Headers = ()
         """The headers of the last row that was stored. A view's rows all have the same."""
         self._headers_id = self._id_of(())
+
+    def _open(self) -> sqlite3.Connection:
+        database = sqlite3.connect(":memory:" if self.is_secret else "", check_same_thread=False)
+        weakref.finalize(self, database.close)
+        database.executescript(
+            f"PRAGMA cache_size = -{CACHE_KIB}; PRAGMA journal_mode = OFF; PRAGMA synchronous = OFF;"
+            f" PRAGMA secure_delete = FAST; PRAGMA temp_store = {'MEMORY' if self.is_secret else 'DEFAULT'};"
+        )
+        return database
+
+    def keep_secret(self) -> None:
+        """Move the rows into memory, and let no further one reach a disk."""
+        if not self.is_secret:
+            self.is_secret = True
+            with self._using() as on_disk:
+                self._database = self._open()
+                on_disk.backup(self._database)
+            on_disk.close()
 
     @contextmanager
     def _using(self) -> Iterator[sqlite3.Connection]:

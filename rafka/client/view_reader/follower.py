@@ -84,6 +84,14 @@ class TopicFollower:
             cursors = self._cursors
             fetched = yield from self._fetch(topology, wait_ms)
             has_records = any(data.records for _, data in fetched)
+            has_news = has_records or any(
+                position.offset < data.last_stable_offset for position, data in fetched
+            )
+            if has_news and not self.index.is_secret:
+                # Asked after the fetch, since the topic may have been encrypted just before these records.
+                protections = yield from look_up_protections(topology, [self.topic])
+                if any(topic.is_encrypted for topic in protections.values()):
+                    self.index.keep_secret()
             for position, data in fetched:
                 if cursors is self._cursors:
                     yield from self._take(topology, codecs, position, data, may_be_cut=has_records)
@@ -108,14 +116,12 @@ class TopicFollower:
 
     def _look_up(self, topology: Topology) -> Steps[None]:
         """Refresh the leaders, and begin a new reading unless the topic is still the one that was read."""
-        protections = yield from look_up_protections(topology, [self.topic])
         ranges = yield from offset_ranges(topology, self.topic)
         self._needs_metadata = False
         if self._knows(topology):
             return
         if self._index is None or self._index.has_failed:
-            is_secret = any(topic.is_encrypted for topic in protections.values())
-            self._index = RowIndex(is_secret=is_secret, notes_changes=self._notes_changes)
+            self._index = RowIndex(notes_changes=self._notes_changes)
         self._index.clear()
         self._topic_id = topology.topic_id(self.topic)
         self._cursors = {partition: _Cursor(offsets, offsets.start) for partition, offsets in ranges.items()}
