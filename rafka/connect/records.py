@@ -1,13 +1,12 @@
 """Records and batches, as connectors and transforms see them."""
 
-import json
 from collections.abc import Callable, Iterable, Mapping, Sequence
 from contextlib import suppress
-from functools import partial
 from itertools import repeat
 from typing import Any, NamedTuple, TypeAlias
 
 import attrs
+import msgspec
 
 from rafka.client.consumer.partition import ConsumerRecord
 from rafka.client.offsets import TopicPartition
@@ -72,33 +71,42 @@ _UnfrozenRecord = type("_UnfrozenRecord", (ConnectRecord,), {"__slots__": (), **
 """A mutable subclass for the functions below. Setting the fields of a frozen class takes several times as long."""
 
 
-def row_record(
-    value: Any, key: Any, topic: str, value_schema: DataType, key_schema: DataType | None, is_new: bool
+def new_record(  # noqa: PLR0913
+    value: Any,
+    key: Any,
+    topic: str,
+    headers: tuple[tuple[str, bytes | None], ...],
+    value_schema: DataType | None = None,
+    key_schema: DataType | None = None,
+    origin: RecordOrigin | None = None,
+    *,
+    is_new: bool = False,
+    place: str = "",
 ) -> ConnectRecord:
-    """Return the record of a table's row, in a fraction of the constructor's time."""
+    """Return a record in a fraction of the constructor's time. It has the timestamp of its origin, if any."""
     record = _UnfrozenRecord()
     record.value, record.key, record.topic = value, key, topic
-    record.value_schema, record.key_schema, record.is_new = value_schema, key_schema, is_new
-    record.timestamp = record.partition = record.origin = record.dropped_row = None
-    record.headers, record.refusal, record.place = (), "", ""
+    record.headers, record.value_schema, record.key_schema = headers, value_schema, key_schema
+    record.origin, record.is_new, record.place = origin, is_new, place
+    record.timestamp = None if origin is None else origin.timestamp
+    record.partition = record.dropped_row = None
+    record.refusal = ""
     record.__class__ = ConnectRecord
     return record  # type: ignore[no-any-return]
 
 
-def untyped_records(
-    origins: Iterable[RecordOrigin], keys: Iterable[Any], values: Iterable[Any]
-) -> list[ConnectRecord]:
-    """Return the records that were read at origins, given their decoded keys and values."""
-    records = []
-    for origin, key, value in zip(origins, keys, values, strict=True):
-        record = _UnfrozenRecord()
-        record.value, record.key, record.origin = value, key, origin
-        record.topic, record.headers, record.timestamp = origin.topic, origin.headers, origin.timestamp
-        record.partition = record.value_schema = record.key_schema = record.dropped_row = None
-        record.is_new, record.refusal, record.place = False, "", ""
-        record.__class__ = ConnectRecord
-        records.append(record)
-    return records
+def with_content(
+    old: ConnectRecord, value: Any, key: Any, value_schema: DataType | None, key_schema: DataType | None
+) -> ConnectRecord:
+    """Return what `attrs.evolve` would for these four fields, in a fraction of its time."""
+    record = _UnfrozenRecord()
+    record.value, record.key = value, key
+    record.value_schema, record.key_schema = value_schema, key_schema
+    record.topic, record.headers, record.timestamp = old.topic, old.headers, old.timestamp
+    record.partition, record.origin, record.is_new = old.partition, old.origin, old.is_new
+    record.dropped_row, record.refusal, record.place = old.dropped_row, old.refusal, old.place
+    record.__class__ = ConnectRecord
+    return record  # type: ignore[no-any-return]
 
 
 @attrs.define
@@ -165,7 +173,10 @@ def encoded_records(fields: Iterable[tuple[Any, ...]]) -> list[EncodedRecord]:
 def to_json(content: object) -> str:
     """Return JSON, with times in ISO 8601, decimals as text and bytes in base64. Raises RejectedRecord."""
     try:
-        return json_line(content, plain_json)
+        try:
+            return json_lines([content])[0].decode()
+        except (UnicodeError, RecursionError):  # text can hold half of a surrogate pair, and UTF-8 cannot
+            return json_line(content, plain_json)
     except (TypeError, ValueError, RecursionError) as error:
         raise RejectedRecord(f"it cannot be written as JSON: {error}") from error
 
@@ -190,10 +201,17 @@ def to_json_each(contents: list[Any]) -> list[bytes]:
 
 
 _read = json_reader(exact_number)
+_read_usual = msgspec.json.Decoder(float_hook=exact_number).decode
+"""Faster than `_read`, which is left the documents that this refuses, to accept them or to explain."""
+_REFUSALS = (msgspec.MsgspecError, ValueError, ArithmeticError, RecursionError)
 
 
 def from_json(data: bytes | str) -> Any:
     """Read JSON. Numbers keep their digits, and one that a float would round is a Decimal. Raises RejectedRecord."""
+    try:
+        return _read_usual(data)
+    except _REFUSALS:
+        pass
     try:
         return _read(data if isinstance(data, str) else data.decode().removeprefix("\ufeff"))
     except (ValueError, ArithmeticError) as error:
@@ -201,25 +219,16 @@ def from_json(data: bytes | str) -> Any:
 
 
 def from_json_each(documents: Sequence[bytes]) -> list[Any]:
-    """Parse many JSON documents as `from_json` would, but faster. Raises RejectedRecord.
-
-    The documents are joined into one array, which lets their objects share the strings of their keys. The separator
-    is a line break and a NaN; no JSON string can span a line break. If every second item of the array is such a NaN
-    and no other NaN occurs, each document was exactly one value. Otherwise they are parsed one by one.
-    """
-    separators = len(documents) - 1
-    # Each NaN or Infinity is parsed as one of these markers. One is left over, unless a document has such a value.
-    marks = repeat(..., separators + 1)
-    with suppress(ValueError, ArithmeticError, RecursionError):
-        text = (b"[%b]" % b"\n,NaN,".join(documents)).decode()
-        items: list[Any] = json.loads(text, parse_constant=partial(next, marks), parse_float=exact_number)
-        if len(items) == 2 * separators + 1 and items[1::2].count(...) == separators and any(marks):
-            return items[::2]
+    """Return `from_json` of each document. Raises RejectedRecord."""
+    with suppress(*_REFUSALS):
+        return list(map(_read_usual, documents))
     return list(map(from_json, documents))
 
 
 def fields_of(record: ConnectRecord) -> dict[str, Any]:
     """Return a record's value as fields; bytes and text are read as JSON. Raises RejectedRecord."""
+    if type(record.value) is dict:
+        return record.value
     content = record.value.data if isinstance(record.value, JsonText) else record.value
     if isinstance(content, bytes | str):
         content = from_json(content)

@@ -9,6 +9,8 @@ import re
 from collections.abc import Iterable, Iterator
 from typing import NamedTuple, NoReturn
 
+import msgspec
+
 from rafka.core.record.builder import Record
 from rafka.formats.stream import CHUNK_BYTES, InputError, InputRecord, check_size, excerpt
 from rafka.formats.strict_json import JsonText, json_line
@@ -38,6 +40,7 @@ def _refuse_constant(name: str) -> NoReturn:
 
 
 _decode = json.JSONDecoder(parse_float=_number, parse_int=_number, parse_constant=_refuse_constant).raw_decode
+_members = msgspec.json.Decoder(dict[str, msgspec.Raw]).decode
 
 
 class Scanner:
@@ -150,6 +153,20 @@ def element(document: Document, key_field: str | None) -> InputRecord:
         except ValueError as error:
             raise InputError(line, str(error)) from error
     return InputRecord(line, Record(key, "".join(TOKEN.findall(text)).encode()))
+
+
+def usual_element(text: bytes, key_field: str | None) -> Record | None:
+    """Return quickly what `element` makes of one document in valid UTF-8. None leaves it to that, or to its error."""
+    try:
+        value = msgspec.json.format(text, indent=-1)
+        if key_field is None:
+            return Record(None, value)
+        key = bytes(_members(value)[key_field])
+        if key.isdigit():
+            return Record(key, value)
+        return Record(msgspec.json.decode(key, type=str).encode(), value)
+    except (msgspec.MsgspecError, ValueError, KeyError, RecursionError):
+        return None
 
 
 def bytes_of(content: object) -> bytes | None:

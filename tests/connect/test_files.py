@@ -531,3 +531,31 @@ def test_an_empty_inbox_is_no_error_unlike_a_pattern_that_misses_its_files(tmp_p
     for wrong in ("*.jsonl", "gone/*"):
         with pytest.raises(FatalError, match="there is no file"):
             SourceHarness(FileSource, {"path": str(tmp_path / wrong), "follow": False}).read()
+
+
+@pytest.mark.parametrize("separator", [",", ";", "\t"])
+def test_a_row_that_skips_the_checks_of_its_cells_needs_none(tmp_path, separator, monkeypatch):
+    cells = [
+        "",
+        "a",
+        "-1.5",
+        "-1+1",
+        "=a",
+        "a,b",
+        "a;=b()",
+        "a\t=b",
+        'a"',
+        "a\nb",
+        " =a",
+        "é",
+        -3,
+        None,
+        "a|b",
+    ]
+    rows = [{"a": first, "b": second} for first in cells for second in cells]
+    contents = []
+    for name in ("quick.csv", "checked.csv"):
+        SinkHarness(FileSink, {"path": str(tmp_path / name), "separator": separator}).write(rows)
+        contents.append((tmp_path / name).read_bytes())
+        monkeypatch.setattr("rafka.connect.connectors.files.sink._plain_row", lambda _: re.compile("(?!)"))
+    assert contents[0] == contents[1]

@@ -10,11 +10,9 @@ from collections.abc import Callable, Mapping
 from functools import lru_cache
 from typing import Any, TypeAlias
 
-import attrs
-
 from rafka.connect.errors import RejectedRecord
 from rafka.connect.pipeline.fields import all_opened
-from rafka.connect.records import ConnectRecord, to_json
+from rafka.connect.records import ConnectRecord, to_json, with_content
 from rafka.connect.typed.conversions import JSON, SCHEMAS_MAX
 from rafka.formats.datatypes import DataType, struct_type
 
@@ -86,7 +84,8 @@ def without_wrappers(record: ConnectRecord) -> ConnectRecord:
     """Return a record for code that knows neither JsonText nor UnionValue."""
     if record.value_schema is None and record.key_schema is None:
         return record
-    return attrs.evolve(record, value=all_opened(record.value), key=all_opened(record.key))
+    value, key = all_opened(record.value), all_opened(record.key)
+    return with_content(record, value, key, record.value_schema, record.key_schema)
 
 
 def _is_unchanged(old: Any, new: Any) -> bool:

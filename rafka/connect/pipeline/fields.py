@@ -23,6 +23,9 @@ TRUTHS = dict.fromkeys(("true", "yes", "t", "y", "1"), True) | dict.fromkeys(
 )
 
 
+_SCALARS = frozenset({str, int, float, bool, type(None)})
+
+
 def opened(content: Any) -> Any:
     """Unwrap a value: parse a JsonText, and take the content of a UnionValue. Raises RejectedRecord."""
     if isinstance(content, UnionValue):
@@ -34,6 +37,8 @@ def all_opened(content: Any) -> Any:
     """Return a copy that is `opened` at every depth. Raises RejectedRecord."""
     try:
         if isinstance(content, dict):
+            if _SCALARS.issuperset(map(type, content.values())):
+                return dict(content)
             return dict(zip(content, map(all_opened, content.values()), strict=True))
         if isinstance(content, list):
             return list(map(all_opened, content))
@@ -68,13 +73,17 @@ def with_field(fields: dict[str, Any], name: str, content: Any) -> dict[str, Any
                 first: UnionValue(old.branch, changed) if isinstance(old, UnionValue) else changed
             }
     if content is ABSENT:
-        return {other: value for other, value in fields.items() if other != name}
+        rest_of_fields = dict(fields)
+        rest_of_fields.pop(name, None)
+        return rest_of_fields
     return fields | {name: content}
 
 
 def text_of_field(content: Any) -> str:
     """Return text as it is, and anything else as JSON would write it, but without quotes."""
-    if isinstance(content, JsonText | UnionValue):
+    if type(content) is str or type(content) is int:
+        return str(content)
+    if isinstance(content, (JsonText, UnionValue)):
         content = opened(content)
     return content if isinstance(content, str) else to_json(content).strip('"')
 

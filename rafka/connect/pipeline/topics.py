@@ -12,12 +12,13 @@ from functools import lru_cache, partial
 from itertools import repeat
 from math import inf
 from operator import attrgetter
-from typing import TYPE_CHECKING, Any, Literal, TypeAlias
+from typing import TYPE_CHECKING, Any, Literal, NamedTuple, TypeAlias
 
 import attrs
 
 from rafka.client.reports.pipelines import STATUS_TOPIC
 from rafka.connect.errors import RejectedRecord, SettingError
+from rafka.connect.pipeline.field_types import without_wrappers
 from rafka.connect.pipeline.registry import REGISTRY_FORMATS, RegistrySettings, check_registry
 from rafka.connect.pipeline.runs import in_runs
 from rafka.connect.records import (
@@ -28,18 +29,18 @@ from rafka.connect.records import (
     encoded_records,
     from_json,
     from_json_each,
+    new_record,
     to_bytes,
     to_json,
     to_json_each,
-    untyped_records,
 )
 from rafka.connect.settings import ByteSize, check_range
 from rafka.connect.typed.conversions import converted
 from rafka.connect.typed.embedded import read_embedded, write_embedded
-from rafka.connect.typed.link import link_reading, link_writing
+from rafka.connect.typed.link import LinkReading, link_reading, link_writing
 from rafka.connect.typed.view_keys import view_key, with_decimals_of_key
 from rafka.formats.datatypes import DataType
-from rafka.formats.table_header import TABLE_HEADER, header_for_rows, table_header
+from rafka.formats.table_header import TABLE_HEADER, TableHeader, header_for_rows, table_header
 from rafka.schemas.wire import ID_HEADERS
 
 if TYPE_CHECKING:
@@ -57,7 +58,6 @@ RECORD_BYTES_MAX = 64 << 20
 TOPICS_KEPT = 2000
 """The size of the cache of checked topic names."""
 _Headers: TypeAlias = tuple[tuple[str, bytes | None], ...]
-_PartReader: TypeAlias = Callable[[bytes, RecordOrigin], tuple[Any, DataType | None]]
 
 
 @attrs.frozen(kw_only=True)
@@ -142,14 +142,14 @@ READERS: dict[str, Callable[[bytes], Any]] = {
 }
 
 
-def _read_each(form: str, parts: list[Any]) -> list[Any]:
-    """Read keys or values, of which some may be None. Raises RejectedRecord."""
-    present = [part for part in parts if part is not None]
-    decoded = from_json_each(present) if form == "json" else list(map(READERS[form], present))
-    if len(decoded) == len(parts):
-        return decoded
-    remaining = iter(decoded)
-    return [None if part is None else next(remaining) for part in parts]
+def _read_each(form: str, parts: list[bytes]) -> list[Any]:
+    """Read keys or values in a format without types. Raises RejectedRecord."""
+    if form == "json":
+        return from_json_each(parts)
+    if form == "auto" and all(map(bytes.startswith, parts, repeat(b"{"))):
+        with suppress(RejectedRecord):
+            return from_json_each(parts)
+    return list(map(READERS[form], parts))
 
 
 class UnchangedFields(dict[str, Any]):
@@ -162,11 +162,20 @@ class UnchangedFields(dict[str, Any]):
     data: bytes
 
 
-def _remembering(read: Callable[[bytes], Any], data: bytes, _origin: RecordOrigin) -> tuple[Any, None]:
-    if isinstance(content := read(data), dict):
+def _remembering(content: Any, data: bytes) -> Any:
+    if isinstance(content, dict):
         content = UnchangedFields(content)
         content.data = data
-    return content, None
+    return content
+
+
+class _HeaderFacts(NamedTuple):
+    """What a record's headers say about it."""
+
+    headers: _Headers
+    """Those that are left without Rafka's own."""
+    link: LinkReading | None
+    table: TableHeader | None
 
 
 def _registry_format(
@@ -187,7 +196,7 @@ class TopicDecoder:
     `preferred` is the sink's format, which applies unless the settings name one. `is_link` says that the topic
     joins two connectors (see `typed/link.py`), and `is_copy` that the records go on to another topic. With
     `types_protobuf`, Protobuf messages get a `value_schema`. With `types_rows`, a row with a table header gets the
-    types and the key that the header declares.
+    types and the key that the header declares. `opens_wrappers` is for a sink that does not take types.
     """
 
     def __init__(
@@ -199,111 +208,99 @@ class TopicDecoder:
         is_copy: bool = False,
         types_protobuf: bool = False,
         types_rows: bool = False,
+        opens_wrappers: bool = False,
     ) -> None:
-        registry = _registry_format(
+        self._registry = _registry_format(
             settings.registry,
             types_protobuf=types_protobuf,
             decodes_connect_types=settings.decode_connect_types,
         )
-        self._id_headers: list[str] = []
-        """The schema id headers to drop. They describe the bytes that are read, not those that will be written."""
-
-        def reader(form: str, side: str) -> _PartReader:
-            if registry and form in REGISTRY_FORMATS:
-                self._id_headers.append(ID_HEADERS[side])
-                return partial(registry.read, side)
-            if form == "connect":
-                return lambda data, _: read_embedded(data)
-            read = READERS[form]
-            return partial(_remembering, read) if is_copy else lambda data, _: (read(data), None)
-
-        self._format = settings.format or preferred
-        self._key_format = settings.key_format or ("bytes" if preferred == "bytes" else "auto")
-        self._value, self._key = reader(self._format, "value"), reader(self._key_format, "key")
-        self._view_key = (
-            partial(registry.read, "key") if registry and types_rows and not settings.key_format else None
-        )
-        """Reads the key of a view in Avro, which needs no setting because its table header announces it."""
-        self._is_link = is_link
-        self._types_rows = types_rows
+        self._formats = {
+            "value": settings.format or preferred,
+            "key": settings.key_format or ("bytes" if preferred == "bytes" else "auto"),
+        }
+        self._dropped_headers = {
+            ID_HEADERS[side]
+            for side, form in self._formats.items()
+            if self._registry and form in REGISTRY_FORMATS
+        }
+        """A schema's id describes the bytes that are read, not those that will be written."""
         self._keeps_table_header = is_copy and preferred == "bytes"
         """Only an unchanged copy keeps the header, which would be wrong after a transform."""
-        self._is_untyped = not (is_link or is_copy) and {self._format, self._key_format} <= READERS.keys()
-
-    def at_once(self, polled: Sequence[RecordOrigin]) -> list[ConnectRecord] | None:
-        """Decode many records in one go, which is faster than one call for each.
-
-        Returns None if any record is rejected or may have a type. The caller then decodes them one by one.
-        """
-        if not self._is_untyped:
-            return None
-        try:
-            keys = _read_each(self._key_format, [consumed.key for consumed in polled])
-            records = untyped_records(
-                polled, keys, _read_each(self._format, [consumed.value for consumed in polled])
-            )
-            return [self._with_table_header(record) if record.headers else record for record in records]
-        except RejectedRecord:
-            return None
-
-    def _with_table_header(self, record: ConnectRecord) -> ConnectRecord:
-        """Return a record without Rafka's headers, and with what its table header declares. Raises RejectedRecord."""
-        if self._keeps_table_header:
-            return record
-        if any(name == GENERATION_HEADER for name, _ in record.headers):
-            record = attrs.evolve(
-                record, headers=tuple(header for header in record.headers if header[0] != GENERATION_HEADER)
-            )
-        table = table_header(record.headers)
-        if table is None:
-            return record
-        key = record.key
-        value = record.value
-        value_type = record.value_schema
-        if self._types_rows:
-            key = view_key(key, table)
-            value_type = value_type or table.row_type
-            value = with_decimals_of_key(value, key, table)
-        headers = tuple(header for header in record.headers if header[0] != TABLE_HEADER)
-        return attrs.evolve(record, key=key, value=value, headers=headers, value_schema=value_type)
-
-    def _key_reader(self, read: RecordOrigin) -> _PartReader:
-        # The registry's wire format begins with a zero byte.
-        if self._view_key and (read.key or b"").startswith(b"\0"):
-            table = table_header(read.headers)
-            if table and table.key is not None:
-                return self._view_key
-        return self._key
+        self._reads_view_keys = bool(self._registry and types_rows and not settings.key_format)
+        """The key of a view in Avro needs no setting, because its table header announces it."""
+        self._is_link = is_link
+        self._is_copy = is_copy
+        self._types_rows = types_rows
+        self._opens_wrappers = opens_wrappers
 
     def __call__(self, read: RecordOrigin) -> ConnectRecord:
         """Decode one record. Raises RejectedRecord."""
-        topic = read.topic
-        headers = read.headers
-        key, key_type = (None, None) if read.key is None else self._key_reader(read)(read.key, read)
-        value, value_type = (None, None) if read.value is None else self._value(read.value, read)
-        if self._id_headers and headers:
-            headers = tuple(header for header in headers if header[0] not in self._id_headers)
-        if self._is_link and headers and (link := link_reading(headers[-1])):
-            topic = link.stream
+        return self._decode_run([read])[0]
+
+    def each(self, polled: Sequence[RecordOrigin]) -> Sequence[ConnectRecord | RejectedRecord]:
+        """Return each record decoded, or the reason to reject it."""
+        kinds = [(read.key is None, read.value is None, self._has_view_key(read)) for read in polled]
+        return in_runs(self._decode_run, polled, kinds)
+
+    def _has_view_key(self, read: RecordOrigin) -> bool:
+        # The registry's wire format begins with a zero byte.
+        if not (self._reads_view_keys and (read.key or b"").startswith(b"\0")):
+            return False
+        table = table_header(read.headers)
+        return table is not None and table.key is not None
+
+    def _read_side(
+        self, run: Sequence[RecordOrigin], side: str, form: str
+    ) -> tuple[Iterable[Any], Iterable[Any]]:
+        """Return the keys or the values of a run, and their types."""
+        parts = list(map(attrgetter(side), run))
+        if parts[0] is None:
+            return parts, parts
+        if form in READERS:
+            contents = _read_each(form, parts)
+            return map(_remembering, contents, parts) if self._is_copy else contents, repeat(None)
+        if self._registry and form in REGISTRY_FORMATS:
+            typed = map(partial(self._registry.read, side), parts, run)
+        else:
+            typed = map(read_embedded, parts)
+        typed_contents, types = zip(*typed, strict=True)
+        return typed_contents, types
+
+    def _facts_of(self, headers: _Headers) -> _HeaderFacts:
+        headers = tuple(header for header in headers if header[0] not in self._dropped_headers)
+        if link := link_reading(headers[-1]) if self._is_link and headers else None:
             headers = headers[:-1]
-            if isinstance(key, dict):
-                key = converted(link.key.convert, key)
-                key_type = link.key.type
-            if isinstance(value, dict):
-                value = converted(link.value.convert, value)
-                value_type = link.value.type
-        record = ConnectRecord(
-            value,
-            key,
-            topic,
-            headers,
-            read.timestamp,
-            None,
-            read,
-            value_schema=value_type,
-            key_schema=key_type,
-        )
-        return self._with_table_header(record) if headers else record
+        if self._keeps_table_header:
+            return _HeaderFacts(headers, link, None)
+        table = table_header(headers)
+        own = (GENERATION_HEADER, TABLE_HEADER) if table else (GENERATION_HEADER,)
+        headers = tuple(header for header in headers if header[0] not in own)
+        return _HeaderFacts(headers, link, table if self._types_rows else None)
+
+    def _decode_run(self, run: Sequence[RecordOrigin]) -> list[ConnectRecord]:
+        """Decode records of which all or none have a key, and likewise a value."""
+        key_format = "registry" if self._has_view_key(run[0]) else self._formats["key"]
+        keys, key_types = self._read_side(run, "key", key_format)
+        values, value_types = self._read_side(run, "value", self._formats["value"])
+        known: dict[_Headers, _HeaderFacts] = {}
+        records = []
+        for read, key, key_type, value, value_type in zip(run, keys, key_types, values, value_types):  # noqa: B905
+            facts = known.get(read.headers) or known.setdefault(read.headers, self._facts_of(read.headers))
+            headers, link, table = facts
+            if link:
+                if isinstance(key, dict):
+                    key, key_type = converted(link.key.convert, key), link.key.type  # noqa: PLW2901
+                if isinstance(value, dict):
+                    value, value_type = converted(link.value.convert, value), link.value.type  # noqa: PLW2901
+            if table:
+                value_type = value_type or table.row_type  # noqa: PLW2901
+                if table.key is not None:
+                    key = view_key(key, table)  # noqa: PLW2901
+                    value = with_decimals_of_key(value, key, table)  # noqa: PLW2901
+            topic = link.stream if link else read.topic
+            records.append(new_record(value, key, topic, headers, value_type, key_type, read))
+        return list(map(without_wrappers, records)) if self._opens_wrappers else records
 
 
 def _header_bytes(headers: Iterable[tuple[str, bytes | None]]) -> int:

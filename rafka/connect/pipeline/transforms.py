@@ -33,7 +33,7 @@ from rafka.connect.pipeline.fields import (
     text_of_field,
     with_field,
 )
-from rafka.connect.records import UPDATE_HEADER, ConnectRecord, fields_of, from_json
+from rafka.connect.records import UPDATE_HEADER, ConnectRecord, fields_of, from_json, with_content
 from rafka.connect.settings import SettingsReader, suggestion
 from rafka.connect.typed.embedded import has_schema, payload_of
 from rafka.connect.typed.logical import is_placeholder
@@ -65,10 +65,10 @@ def _changed(
 ) -> list[ConnectRecord]:
     """Apply a change to the value's fields and, if wanted, to those of the key."""
     value = None if record.value is None else change(fields_of(record))
-    changes: dict[str, Any] = {"value": value, "value_schema": types(record.value_schema)}
-    if key and isinstance(record.key, dict):
-        changes |= {"key": change(record.key), "key_schema": types(record.key_schema)}
-    return [evolve(record, **changes)]
+    new_key, key_schema = record.key, record.key_schema
+    if key and isinstance(new_key, dict):
+        new_key, key_schema = change(new_key), types(key_schema)
+    return [with_content(record, value, new_key, types(record.value_schema), key_schema)]
 
 
 def _required(record: ConnectRecord, name: str) -> Any:
@@ -165,13 +165,15 @@ class _Select:
     def _select(self, fields: dict[str, Any]) -> dict[str, Any]:
         for name in self.without:
             fields = with_field(fields, name, ABSENT)
+        if self.without:
+            return fields
         selected = {
             name if name in fields else name.rpartition(".")[2]: field_at(fields, name)
             for name in self.fields
         }
         if len(selected) < len(set(self.fields)):
             raise RejectedRecord.plain("two selected fields would get the same name: rename one first")
-        return {name: content for name, content in (selected or fields).items() if content is not ABSENT}
+        return {name: content for name, content in selected.items() if content is not ABSENT}
 
 
 @attrs.frozen(kw_only=True)
@@ -191,7 +193,7 @@ class _Rename:
         return lambda declared: renamed(moved(declared))
 
     def _rename(self, fields: dict[str, Any]) -> dict[str, Any]:
-        renamed = {self.fields.get(name, name): content for name, content in fields.items()}
+        renamed = dict(zip(map(self.fields.get, fields, fields), fields.values(), strict=True))
         if len(renamed) < len(fields):
             raise RejectedRecord.plain("a rename gives two of its fields the same name")
         for old, new in self.fields.items():

@@ -16,7 +16,7 @@ import attrs
 
 from rafka.connect.connectors.sql.staging import KeyMark
 from rafka.connect.errors import RejectedRecord
-from rafka.connect.pipeline.topics import PLACEHOLDER, TopicDecoder
+from rafka.connect.pipeline.topics import PLACEHOLDER
 from rafka.connect.records import ConnectRecord, RecordOrigin, fields_of
 from rafka.connect.worker.task import ConnectTask
 from rafka.core.shape import evolve
@@ -85,18 +85,12 @@ class ReplayDecoder:
         batch.records_by_table = {table_name(task, topic): by_topic[topic] for topic in by_topic}
 
     def _records(self, batch: ReplayBatch) -> list[ConnectRecord]:
-        decode = self._decode
-        if (
-            not self._task.transforms
-            and isinstance(decode, TopicDecoder)
-            and (records := decode.at_once(batch.origins))
-        ):
-            return records
         records = []
-        for origin in batch.origins:
+        for origin, decoded in zip(batch.origins, self._decode.each(batch.origins), strict=True):
             try:
-                decoded = decode(origin)
-                records += self._task.transformed(decoded)
+                if isinstance(decoded, RejectedRecord):
+                    raise decoded
+                records += self._task.transformed(decoded) if self._task.transforms else [decoded]
             except RejectedRecord as error:
                 batch.rejection_reasons[id(origin)] = str(error)
                 records += self._rejected_keys(batch, origin)

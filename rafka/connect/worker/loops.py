@@ -25,7 +25,6 @@ from rafka.client.reports.lineage.divergence import DivergenceKind
 from rafka.connect.connector import ConnectorContext, SinkConnector, SourceConnector
 from rafka.connect.errors import FatalError, RejectedRecord, RetriableError
 from rafka.connect.pipeline.old_rows import TableTransforms, filter_settings
-from rafka.connect.pipeline.topics import TopicDecoder
 from rafka.connect.positions import OffsetLedger, SinkOffset
 from rafka.connect.records import (
     ConnectRecord,
@@ -51,8 +50,6 @@ POLL_S = 0.2
 LAG_EVERY_S = 2.0
 DESTINATION_EVERY_S = 10.0
 COPY_RECORDS, COPY_BYTES = 10_000, 8 << 20
-DECODE_RECORDS = 200
-"""What is decoded at once. If one of them is rejected, they are decoded again one by one."""
 CIRCLE = "the pipeline would write to a topic that it reads: name another topic"
 STEADY_TURNS = 50
 """A life with more turns than this counts as progress, even if it found no records."""
@@ -378,30 +375,28 @@ class _Gathering:
     def _records_of(self, polled: list[RecordOrigin], letters: list[EncodedRecord]) -> list[ConnectRecord]:
         """Decode and transform records, and add those that are rejected to `letters`."""
         task = self._task
-        decode = self._decode
         culprits = self._run.policy.culprits  # the records that have broken the connection at every attempt
-        is_plain = not (culprits or task.transforms)
-        if is_plain and isinstance(decode, TopicDecoder) and (decoded := decode.at_once(polled)):
-            return decoded
         records: list[ConnectRecord] = []
-        for consumed in polled:
+        for consumed, decoded in zip(polled, self._decode.each(polled), strict=True):
             if culprits and (reason := culprits.get((consumed.topic, consumed.partition, consumed.offset))):
                 letters.append(task.dead_letter(consumed, reason))
-                continue
-            try:
-                records += task.transformed(decode(consumed)) if task.transforms else [decode(consumed)]
-            except RejectedRecord as error:
-                letters.append(task.dead_letter(consumed, error))
+            elif isinstance(decoded, RejectedRecord):
+                letters.append(task.dead_letter(consumed, decoded))
+            elif not task.transforms:
+                records.append(decoded)
+            else:
+                try:
+                    records += task.transformed(decoded)
+                except RejectedRecord as error:
+                    letters.append(task.dead_letter(consumed, error))
         return records
 
     def _write(self, polled: list[RecordOrigin]) -> None:
         """Store the dead letters, then the records, then the group's offsets."""
         task = self._run.task
         topics = self._topics
-        records: list[ConnectRecord] = []
         letters: list[EncodedRecord] = []
-        for first in range(0, len(polled), DECODE_RECORDS):
-            records += self._records_of(polled[first : first + DECODE_RECORDS], letters)
+        records = self._records_of(polled, letters)
         unreadable = len(letters)
 
         def reject(record: ConnectRecord, reason: str) -> None:
@@ -458,15 +453,20 @@ def run_copy(run: TaskRun, topics: SinkInput) -> None:
     decode = task.decoder()
     encode = task.encoder()
     other_writers = OtherWriters(task, run.context.cluster)
+
+    def transformed(read: tuple[RecordOrigin, ConnectRecord | RejectedRecord]) -> list[ConnectRecord]:
+        if isinstance(decoded := read[1], RejectedRecord):
+            raise decoded
+        return task.transformed(decoded)
+
     topics.join(lambda _: None, run.new_context())
     while not run.context.stopping.is_set():
         polled = topics.poll(POLL_S, COPY_RECORDS, COPY_BYTES)
-        records, _, rejected = encode_batch(
-            polled, lambda consumed: task.transformed(decode(consumed)), encode
-        )
+        read = list(zip(polled, decode.each(polled), strict=True))
+        records, _, rejected = encode_batch(read, transformed, encode)
         if not {record.topic for record in records}.isdisjoint(task.reads.topic):
             raise FatalError(CIRCLE)
-        dead_letters = [task.dead_letter(consumed, error) for consumed, error in rejected]
+        dead_letters = [task.dead_letter(consumed, error) for (consumed, _), error in rejected]
         if polled:
             other_writers.check_topics(records)
             topics.forward(records + dead_letters)

@@ -203,20 +203,20 @@ class ConnectTask:
         assert self.connector is not None
         return self.connector(self.settings, context)
 
-    def decoder(self) -> Callable[[RecordOrigin], ConnectRecord]:
+    def decoder(self) -> TopicDecoder:
         """Return the reader of the task's topics. A plain copy keeps the bytes."""
         assert self.reads is not None
         if self.connector is None or not issubclass(self.connector, SinkConnector):
             preferred = "auto" if self.transforms or (self.writes and self.writes.registry) else "bytes"
             return TopicDecoder(self.reads, preferred, is_copy=True)
-        decode = TopicDecoder(
+        return TopicDecoder(
             self.reads,
             self.connector.format_for(self.settings),
             is_link=self.is_linked,
             types_protobuf=self.connector.takes_protobuf_types,
             types_rows=self.connector.takes_table_headers,
+            opens_wrappers=not self.connector.takes_types,
         )
-        return decode if self.connector.takes_types else lambda read: without_wrappers(decode(read))
 
     def encoder(self) -> TopicEncoder:
         assert self.writes is not None

@@ -25,7 +25,7 @@ from rafka.connect.connectors.files.marks import FileMark, FileMoved
 from rafka.connect.connectors.files.names import suffix_of
 from rafka.connect.errors import FatalError, SettingError
 from rafka.core.record.builder import Record
-from rafka.formats.documents import documents, element
+from rafka.formats.documents import documents, element, usual_element
 from rafka.formats.encoding import MARK, OPTION, REFUSE, UTF8, EncodingError, allows_nul, is_encoding
 from rafka.formats.stream import CHUNK_BYTES, InputError, InputRecord, split, text_of
 from rafka.formats.table import CsvLayout, TableFormat
@@ -331,6 +331,8 @@ class FileRound:
             return _misfit(number, EncodingError(number, encoding, OPTION, is_nul=is_nul).problem, line)
         if self._format == "lines":
             return InputRecord(number, Record(None, line))
+        if (record := usual_element(line, self._settings.key)) is not None:
+            return InputRecord(number, record)
         try:
             (document,) = documents([b"[" + line + b"]"])
             return element(document, self._settings.key)._replace(line=number)

@@ -15,6 +15,7 @@ import os
 import re
 from collections.abc import Iterator, Mapping, Sequence
 from contextlib import contextmanager, suppress
+from functools import lru_cache
 from pathlib import Path
 from typing import Any, BinaryIO, ClassVar, Literal
 
@@ -25,8 +26,9 @@ from rafka.connect.connector import SinkConnector
 from rafka.connect.connectors.tombstones import Tombstones, refuse_tombstone
 from rafka.connect.errors import FatalError, RejectedRecord, SettingError
 from rafka.connect.pipeline.fields import text_of_field
+from rafka.connect.pipeline.runs import in_runs
 from rafka.connect.positions import SinkOffset
-from rafka.connect.records import ConnectRecord, SinkBatch, fields_of, from_json, to_bytes, to_json
+from rafka.connect.records import ConnectRecord, SinkBatch, fields_of, from_json, to_bytes, to_json_each
 from rafka.formats.encoding import MARK, UTF8
 from rafka.formats.shown_text import FORMULA, INNER_FORMULA, escaped_formula
 from rafka.formats.suffixes import BINARY, format_by_suffix, suffix_in
@@ -88,6 +90,33 @@ class FileSinkSettings:
 def _column_name(cell: str) -> str:
     """Return a name without the apostrophes that escape it, so that a header fits its fields with or without them."""
     return ESCAPE.sub("", cell)
+
+
+def _json_lines(values: Sequence[Any]) -> list[bytes]:
+    """Write values of one class. Text and bytes are read as JSON first."""
+    return to_json_each(list(map(from_json, values) if isinstance(values[0], str | bytes) else values))
+
+
+def _plain_lines(values: Sequence[Any]) -> list[bytes]:
+    lines = [to_bytes(value) or b"" for value in values]
+    if any(b"\n" in line for line in lines):
+        raise RejectedRecord("its value has more than one line")
+    return lines
+
+
+@lru_cache(64)
+def _are_usual_names(names: tuple[Any, ...]) -> bool:
+    """Whether fields have the names of their columns."""
+    return bool(names) and all(
+        type(name) is str and len(name) <= NAME_MAX and "'" not in name for name in names
+    )
+
+
+def _plain_row(delimiter: str) -> re.Pattern[str]:
+    """Return a pattern for the lines of which no cell needs quotes or can be a formula."""
+    separator = re.escape(delimiter)
+    cell = rf"""(?:[0-9A-Za-z][^"\r\n\t;,(|{separator}]*+|-[0-9]++(?:\.[0-9]++)?)?"""
+    return re.compile(f"{cell}(?:{separator}{cell})*+")
 
 
 class FileSink(SinkConnector):
@@ -199,24 +228,17 @@ class FileSink(SinkConnector):
                 refuse_tombstone(batch, record, self.settings.tombstones)
             else:
                 records.append(record)
-        if self.settings.kind == "csv":
+        kind = self.settings.kind
+        if kind == "csv":
             yield from self._table(records, batch, head)
             return
-        for record in records:
-            try:
-                yield self._line(record) + b"\n"
-            except RejectedRecord as error:
-                batch.reject(record, str(error))
-
-    def _line(self, record: ConnectRecord) -> bytes:
-        content = record.value
-        if self.settings.kind == "jsonl":
-            return (
-                to_bytes(to_json(from_json(content) if isinstance(content, str | bytes) else content)) or b""
-            )
-        if b"\n" in (line := to_bytes(content) or b""):
-            raise RejectedRecord("its value has more than one line")
-        return line
+        values = [record.value for record in records]
+        lines = in_runs(_json_lines if kind == "jsonl" else _plain_lines, values, map(type, values))
+        for record, line in zip(records, lines, strict=True):
+            if isinstance(line, RejectedRecord):
+                batch.reject(record, str(line))
+            else:
+                yield line + b"\n"
 
     def _table(self, records: list[ConnectRecord], batch: SinkBatch, head: str) -> Iterator[bytes]:
         rows = []
@@ -231,15 +253,24 @@ class FileSink(SinkConnector):
         elif header := wanted or list({name: None for _, fields in rows for name in fields}):
             byte_order_mark = MARK.encode() if self.settings.bom and not head else b""
             yield byte_order_mark + self._row(list(map(self._cell, header)))
+        delimiter, known = self.settings.delimiter, set(header)
+        is_plain_row = _plain_row(delimiter).fullmatch
         for record, fields in rows:
-            if not wanted and (new := fields.keys() - header):
+            if not wanted and (new := fields.keys() - known):
                 batch.reject(record, f"the file has no column {min(new)}: set columns, or begin a new file")
             else:
-                yield self._row([self._cell(fields.get(name)) for name in header])
+                texts = ["" if cell is None else text_of_field(cell) for cell in map(fields.get, header)]
+                line = delimiter.join(texts)
+                if line and line.count(delimiter) == len(texts) - 1 and is_plain_row(line):
+                    yield f"{line}\r\n".encode(errors="backslashreplace")
+                else:
+                    yield self._row(list(map(self._cell, texts)))
 
     def _cells(self, record: ConnectRecord) -> dict[str, Any]:
         """Return a record's fields by column. Raises RejectedRecord for one that would spoil the header."""
         fields = fields_of(record)
+        if _are_usual_names(tuple(fields)):
+            return fields
         if not self.settings.columns and (not fields or max(map(len, map(str, fields))) > NAME_MAX):
             raise RejectedRecord(f"it has no field, or one with a name of more than {NAME_MAX:,} characters")
         cells = {_column_name(text_of_field(name)): content for name, content in fields.items()}

@@ -19,7 +19,7 @@ from rafka.connect.connectors.files.names import suffix_of
 from rafka.connect.connectors.files.packed import PackingError
 from rafka.connect.connectors.files.reader import FileEntry, FileRound, FileSourceSettings
 from rafka.connect.errors import FatalError
-from rafka.connect.records import ConnectRecord, SourceBatch, SourcePositions
+from rafka.connect.records import SourceBatch, SourcePositions, new_record
 from rafka.connect.settings import suggestion
 from rafka.formats.suffixes import why_not_text
 
@@ -134,7 +134,7 @@ class FileSource(SourceConnector):
         size = 0
         try:
             for count, (key, value, problem, place) in enumerate(self._entries, 1):
-                record = ConnectRecord(value, key, headers=headers, place=place)
+                record = new_record(value, key, "", headers, place=place)
                 if problem:
                     batch.reject(record, problem)
                 else:

@@ -6,6 +6,7 @@ A column's type comes from the setting `columns`, or else from the source's decl
 from collections.abc import Callable, Mapping, Sequence
 from contextlib import suppress
 from datetime import UTC, date, datetime, timedelta
+from itertools import chain
 from typing import Any, Literal
 
 import pyarrow as pa
@@ -81,7 +82,7 @@ def typed_row(fields: Mapping[str, Any], columns: Mapping[str, ParquetType]) -> 
     for name, kind in columns.items():
         if (content := row.get(name)) is not None:
             try:
-                row[name] = TYPES[kind][1](all_opened(content))
+                row[name] = TYPES[kind][1](content if type(content) is int else all_opened(content))
             except (ValueError, TypeError, OverflowError):
                 raise RejectedRecord(f"its field {name} does not fit a column of type {kind}") from None
     return row
@@ -90,6 +91,8 @@ def typed_row(fields: Mapping[str, Any], columns: Mapping[str, ParquetType]) -> 
 def _inferred(cells: Sequence[Any]) -> Any:
     """Return a column of the narrowest type that changes none of its values."""
     kinds = set(map(type, cells)) - {type(None)}
+    if kinds == {str}:
+        return pa.array(cells, pa.string())
     numbers = [cell for cell in cells if type(cell) is int]
     largest = max(map(abs, numbers), default=0)
     if not kinds:
@@ -118,7 +121,7 @@ def parquet_file(
 ) -> bytes:
     """Return a Parquet file of rows that `typed_row` has made. `types` has the fields' declared types, if known."""
     arrays = {}
-    for name in dict.fromkeys(columns) | dict.fromkeys(name for row in rows for name in row):
+    for name in dict.fromkeys(columns) | dict.fromkeys(chain.from_iterable(rows)):
         cells = [row.get(name) for row in rows]
         if name in columns:
             arrays[name] = pa.array(cells, TYPES[columns[name]][0])

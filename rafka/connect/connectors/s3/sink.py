@@ -5,6 +5,7 @@ import re
 from collections import defaultdict
 from collections.abc import Mapping, Sequence
 from datetime import timedelta
+from functools import cache
 from typing import Any, Literal
 
 import attrs
@@ -37,6 +38,7 @@ from rafka.objects.bucket import BucketSettings, check_bucket
 FOLDERS = {"none": {}, "day": {"date": "%Y-%m-%d"}, "hour": {"date": "%Y-%m-%d", "hour": "%H"}}
 TIME_MS_MAX = 253_402_300_799_999
 """The end of the year 9999."""
+HOUR_MS = 3_600_000
 COLUMNS_MAX = 500
 METADATA: dict[str, ParquetType] = {
     "_key": "text",
@@ -126,10 +128,11 @@ class S3Sink(SinkConnector):
 
     def write(self, batch: SinkBatch) -> None:
         # For each partition and folder: the rows of one file, each with its record's schema.
-        rows: dict[TopicPartition, dict[str, list[Any]]] = {
+        rows: dict[tuple[str, int], dict[str, list[Any]]] = {
             topic_partition: defaultdict(list) for topic_partition in batch.offsets
         }
         names: dict[str, set[str]] = defaultdict(set)
+        self._folder_of = cache(self._new_folder)
         settings = self.settings
         keeps_types = settings.source_types and settings.format == "parquet"
         for record in batch.records:
@@ -143,8 +146,7 @@ class S3Sink(SinkConnector):
             except RejectedRecord as error:
                 batch.reject(record, str(error))
             else:
-                topic_partition = TopicPartition(record.origin.topic, record.origin.partition)
-                rows[topic_partition][folder].append((row, record.value_schema))
+                rows[record.origin.topic, record.origin.partition][folder].append((row, record.value_schema))
         for topic_partition, covered in batch.offsets.items():
             manifest = self._manifests[topic_partition]
             offset = self.context.ledger.advanced(topic_partition, covered, manifest.offset)
@@ -160,12 +162,19 @@ class S3Sink(SinkConnector):
                 manifest.commit(files, offset, covered.start)
 
     def _folder(self, record: ConnectRecord) -> str:
+        names = tuple(record.value) if isinstance(record.value, dict) else ()
+        return self._folder_of(record.topic, _time_ms(record) // HOUR_MS, names)
+
+    def _new_folder(self, topic: str, hour: int, names: tuple[Any, ...]) -> str:
         # Readers such as Spark skip a folder whose name begins with a dot or an underscore.
-        topic = re.sub(r"^[._]|[^\w.-]", "-", record.topic[:249], flags=re.ASCII) or "-"
-        when = EPOCH + timedelta(milliseconds=_time_ms(record))
+        topic = re.sub(r"^[._]|[^\w.-]", "-", topic[:249], flags=re.ASCII) or "-"
+        when = EPOCH + timedelta(hours=hour)
         keys = FOLDERS[self.settings.folders]
-        fields = {*self._columns, *(record.value if isinstance(record.value, dict) else ())}
-        taken = {str(name).lower() for name in fields} if self.settings.rename_folders else set()
+        taken = (
+            {str(name).lower() for name in (*self._columns, *names)}
+            if self.settings.rename_folders
+            else set()
+        )
         # Readers take a folder such as date=2026-05-01 for a column, which would hide a field of that name. The
         # folders then get the prefix "record_".
         prefix = next(

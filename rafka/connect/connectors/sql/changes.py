@@ -16,7 +16,7 @@ import attrs
 from rafka.connect.connectors.sql.row_loops import picked
 from rafka.connect.errors import FatalError, RejectedRecord
 from rafka.connect.pipeline.fields import text_of_field
-from rafka.connect.records import ConnectRecord, SourceBatch, row_record, to_bytes
+from rafka.connect.records import ConnectRecord, SourceBatch, new_record, to_bytes
 from rafka.formats.datatypes import DataType, struct_type
 
 ChangeFormat = Literal["rows", "debezium", "outbox"]
@@ -164,7 +164,7 @@ class TableRecords(ChangeRecords):
 
     def _record(self, value: object, row: TableRow, *, is_new: bool = False) -> ConnectRecord:
         key = picked(row, self._key_names)
-        return row_record(value, key, self._topic, self._value_type, self._key_type, is_new)
+        return new_record(value, key, self._topic, (), self._value_type, self._key_type, is_new=is_new)
 
     def _event(self, row: TableRow) -> ConnectRecord:
         """Route as Debezium's outbox event router does by default."""
