@@ -47,7 +47,7 @@ class _WorkerGroup(CommandGroup):
 
 @click.group(
     cls=_WorkerGroup,
-    examples=["rafka worker app:jobs --processes 4", "rafka worker status", "rafka worker list shop"],
+    examples=["rafka worker run app:jobs", "rafka worker status", "rafka worker list shop"],
 )
 def worker() -> None:
     """Work with the jobs of rafka.jobs. `rafka worker app:jobs` is short for `rafka worker run app:jobs`."""

@@ -45,7 +45,9 @@ def main() -> None:
         channel.send(b"")
         attempts = msgspec.msgpack.Decoder(Attempt)
         while True:
-            channel.send(msgspec.msgpack.encode(jobs.perform(attempts.decode(channel.receive()))))
+            outcome = jobs.perform(attempts.decode(channel.receive()))
+            error = outcome.error and outcome.error.shortened()  # its texts may be no valid Unicode
+            channel.send(msgspec.msgpack.encode(msgspec.structs.replace(outcome, error=error)))
 
 
 def _die_with_worker(lifeline: BinaryIO) -> None:

@@ -207,16 +207,26 @@ class ProcessPool:
     def execute(self, attempt: Attempt, timeout_s: float | None, is_cancelled: Callable[[], bool]) -> Outcome:
         index = self._idle.get()
         try:
+            # After an error the job has not run, so it goes back to the queue with all its attempts.
+            outcome = self._ready_process(index).run(attempt, timeout_s, is_cancelled)
+            # Otherwise the worker would take a job that it cannot start yet, and that a rate limit counts as started.
+            with suppress(RafkaError):
+                self._ready_process(index)
+            return outcome
+        finally:
+            self._idle.put(index)
+
+    def _ready_process(self, index: int) -> _JobProcess:
+        """Return one of the processes, after replacing it if it has ended. Raises RafkaError."""
+        try:
             if self._processes[index].has_ended:
                 ended, self._processes[index] = self._processes[index], self._new_process()
                 ended.close()
             self._processes[index].await_start()
-            return self._processes[index].run(attempt, timeout_s, is_cancelled)
         except RafkaError as error:
             self._on_failure(error)
-            raise  # the job has not run, so it goes back to the queue with all its attempts
-        finally:
-            self._idle.put(index)
+            raise
+        return self._processes[index]
 
     def _new_process(self) -> _JobProcess:
         try:

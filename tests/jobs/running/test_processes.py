@@ -50,6 +50,12 @@ def crash(how: str) -> None:
         time.sleep(600)
     os._exit(7)
 
+@jobs.task(retries=0)
+def read_a_strange_file() -> None:
+    raise ValueError(os.fsdecode(b"caf\\xe9"))
+
+note("imported", os.getpid())
+
 @jobs.task
 async def echo(text: str) -> str:
     return text
@@ -92,7 +98,10 @@ def test_a_job_that_hangs_crashes_or_is_cancelled_harms_no_other(tmp_path, broke
         neighbour = app.hold.enqueue("neighbour")
         (pid,) = pids(tmp_path / "neighbour")
 
+        assert failure(app.read_a_strange_file.enqueue()).summary == "ValueError: caf\\udce9"
+        imports = len(pids(tmp_path / "imported"))
         error = failure(app.hang.enqueue())
+        assert len(pids(tmp_path / "imported")) == imports + 1, "the next job would wait for a process"
         assert "1 s" in error.message
         assert error.stack_trace.splitlines()[1].endswith("in hang")
         error = failure(app.crash.enqueue("fault"))
