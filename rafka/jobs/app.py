@@ -1,7 +1,8 @@
 """An application's tasks."""
 
 import os
-from collections.abc import Callable, Coroutine, Iterable, Sequence
+from collections.abc import Callable, Coroutine, Iterable, Iterator, Sequence
+from contextlib import contextmanager
 from functools import partial
 from typing import TYPE_CHECKING, Any, ParamSpec, Protocol, Self, TypeVar, Unpack, overload
 
@@ -13,6 +14,7 @@ from rafka.client.jobs.records import (
     Schedule,
 )
 from rafka.client.settings import ClientOptions
+from rafka.core.errors import RafkaError
 from rafka.jobs.attempts import Attempt, Executor, Outcome
 from rafka.jobs.client import JobClient
 from rafka.jobs.deliveries import with_limits
@@ -97,7 +99,8 @@ class Jobs:
 
     def cron(self, expression: str, *, zone: str = "UTC", **options: Unpack[TaskOptions]) -> TaskDecorator:
         """Declare a task that needs no arguments, and that is enqueued at the times of a cron expression."""
-        from rafka.jobs.schedules import next_cron_time
+        with _needing_extra():
+            from rafka.jobs.schedules import next_cron_time
 
         next_cron_time(expression, zone, self.client.now_ms())
 
@@ -146,7 +149,8 @@ class Jobs:
 
         `prefetch` is as for `Worker`. `state_dir` gets the dispatcher's copy of the waiting jobs.
         """
-        from rafka.jobs.worker import JobWorker
+        with _needing_extra():
+            from rafka.jobs.worker import JobWorker
 
         return JobWorker(self.client, self.tasks, self.schedules, concurrency, prefetch, state_dir, executor)
 
@@ -155,6 +159,16 @@ class Jobs:
         from rafka.jobs.threads import perform
 
         return perform(self.tasks[attempt.task], attempt)
+
+
+@contextmanager
+def _needing_extra() -> Iterator[None]:
+    try:
+        yield
+    except ModuleNotFoundError as error:
+        from rafka.hosting.extras import missing_extra
+
+        raise RafkaError(missing_extra(error, "jobs")) from None
 
 
 def _source_of(function: Callable[..., object]) -> object:

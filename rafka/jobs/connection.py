@@ -9,7 +9,7 @@ from rafka.client.blocking.producer import Producer
 from rafka.client.drivers.factory import make_admin
 from rafka.client.errors import Closed
 from rafka.client.jobs.lookup import JobFinder
-from rafka.client.jobs.records import EVENT_BYTES_MAX, JobEvent, JobStatus, encode, record_time
+from rafka.client.jobs.records import EVENT_BYTES_MAX, Asked, JobEvent, JobStatus, encode, record_time
 from rafka.client.jobs.topics import JobTopics, declare_topics
 from rafka.client.network.topology import Topology
 from rafka.client.outputs import Pending
@@ -116,9 +116,9 @@ class JobConnection(BlockingClient[AdminMachine]):
         self.declare()
         return self.perform(lambda _: self._finder.status(job_id), "looking up a job")
 
-    def forget(self, job_id: str) -> None:
+    def ask(self, question: Asked) -> JobStatus:
         self.declare()
-        self.perform(lambda _: self._finder.forget(job_id), "forgetting a job")
+        return self.perform(lambda _: self._finder.answer(question), "asking the dispatcher")
 
     def watch(self, job_id: str, on_end: Callable[[], None] = lambda: None) -> Pending[JobStatus]:
         """Begin to wait for a job's final status, after `declare`. The caller must `end` the result."""

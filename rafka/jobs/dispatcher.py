@@ -150,6 +150,7 @@ class Dispatcher:
             case Cancelled():
                 self._for_each_step(event.id, self._cancel)
             case Asked():
+                self.tick(now_ms)  # the answer is for the present time
                 if event.forgets:
                     self._for_each_step(event.id, self._drop_data)
                 self._on_asked(event.id)

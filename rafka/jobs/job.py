@@ -5,7 +5,7 @@ from functools import partial
 from typing import Generic, TypeVar
 
 from rafka.client.errors import TimedOut
-from rafka.client.jobs.records import JOB_ID, Cancelled, JobState, JobStatus, encode
+from rafka.client.jobs.records import JOB_ID, Asked, Cancelled, JobState, JobStatus, encode
 from rafka.core.errors import RafkaError
 from rafka.jobs.client import JobClient, in_thread
 
@@ -81,7 +81,7 @@ class Job(Generic[R_co]):
 
         For a flow, this applies to all steps. The job's key is free at once, even if the job is still running.
         """
-        self._client.connection.forget(self.id)
+        self._client.connection.ask(Asked(self.id, forgets=True))
 
     async def status_async(self) -> JobStatus:
         """Like `status`, on asyncio or trio."""

@@ -503,20 +503,39 @@ class Deployment(FaultTarget, ABC):
         raise WaitTimeout(f"waited {timeout_s:g} s for the jobs of share group {group}: {problem}{hint}")
 
     @contextmanager
-    def run_jobs(self, jobs: Jobs, *, concurrency: int = 8) -> Iterator[None]:
+    def run_jobs(self, jobs: Jobs, *, concurrency: int = 8) -> Iterator[Callable[[], None]]:
         """Within the block, an application's jobs use this cluster and its clock, and a worker runs them in threads.
 
-        So `advance` brings their delays, retries and schedules forward. It needs the extra `jobs`.
+        So `advance` brings their delays, retries and schedules forward. The block gets a function that waits until no
+        job can run before a later time. It needs the extra `jobs`.
         """
         (bootstrap, options), now_ms = jobs.client.target, jobs.client.now_ms
         jobs.connect(self.bootstrap, security=self.client_settings())
         jobs.client.now_ms = self.now_ms
         try:
             with TemporaryDirectory() as folder, jobs.worker(concurrency=concurrency, state_dir=folder):
-                yield
+                yield partial(self._settle_jobs, jobs)
         finally:
             jobs.connect(bootstrap, **options)
             jobs.client.now_ms = now_ms
+
+    def _settle_jobs(self, jobs: Jobs) -> None:
+        """Wait for a round in which the queues are finished, and the dispatcher gets no event but our questions."""
+        __tracebackhide__ = True
+        from rafka.client.jobs.records import Asked
+
+        def ask_offset() -> int:
+            return jobs.client.connection.ask(Asked("settling")).event_offset
+
+        def are_queues_finished() -> bool:
+            routes, topics = self._routes(), jobs.topics
+            return not any(routes.unfinished_jobs(topics.group, queue) for queue in topics.queues.values())
+
+        for _ in attempts(GROUP_WAIT_S):
+            offset = ask_offset()
+            if are_queues_finished() and ask_offset() == offset + 1:
+                return
+        raise WaitTimeout(f"waited {GROUP_WAIT_S:g} s, and jobs of {jobs.name} are still running")
 
     def wait_for_assignment(
         self,

@@ -89,19 +89,17 @@ def test_a_night_passes_by_moving_the_clock() -> None:
             raise Retry(after="400d")
         return current_job().number
 
-    with rafka.testing.broker() as broker, broker.run_jobs(jobs):
-        job = remind.using(delay="8h").enqueue()
-        assert status_once(job, "scheduled", 0).due_ms > broker.now_ms() + 7 * 3_600_000
-        broker.advance(hours=8)
-        assert status_once(job, "scheduled", 1).error
-        broker.advance(hours=1)
-        status_once(job, "scheduled", 2)
-        broker.advance(days=399)
-        assert job.status().state == "scheduled"
-        broker.advance(days=1)
-        assert job.result(WAIT_S) == 3
-        broker.wait_for_jobs(jobs.topics.group, jobs.topics.queue)
-    assert 1 <= len(fired) == len(set(fired)) <= 4, "each move of the clock makes one job at most"
+    with rafka.testing.broker() as broker:
+        broker.advance(ms=-broker.now_ms() % 86_400_000 + 12 * 3_600_000)  # to noon
+        with broker.run_jobs(jobs) as settle:
+            job = remind.using(delay="8h").enqueue()
+            seen = []
+            for hours in (7, 1, 1, 6, 399 * 24, 24):
+                broker.advance(hours=hours)
+                settle()
+                seen.append((job.status().attempts, len(set(fired))))
+            assert seen == [(0, 0), (1, 0), (2, 0), (2, 1), (2, 2), (3, 3)]
+            assert job.result(0) == len(fired) == 3
 
 
 def test_flows_pass_on_their_results_and_their_failures(shared: Broker, jobs: Jobs) -> None:

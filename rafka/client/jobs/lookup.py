@@ -119,13 +119,14 @@ class JobFinder:
                 return status
             job_id = status.duplicate_of
 
-    def forget(self, job_id: str) -> Steps[None]:
-        """Wait until the dispatcher has dropped a job's data."""
+    def answer(self, question: Asked) -> Steps[JobStatus]:
+        """Wait until the dispatcher has dealt with a question, and so with all earlier events."""
         with self._noting_errors():
             yield from self._find_leaders()
             offset = yield from listed_offset(self._topology, self._states, LATEST)
-            if (yield from self._ask(Asked(job_id, forgets=True), offset)) is None:
+            if (status := (yield from self._ask(question, offset))) is None:
                 raise Unanswered("no worker runs the dispatcher")
+            return status
 
     @contextmanager
     def _noting_errors(self) -> Iterator[None]:

@@ -83,7 +83,8 @@ class TaskCommitter:
     def due(self) -> MonoNs | None:
         """When the next commit begins at the latest, if there is anything to commit."""
         if self.phase is CommitPhase.IDLE and self._tasks.dirty():
-            return self._next_commit
+            delay_ms = 0 if self._writer.size_bytes else self._settings.state_commit_delay_ms
+            return MonoNs(self._next_commit + delay_ms * MS)
         return None
 
     @property

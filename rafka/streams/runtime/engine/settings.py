@@ -14,6 +14,8 @@ class StreamsSettings:
 
     commit_interval_ms: int = 100
     """The least time between two transactions, and the resolution of wall-clock punctuations."""
+    state_commit_delay_ms: int = 0
+    """How much longer a transaction may wait while it has only changes of state, and no output."""
     transaction_timeout_ms: int = 10_000
     """How long the open transaction of a dead instance can block `read_committed` consumers."""
     transaction_bytes: int = 16 << 20
@@ -54,7 +56,7 @@ class StreamsSettings:
 
     def __attrs_post_init__(self) -> None:
         for name, value in attrs.asdict(self).items():
-            minimum = 0 if name in ("replication_factor", "idle_ms", "quiet_ms") else 1
+            minimum = 0 if name in ("replication_factor", "idle_ms", "quiet_ms", "state_commit_delay_ms") else 1
             if name not in ("compression_type", "gaps") and (
                 type(value) is not int or not minimum <= value < 1 << 31
             ):
