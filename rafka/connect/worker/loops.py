@@ -235,8 +235,9 @@ def _run_source_instance(run: TaskRun, output: SourceOutput) -> bool:
         generations.follow(batch)
         moved = {**batch.positions, **generations.changed_positions()}
         if records or dead_letters or moved:
-            # A sweep, as for a TRUNCATE, belongs to the batch's last transaction.
-            state = capture and (CaptureState.INSIDE if batch.swept_tables else state_of(capture))
+            state = state_of(capture) if capture else None
+            if capture and batch.swept_tables:  # a sweep, as for a TRUNCATE, belongs to the last transaction
+                state = CaptureState.INSIDE
             output.commit(records + dead_letters, moved, state)
             for stream, position in moved.items():
                 if position is None:
