@@ -385,7 +385,7 @@ class TopicEncoder:
     def each(self, records: Sequence[ConnectRecord]) -> Sequence[EncodedRecord | RejectedRecord]:
         """Return each record as it is written, or the reason to reject it."""
         # Types are compared by identity, which is faster, and tells apart those that differ only in their traits.
-        kinds = [
+        kinds: list[tuple[Any, ...]] = [
             (
                 record.topic,
                 type(record.key),

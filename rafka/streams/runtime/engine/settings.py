@@ -56,7 +56,9 @@ class StreamsSettings:
 
     def __attrs_post_init__(self) -> None:
         for name, value in attrs.asdict(self).items():
-            minimum = 0 if name in ("replication_factor", "idle_ms", "quiet_ms", "state_commit_delay_ms") else 1
+            minimum = (
+                0 if name in ("replication_factor", "idle_ms", "quiet_ms", "state_commit_delay_ms") else 1
+            )
             if name not in ("compression_type", "gaps") and (
                 type(value) is not int or not minimum <= value < 1 << 31
             ):
