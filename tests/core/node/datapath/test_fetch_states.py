@@ -80,7 +80,8 @@ def test_the_check_notices_a_state_that_its_table_does_not_show():
     broker = WatchedBroker()
     broker.consumers(1)
     (parked,) = broker.waiting()
-    for state in set(FetchState) - {FetchState.PARKED, FetchState.POSTPONED}:
+    only_in_purgatory = {FetchState.PARKED, FetchState.POSTPONED, FetchState.GATHERING}
+    for state in set(FetchState) - only_in_purgatory:
         parked.state = state
         with pytest.raises(AssertionError):
             broker.node.fetches.check()
