@@ -3,6 +3,9 @@
 import inspect
 import typing
 from collections.abc import Callable, Mapping, Sequence
+from contextlib import suppress
+from datetime import UTC, datetime, timedelta
+from decimal import MAX_EMAX, MAX_PREC, MIN_EMIN, Context, Decimal
 from functools import cached_property
 from typing import Any, Final
 
@@ -12,6 +15,7 @@ from msgspec import Raw
 from rafka.client.jobs.records import VALUE_BYTES_MAX
 
 _BY_NAME: Final = (inspect.Parameter.POSITIONAL_OR_KEYWORD, inspect.Parameter.KEYWORD_ONLY)
+_EPOCH: Final = datetime.fromtimestamp(0, UTC)
 _PLAIN: Final = (dict, list, str, int, float, type(None))
 
 
@@ -76,11 +80,19 @@ class TaskSignature:
         _check_size(f"the arguments of {self._name} have", sum(map(len, encoded.values())))
         return encoded
 
-    def with_defaults(self, args: Mapping[str, Raw], names: Sequence[str]) -> dict[str, Raw]:
-        """Add the defaults of some parameters, for the dispatcher, which compares arguments without the code."""
-        parameters = [self._signature.parameters[name] for name in names if name not in args]
-        defaults = [parameter for parameter in parameters if parameter.default is not parameter.empty]
-        return {**args, **{parameter.name: Raw(_encode(parameter.default)) for parameter in defaults}}
+    def normal_forms(self, args: Mapping[str, Raw], names: Sequence[str]) -> dict[str, Raw]:
+        """Return JSON that is the same for equal values, for those of some parameters whose argument is not yet so.
+
+        The dispatcher compares arguments without knowing their types or their defaults.
+        """
+        forms = {}
+        for name in names:
+            default = self._signature.parameters[name].default
+            if name in args or default is not inspect.Parameter.empty:
+                with suppress(TypeError):  # the job will fail in its worker
+                    value = self._decoded(name, args[name] if name in args else _encode(default))
+                    forms[name] = Raw(_normal_json(value))
+        return {name: form for name, form in forms.items() if form != args.get(name)}
 
     def decode(self, args: bytes) -> dict[str, Any]:
         """Return the keyword arguments for a job's JSON. Raises TypeError."""
@@ -107,7 +119,11 @@ class TaskSignature:
         except (TypeError, ValueError, OverflowError, RecursionError) as error:
             raise TypeError(f"{self._describe(name)}: {error}") from None
         received = self._decoded(name, encoded)
-        if isinstance(received, _PLAIN) and received != value and _with_lists(received) != _with_lists(value):
+        if isinstance(received, _PLAIN):
+            is_changed = received != value and _with_lists(received) != _with_lists(value)
+        else:  # as when a subclass loses its fields; many classes have no equality of their own
+            is_changed = received != value and _normal_json(received) != _normal_json(value)
+        if is_changed:
             raise TypeError(
                 f"{self._describe(name)} is {value!r:.60}, and would arrive as {received!r:.60}: annotate its type"
             )
@@ -129,6 +145,27 @@ def _with_lists(value: object) -> object:
     if isinstance(value, list | tuple):
         return [_with_lists(item) for item in value]
     return {key: _with_lists(item) for key, item in value.items()} if isinstance(value, dict) else value
+
+
+def _normal_json(value: object) -> bytes:
+    def normal(item: object) -> object:
+        match item:
+            case list() | tuple():
+                return [normal(part) for part in item]
+            case dict():
+                return {key: normal(part) for key, part in item.items()}
+            case float() if item.is_integer():
+                return int(item)
+            case Decimal() if item.is_finite():
+                return item.normalize(Context(MAX_PREC, Emax=MAX_EMAX, Emin=MIN_EMIN)) if item else Decimal(0)
+            case datetime() if item.utcoffset() is not None:
+                return [(item - _EPOCH) // timedelta(microseconds=1)]
+        return item
+
+    plain = msgspec.to_builtins(
+        value, builtin_types=(Decimal, datetime), str_keys=True, enc_hook=_dump, order="sorted"
+    )
+    return _encode(normal(plain))
 
 
 def _check_size(subject: str, size_bytes: int) -> None:

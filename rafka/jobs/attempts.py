@@ -47,7 +47,8 @@ class Retry(Exception):
 
     def __init__(self, after: Duration) -> None:
         super().__init__(after)
-        self.after_s = length_ms("after", after) / 1000
+        is_header = isinstance(after, str) and after.isdecimal()  # HTTP's Retry-After has seconds
+        self.after_s = length_ms("after", f"{after}s" if is_header else after) / 1000
 
     def __str__(self) -> str:
         return f"after {self.after_s:g} s"

@@ -75,6 +75,7 @@ class JobClient:
         last = jobs[0]
         is_flow = len(jobs) > 1 or last.gathers is not None
         if not (is_flow or needs_dispatcher(last) or options.id or options.connection is not None):
+            last.is_direct = True
             return self.topics.queues[last.priority], last.id.encode(), encode(last)
         value = encode(Enqueued(last.id, jobs))
         if len(value) > EVENT_BYTES_MAX:

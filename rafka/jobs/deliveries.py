@@ -24,7 +24,7 @@ def with_limits(job: JobRecord, policy: TaskPolicy, signature: TaskSignature) ->
     compared = signature.names if is_unique else list(filter(None, (policy.one_at_a_time, policy.rate_per)))
     return replace(
         job,
-        args=signature.with_defaults(job.args, compared),
+        compared=signature.normal_forms(job.args, compared),
         unique=is_unique or job.unique,
         one_at_a_time=policy.one_at_a_time,
         rate=policy.rate,
@@ -71,7 +71,8 @@ class JobDelivery:
             return self._passed_on(now_ms, is_known=task is not None)
         # Another client, or an older version of the code, has not applied the task's limits.
         limited = with_limits(job, *task)
-        if _count_limits(limited) > _count_limits(job) or (not job.ticket and needs_dispatcher(job)):
+        is_undispatched = not job.ticket and (needs_dispatcher(job) or not job.is_direct)
+        if is_undispatched or _count_limits(limited) > _count_limits(job):
             return self._again(limited, None)
         return None
 

@@ -29,7 +29,6 @@ from rafka.client.dead_letters.trimming import KEPT_MS
 from rafka.client.jobs.records import (
     GATHERED_BYTES_MAX,
     NULL,
-    VALUE_BYTES_MAX,
     Announced,
     Asked,
     Cancelled,
@@ -53,6 +52,9 @@ from rafka.streams.stores import ByteStore
 
 TIMERS_AT_ONCE: Final = 2000
 """How many timers one tick fires, which bounds the size of a transaction after an outage."""
+JOB_BYTES_MAX: Final = 1_000_000
+MERGED_MS_MAX: Final = 600_000
+"""For how long a schedule's job that has not started stands for the following times too."""
 ABSENT_MS_MAX: Final = 600_000
 """A schedule that no worker has announced for this long is deleted. During a deployment, it may come and go."""
 LOST: Final = JobException(
@@ -113,6 +115,8 @@ class _Cron(Struct):
     schedule: Schedule
     next_ms: int
     absent_since_ms: int | None = None
+    last_ms: int = 0
+    """The time of its last job."""
 
 
 _decode_row: Final = msgspec.json.Decoder(_Row).decode
@@ -234,7 +238,9 @@ class Dispatcher:
 
     def _is_awaited(self, row: _Row, event: Started | Ended) -> bool:
         if row.stage is _Stage.RELEASED:
-            return row.job is None or event.ticket == row.ticket
+            # Another client's repeat has its timestamp as a ticket, which may equal the dispatcher's by chance.
+            is_repeat = isinstance(event, Ended) and event.again is not None and not event.again.ticket
+            return row.job is None or (event.ticket == row.ticket and not is_repeat)
         if row.status.state is not JobState.DEAD:
             return False
         # A redrive copies the record. That of a direct job has a new ticket, since the ticket is only its timestamp.
@@ -315,6 +321,7 @@ class Dispatcher:
             self._end(row, JobState.DONE)
         else:
             args = {**job.args, job.into: received} if job.into else job.args
+            job.compared.pop(job.into, None)  # it is the parameter's default
             row.job = replace(job, args=args, gathers=None, follows=False, into="")
             self._admit(row)
 
@@ -322,11 +329,12 @@ class Dispatcher:
         """Let a job begin to wait for an attempt."""
         job = row.job
         assert job is not None
-        if len(encode(job)) > VALUE_BYTES_MAX + GATHERED_BYTES_MAX + 4096:  # the queue would refuse it
+        if len(encode(job)) > JOB_BYTES_MAX:  # the queue would refuse it
             self._end(row, JobState.DEAD, JobException("ValueError", "the job is too large", ""))
             return
         if job.unique and not row.unique_key:
-            key = _digest(job.task, *(part for name in sorted(job.args) for part in (name, job.args[name])))
+            args = sorted((job.args | job.compared).items())
+            key = _digest(job.task, *(part for pair in args for part in pair))
             if (holder := self._store.get(_UNIQUE + key)) is not None and self._is_pending(holder.decode()):
                 row.status = replace(row.status, duplicate_of=holder.decode())
                 self._end(row, JobState.DUPLICATE)
@@ -349,20 +357,21 @@ class Dispatcher:
         """Take a job that is due to the first gate that it has not passed, or else to its queue."""
         job = row.job
         assert job is not None
+        compared = job.args | job.compared
         if job.one_at_a_time is not None and not row.key_permit:
             # Tasks that name the same argument share their keys.
             name = job.one_at_a_time
-            gate = _digest("key", name, job.args.get(name, NULL)) if name else _digest("task", job.task)
+            gate = _digest("key", name, compared.get(name, NULL)) if name else _digest("task", job.task)
             row.stage = _Stage.KEY
             self._join_line(row, gate)
         elif job.rate is not None and not row.rate_permit:
             row.stage = _Stage.RATE
-            self._join_line(row, _digest("rate", job.task, job.args.get(job.rate_per, NULL)))
+            self._join_line(row, _digest("rate", job.task, compared.get(job.rate_per, NULL)))
         else:
             row.stage = _Stage.RELEASED
             row.ticket = max(self._now_ms, row.ticket + 1)
             row.status = replace(row.status, state=JobState.QUEUED)
-            row.job = replace(job, args={})
+            row.job = replace(job, args={}, compared={})
             value = encode(replace(job, ticket=row.ticket))
             self._emit(Output(self._topics.queues[job.priority], job.id, value, row.ticket))
             self._save(row)
@@ -379,7 +388,7 @@ class Dispatcher:
         if job is not None and not (
             row.missing and state is JobState.DEAD
         ):  # a redrive may yet bring its results
-            row.job = replace(job, args={})
+            row.job = replace(job, args={}, compared={})
         finished_ms = status.finished_ms if status.state is state and status.finished_ms else self._now_ms
         row.status = replace(status, state=state, error=error or status.error, finished_ms=finished_ms)
         row.stage = _Stage.ENDED
@@ -505,9 +514,10 @@ class Dispatcher:
             known, times = crons.get(name), (schedule.expression, schedule.zone)
             with suppress(ValueError):
                 is_same = known is not None and (known.schedule.expression, known.schedule.zone) == times
-                crons[name] = _Cron(
-                    schedule, known.next_ms if known and is_same else next_cron_time(*times, event.at)
-                )
+                if known is not None and is_same:
+                    crons[name] = replace(known, schedule=schedule, absent_since_ms=None)
+                else:
+                    crons[name] = _Cron(schedule, next_cron_time(*times, event.at))
                 if crons[name] != known:
                     self._set_timer(crons[name].next_ms, _CRON, name.encode())
         if encode(crons) != stored:
@@ -519,12 +529,17 @@ class Dispatcher:
         if cron is None or cron.next_ms != time_ms or cron.absent_since_ms is not None:
             return
         schedule = cron.schedule
+        # The dispatcher outlives its broker by some seconds, and must not collect jobs meanwhile.
+        last = self._row(new_id(cron.last_ms, _digest(name)))
+        is_merged = last is not None and last.status.state is JobState.QUEUED
+        if not is_merged or time_ms - cron.last_ms > MERGED_MS_MAX:
+            cron.last_ms = time_ms
+            self._on_enqueued(replace(schedule.job, id=new_id(time_ms, _digest(name)), at=time_ms))
         # Counting from now makes one job of all the times that an outage has missed.
         with suppress(ValueError):
             cron.next_ms = next_cron_time(schedule.expression, schedule.zone, self._now_ms)
             self._set_timer(cron.next_ms, _CRON, name.encode())
             self._store.put(_SCHEDULES, encode(crons))
-        self._on_enqueued(replace(schedule.job, id=new_id(time_ms, _digest(name)), at=time_ms))
 
     # ---- the store and the output --------------------------------------------------------------------
 

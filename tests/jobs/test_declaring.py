@@ -25,6 +25,11 @@ class Parcel:
     to: Address
 
 
+@dataclass
+class Letter(Parcel):
+    stamp: int
+
+
 def ship(parcel: Parcel, weight: float = 1, note=None) -> None:  # type: ignore[no-untyped-def]
     pass
 
@@ -44,6 +49,7 @@ def test_arguments_arrive_as_they_were_given() -> None:
         ({}, TypeError, "missing a required argument"),
         ({"parcel": PARCEL, "colour": 1}, TypeError, "unexpected keyword"),
         ({"parcel": {"to": {}}}, TypeError, "the argument parcel of ship"),
+        ({"parcel": Letter(PARCEL.to, 1)}, TypeError, "would arrive as Parcel"),
         ({"parcel": PARCEL, "weight": float("nan")}, TypeError, "Expected `float`"),
         ({"parcel": PARCEL, "note": object()}, TypeError, "cannot be stored as JSON"),
         ({"parcel": PARCEL, "note": datetime(2030, 1, 1, tzinfo=UTC)}, TypeError, "annotate its type"),

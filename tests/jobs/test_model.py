@@ -44,7 +44,7 @@ def _retry_without_key(admit: Any, self: Any, row: Any) -> None:
 
 
 BUGS = {
-    "a lost job is not reported": ((Dispatcher, "take_lost_job", _nothing), "never ends"),
+    "a lost job is not reported": ((Dispatcher, "take_lost_job", _nothing), "never ends|left in the store"),
     "a repeated report counts": (
         (Dispatcher, "_is_awaited", lambda *_: True),
         "twice|two at once|order|results",

@@ -86,7 +86,7 @@ def test_a_night_passes_by_moving_the_clock() -> None:
         if current_job().number == 1:
             raise ConnectionError
         if current_job().number == 2:
-            raise Retry(after="400d")
+            raise Retry(after=str(400 * 86_400))
         return current_job().number
 
     with rafka.testing.broker() as broker:

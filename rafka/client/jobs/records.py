@@ -54,6 +54,8 @@ class JobRecord(Struct, omit_defaults=True):
     """How often a worker has passed the job on, because it did not know the task."""
     ticket: _Time = 0
     """0, unless the dispatcher has written the record."""
+    is_direct: bool = False
+    """Whether the id is new for certain, so that the dispatcher need not look for a repeat."""
     unique: bool | None = None
     """None leaves it to the task."""
     one_at_a_time: _Name | None = None
@@ -62,6 +64,8 @@ class JobRecord(Struct, omit_defaults=True):
     """How many jobs may start in how many ms."""
     rate_per: _Name = ""
     """The argument each of whose values has a rate of its own."""
+    compared: dict[str, Raw] = {}
+    """The normal forms of those arguments that the limits above compare, if they differ from the arguments."""
     then: tuple[_Id, _Count] | None = None
     """The step that waits for this job, and the position of this job's result among those that it waits for."""
     gathers: _Steps | None = None
@@ -201,7 +205,9 @@ UNREADABLE: Final = (msgspec.DecodeError, UnicodeError, RecursionError)
 def queued_job(value: bytes | None, topic: str, partition: int, offset: int) -> JobRecord:
     """Read a queue's record. One without an id gets the same in each delivery. Raises one of UNREADABLE."""
     job = decode_job(value or b"")
-    job.id = job.id or sha256(repr((topic, partition, offset, value)).encode()).hexdigest()[:32]
+    if not job.id:
+        job.id = sha256(repr((topic, partition, offset, value)).encode()).hexdigest()[:32]
+        job.is_direct = True
     return job
 
 
