@@ -167,10 +167,10 @@ def test_gaps_are_translated_and_no_crash_repeats_a_record(source, broker, mirro
     source.create_topic(name)
     commit, commits = KafkaOutput.commit, count()
 
-    def failing(self, records, positions):
+    def failing(self, *batch):
         if next(commits) % 2:
             raise BrokerError(7, "a crash between the records and their checkpoint")
-        commit(self, records, positions)
+        commit(self, *batch)
 
     monkeypatch.setattr(KafkaOutput, "commit", failing)
     task = mirror(refresh="1h")
