@@ -217,6 +217,7 @@ def main():
     parser.add_argument("--seconds", type=int, default=10, help="for how long delayed jobs are due")
     parser.add_argument("--waiting", type=int, default=1_000_000)
     options = parser.parse_args()
+    signal.signal(signal.SIGTERM, signal.default_int_handler)  # the servers and workers must be ended too
     rows = {
         "cpu, concurrency 1": (cpu, options.jobs, 1),
         "cpu, concurrency 4": (cpu, options.jobs, 4),
