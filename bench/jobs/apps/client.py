@@ -3,6 +3,7 @@
 import importlib
 import sys
 import time
+from concurrent.futures import ThreadPoolExecutor
 
 app = importlib.import_module(f"on_{sys.argv[1]}")
 
@@ -31,10 +32,10 @@ def ask(count):
 
 
 def schedule(count, per_s):
-    """Enqueue delayed jobs, all before the first is due."""
+    """Enqueue delayed jobs, all before the first is due. Threads share the servers' syncs."""
     first_s = time.time() + 2 + count * 0.004
-    for number in range(count):
-        app.schedule(first_s + number / per_s)
+    with ThreadPoolExecutor(16) as threads:
+        list(threads.map(app.schedule, (first_s + number / per_s for number in range(count))))
     assert time.time() < first_s, "the machine is too busy"
 
 
