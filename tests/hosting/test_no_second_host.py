@@ -24,6 +24,7 @@ OTHER_STARTS = {
     "cli/cluster/processes.py": "nodes that outlive the command",
     "cli/up/launch_plan.py": "one run of the project's checks",
     "cli/web/activation.py": "the console, which a connection starts and no timer",
+    "jobs/processes/pool.py": "processes that a job replaces and no timer; a failed start ends the worker",
     "sim/runs/process_pool.py": "a pool that ends with its seeds",
     "sim/upgrade/release.py": "one run of git",
     "web/console/sql_process.py": "one query, which ends with its request",
