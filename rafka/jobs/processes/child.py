@@ -46,8 +46,8 @@ def main() -> None:
         attempts = msgspec.msgpack.Decoder(Attempt)
         while True:
             outcome = jobs.perform(attempts.decode(channel.receive()))
-            error = outcome.error and outcome.error.shortened()  # its texts may be no valid Unicode
-            channel.send(msgspec.msgpack.encode(msgspec.structs.replace(outcome, error=error)))
+            failure = outcome.error and outcome.error.shortened()  # its texts may be no valid Unicode
+            channel.send(msgspec.msgpack.encode(msgspec.structs.replace(outcome, error=failure)))
 
 
 def _die_with_worker(lifeline: BinaryIO) -> None:
