@@ -371,7 +371,8 @@ class SqlSession:
         schemas = self.source_schemas(self._views)
         may_group_by_key = self.statement.has_group_by and any(known.key for known in schemas.values())
         is_captured = any(known.traits for known in schemas.values())
-        if not (is_captured or may_group_by_key or self.statement.may_need_translation):
+        has_decimals = re.search(r"decimal|numeric", " ".join([*selects, self.statement.text]), re.IGNORECASE)
+        if not (is_captured or may_group_by_key or has_decimals or self.statement.may_need_translation):
             return self.statement
         if not self._translated or self._translated[0] != (selects, schemas):
             from rafka.sql.views.binder import SqlBinder  # these modules take long to import

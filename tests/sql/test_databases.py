@@ -77,6 +77,7 @@ EXAMPLES = {
         )
     },
     Difference.INTEGER_DIVISION: {POSTGRES: ("stock / 6", "stock // 6")},
+    Difference.FEWER_PLACES: dict.fromkeys((POSTGRES, MYSQL), ("greatest(total, 1000.005)", REPAIRED)),
     Difference.LONG_PRODUCT: {
         POSTGRES: ("round((total / 4) * (total / 2), 2)", "round(round(total / 4, 8) * (total / 2), 2)")
     },

@@ -414,3 +414,36 @@ def test_an_error_that_text_does_not_cure_is_reported(sql):
     error = sql("SELECT total, ('x' || id)::INT FROM amounts", code=1).stderr
     assert "Could not convert" in error
     assert "as text" not in error
+
+
+@pytest.mark.parametrize(
+    ("query", "answer"),
+    [
+        *(
+            (f"SELECT ({expression})::VARCHAR FROM prices", ["1.005"])
+            for expression in (
+                "coalesce(nullif(price, price), rate)",
+                "CASE WHEN price < 0 THEN price ELSE rate END",
+                "if(price < 0, price, rate)",
+                "least(price, 1.005)",
+                "[price, rate][2]",
+                "lag(price, 1, rate) OVER ()",
+                "rate % price",
+                "least(sum(price), max(rate))",
+            )
+        ),
+        (
+            "SELECT x::VARCHAR FROM (SELECT price x FROM prices UNION SELECT rate FROM prices) ORDER BY 1",
+            ["1.005", "2.500"],
+        ),
+        ("SELECT x FROM (SELECT * FROM (SELECT price x FROM prices) UNION SELECT rate FROM prices)", None),
+    ],
+)
+def test_a_wide_decimal_rounds_no_alternative_to_its_own_places(cli, sql, query, answer):
+    if "prices" not in cli("topic list --names").stdout.split():
+        fill(cli, "prices", [b'{"price": 2.5, "rate": 1.005}'])
+    types = "--column", "price=DECIMAL(38,1)", "--column", "rate=DECIMAL(38,3)"
+    if answer:
+        assert sql.column(query, *types) == answer
+    else:
+        assert "cast all of them to one type" in sql(query, *types, code=1).stderr

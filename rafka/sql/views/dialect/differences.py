@@ -32,6 +32,11 @@ class Difference(Enum):
         "an average is a float",
         "write `exact_avg(x, places)`, or cast to `DOUBLE` if a float will do",
     )
+    FEWER_PLACES = (
+        _ALWAYS,
+        "a decimal of 38 digits, as a column or a sum is, rounds the alternatives to it to its own places",
+        "cast all of them to one type, such as `DECIMAL(38, 9)`",
+    )
     LONG_PRODUCT = (
         _ALWAYS,
         "its factors have so many places that a decimal would have no room for the product",

@@ -20,7 +20,7 @@ from rafka.sql.views.dialect import repairs
 from rafka.sql.views.dialect.comparisons import COLLATION_TRAITS, ComparisonCheck, is_local_time, traits_of
 from rafka.sql.views.dialect.differences import NO_DATABASE, Difference
 from rafka.sql.views.dialect.functions import is_uncompared
-from rafka.sql.views.dialect.values import Derived, DialectFindings, SqlValue
+from rafka.sql.views.dialect.values import Derived, DialectFindings, SqlValue, too_coarse
 from rafka.sql.views.dialect.zones import CALENDAR, INSTANT, UTC, ZONELESS_PARTS, SessionZone
 from rafka.sql.views.duckdb_tree import duckdb_type_of
 from rafka.sql.views.nodes import (
@@ -52,6 +52,8 @@ _FIRST_COPIED = _ARG_EXTREMES | _names(
 """The functions that return their first argument, or a list or an element of it."""
 _ALL_COPIED = _EXTREMES | _names("coalesce ifnull list_value array_constructor")
 """The functions that return one of their arguments, or a list of them."""
+_OF_ONE_TYPE = _names("if lag lead % mod")
+"""The other operations that convert their decimal operands to one type."""
 _COUNTS = _names("count count_star row_number rank dense_rank ntile")
 _LENGTHS = _names("length char_length character_length strpos position instr abs")
 _ARITHMETIC = _names("+ - * / // % mod sum avg mean")
@@ -175,6 +177,7 @@ class ExpressionCheck:
     def check(self, node: Expression, result: SqlValue, parts: Mapping[Expression, SqlValue]) -> SqlValue:
         """Report a node's differences, and return its `result` with traits. `parts` has the node's children."""
         parts = self._with_wide_floats(node, parts)
+        result = self._with_all_places(node, result, parts)
         if self.zone is None:
             return self._check(node, result, parts)
         if not parts:
@@ -188,6 +191,24 @@ class ExpressionCheck:
             if value.type_name == INSTANT and not is_own_time
             else value
         )
+
+    def _with_all_places(
+        self, node: Expression, result: SqlValue, parts: Mapping[Expression, SqlValue]
+    ) -> SqlValue:
+        """Repair an operation that gives its decimal operands one type, and return its result with that type."""
+        name = operation_of(node)
+        if name == "case_expr":
+            operands = _outcomes_of(node)
+        elif name not in _ALL_COPIED | _OF_ONE_TYPE:
+            return result
+        elif isinstance(node, FunctionCall | WindowCall):
+            operands = [argument.expression for argument in node.written_arguments]
+        else:
+            operands = list(parts)
+        coarse, kind = too_coarse([parts[operand] for operand in operands])
+        for index in coarse:
+            self._findings.rewrite(Difference.FEWER_PLACES, operands[index], repairs.cast_to(kind))
+        return result.with_type(kind + "[]" * result.type_name.endswith("[]")) if coarse else result
 
     def _with_wide_floats(
         self, node: Expression, parts: Mapping[Expression, SqlValue]
@@ -241,8 +262,7 @@ class ExpressionCheck:
                 pass
         name = operation_of(node)
         if name == "case_expr":
-            outcomes = [check["then_expr"] for check in node.other_fields["case_checks"]]
-            operands = [parts[outcome] for outcome in (*outcomes, node.other_fields["else_expr"])]
+            operands = [parts[outcome] for outcome in _outcomes_of(node)]
             return self._copy_of(node, result, operands, _required_if_all(operands))
         if name in ("compare_in", "compare_not_in"):
             self._check_rows(node, operands, is_equality=name == "compare_in")
@@ -596,6 +616,13 @@ class ExpressionCheck:
         return result.with_type(kind).with_traits(
             {Derived.QUOTIENT, Trait.RESPELLED} if has_own_places else ()
         )
+
+
+def _outcomes_of(case: Expression) -> list[Expression]:
+    return [
+        *(check["then_expr"] for check in case.other_fields["case_checks"]),
+        case.other_fields["else_expr"],
+    ]
 
 
 def _cast_word(node: Cast) -> str:

@@ -23,7 +23,7 @@ from rafka.sql.views.dialect import repairs
 from rafka.sql.views.dialect.comparisons import ComparisonCheck, traits_of
 from rafka.sql.views.dialect.differences import NO_DATABASE, Difference
 from rafka.sql.views.dialect.expressions import ExpressionCheck, operands_of, operation_of
-from rafka.sql.views.dialect.values import Derived, DialectFindings, SqlValue, typed_null
+from rafka.sql.views.dialect.values import Derived, DialectFindings, SqlValue, too_coarse, typed_null
 from rafka.sql.views.dialect.zones import INSTANT, UTC, known_zone
 from rafka.sql.views.nodes import (
     BaseTable,
@@ -151,7 +151,7 @@ class DialectCheck:
         if isinstance(query, Select):
             result, scope = self._select(query, outer)
         elif isinstance(query, SetOperation):
-            result = self._combined([self._query(branch, outer) for branch in query.queries])
+            result = self._combined([self._query(branch, outer) for branch in query.queries], query.queries)
             if query.operator != "UNION" or not query.keeps_duplicates:
                 self._group(result, f"{query.operator} SELECT {{}}")
         else:
@@ -294,11 +294,20 @@ class DialectCheck:
             if (column.table == table if table else not column.is_hidden) and column.name not in excluded
         ]
 
-    def _combined(self, branches: Sequence[_Scope]) -> list[_Column]:
-        """Return the columns of a table whose rows are those of all `branches`."""
+    def _combined(self, branches: Sequence[_Scope], queries: Sequence[QueryNode] = ()) -> list[_Column]:
+        """Return the columns of a table whose rows are those of all `branches`, which may be those of `queries`."""
+        items = {item for query in queries if isinstance(query, Select) for item in query.items}
         result = []
         for columns in zip(*branches, strict=False):
             values = [column.value for column in columns]
+            coarse, kind = too_coarse(values)
+            for index in coarse:
+                expression = columns[index].expression
+                is_own_item = expression in items and not isinstance(expression, Star)
+                self.findings.repair(
+                    Difference.FEWER_PLACES, expression, repairs.cast_to(kind) if is_own_item else None
+                )
+                values[index] = values[index].with_type(kind)
             samples = dict.fromkeys(self._sql.text(value.as_column().sample) for value in values)
             value = SqlValue(self._sql, self._sql.parse_expression(f"coalesce({', '.join(samples)})"))
             traits = traits_of(values) - {Derived.NATURAL}

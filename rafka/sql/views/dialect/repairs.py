@@ -47,6 +47,11 @@ def wrapped(template: str) -> Repair:
     return lambda sql, node: sql.parse_expression(template.format(sql.text(node)))
 
 
+def cast_to(type_name: str) -> Repair:
+    """Return the repair that casts a whole expression."""
+    return wrapped(f"CAST({{}} AS {type_name})")
+
+
 def renamed(function: str, *numbers: int) -> Repair:
     """Return the repair that calls another function, with the same clauses and some further arguments."""
 

@@ -1,7 +1,7 @@
 """What the search for differences knows about the value of an expression, and what it has found."""
 
 import re
-from collections.abc import Collection
+from collections.abc import Collection, Sequence
 from contextlib import suppress
 from enum import StrEnum
 from functools import cached_property
@@ -83,6 +83,22 @@ class SqlValue:
     def as_column(self) -> "SqlValue":
         """Return the value as another query sees it."""
         return self.with_type(self.type_name) if self.type_name else self
+
+
+def too_coarse(values: Sequence[SqlValue]) -> tuple[list[int], str]:
+    """Return the indexes of the decimals whose common type with the others would lose places, and a type for all.
+
+    If digits before and after the point do not all fit into 38, DuckDB gives up those after it.
+    """
+    sizes = {
+        index: tuple(map(int, re.findall(r"\d+", value.type_name)))
+        for index, value in enumerate(values)
+        if value.is_decimal
+    }
+    places = max((scale for _, scale in sizes.values()), default=0)
+    is_exact = not any(value.type_name.lower() in FLOATING for value in values)
+    coarse = [index for index, (digits, scale) in sizes.items() if is_exact and digits - scale + places > 38]
+    return coarse, f"DECIMAL(38, {places})"
 
 
 def typed_null(sql: SqlBinder, type_name: str) -> Expression:
