@@ -169,7 +169,7 @@ release-check: | $(BIN)/python
 # The tests import too little to repay the bytecode of every library. A new Python lacks some wheels, and optimising
 # their C would take minutes. Each Python has a C module of its own in the checkout.
 OTHER = .peers/venv-$(shell $(PYTHON) -c 'import platform; print(platform.python_version())')
-OTHER_EXTRAS = web,otel,test,streams,sql,postgres,mysql,http,s3,mqtt,redis,nats,rabbitmq,wasm,yaml,iceberg
+OTHER_EXTRAS = web,otel,test,streams,jobs,sql,postgres,mysql,http,s3,mqtt,redis,nats,rabbitmq,wasm,yaml,iceberg
 OTHER_SUITES = python
 # The first line stops at a missing interpreter, for which uv would silently take the default Python.
 test-python: setup
