@@ -18,7 +18,7 @@ from rafka.client.drivers.row_index import RowIndex
 from rafka.client.errors import NotAuthorized, NotThere
 from rafka.client.group.requests import find_coordinator
 from rafka.client.jobs.records import JobStatus, decode_status
-from rafka.client.jobs.topics import JobTopics
+from rafka.client.jobs.topics import JobTopics, is_application_name
 from rafka.client.network.topology import Topology
 from rafka.client.offsets import TopicPartition
 from rafka.client.reports.groups import describe_any_group
@@ -46,7 +46,8 @@ class QueueLoad(NamedTuple):
 
 def application_names(topics: Iterable[str]) -> list[str]:
     """Return the applications that have these topics."""
-    return sorted(topic.removesuffix(_STATES_SUFFIX) for topic in topics if topic.endswith(_STATES_SUFFIX))
+    names = (topic.removesuffix(_STATES_SUFFIX) for topic in topics if topic.endswith(_STATES_SUFFIX))
+    return sorted(filter(is_application_name, names))
 
 
 def queue_load(topology: Topology, application: str, codecs: Codecs) -> Steps[QueueLoad]:

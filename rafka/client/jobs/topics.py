@@ -15,6 +15,7 @@ from rafka.client.script import Steps
 from rafka.client.share.finished_jobs import JOB_TOPIC_MARK
 from rafka.core.config import resolve
 from rafka.core.metadata.image import TOPIC
+from rafka.core.tenant.names import prefix_of
 
 DISPATCHER_SUFFIX: Final = "-jobs-dispatcher"
 _NAME: Final = re.compile(r"[A-Za-z0-9][\w.-]{0,99}", re.ASCII)
@@ -24,11 +25,16 @@ _LOG: Final = {**_OWN_TIMES, **JOB_TOPIC_MARK, "cleanup.policy": "delete"}
 _TABLE: Final = {**_OWN_TIMES, "cleanup.policy": "compact", "segment.ms": str(86_400_000)}
 
 
+def is_application_name(name: str) -> bool:
+    """Return whether a name is valid. The cluster's operator sees a tenant's with its prefix."""
+    return bool(_NAME.fullmatch(name.removeprefix(prefix_of(name))))
+
+
 class JobTopics:
     """The topics and groups of one application. All begin with `NAME-jobs`. Raises ValueError."""
 
     def __init__(self, name: str) -> None:
-        if not _NAME.fullmatch(name):
+        if not is_application_name(name):
             raise ValueError(
                 f"the name {name!r:.60} may only have up to 100 letters, digits, '.', '_' and '-'"
             )

@@ -420,7 +420,7 @@ def test_an_error_that_text_does_not_cure_is_reported(sql):
     ("query", "answer"),
     [
         *(
-            (f"SELECT ({expression})::VARCHAR FROM prices", ["1.005"])
+            (f"SELECT ({expression})::VARCHAR FROM tariffs", ["1.005"])
             for expression in (
                 "coalesce(nullif(price, price), rate)",
                 "CASE WHEN price < 0 THEN price ELSE rate END",
@@ -433,15 +433,15 @@ def test_an_error_that_text_does_not_cure_is_reported(sql):
             )
         ),
         (
-            "SELECT x::VARCHAR FROM (SELECT price x FROM prices UNION SELECT rate FROM prices) ORDER BY 1",
+            "SELECT x::VARCHAR FROM (SELECT price x FROM tariffs UNION SELECT rate FROM tariffs) ORDER BY 1",
             ["1.005", "2.500"],
         ),
-        ("SELECT x FROM (SELECT * FROM (SELECT price x FROM prices) UNION SELECT rate FROM prices)", None),
+        ("SELECT x FROM (SELECT * FROM (SELECT price x FROM tariffs) UNION SELECT rate FROM tariffs)", None),
     ],
 )
 def test_a_wide_decimal_rounds_no_alternative_to_its_own_places(cli, sql, query, answer):
-    if "prices" not in cli("topic list --names").stdout.split():
-        fill(cli, "prices", [b'{"price": 2.5, "rate": 1.005}'])
+    if "tariffs" not in cli("topic list --names").stdout.split():
+        fill(cli, "tariffs", [b'{"price": 2.5, "rate": 1.005}'])
     types = "--column", "price=DECIMAL(38,1)", "--column", "rate=DECIMAL(38,3)"
     if answer:
         assert sql.column(query, *types) == answer

@@ -293,13 +293,13 @@ def test_encryption_masks_and_erasure_cover_the_tracebacks(failed):
         assert own_settings(admin, "dlq.billing.tracebacks")["encryption.key"] == "a"
     with console_of(failed, masks=["orders:email"]) as console:
         assert "ValueError" in console.go("/dead-letters/dlq.billing").text
-        for path in (
-            "/dead-letters/dlq.billing",
-            "/dead-letters/dlq.billing.tracebacks",
-            "/topics/dlq.billing.tracebacks/0/0",
+        for path, status in (
+            ("/dead-letters/dlq.billing", 200),
+            ("/dead-letters/dlq.billing.tracebacks", 404),  # it is no queue
+            ("/topics/dlq.billing.tracebacks/0/0", 200),
         ):
             page = console.go(path)
-            assert (page.status, "ada@example.com" in page.html) == (200, False)
+            assert (page.status, "ada@example.com" in page.html) == (status, False)
     cli("erase orders --key ada --follow")
     assert [key for key, _ in failed.records("dlq.billing.tracebacks")] == [b"bob"]
 

@@ -231,6 +231,14 @@ def queue(scene):
     scene.broker.wait_for(scene.prefix + scene.named("@dlq"), 1, timeout_s=60)
 
 
+def jobs(scene):
+    """An application of `rafka.jobs` with a queued job and a dead one."""
+    scene.fill("@shop-jobs", {"id": "j2", "task": "bill"})
+    scene.fill("@shop-jobs-high")
+    scene.fill("@shop-jobs-low")
+    scene.fill("@shop-jobs-states", {"id": "j1", "state": "dead", "task": "refund"}, cleanup_policy="compact")
+
+
 def shared_table(scene):
     """Two sinks that write one table. The second belongs to another team."""
     scene.sink("@east", "stock")

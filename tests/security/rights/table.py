@@ -146,6 +146,14 @@ TOPICS_AND_GROUPS = [
     reads("export --prefix @", r"topics.*@orders", f"describe describe_configs: @orders; {SEE_ALL}"),
 ]
 
+JOB_WATCHER = "read: @shop-jobs+; describe describe_configs: group:@shop-jobs"
+JOBS = [
+    reads("worker list @shop", r"refund +dead", "read: @shop-jobs+", scenes.jobs),
+    reads("worker status", r"@shop[ \d]+", JOB_WATCHER, scenes.jobs),
+    reads("GET /jobs", r"@shop no worker \d+", JOB_WATCHER, scenes.jobs),
+    reads("GET /jobs/@shop?state=dead", r"refund", JOB_WATCHER, scenes.jobs),
+]
+
 DEAD_LETTERS = [
     reads("dead-letters list", r"@dlq +\d|@workers cannot be written", DISMISS, scenes.queue),
     reads("dead-letters show @dlq", r"source .*|value .*", REDRIVE, scenes.queue),
@@ -510,7 +518,7 @@ MIRRORS = long(
     )
 )
 
-ROWS = [*TOPICS_AND_GROUPS, *DEAD_LETTERS, *PROGRAMS, *MASKS, *CONSOLE, *ADMINISTRATION, *MIRRORS]
+ROWS = [*TOPICS_AND_GROUPS, *JOBS, *DEAD_LETTERS, *PROGRAMS, *MASKS, *CONSOLE, *ADMINISTRATION, *MIRRORS]
 
 WITHOUT_ROW = {
     **dict.fromkeys(
@@ -518,6 +526,7 @@ WITHOUT_ROW = {
             "connect run",
             "transform run",
             "streams run",
+            "worker run",
             "slo probe",
             "bench",
             "up",

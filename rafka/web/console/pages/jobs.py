@@ -12,10 +12,10 @@ from rafka.client.jobs.overview import (
     queue_load,
 )
 from rafka.client.jobs.records import JobStatus
-from rafka.client.jobs.topics import JobTopics
+from rafka.client.jobs.topics import JobTopics, is_application_name
 from rafka.client.network.topology import Topology
 from rafka.client.script import Steps
-from rafka.web.console.page import INT32_MAX, PageRequest
+from rafka.web.console.page import INT32_MAX, PageError, PageRequest
 from rafka.web.console.records.content import MASK
 from rafka.web.console.records.scan import CODECS
 from rafka.web.views import read_whole
@@ -34,6 +34,8 @@ async def listing(page: PageRequest) -> Response:
 async def application(page: PageRequest) -> Response:
     """Show an application's jobs in one state, oldest first."""
     name = page.text("application")
+    if not is_application_name(name):
+        raise PageError(f"There is no application {name[:100]}.", 404)
     state = page.choice("state", LISTED_STATES)
     start = page.number("start", 0, high=INT32_MAX)
     topic = JobTopics(name).states
