@@ -6,6 +6,7 @@ import pytest
 
 import rafka.testing
 from rafka.client import Admin, View, ViewNotReadable
+from rafka.client.view_reader.waiting import WriteWait
 from rafka.sql.views.catalog import ViewCatalog
 from tests.cli.command import in_process
 from tests.cli.process import until
@@ -18,7 +19,14 @@ pytestmark = MARKS
 BALANCES = "SELECT tenant, sum(credit) AS balance FROM {} GROUP BY tenant"
 
 
-def test_a_view_includes_a_commit_after_a_wait_for_its_position_and_is_refused_once_it_fails(tmp_path):
+def test_a_view_includes_a_commit_after_a_wait_for_its_position_and_is_refused_once_it_fails(
+    tmp_path, monkeypatch
+):
+    def wait_before_the_lineage(topology, codecs, survey, survey_again):
+        return WriteWait(topology, codecs, survey._replace(captures={}), survey_again)
+
+    # A capture reports its lineage only after its first records, so a first survey may lack it.
+    monkeypatch.setattr("rafka.client.view_reader.reader.WriteWait", wait_before_the_lineage)
     with (
         postgres_server(()) as database,
         rafka.testing.broker() as broker,

@@ -26,6 +26,9 @@ from rafka.core.record.compression import Codecs
 from rafka.formats.stored_json import read_stored
 
 POLL_MS: Final = 10
+_LINEAGE_LOOKS: Final = 12
+_LINEAGE_PAUSE_MS: Final = 500
+"""A capture that has just started appears in the lineage a moment after its first records."""
 _LSN: Final = re.compile(r"([0-9A-Fa-f]{1,8})/([0-9A-Fa-f]{1,8})")
 _POSITION_OFFSETS: Final = 64
 """How far from the end of a pipeline's positions the search for the newest begins."""
@@ -103,6 +106,11 @@ class WriteWait:
         """Wait until the captures have passed a position, and return the ends of the sources at that time."""
         wanted = _lsn_of(position)
         captures = self._survey.captures
+        for _ in range(_LINEAGE_LOOKS):
+            if captures:
+                break
+            yield Sleep(_LINEAGE_PAUSE_MS)
+            captures = (yield from self._survey_again()).captures
         if (count := len(set(captures.values()))) != 1:
             raise BadLookup(
                 f"`rafka lineage {name}` shows {count} PostgreSQL servers that feed the view, and a position in a "
