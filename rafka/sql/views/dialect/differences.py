@@ -34,7 +34,7 @@ class Difference(Enum):
     )
     FEWER_PLACES = (
         _ALWAYS,
-        "a decimal of 38 digits, as a column or a sum is, rounds the alternatives to it to its own places",
+        "decimals with different numbers of places are rounded to the fewest if one of them has 38 digits",
         "cast all of them to one type, such as `DECIMAL(38, 9)`",
     )
     LONG_PRODUCT = (
