@@ -106,7 +106,7 @@ class Year:
 
     def _follow_the_error(self):
         lines = self.lines_of("stderr")
-        if self.trouble is Trouble.OUTAGE and lines and lines[-1].endswith("is a broker running there?"):
+        if self.trouble is Trouble.OUTAGE and lines and "is a broker running there?" in lines[-1]:
             self.errors.append(lines[-1])
             return  # the program has started during the outage, which has ended now
         errors = [line for line in lines if REMEDY.search(line) or LOST_RANGE.search(line)]

@@ -33,7 +33,9 @@ HANDSHAKE_S = 5.0
 ANSWER_TIMES = 4 / 3
 """The ratio of the socket's timeout to the timeout given to the broker."""
 THROTTLE_NOTICE_S = 5.0
-NO_BROKER = ": is that the port of a broker, {} TLS?"
+NO_BROKER = "is that the port of a broker, {} TLS?"
+MAY_HAVE_STOPPED = ": is a broker running there?"
+"""A broker that stops refuses, closes or resets a connection, depending on the moment."""
 STALLED = "If it is, the broker is overloaded or suspended: look for `long turn` in its log"
 
 
@@ -53,7 +55,7 @@ class BrokerConnection:
         limit_s = at_most(ANSWER_S) * ANSWER_TIMES if answer_timeout_s is None else answer_timeout_s
         self._answer_timeout_s = limit_s
         self._security = credentials.current()
-        failure = Unavailable(f"cannot connect to {bootstrap}: is a broker running there?")
+        failure = Unavailable(f"cannot connect to {bootstrap}{MAY_HAVE_STOPPED}")
         for address, endpoint in addresses_in(bootstrap).items():
             self.address = address
             self._answers = 0
@@ -127,8 +129,8 @@ class BrokerConnection:
         except EOFError as error:
             raise self._closed() from error
         except TimeoutError as error:
-            doubt = f"{self._port_hint} {STALLED}" if self._port_hint else f": {CONTROLLER_HINT}"
-            raise Unavailable(f"{self.address} does not answer{doubt}") from error
+            doubt = f"{self._port_hint} {STALLED}" if self._port_hint else CONTROLLER_HINT
+            raise Unavailable(f"{self.address} does not answer: {doubt}") from error
         except OSError as error:
             raise broken(self.address, error) from error
         except RemoteProtocolError as error:
@@ -147,7 +149,8 @@ class BrokerConnection:
             has_login = self._security is not None and self._security.mechanism
             if self._answers == 1 and not has_login and (why := security.wanted_login(endpoint)):
                 return self._refused(why)
-        return Unavailable(f"{self.address} closed the connection{self._port_hint}")
+        doubt = f" If so, {self._port_hint}" if self._port_hint else ""
+        return Unavailable(f"{self.address} closed the connection{MAY_HAVE_STOPPED}{doubt}")
 
     def _refused(self, why: str) -> AuthenticationFailed:
         where = " (in a file for --command-config)" if self._security is None else ""
@@ -161,7 +164,7 @@ class BrokerConnection:
 
 def broken(address: str, error: OSError) -> Unavailable:
     """Return the error for a connection that has failed."""
-    return Unavailable(f"the connection to {address} broke: {error.strerror}")
+    return Unavailable(f"the connection to {address} broke ({error.strerror}){MAY_HAVE_STOPPED}")
 
 
 def _resolver_error(host: str, error: socket.gaierror) -> str:

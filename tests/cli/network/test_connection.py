@@ -51,7 +51,7 @@ def test_what_no_host_can_be_called_is_no_broker(host):
     [
         (b"HTTP/1.1 400 Bad Request\r\n\r\n", ": an answer of HTTP came, not of Kafka's protocol"),
         (b"\x15\x03\x03\x00\x02\x02\x46", ": the listener requires TLS: set security.protocol to SSL"),
-        (b"", " closed the connection: is that the port of a broker, without TLS?"),
+        (b"", " closed the connection: is a broker running there? If so, is that the port of a broker"),
         (None, " does not answer: is that the port of a broker, without TLS?"),
     ],
 )

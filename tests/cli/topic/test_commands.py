@@ -283,7 +283,7 @@ def test_delete_deletes_what_it_can_and_fails_for_the_rest(scripted, ask):
 def test_a_broker_that_hangs_up_is_named(scripted, ask):
     answer = ask("list")
     assert answer.exit_code == 1
-    assert answer.stderr == f"Error: {scripted.bootstrap} closed the connection\n"
+    assert answer.stderr == f"Error: {scripted.bootstrap} closed the connection: is a broker running there?\n"
 
 
 @pytest.fixture
