@@ -147,6 +147,8 @@ def describe(*, names: tuple[str, ...], everyone: bool, bootstrap: str, as_json:
             if not (is_first or as_json):
                 click.echo()
             show_group(name, report, as_json=as_json)
+            if report.loss:
+                click.echo(printable(f"warning: {name}: {report.loss}"), err=True)
             if report.group.type == SHARE:
                 _warn_of_held_letters(cluster, name)
             is_first = False

@@ -1,17 +1,18 @@
 """A consumer group's lag: the distance from each committed offset to the end of its partition."""
 
-from collections.abc import Collection, Sequence
+from collections.abc import Collection, Mapping, Sequence
 
 from rafka.client.errors import Unanswered
 from rafka.client.group.requests import find_coordinator, offset_fetch_request, read_offsets
 from rafka.client.network.topology import Topology
-from rafka.client.offsets import LATEST, TopicPartition, ask_leaders
+from rafka.client.offsets import EARLIEST, LATEST, TopicPartition
 from rafka.client.reports.descriptions import (
     BrokerAddress,
     GroupDescription,
     MemberDescription,
 )
 from rafka.client.reports.groups import SHARE, describe_any_group
+from rafka.client.reports.records import offsets_at
 from rafka.client.script import Steps, call
 from rafka.core.api.metadata_response import (
     MetadataResponse,
@@ -32,13 +33,22 @@ class PartitionLag:
     """The member to which the partition is assigned."""
     unfinished: int | None = None
     """In a share group, where `committed` is the start offset: the broker's count of the offsets still to be done."""
+    start: int = 0
+    """The partition's first offset."""
+
+    @property
+    def deleted(self) -> int:
+        """The number of offsets that were deleted before the group consumed them. They are no part of the lag."""
+        return 0 if self.committed is None else max(0, self.start - self.committed)
 
     @property
     def lag(self) -> int | None:
         """The number of offsets still to be consumed, if both offsets are known."""
         if self.unfinished is not None:
             return self.unfinished
-        return None if self.committed is None or self.end is None else self.end - self.committed
+        if self.committed is None or self.end is None:
+            return None
+        return self.end - self.committed - self.deleted
 
 
 @value
@@ -54,6 +64,22 @@ class GroupLag:
     def total(self) -> int:
         """The sum of the lags that are known."""
         return sum(partition.lag or 0 for partition in self.partitions.values())
+
+    @property
+    def is_complete(self) -> bool:
+        """Whether `total` covers every partition that has records, or may have some."""
+        return all(
+            partition.lag is not None or partition.end == partition.start
+            for partition in self.partitions.values()
+        )
+
+    @property
+    def loss(self) -> str:
+        """A sentence about the records that were deleted unread, or "" if there are none."""
+        deleted = sum(partition.deleted for partition in self.partitions.values())
+        if deleted == 1:
+            return "1 record was deleted before the group read it"
+        return f"{deleted:,} records were deleted before the group read them" if deleted else ""
 
 
 def group_lag(
@@ -89,13 +115,16 @@ def group_lag(
     existing = {
         (topic.name, partition.partition_index) for topic in metadata.topics for partition in topic.partitions
     }
-    ends = yield from _end_offsets(
-        topology,
-        [partition for partition in partitions if partition in existing and partition not in skipped],
-    )
+    readable = [partition for partition in partitions if partition in existing and partition not in skipped]
+    log_starts = yield from _offsets(topology, readable, EARLIEST)
+    ends = yield from _offsets(topology, readable, LATEST)
     lags = {
         partition: PartitionLag(
-            committed.get(partition), ends.get(partition), owners.get(partition), unfinished.get(partition)
+            committed.get(partition),
+            ends.get(partition),
+            owners.get(partition),
+            unfinished.get(partition),
+            log_starts.get(partition, 0),
         )
         for partition in partitions
     }
@@ -120,11 +149,10 @@ def committed_in(
     }
 
 
-def _end_offsets(topology: Topology, places: Sequence[TopicPartition]) -> Steps[dict[TopicPartition, int]]:
+def _offsets(
+    topology: Topology, places: Sequence[TopicPartition], timestamp: int
+) -> Steps[Mapping[TopicPartition, int]]:
     for partition in places:
         if topology.leader(*partition) not in topology.addresses:
             raise Unanswered(f"{partition} has no leader now")
-    ends, errors = yield from ask_leaders(topology, dict.fromkeys(places, LATEST))
-    if errors:
-        raise errors[0]
-    return {partition: end.offset for partition, end in ends.items()}
+    return (yield from offsets_at(topology, places, timestamp))

@@ -23,6 +23,8 @@ REPEAT_MS = 10_000
 SILENT_MS = 6 * REPEAT_MS
 """A connector that has not reported for this long counts as silent."""
 ENDED = ("finished", "stopped", "failed")
+MEASURING = ("running", "rejecting", "finished")
+"""The states in which the lag that a connector reports is current. In the others, it is the last that it knew."""
 OFFSETS_MAX = 20_000
 """The most batches that are read at each end of the status topic, in case compaction has not kept it short."""
 

@@ -96,6 +96,11 @@ class LineageNode:
         return self.state in TROUBLES and self.kind not in (GROUP, SHARE_GROUP)
 
     @property
+    def has_recovered(self) -> bool:
+        """Whether the part's last error is over."""
+        return bool(self.error) and self.state in ("running", "finished")
+
+    @property
     def title(self) -> str:
         """The kind and the name, such as "pipeline orders"."""
         if self.kind == INSERT:

@@ -51,12 +51,13 @@ from rafka.client.reports.lineage.record import (
 )
 from rafka.client.reports.lineage.survey import LineageDetail, LineageSurvey, SurveyedGroup
 from rafka.client.reports.lineage.text import causes_text
-from rafka.client.reports.pipelines import ENDED, SILENT_MS
+from rafka.client.reports.pipelines import ENDED, MEASURING, SILENT_MS
 from rafka.client.reports.probes.prober import BrokerProber, impatient
 from rafka.client.script import Steps
 from rafka.client.views import APPLICATION_PREFIX
 from rafka.core.config.remote.mirror import SERVERS
 from rafka.core.config.topic import MIRRORING
+from rafka.core.grouping import grouped
 from rafka.core.record.compression import Codecs
 
 _GROUP_NAMES: Final = (
@@ -253,11 +254,17 @@ def _programs(survey: LineageSurvey) -> Iterator[tuple[str, ProgramRecord]]:
             yield group_id, record
 
 
-def _topic_lags(group: SurveyedGroup | None) -> dict[str, int]:
-    lags: dict[str, int] = {}
-    for partition, lag in group.lags.items() if group else ():
-        lags[partition.topic] = lags.get(partition.topic, 0) + lag
-    return lags
+def _topic_lags(graph: LineageGraph, group: SurveyedGroup | None) -> dict[str, int | None]:
+    """Return a group's lag in each visible topic in which it has offsets."""
+    if group is None:
+        return {}
+    by_topic = grouped((partition.topic, group.lags.get(partition)) for partition in group.offsets)
+    return {topic: _total(lags) for topic, lags in by_topic.items() if topic_node_id(topic) in graph.nodes}
+
+
+def _total(lags: Collection[int | None]) -> int | None:
+    """Return the sum of some lags, which is unknown if one of them is, or if there are none."""
+    return sum(filter(None, lags)) if lags and None not in lags else None
 
 
 def _add_program(
@@ -271,14 +278,16 @@ def _add_program(
         state = "silent"
     group = survey.groups.get(group_id)
     # The group may still have offsets in topics that an earlier version of the program read.
-    lags = {topic: lag for topic, lag in _topic_lags(group).items() if topic in record.topics}
-    known_lags = [*lags.values(), *([record.lag] if record.lag >= 0 else [])]
+    lags = {topic: lag for topic, lag in _topic_lags(graph, group).items() if topic in record.topics}
+    all_lags = list(lags.values())
+    if record.lag >= 0:  # a source measures its own lag, and only while it works
+        all_lags.append(record.lag if state in MEASURING else None)
     node = LineageNode(
         f"program:{group_id}",
         kind,
         name,
         state,
-        lag=sum(known_lags) if known_lags else None,
+        lag=_total(all_lags),
         error=record.error,
         group=group_id if group else "",
         reported_ms=record.reported_ms or None,
@@ -314,9 +323,9 @@ def _add_group(graph: LineageGraph, group_id: str, group: SurveyedGroup) -> None
     visible = [topic for topic in topics if topic_node_id(topic) in graph.nodes]
     if not visible:
         return
-    lags = _topic_lags(group)
+    lags = _topic_lags(graph, group)
     kind = SHARE_GROUP if group.is_share else GROUP
-    total = sum(lags.values()) if lags else None
+    total = _total(lags.values())
     node_id = graph.add(
         LineageNode(f"{GROUP}:{group_id}", kind, group_id, group.state, total, group=group_id)
     )
@@ -335,13 +344,15 @@ def _add_mirror(graph: LineageGraph, mirror: MirrorStatus) -> None:
     state = mirror.state
     if state == MIRRORING:
         state = "stuck" if mirror.problems else "running"
-    lags = [partition.lag for topic in visible for partition in topic.partitions if partition.lag >= 0]
+    lags = [
+        partition.lag if partition.lag >= 0 else None for topic in visible for partition in topic.partitions
+    ]
     node = LineageNode(
         f"{MIRROR}:{mirror.name}",
         MIRROR,
         mirror.name,
         state,
-        lag=sum(lags) if lags else None,
+        lag=_total(lags),
         error=next(iter(mirror.problems), ""),
     )
     graph.add(node)

@@ -25,7 +25,7 @@ from rafka.client.errors import ClientError, NotAuthorized, Unanswered, Unsuppor
 from rafka.client.group.requests import read_offsets
 from rafka.client.mirrors.status import MirrorStatus, merged
 from rafka.client.network.topology import Topology, metadata_request, tenant_refusal
-from rafka.client.offsets import LATEST, TopicPartition, ask_leaders
+from rafka.client.offsets import EARLIEST, LATEST, TopicPartition, ask_leaders
 from rafka.client.reports.groups import SHARE, describe_any_group
 from rafka.client.reports.lineage.divergence import ContinuityRecord, continuity_in
 from rafka.client.reports.lineage.graph import NO_PERMISSION
@@ -325,7 +325,7 @@ class LineageSurvey:
                 self.hidden.append("groups")
 
     def _measure_lag(self) -> Steps[None]:
-        """Ask for the end of each partition once, however many groups read it."""
+        """Ask for the start and the end of each partition once, however many groups read it."""
         brokers = set(self._prober.brokers)
         wanted = {
             partition: LATEST
@@ -334,10 +334,13 @@ class LineageSurvey:
             if partition.topic in self.topics and self._topology.leader(*partition) in brokers
         }
         ends, errors = yield from ask_leaders(self._topology, wanted)
+        starts, start_errors = yield from ask_leaders(self._topology, dict.fromkeys(ends, EARLIEST))
+        errors += start_errors
         for group in self.groups.values():
             for partition, offset in group.offsets.items():
-                if partition in ends:
-                    group.lags.setdefault(partition, max(0, ends[partition].offset - offset))
+                if partition in starts:
+                    unread = range(max(offset, starts[partition].offset), ends[partition].offset)
+                    group.lags.setdefault(partition, len(unread))
         if errors:
             raise errors[0]
 
