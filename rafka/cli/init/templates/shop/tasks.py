@@ -23,7 +23,8 @@ def charge(order_id: str, customer: str, amount: Decimal) -> None:
     if amount > CARD_LIMIT:
         raise ValueError(f"the card is declined for {amount}")
     print(f"charged {amount} for order {order_id}")
-    producer().send("payments", json.dumps({"customer": customer, "amount": str(amount)}), key=order_id)
+    # Queries would compare a JSON string as text. A JSON number keeps all of an amount's up to 12 digits.
+    producer().send("payments", json.dumps({"customer": customer, "amount": float(amount)}), key=order_id)
 
 
 @cache
