@@ -6,6 +6,7 @@ loads no extension, and cannot be reconfigured. The console sends pickles, but r
 
     {"policies": [TOPIC, …]}   is answered with the cleanup policies of these topics
     {"read": TOPIC}            is answered with a partition and its next records, or None at the topic's end
+    {"sample": TOPIC}          is answered with the topic's last records, whatever their age
     {"schema": [ID, SUBJECT]}  is answered with a SchemaSource, or None
     {"result": …}, {"error": …}  end the exchange
 """
@@ -124,6 +125,9 @@ def _fill(session: SqlSession, rows_max: int) -> None:
                 if _has_enough_rows(session, rows_max):
                     return
                 check_at = 4 * spool.rows
+        if not spool.rows:  # a quiet period still has the topic's columns
+            _send({"sample": topic})
+            spool.learn(_receive())
 
 
 def _shown(result: QueryResult, rows_max: int) -> dict[str, object]:
@@ -137,7 +141,8 @@ def _shown(result: QueryResult, rows_max: int) -> dict[str, object]:
         if is_cut := len(rows) == rows_max or size > RESULT_CHARS_MAX:
             break
         rows.append(cells)
-    return {"names": list(map(_shortened, result.names)), "rows": rows, "is_cut": is_cut}
+    names, types = (list(map(_shortened, texts)) for texts in (result.names, result.types))
+    return {"names": names, "types": types, "rows": rows, "is_cut": is_cut}
 
 
 def _shortened(text: str) -> str:

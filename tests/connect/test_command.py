@@ -138,7 +138,7 @@ def test_the_console_shows_any_status_as_text_and_tells_a_silent_one(broker):
     with console_of(broker) as console:
         first, second = console.go("/connectors", q=name).rows
     assert (first[2], second[2]) == ("waiting", "silent")
-    assert second[3] == "0 read, 0 written, lag 1,200 records No record yet <marquee>"
+    assert second[3] == "0 read, 0 written, lag unknown No record yet <marquee>"
 
 
 def test_validate_and_test_change_nothing(tmp_path):

@@ -1,5 +1,6 @@
 """Turns exceptions into the console's error pages, with an HTTP status and a message for the user."""
 
+import asyncio
 from collections.abc import Awaitable
 from typing import TypeVar
 
@@ -23,6 +24,8 @@ from rafka.web.console.page import PageError, PageRequest
 
 T = TypeVar("T")
 TITLES = {403: "Not allowed", 404: "Not found", 501: "Not supported", 503: "Not available"}
+PART_TIMEOUTS = 1.5
+"""How long a page waits for one of its parts, in request timeouts."""
 MISSING = (ErrorCode.GROUP_ID_NOT_FOUND, ErrorCode.TRANSACTIONAL_ID_NOT_FOUND)
 
 
@@ -49,13 +52,17 @@ def explained(error: Exception) -> PageError:
             return PageError(str(error))
 
 
-async def part_of_page(fetching: Awaitable[T]) -> tuple[T | None, str]:
+async def part_of_page(page: PageRequest, fetching: Awaitable[T]) -> tuple[T | None, str]:
     """Return the data for one part of a page, or None and the reason if its source is not available.
 
     The macro `unavailable` shows that reason in the part's place, so that the rest of the page stays.
     """
+    limit_s = PART_TIMEOUTS * page.settings.timeout_ms / 1000
     try:
-        return await fetching, ""
+        async with asyncio.timeout(limit_s):
+            return await fetching, ""
+    except TimeoutError:
+        return None, f"There was no answer within {limit_s:g} s."
     except RafkaError as error:
         if (problem := explained(error)).status != 503:
             raise

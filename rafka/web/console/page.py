@@ -16,12 +16,14 @@ from starlette.responses import HTMLResponse, RedirectResponse, Response
 
 from rafka.client.errors import check_exists
 from rafka.core.api.metadata_response import MetadataResponseTopic
+from rafka.core.security.acl.model import AclOperation
 from rafka.formats.http_error import HttpError
 from rafka.formats.timestamps import moment_of
 from rafka.schemas.cache import ExpiringCache
 from rafka.web.console.rendering import TEMPLATES, sort_name, url
 from rafka.web.console.sessions import ConsoleAdmin, ConsoleSession, SessionStore, remember
 from rafka.web.console.settings import ConsoleSettings
+from rafka.web.rights import Grant
 from rafka.web.views import OpenViews
 
 if TYPE_CHECKING:
@@ -266,11 +268,18 @@ class PageRequest:
             path.removeprefix(self.state.root), **{**self.request.query_params, "done": None, **changes}
         )
 
-    def render(self, template: str, status: int = 200, /, **values: Any) -> Response:
+    def render(
+        self, template: str, status: int = 200, /, *, grant: Grant | None = None, **values: Any
+    ) -> Response:
+        """Fill in a template. It offers a change if `may(OPERATION)`, which `grant` decides where it is known."""
         notice = self.login.notices.get(self.content("done"), "") if self.login else ""
         may_change = not self.settings.is_read_only
+
+        def may(operation: str) -> bool:
+            return may_change and (grant is None or grant.allows(AclOperation[operation]))
+
         text = TEMPLATES.get_template(template).render(
-            values, page=self, notice=notice, may_change=may_change
+            values, page=self, notice=notice, may_change=may_change, may=may
         )
         return HTMLResponse(text.encode(errors="backslashreplace"), status, HEADERS)
 

@@ -1,7 +1,11 @@
 """Permissions for the pages whose data no broker guards, and for the questions before a change."""
 
+from contextlib import suppress
+
+from rafka.client.errors import ClientError
 from rafka.core.security.acl.model import AclOperation
 from rafka.web.console.page import PageError, PageRequest
+from rafka.web.rights import Grant
 
 
 async def need_cluster_right(page: PageRequest, operation: AclOperation) -> None:
@@ -14,6 +18,20 @@ async def need_cluster_right(page: PageRequest, operation: AclOperation) -> None
         )
     if await page.admin.rights.is_in_tenant():
         raise PageError("This is for the operators of the whole cluster.", 403)
+
+
+async def cluster_grant(page: PageRequest) -> Grant | None:
+    """Return the user's rights on the cluster, or on its tenant's. The brokers tell them only with Describe."""
+    with suppress(ClientError):
+        if (grant := await page.admin.rights.on_cluster()).allows(AclOperation.DESCRIBE):
+            return grant
+    return None
+
+
+async def refuse_without(page: PageRequest, operation: AclOperation) -> None:
+    """Raise PageError if the brokers are known to refuse the user an operation on the cluster."""
+    if (grant := await cluster_grant(page)) and not grant.allows(operation):
+        raise PageError(f"This needs an ACL that allows your user {operation.label} on the cluster.", 403)
 
 
 async def need_topic_right(page: PageRequest, operation: AclOperation) -> None:

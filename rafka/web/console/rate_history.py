@@ -39,6 +39,8 @@ class RateHistory:
         self.samples: deque[RateSample] = deque(maxlen=SAMPLES_MAX)
         self.busiest: list[tuple[float, str]] = []
         """The highest rates, each as records per second and the topic's name."""
+        self.unmeasured = 0
+        """The number of topics whose offsets the last measurement lacks. They are missing from its rates."""
         self.due_s = 0.0
         """When the next measurement is due, by `time.monotonic`."""
         self._last: tuple[float, Mapping[str, TopicTotals]] | None = None

@@ -39,6 +39,7 @@ async def measure_rates(page: PageRequest) -> None:
         return
     metadata = await page.admin.metadata([name] if name else None)
     usages = await usages_of(page, [topic for topic in metadata.topics if name or not is_internal(topic)])
+    history.unmeasured = sum(usage.records is None for usage in usages.values())
     if span != LIVE:
         span_s = SPANS[span][1]
         history.recall(await past_growth(page, usages, span_s, STEPS), span_s / STEPS, usages)

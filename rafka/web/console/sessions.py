@@ -93,11 +93,9 @@ class KeptFile:
 
     name: str
     data: bytes
-    id: str = attrs.Factory(secrets.token_hex)
+    id: str = attrs.Factory(lambda: secrets.token_hex(8))
     kind: str = ""
     """How it was read: one of `FILE_KINDS`."""
-    transactional_id: str | None = None
-    """The id under which it will be sent, if the user can have a transaction."""
 
 
 @attrs.define(eq=False, repr=False)

@@ -38,7 +38,7 @@ from rafka.formats.units import size_text
 from rafka.schemas.errors import RegistryError
 from rafka.schemas.source import SchemaSource
 from rafka.web.console.masks import inherit_masks
-from rafka.web.console.page import PageError, PageRequest
+from rafka.web.console.page import INT64_MAX, PageError, PageRequest
 from rafka.web.console.records.content import MASK, Hidden
 from rafka.web.console.records.query import RecordQuery
 from rafka.web.console.records.scan import CODECS, FETCH_BYTES, record_runs
@@ -47,6 +47,7 @@ TIMEOUT_S: Final = 30
 MEMORY_BYTES: Final = 1_000_000_000
 INPUT_BYTES_MAX: Final = 250_000_000
 ROWS_MAX: Final = 1000
+SAMPLE_OFFSETS: Final = 20
 MESSAGE_BYTES_MAX: Final = 16 << 20
 ADVICE: Final = "Read fewer records, or use the command `rafka sql`."
 INHERITED_VARIABLES: Final = ("LD_LIBRARY_PATH", "PYTHONHOME", "RAFKA_PURE")
@@ -156,9 +157,13 @@ class ConsoleQuery:
                 case {"read": str(topic)}:
                     if topic not in self._readers:
                         is_view = topic in only_views(orders["queries"])
-                        records = self._records(topic, is_view=is_view)
+                        records = self._records(topic, None if is_view else self._since_ms, is_view=is_view)
                         self._readers[topic] = await stack.enter_async_context(aclosing(records))
                     reply = await anext(self._readers[topic], None)
+                case {"sample": str(topic)}:
+                    is_view = topic in only_views(orders["queries"])
+                    runs = self._records(topic, None, is_view=is_view, last=SAMPLE_OFFSETS)
+                    reply = [row async for _, rows in runs for row in rows]
                 case {"schema": [schema_id, str(subject)]}:
                     reply = await self._schema(topic, schema_id, subject)
                 case {"result": dict(result)}:
@@ -189,13 +194,12 @@ class ConsoleQuery:
         return attrs.evolve(self._page, request=Request(scope))
 
     async def _records(
-        self, topic: str, *, is_view: bool
+        self, topic: str, since_ms: int | None, *, is_view: bool, last: int = INT64_MAX
     ) -> AsyncGenerator[tuple[int, list[RecordRow]], None]:
-        """Yield runs of a topic's committed records, each with its partition."""
+        """Yield runs of a topic's committed records, each with its partition, from up to `last` offsets of each."""
         admin = self._page.admin
         await inherit_masks(page := self._page_of(topic))
         guard = _MaskGuard(RecordQuery(page), is_view=is_view) if page.settings.masks else None
-        since_ms = None if is_view else self._since_ms
         metadata = await self._page.topic(topic)
         partitions = [TopicPartition(topic, partition.partition_index) for partition in metadata.partitions]
         stable_ends = await admin.perform(stable_offsets, partitions)
@@ -204,15 +208,16 @@ class ConsoleQuery:
         for partition in partitions:
             if starts[partition] < 0:  # all records are older
                 continue
+            start = max(starts[partition], ends[partition] - last)
             stable_reader = RangeReader(
                 partition,
-                range(starts[partition], stable_ends[partition]),
+                range(start, stable_ends[partition]),
                 isolation=READ_COMMITTED,
                 at_open_transaction=AtOpenTransaction.WAIT,
                 at_deleted=AtDeleted.FAIL,
                 fetch_bytes=FETCH_BYTES,
             )
-            unstable = range(max(starts[partition], stable_ends[partition]), ends[partition])
+            unstable = range(max(start, stable_ends[partition]), ends[partition])
             unstable_reader = UnstableReader(partition, unstable, CODECS)
             while not (reader := unstable_reader if stable_reader.is_done else stable_reader).is_done:
                 try:

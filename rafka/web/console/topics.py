@@ -88,8 +88,9 @@ async def retentions_of(page: PageRequest, names: Collection[str]) -> dict[str, 
 
 async def topic_page(page: PageRequest, template: str, status: int = 200, /, **values: Any) -> Response:
     """Render a tab of the page's topic, below the head that all share."""
-    retention, name = None, page.text("topic")
-    if not page.is_fragment:
-        with suppress(ClientError):
+    retention, grant, name = None, None, page.text("topic")
+    with suppress(ClientError):
+        grant = await page.admin.rights.on_topic(name)
+        if not page.is_fragment:
             retention = (await retentions_of(page, [name])).get(name)
-    return page.render(template, status, retention=retention, **values)
+    return page.render(template, status, retention=retention, grant=grant, **values)

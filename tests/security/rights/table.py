@@ -321,7 +321,9 @@ CONSOLE = [
             "alter_configs describe: @orders",
         ),
         changes("POST /topics/@orders/produce?value=third", r"Wrote offset 2", "write: @orders"),
-        changes("POST /topics/@orders/upload", r"Sent 1 record", "write: @orders"),
+        changes(
+            "POST /topics/@orders/upload", r"Sent 1 record", "write: @orders transactional_id:rafka-console-+"
+        ),
         changes("POST /topics/@orders/0/0/again", r"Wrote offset 2", "read write: @orders"),
         changes("POST /group/reset?id=@readers&to=earliest", r"Reset the", GROUP_READER),
         changes("POST /group/delete?id=@readers", r"Deleted", "delete: group:@readers"),

@@ -1,6 +1,7 @@
 import pytest
 
 import rafka.testing
+from tests.chromium import chromium
 from tests.web.console.support import console_of
 
 
@@ -14,6 +15,12 @@ def broker():
 def console(broker):
     with console_of(broker) as page:
         yield page
+
+
+@pytest.fixture(scope="module")
+def browser():
+    with chromium() as browser:
+        yield browser
 
 
 @pytest.fixture(autouse=True)

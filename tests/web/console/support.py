@@ -127,7 +127,10 @@ def reject_all(broker, topic, group, *, copies):
 
 
 def connect_app(configs):
-    """A stand-in for Kafka Connect with these connectors, each with a failed task. tests/jvm has the real one."""
+    """A stand-in for Kafka Connect with these connectors, each with a failed task.
+
+    tests/jvm/test_connect_pages.py has the real one.
+    """
 
     def status(name):
         running = {"state": "RUNNING", "worker_id": "127.0.0.1:8083"}
@@ -150,6 +153,9 @@ def connect_app(configs):
     return Starlette(
         routes=[
             Route("/connectors", listing),
+            Route(
+                "/connector-plugins/{plugin}/config/validate", JSONResponse({"configs": []}), methods=["PUT"]
+            ),
             Route("/connectors/{name:path}/{part}", connector, methods=["GET", "PUT"]),
         ]
     )

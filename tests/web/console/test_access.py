@@ -216,12 +216,52 @@ def test_a_person_sees_and_changes_what_the_acls_allow(login, admin):
         "/connectors",
     ):
         assert page.go(path).status == 403, path
-    assert page.go("/topics/open/produce").press("Send record", value="x").status == 403
+    for path in ("", "/0/0", "/produce", "/partitions"):
+        offered = page.go(f"/topics/open{path}")
+        assert ("Produce" in offered.links, offered.forms.keys() - {"Show", "Log out ann"}) == (False, set())
+    token = page.forms["Log out ann"][1]
+    for path in ("produce", "delete", "empty"):
+        assert page.client.post(f"/topics/open/{path}", data=token).status_code == 403
 
     page = page.press("Log out ann").press("Log in", **admin)
     assert [row[3] for row in page.go("/acls").press("Delete").press("Delete ACL").rows] == ["Topic listed"]
     page.go("/users", q="ann").press("Delete").press("Delete user")
     assert page.press("Log out admin").press("Log in", user="ann", password=MARKUP).status == 403
+
+
+def test_an_auditor_is_offered_no_change_and_is_refused_before_a_question(login, admin):
+    def rules():
+        return login.press("Log in", **admin).go("/acls", user="aud")
+
+    login.press("Log in", **admin).go("/users").press("Save", name="aud", password="reads")
+    for operation in ("DESCRIBE", "DESCRIBE_CONFIGS"):
+        rules().press("Continue", principal="aud", operation=operation, resource="CLUSTER").press("Add ACL")
+    page = login.press("Log in", user="aud", password="reads")
+    for path in ("/acls", "/users", "/quotas"):
+        assert page.go(path).forms.keys() == {"Search", "Log out aud"}
+    fields = {"principal": "bo", "name": "tina", "user": "bo", "limit": "5", **page.forms["Log out aud"][1]}
+    for path in ("/acls/delete", "/users/delete", "/quotas", "/quotas/delete"):
+        assert page.client.post(path, data=fields).status_code == 403, path
+    for _ in range(2):
+        rules().press("Delete").press("Delete ACL")
+
+
+def test_a_file_is_not_sent_without_a_transaction(login, admin):
+    def allow(**rule):
+        acls = login.press("Log in", **admin).go("/acls")
+        acls.press("Continue", principal="uma", operation="WRITE", **rule).press("Add ACL")
+        return login.press("Log in", user="uma", password="loads").go("/topics/loaded/produce")
+
+    page = login.press("Log in", **admin).go("/users").press("Save", name="uma", password="loads")
+    page.go("/topics").press("Create", name="loaded")
+    refused = allow(name="loaded").upload(file=("a.txt", b"a\nb\n"))
+    assert (refused.status, "begin with rafka-console-" in refused.text) == (403, True)
+    form = allow(resource="TRANSACTIONAL_ID", pattern="PREFIXED", name="rafka-console-")
+    form.upload(file=("a.txt", b"c\n"))
+    page = login.press("Log in", **admin)
+    assert page.go("/topics/loaded").values == ["c"]
+    for _ in range(2):
+        page.go("/acls", user="uma").press("Delete").press("Delete ACL")
 
 
 def test_a_person_sees_only_the_schemas_of_their_topics_at_an_open_registry(broker):
@@ -237,7 +277,12 @@ def test_a_person_sees_only_the_schemas_of_their_topics_at_an_open_registry(brok
             ]
         secure.create_user("ann", "her own")
         with Admin(secure.bootstrap, security=secure.client_settings()) as operator:
-            operator.create_acls([Acl("User:ann", AclOperation.READ, ResourceType.TOPIC, "open")])
+            operator.create_acls(
+                [
+                    Acl("User:ann", operation, ResourceType.TOPIC, "open")
+                    for operation in (AclOperation.WRITE, AclOperation.READ)
+                ]
+            )
         access = ClusterAccess(secure.bootstrap, ClientSecurity(secure.client_settings()))
         with console_of(
             secure, access=access, needs_login=True, registry=RegistryClient(str(registry.base_url))

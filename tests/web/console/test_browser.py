@@ -3,7 +3,6 @@
 With --rewrite the tests renew the pictures of docs/start/console.md. CONSOLE_PICTURES=DIR saves one of every page.
 """
 
-import os
 import re
 import time
 from itertools import count
@@ -18,16 +17,14 @@ from rafka.schemas.client import RegistryClient
 from rafka.web.clients import ClusterAccess
 from rafka.web.console.records import query
 from rafka.web.registry.app import registry_app
-from tests.chromium import chromium
-from tests.cli.process import ROOT, until
+from tests.cli.process import until
 from tests.web.console import flows, shop
+from tests.web.console.person import DESKTOP, OUT_OF_DATE, Person
 from tests.web.console.support import MARKUP, connect_app, console_of
 from tests.web.support import served
 
 pytestmark = pytest.mark.browser
 
-DESKTOP, PHONE = {"width": 1280, "height": 760}, {"width": 390, "height": 760}
-AXE_OPTIONS = {"resultTypes": ["violations"], "preload": False}
 PAGES = [
     *("/", "/brokers/1?q=replica", "/topics", f"/topics/{shop.LONG_NAME}", "/topics/orders/0/5"),
     *("/topics/orders/partitions", "/topics/orders/settings?q=retention", "/topics/orders/produce"),
@@ -49,64 +46,6 @@ PAGES = [
     ),
     *("/schemas", "/schema?subject=orders-value", "/connectors", "/connector?name=orders-to-postgres"),
 ]
-
-
-class Person:
-    """A tab. problems: the errors in the browser's console, and the findings of `inspect`."""
-
-    def __init__(self, tab, is_rewriting):
-        self.tab, self.problems, self._is_rewriting = tab, [], is_rewriting
-        tab.set_default_timeout(60_000)
-        tab.on("console", lambda message: message.type == "error" and self.problems.append(message.text))
-        tab.on("pageerror", lambda error: self.problems.append(str(error)))
-
-    def open(self, console, path):
-        self.tab.goto(str(console.url.join(path)))
-
-    def press(self, name, role="button"):
-        self.tab.wait_for_load_state()
-        self.tab.get_by_role(role, name=name, exact=True).first.click()
-
-    def field(self, label):
-        self.tab.wait_for_load_state()
-        return self.tab.locator(f'label:has(> span:text-is("{label}")) > :last-child')
-
-    def sees(self, text):
-        self.tab.get_by_text(text).locator("visible=true").first.wait_for()
-        self.tab.wait_for_load_state()
-
-    def inspect(self, name):
-        """Check accessibility on a desktop in light colours, and on a phone in dark ones."""
-        from axe_playwright_python.sync_playwright import Axe
-
-        self.tab.evaluate(Axe().axe_script)
-        for size, scheme, rules in ((PHONE, "dark", {"runOnly": ["color-contrast"]}), (DESKTOP, "light", {})):
-            self.tab.set_viewport_size(size)
-            self.tab.emulate_media(color_scheme=scheme)
-            if folder := os.environ.get("CONSOLE_PICTURES"):
-                self.tab.screenshot(
-                    path=Path(folder, f"{size['width']}-{re.sub(r'[^a-z]+', '-', name)[:40]}.png")
-                )
-            # A selection stops the page from refreshing during the check.
-            self.tab.evaluate("getSelection().selectAllChildren(document.querySelector('h1'))")
-            found = self.tab.evaluate(
-                "async (options) => (await axe.run(options)).violations", rules | AXE_OPTIONS
-            )
-            self.tab.evaluate("getSelection().empty()")
-            self.problems += [f"{name}: {one['id']}: {one['nodes'][0]['html'][:200]}" for one in found]
-            if self.tab.evaluate("document.documentElement.scrollWidth") > size["width"]:
-                self.problems.append(f"{name} is wider than {size['width']} pixels")
-
-    def picture(self, name, height):
-        if self._is_rewriting:
-            self.tab.set_viewport_size(DESKTOP | {"height": height})
-            self.tab.screenshot(path=ROOT / f"docs/images/console-{name}.png")
-
-
-@pytest.fixture(scope="module")
-def browser():
-    with chromium() as browser:
-        yield browser
 
 
 @pytest.fixture
@@ -183,6 +122,10 @@ def test_times_are_local_and_picked_and_values_fold(browser, console, broker):
         with tab.expect_navigation():
             person.press("Show")
         assert person.field("Position").input_value() == "2023-11-15 04:00+05:30"
+        person.field("From").select_option("newest")
+        person.field("Filter").fill('timestamp == "2023-11-15 04:43:20.000" or timestamp < 2023-11-15')
+        with tab.expect_navigation():
+            person.press("Show")
         person.press("Time: local")
         assert tab.locator("time").all_inner_texts() == ["2023-11-14 23:13:20.000"]
         person.press("1", "link")
@@ -194,11 +137,48 @@ def test_times_are_local_and_picked_and_values_fold(browser, console, broker):
         person.press("New version")
         person.press("Check")
         person.sees("would accept this schema")
-        person.open(console, "/topics/orders/produce")
-        with tab.expect_navigation():
-            person.field("Version").select_option("1")
-        assert "coupon" not in person.field("Value").input_value()
+        person.field("Schema").press_sequentially("x")
+        assert "would accept" not in tab.locator("dialog[open]").inner_text()
     assert person.problems == []
+
+
+def test_a_draft_outlasts_the_choice_of_a_schema_and_a_sample_follows_it(person, console):
+    def choose(label, option):
+        forms = person.tab.query_selector("#forms")
+        person.field(label).select_option(option)
+        forms.wait_for_element_state("hidden")
+
+    person.open(console, "/topics/orders/produce")
+    choose("Version", "1")
+    assert "coupon" not in person.field("Value").input_value()
+    person.open(console, "/topics/inventory/produce")
+    draft = {"Key": "k", "Value": '{"id": 7}', "Headers, one on each line": "a=b"}
+    for label, text in draft.items():
+        person.field(label).fill(text)
+    choose("Value subject", "orders-value")
+    assert {label: person.field(label).input_value() for label in draft} == draft
+    person.press("Send record")
+    person.sees("Avro #2")
+
+
+@pytest.mark.parametrize("typed", ["2027-01-05 12:00", "2027-01-05 12:00:00,000", "2027-01-05 12"])
+def test_every_spelling_of_a_time_is_in_the_browsers_zone(browser, console, typed):
+    with browser.new_context(viewport=DESKTOP, timezone_id="Europe/Berlin") as context:
+        person = Person(context.new_page(), is_rewriting=False)
+        person.open(console, "/group?id=billing")
+        person.press("Reset offsets")
+        person.field("Move to").select_option("datetime")
+        person.field("Position").fill(typed)
+        person.press("Preview")
+        person.sees("The time is")
+        assert "2027-01-05T11:00:00.000Z" in person.tab.inner_text("main")
+
+
+def test_figures_that_are_selected_say_when_they_are_out_of_date(person, console, broker):
+    person.open(console, "/group?id=billing")
+    person.tab.evaluate("getSelection().selectAllChildren(document.querySelector('#group dd'))")
+    broker.produce("orders", "{}")
+    person.tab.wait_for_function(OUT_OF_DATE, arg="group")
 
 
 def test_a_long_search_goes_on_by_itself(person, console, broker, monkeypatch):
@@ -218,6 +198,7 @@ def test_a_new_topic_is_followed_live_and_gets_a_file(person, console, broker):
     person.press("Live")
     broker.produce("returns", MARKUP)
     person.sees(MARKUP)
+    assert person.tab.inner_text("#total") == "1 record"
     person.press("Produce", "link")
     person.tab.set_input_files(
         "[type=file]", {"name": "a.csv", "mimeType": "text/csv", "buffer": b"a;b\r\n1;2\r\n"}

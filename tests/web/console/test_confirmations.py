@@ -1,5 +1,6 @@
 """A question shows what will happen, or the refusal, and its answer changes nothing but what was shown."""
 
+import re
 import time
 from pathlib import Path
 
@@ -9,7 +10,9 @@ from rafka.client import Admin, Producer, TopicPartition
 from rafka.client.admin import GROUP
 from rafka.web.console import pages
 from rafka.web.console.app import CHANGES
+from rafka.web.console.rendering import STATIC
 from tests.web.console.support import Page, commit, reject_all
+from tests.web.console.walk import ACTIONS, LIVE_PARTS, PARTS_WITHOUT_BROKER
 
 UNASKED = {
     "topics:create", "produce:one_record", "schemas:register", "schemas:set_compatibility", "connectors:create",
@@ -44,6 +47,14 @@ def test_every_action_that_can_lose_something_asks_through_the_one_function():
 
     silent = {name for name in CHANGES.values() if not asks(*name.split(":"))}
     assert silent == UNASKED
+
+
+def test_the_walk_has_every_action_that_asks_and_every_live_part():
+    assert ACTIONS.keys() == {path for path, name in CHANGES.items() if name not in UNASKED}
+    templates = "".join(path.read_text() for path in STATIC.with_name("templates").rglob("*.html"))
+    live = re.findall(r'<\w+ [^>]*?id="(\w+)"[^>]*?data-(?:refresh|tail)=', templates)
+    assert sorted(live) == sorted([*LIVE_PARTS, *PARTS_WITHOUT_BROKER])
+    assert templates.count("data-refresh=") == len(live) - 1, "each has an id, and one is the live tail"
 
 
 def test_a_confirmation_that_no_page_gave_changes_nothing(admin, post, topic):

@@ -464,8 +464,9 @@ def test_a_group_loses_its_offsets_in_one_topic_and_has_settings(broker, console
 
 def test_a_pipeline_is_opened_and_its_error_keeps_a_mask(broker):
     source = ConnectorStatus(
-        MARKUP, "source", "postgres", read=1200, lag={"bytes": 7}, error='bad {"email": "secret"}'
+        MARKUP, "source", "postgres", "0", "running", 1200, lag={"bytes": 7}, error='bad {"email": "secret"}'
     )
+    source.reported_ms = int(time.time() + 600) * 1000
     sink = ConnectorStatus(MARKUP, "sink", "mysql", state="failed", error="no such table")
     broker.produce(STATUS_TOPIC, *((one.key, one.encode()) for one in (source, sink)))
     with console_of(broker, masks=["users:email"]) as console:

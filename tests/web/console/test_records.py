@@ -64,6 +64,25 @@ def test_a_mistake_is_shown_below_the_form(console, numbers, query, problem):
     assert "Show" in page.forms
 
 
+@pytest.mark.parametrize(("start", "position"), [("offset", "3"), ("time", "2023-11-14 22:13:26")])
+def test_the_records_before_a_position_are_a_click_away(console, numbers, start, position):
+    page = console.go(numbers, **{"from": start, "position": position})
+    assert page.values[0] == "6"
+    assert page.click("Earlier records").values == list("543210")
+    assert "Earlier records" not in console.go(numbers, **{"from": "oldest"}).links
+
+
+def test_spaces_at_the_ends_of_a_key_show_and_a_pair_is_searched_as_text(broker, console, topic):
+    broker.produce(topic, ("Oslo ", "id=1&key=abc"), ("abc", " x"), partition=0)
+    path = f"/topics/{topic}"
+    assert [row[3:] for row in console.go(path).rows] == [["abc", "␣x"], ["Oslo␣", "id=1&key=abc"]]
+    assert "begins or ends with a space" in console.go(path, key="abc ").text
+    assert console.go(path, filter="key=abc").values == ["id=1&key=abc"]
+    assert console.go(path, filter="key == abc").values == ["␣x"]
+    assert "To compare, write ==" in console.go(path, filter="key=Oslo").text
+    assert ["␣x"] in console.go(f"/views/{topic}").rows
+
+
 def test_the_tail_has_only_new_records_and_counts_those_that_it_skips(broker, console, topic):
     broker.produce(topic, "old")
     page = console.go(f"/topics/{topic}")
@@ -71,8 +90,9 @@ def test_the_tail_has_only_new_records_and_counts_those_that_it_skips(broker, co
     assert (page := page.go(page.attributes["data-tail"])).values == ["new"]
     broker.produce(topic, *["x"] * 60)
     assert (page := page.go(page.attributes["data-tail"])).values == ["x"] * 50 + [
-        "10 offsets skipped to keep up"
+        "10 offsets skipped to keep up: show them"
     ]
+    assert (page.attributes["data-total"], page.click("show them").values) == ("62 records", ["x"] * 10)
     assert page.go(page.attributes["data-tail"]).values == []
 
 

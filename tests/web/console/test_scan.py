@@ -74,9 +74,10 @@ def test_pages_show_each_record_once_in_the_order_of_its_partition(
 @given(
     st.lists(st.lists(st.integers(0, 30), min_size=1, max_size=9).map(sorted), min_size=1, max_size=4),
     st.booleans(),
+    st.sampled_from([None, 0]),
 )
-def test_partitions_are_merged_by_time(partitions, is_backward):
-    found = pages([log_of([(0, times, False)]) for times in partitions], 1, is_backward, 3, None)
+def test_partitions_are_merged_by_time(partitions, is_backward, budget_s):
+    found = pages([log_of([(0, times, False)]) for times in partitions], 1, is_backward, 3, budget_s)
     wanted = sorted((time for times in partitions for time in times), reverse=is_backward)
     assert [one.timestamp for page in found for one in page] == wanted
 

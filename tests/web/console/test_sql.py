@@ -73,6 +73,12 @@ def test_committed_records_are_queried_within_a_period(broker, console, topic):
     assert run(console, query, since="1h").rows == [[MARKUP, "21", "NULL"]]
 
 
+def test_a_quiet_period_has_no_rows_and_a_result_names_its_types(broker, console, topic):
+    broker.produce(topic, '{"amount": "35", "count": 1}', timestamp=int(time.time() - 7200) * 1000)
+    assert "0 rows from 0 records" in run(console, f"SELECT amount FROM {topic}", since="1h").text
+    assert "amount VARCHARcount BIGINT" in run(console, f"SELECT amount, count FROM {topic}").text
+
+
 def test_spaces_at_the_ends_of_a_cell_show_and_a_long_query_is_refused(console):
     assert run(console, "SELECT 'Oslo ', ' O o', '  '").rows == [["Oslo␣", "␣O o", "␣␣"]]
     assert "maxlength" not in console.go("/sql").attributes

@@ -23,6 +23,7 @@ from rafka.core.security.acl.model import (
 from rafka.core.security.acl.names import has_other_type, principal_of
 from rafka.core.tenant.names import stored_principal
 from rafka.web.console.page import PageError, PageRequest, SortKeys
+from rafka.web.console.permissions import cluster_grant, refuse_without
 from rafka.web.console.rendering import url
 
 CHOICES: Mapping[str, Mapping[str, str]] = {
@@ -58,7 +59,7 @@ async def listing(page: PageRequest) -> Response:
         if error.code != ErrorCode.SECURITY_DISABLED:
             raise
         acls = None
-    return page.render("access/acls.html", acls=acls, choices=CHOICES)
+    return page.render("access/acls.html", acls=acls, choices=CHOICES, grant=await cluster_grant(page))
 
 
 async def create(page: PageRequest) -> Response:
@@ -71,6 +72,8 @@ async def create(page: PageRequest) -> Response:
     )
     if why := await page.admin.perform(why_ineffective_here, acl):
         raise PageError(f"The rule would have no effect: {why}.")
+    if await _is_stored(page, acl):
+        raise PageError(f"This rule exists already: {acl}.", 409)
     dangers = "".join(f" {danger}." for danger in dangers_of_granting(acl))
     if question := page.question("Add ACL", f"This rule applies at once: {acl}.{dangers}", url("/acls")):
         return question
@@ -81,13 +84,19 @@ async def create(page: PageRequest) -> Response:
 async def delete(page: PageRequest) -> Response:
     """Delete exactly one ACL."""
     acl = _acl(page)
+    if not await _is_stored(page, acl):
+        raise PageError(f"There is no such rule, or it was deleted already: {acl}.", 404)
     effect = f"This rule ends at once, also for connected clients: {acl}."
     if question := page.question("Delete ACL", effect, url("/acls")):
         return question
-    deleted = await page.admin.delete_acls([acl])
-    return page.done(
-        f"Deleted the rule: {acl}." if deleted else "The rule was deleted already.", url("/acls")
-    )
+    await page.admin.delete_acls([acl])
+    return page.done(f"Deleted the rule: {acl}.", url("/acls"))
+
+
+async def _is_stored(page: PageRequest, acl: Acl) -> bool:
+    """Return whether a rule exists. Raises PageError if the user could neither add nor delete it."""
+    await refuse_without(page, AclOperation.ALTER)
+    return acl in await page.admin.describe_acls()
 
 
 def _acl(page: PageRequest) -> Acl:

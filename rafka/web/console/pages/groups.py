@@ -136,7 +136,7 @@ async def _table(page: PageRequest, listed: list[GroupListing], topic: str | Non
     if not needs_all:
         await fetch_lags(groups.rows)
     await fetch_ages([group for group in groups.rows if group.group_id not in ages], AGES_MAX)
-    return {"groups": groups, "lags": lags, "ages": ages, "offline": offline}
+    return {"groups": groups, "lags": lags, "ages": ages}
 
 
 async def detail(page: PageRequest) -> Response:

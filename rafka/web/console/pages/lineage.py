@@ -179,10 +179,11 @@ def box_of(node: LineageNode) -> LineageBox:
     if node.kind == SYSTEM:
         name, _, kind = node.name.partition(" ")
     style = node.kind
+    error = "" if node.has_recovered else node.error
     if node.is_part and node.is_diverged:
         style = "bad"
         state = node.state if node.is_troubled else "diverged"
-        error = ". ".join(filter(None, (divergence_text(node), node.error)))
+        error = ". ".join(filter(None, (divergence_text(node), error)))
         node = attrs.evolve(node, state=state, error=error)
     elif node.is_troubled:
         style = "bad" if node.state in _SEVERE else "warn"
@@ -193,7 +194,7 @@ def box_of(node: LineageNode) -> LineageBox:
         _middle_cut(name, NAME_CHARS_MAX),
         _middle_cut(kind, NAME_CHARS_MAX),
         "" if node.lag is None else f" · lag {node.lag:,}",
-        node.error if len(node.error) <= DETAIL_CHARS_MAX else f"{node.error[: DETAIL_CHARS_MAX - 1]}…",
+        error if len(error) <= DETAIL_CHARS_MAX else f"{error[: DETAIL_CHARS_MAX - 1]}…",
         style,
         _page_of(node),
         url("/lineage", focus=node.id),

@@ -119,6 +119,7 @@ async def _form(
         warnings=warnings,
         partitions=partitions,
         draft={**proposed, **draft},
+        samples=proposed,
         schemas=schemas,
         subjects=subjects,
         by_schema=page.text("by_schema") if is_upload else bool(value.schema_id),

@@ -7,8 +7,10 @@ from starlette.responses import Response
 
 from rafka.client.security.matching import why_no_client
 from rafka.core.quota import entity as quota
+from rafka.core.security.acl.model import AclOperation
 from rafka.core.security.acl.names import user_name_of
 from rafka.web.console.page import PageError, PageRequest, SortKeys
+from rafka.web.console.permissions import cluster_grant, refuse_without
 from rafka.web.console.rendering import url
 
 DEFAULT_NAME = "<default>"
@@ -34,7 +36,13 @@ async def listing(page: PageRequest) -> Response:
         "Limit": itemgetter(2),
     }
     quotas = page.listed(rows, orders=orders)
-    return page.render("access/quotas.html", quotas=quotas, keys=KEYS, default_name=DEFAULT_NAME)
+    return page.render(
+        "access/quotas.html",
+        quotas=quotas,
+        keys=KEYS,
+        default_name=DEFAULT_NAME,
+        grant=await cluster_grant(page),
+    )
 
 
 async def alter(page: PageRequest) -> Response:
@@ -48,6 +56,7 @@ async def alter(page: PageRequest) -> Response:
         raise PageError(f"The quota would have no effect: {why}.")
     if problem := quota.wrong_entity(entity) or quota.wrong_quota(key, float(limit), quota.keys_of(entity)):
         raise PageError(problem)
+    await refuse_without(page, AclOperation.ALTER_CONFIGS)
     before = await _limit_text(page, entity, key)
     effect = f"This sets {key} of {quota.entity_text(entity)} to {limit}{before}. Clients above it are slowed down."
     if question := page.question("Set quota", effect, url("/quotas")):
@@ -59,6 +68,7 @@ async def alter(page: PageRequest) -> Response:
 async def delete(page: PageRequest) -> Response:
     """Remove one quota."""
     entity, key = _entity({kind: page.text(kind) for kind in quota.ENTITY_TYPES}), page.text("key")
+    await refuse_without(page, AclOperation.ALTER_CONFIGS)
     before = await _limit_text(page, entity, key)
     effect = f"This removes {key} of {quota.entity_text(entity)}{before}. A more general quota, if any, then applies."
     if question := page.question("Remove quota", effect, url("/quotas")):

@@ -18,6 +18,7 @@ from rafka.client.errors import ClientError
 from rafka.core.errors import RafkaError
 from rafka.core.record.reader import RecordRow
 from rafka.formats.envelope import write_envelopes
+from rafka.formats.units import counted
 from rafka.schemas.numbers import NUMBER_FORMATS
 from rafka.schemas.wire import ID_HEADERS
 from rafka.web.console.errors import explained
@@ -49,7 +50,8 @@ async def browse(page: PageRequest) -> Response:
     try:
         query = RecordQuery(page)
         logs = await query.logs()
-        result = await query.page(await query.ranges(logs), is_backward=query.start == "newest")
+        ranges = await query.ranges(logs)
+        result = await query.page(ranges, is_backward=query.start == "newest")
     except RafkaError as error:
         if page.is_fragment:
             raise
@@ -62,7 +64,8 @@ async def browse(page: PageRequest) -> Response:
     return await topic_page(
         page,
         "topic/results.html" if page.is_fragment else "topic/browse.html",
-        total=sum(map(len, logs.values())),
+        is_empty=not any(logs.values()),
+        earlier=_earlier_link(page, logs, ranges) if query.start in ("offset", "time") else None,
         # The Live button adds `live` to the address. A further page must not start the live tail too.
         more=page.link(rest=ranges_text(result.rest), live=None) if result.rest else None,
         is_unfinished=bool(result.rest) and not query.errors and len(result.records) < PAGE_RECORDS,
@@ -72,7 +75,7 @@ async def browse(page: PageRequest) -> Response:
         fields=list(dict.fromkeys(path for record in result.records for path in record.fields))[:FIELDS_MAX],
         remarks=query.remarks(),
         decoded=_link(page, "download", **start, decoded="on") if is_encoded else None,
-        **_results(page, query, result, logs),
+        **_results(page, query, result, logs, {}),
         **shown,
     )
 
@@ -87,7 +90,8 @@ async def tail(page: PageRequest) -> Response:
         seen_until = seen[partition].stop if partition in seen else 0
         new[partition] = range(max(log.start, seen_until), log.stop)
     result = await query.page(new, is_backward=True)
-    return page.render("topic/tail.html", **_results(page, query, result, seen | logs))
+    skipped = _link(page, rest=ranges_text(result.rest))
+    return page.render("topic/tail.html", skipped=skipped, **_results(page, query, result, logs, seen))
 
 
 async def detail(page: PageRequest) -> Response:
@@ -160,20 +164,34 @@ async def _json_lines(
                 yield write_envelopes((query.topic, partition), list(run), is_base64=False, transaction=state)
 
 
+def _earlier_link(page: PageRequest, logs: Mapping[int, range], shown: Mapping[int, range]) -> str | None:
+    """Return the link to the records before those shown, newest first; None if there are none."""
+    before = {
+        index: range(log.start, shown[index].start) if index in shown else log for index, log in logs.items()
+    }
+    if page.content("rest") or not any(before.values()):
+        return None
+    return _link(page, rest=ranges_text(before))
+
+
 def _results(
-    page: PageRequest, query: RecordQuery, result: RecordPage, logs: Mapping[int, range]
+    page: PageRequest,
+    query: RecordQuery,
+    result: RecordPage,
+    logs: Mapping[int, range],
+    seen: Mapping[int, range],
 ) -> dict[str, object]:
     """Return the template values that the browser and the live tail share."""
+    ends = {index: range(log.stop) for index, log in {**seen, **logs}.items()}
     return {
+        "total": "at least " * bool(query.errors) + counted(sum(map(len, logs.values())), "record"),
         "found": result,
         "is_search": query.is_search,
         "columns": query.columns.names if query.columns else [],
         "chosen": _formats(page),
         "left": sum(map(len, result.rest.values())),
         "problems": [str(explained(error)) for error in query.errors[:PROBLEMS_MAX]],
-        "tail": _link(
-            page, "tail", seen=ranges_text({index: range(log.stop) for index, log in logs.items()})
-        ),
+        "tail": _link(page, "tail", seen=ranges_text(ends)),
     }
 
 
@@ -181,9 +199,9 @@ def _formats(page: PageRequest) -> dict[str, str]:
     return {name: text for name in FORMAT_FIELDS if (text := page.text(name)) not in ("", "auto")}
 
 
-def _link(page: PageRequest, action: str, **more: object) -> str:
+def _link(page: PageRequest, *action: str, **more: object) -> str:
     chosen = {name: page.text(name) or None for name in SELECTION}
-    return url("/topics", page.text("topic"), action, **chosen, **more)
+    return url("/topics", page.text("topic"), *action, **chosen, **more)
 
 
 async def _selected(

@@ -18,7 +18,7 @@ QUERIES_MAX: Final = 3
 USER_QUERIES_MAX: Final = 2
 TOPICS_SHOWN: Final = 40
 PERIODS: Final = {"": "All", "15m": "Last 15 minutes", "1h": "Last hour", "1d": "Last day", "7d": "Last week"}
-NUMBER: Final = re.compile(r"-?[0-9]*\.?[0-9]+(e[-+]?[0-9]+)?")
+NUMBER_TYPE: Final = re.compile(r"[A-Z]*INT|U?INTEGER|FLOAT|DOUBLE|DECIMAL\([0-9, ]*\)")
 
 
 async def editor(page: PageRequest) -> Response:
@@ -62,10 +62,7 @@ async def _result(page: PageRequest) -> Response:
         result = await _run_until_disconnected(page, query)
     finally:
         users.remove(page.session.user)
-    is_number = [
-        all(NUMBER.fullmatch(row[index]) for row in result["rows"] if row[index] is not None)
-        for index in range(len(result["names"]))
-    ]
+    is_number = [bool(NUMBER_TYPE.fullmatch(kind)) for kind in result["types"]]
     return page.render(
         "sql_result.html", result=result, is_number=is_number, seconds=time.monotonic() - began
     )

@@ -29,17 +29,17 @@ ORDERS: SortKeys[TransactionDescription] = {
 
 async def listing(page: PageRequest) -> Response:
     """Show the transactions. The search for hanging ones asks every partition, so it runs on demand."""
-    transactions = sorted(
-        await page.admin.perform(list_transactions), key=lambda transaction: not transaction.is_open
-    )
+    listed, listing_failure = await part_of_page(page, page.admin.perform(list_transactions))
+    transactions = sorted(listed or [], key=lambda transaction: not transaction.is_open)
     hanging, search_failure = None, ""
     if page.text("hanging"):
-        hanging, search_failure = await part_of_page(page.admin.perform(hanging_transactions, None))
+        hanging, search_failure = await part_of_page(page, page.admin.perform(hanging_transactions, None))
     return page.render(
         "transactions.html",
         transactions=page.listed(
             transactions, lambda transaction: transaction.transactional_id, orders=ORDERS
         ),
+        listing_failure=listing_failure,
         hanging=hanging,
         search_failure=search_failure,
         now_ms=time.time_ns() // 1_000_000,

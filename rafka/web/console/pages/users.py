@@ -15,9 +15,11 @@ from rafka.client.security.logins import (
 from rafka.client.security.revocations import revoke_user
 from rafka.client.security.users import deletion, upsertion
 from rafka.core.message import Message
+from rafka.core.security.acl.model import AclOperation
 from rafka.core.security.sasl.scram import ITERATIONS_MIN, SCRAM_MECHANISMS
 from rafka.io.entropy import SystemEntropy
 from rafka.web.console.page import PageError, PageRequest
+from rafka.web.console.permissions import cluster_grant, refuse_without
 from rafka.web.console.rendering import url
 
 
@@ -25,7 +27,10 @@ async def listing(page: PageRequest) -> Response:
     """Show the users with their mechanisms."""
     users = await _users(page)
     return page.render(
-        "access/users.html", names=page.listed(sorted(users), orders={"User": str.casefold}), users=users
+        "access/users.html",
+        names=page.listed(sorted(users), orders={"User": str.casefold}),
+        users=users,
+        grant=await cluster_grant(page),
     )
 
 
@@ -76,6 +81,7 @@ async def delete(page: PageRequest) -> Response:
     mechanisms = (await _users(page)).get(name)
     if not mechanisms:
         raise PageError(f"There is no user {name}, or you may not see it.", 404)
+    await refuse_without(page, AclOperation.ALTER)
     effect = f"{name} can no longer log in. Its connections and tokens end. ACLs stay."
     if question := page.question("Delete user", effect, url("/users")):
         return question

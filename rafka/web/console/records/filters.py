@@ -54,6 +54,8 @@ EXPRESSION = re.compile(
     rf"(?:not\b|[\s(])*(?:(?:{ROOT})(?:[.\[]|\s*(?:{OPERATOR}))|(?:{STRING})\s*(?:$|\)|and\b|or\b))"
 )
 """The beginning of a filter that is not a plain text."""
+PAIR = re.compile(r"\w+=[^\s='\"]*")
+"""A text such as key=abc, which records often contain. It is searched for, and not read as a comparison."""
 
 
 def parse_filter(text: str) -> "CompiledFilter":
@@ -69,7 +71,8 @@ class CompiledFilter:
     def __init__(self, text: str) -> None:
         parser = _Parser(text)
         self._text = text
-        self._holds = parser.parse() if EXPRESSION.match(text) else _search(text)
+        is_expression = EXPRESSION.match(text) and not PAIR.fullmatch(text)
+        self._holds = parser.parse() if is_expression else _search(text)
         self._comparisons = parser.comparisons
         self._has_seen_bytes = False
 
@@ -86,6 +89,8 @@ class CompiledFilter:
         remarks = [comparison.remark() for comparison in self._comparisons]
         if self._has_seen_bytes:
             remarks.append(undecoded)
+        if EXPRESSION.match(self._text) and PAIR.fullmatch(self._text):
+            remarks.append("The filter was searched for as text. To compare, write == instead of =.")
         return list(filter(None, dict.fromkeys(remarks)))
 
 

@@ -208,7 +208,10 @@ class _WantedKey:
             "hex": "Some keys were searched as hex: choose their format.",
             "masked": "Some keys are masked.",
         }
-        return [remark[self._unreadable]] if self._unreadable else []
+        remarks = [remark[self._unreadable]] if self._unreadable else []
+        if self._text != self._text.strip():
+            remarks.append("The key that you typed begins or ends with a space.")
+        return remarks
 
 
 async def linked_record(page: PageRequest) -> tuple[TopicPartition, RecordRow]:

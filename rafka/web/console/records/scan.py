@@ -1,7 +1,8 @@
 """Reads ranges of offsets in either direction, and merges partitions into a page by time.
 
 Memory holds one fetch and two pages of previews, however many partitions there are. A page takes a prefix of each
-partition's range and returns the rest, so paging shows each record once, whatever the timestamps are.
+partition's range and returns the rest, so paging shows each record once, whatever the timestamps are. If the time
+for a partition runs out, the page ends at the time that this partition has reached, since its next records come first.
 
 A `RecordRow` is a tuple of key, value, headers, timestamp and offset.
 """
@@ -9,7 +10,8 @@ A `RecordRow` is a tuple of key, value, headers, timestamp and offset.
 import heapq
 import time
 from collections.abc import AsyncIterator, Awaitable, Callable, Iterable, Iterator, Mapping
-from itertools import chain, islice
+from itertools import chain, islice, takewhile
+from math import inf
 from typing import NamedTuple
 
 import attrs
@@ -157,23 +159,31 @@ class RecordScan:
 
     async def page(self, ranges: Mapping[int, range]) -> RecordPage:
         page = RecordPage({partition: rest for partition, rest in ranges.items() if rest})
+        horizon = inf
         for partition in page.rest:
             previews: list[RecordPreview] = []
             try:
-                await self._read(page, partition, previews)
+                horizon = min(horizon, await self._read(page, partition, previews))
             except (ClientError, CorruptRecord) as error:
                 page.errors[partition] = error
-            merged = heapq.merge(page.records, previews, key=lambda preview: self._rank(preview.timestamp))
-            page.records = list(islice(merged, self.limit))
-            # The previews that did not fit go back into the remaining ranges, for the next page.
-            for preview in reversed(list(merged)):
-                self._resume_at(page, preview.partition, preview.offset)
+            self._merge(page, previews, horizon)
         page.rest = {partition: rest for partition, rest in page.rest.items() if rest}
         return page
 
-    async def _read(self, page: RecordPage, partition: int, previews: list[RecordPreview]) -> None:
-        """Add the partition's records that may belong on the page."""
-        began = time.monotonic()
+    def _merge(self, page: RecordPage, previews: list[RecordPreview], horizon: float) -> None:
+        """Add a partition's previews to the page. Those beyond its size or the rank `horizon` are left to the next."""
+        merged = list(heapq.merge(page.records, previews, key=lambda preview: self._rank(preview.timestamp)))
+        in_order = takewhile(lambda preview: self._rank(preview.timestamp) <= horizon, merged)
+        page.records = list(islice(in_order, self.limit))
+        for preview in reversed(merged[len(page.records) :]):
+            self._resume_at(page, preview.partition, preview.offset)
+
+    async def _read(self, page: RecordPage, partition: int, previews: list[RecordPreview]) -> float:
+        """Add the partition's records that may belong on the page.
+
+        Return the rank that it has reached if its time has run out, and otherwise infinity.
+        """
+        began, reached = time.monotonic(), -inf
         is_full = len(page.records) == self.limit
         last_rank = max((self._rank(preview.timestamp) for preview in page.records), default=0)
         read = backward if self.is_backward else forward
@@ -184,15 +194,19 @@ class RecordScan:
                 is_beyond_page = is_full and self._rank(timestamp) >= last_rank
                 if is_late or len(previews) == self.limit or is_beyond_page:
                     self._resume_at(page, partition, offset)
-                    return
+                    return reached if is_late else inf
+                reached = max(reached, self._rank(timestamp))
                 if self.prepare is not None and index % RUN_RECORDS == 0:
                     await self.prepare(rows[index : index + RUN_RECORDS])
                 page.scanned += 1
                 if record := await self.select(partition, row):
                     previews.append(_preview(record))
             page.rest[partition] = rest
-            if len(previews) == self.limit or self._is_late(page, began):
-                return
+            if len(previews) == self.limit:
+                break
+            if rest and self._is_late(page, began):
+                return reached
+        return inf
 
     def _is_late(self, page: RecordPage, began: float) -> bool:
         """Return whether a partition has used up its equal share of the time budget."""

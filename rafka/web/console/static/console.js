@@ -2,6 +2,7 @@
 
 const PAGE_ROWS = 50;
 const LIVE_ROWS_MAX = 500;
+const LATE_MS = 3000;
 const POSITIONS = { offset: "1200", shift: "-100", time: "15m or 2026-03-01 12:00", datetime: "15m or 2026-03-01 12:00" };
 
 const find = (selector, root = document) => root.querySelector(selector);
@@ -77,11 +78,33 @@ function withOffset(text) {
   return isNaN(date) ? text : `${year}-${month}-${day} ${time}${offsetText(date)}`;
 }
 on("change", "[type=datetime-local]", (picker) => (find("[data-for]", picker.form).value = withOffset(picker.value)));
-on("submit", "form", (form) => findAll("[data-for]", form).forEach((input) => (input.value = withOffset(input.value))));
+
+/** Does the same for the times with which a filter compares the records' timestamps. */
+const filterWithOffsets = (filter) =>
+  filter.replace(/(?<=(?:^|[\s(])timestamp\s*[=!<>]=?\s*)(?:"([^"]*)"|'([^']*)'|(\d{4}-[\d:T.-]+)(?![^\s)]))/g, (whole, ...texts) => {
+    const time = texts.find((text) => text !== undefined);
+    return withOffset(time) === time ? whole : `"${withOffset(time)}"`;
+  });
+on("submit", "form", (form) => {
+  findAll("[data-for]", form).forEach((input) => (input.value = withOffset(input.value)));
+  findAll("[name=filter]", form).forEach((input) => (input.value = filterWithOffsets(input.value)));
+});
 
 // ---- parts that refresh themselves, unless a person is working in them
 
+/** Returns the function that notes an answer. Without one in time, the region says that its figures are old. */
+function watchAge(region) {
+  let timer;
+  return (dueMs) => {
+    clearTimeout(timer);
+    region.classList.remove("stale");
+    timer = setTimeout(() => region.classList.add("stale"), dueMs + LATE_MS);
+  };
+}
+
 async function refresh(region) {
+  const noteAnswer = watchAge(region);
+  noteAnswer(region.dataset.seconds * 1000);
   const isInUse = () => find(":focus-visible, :active", region) || !getSelection().isCollapsed;
   for (let pause = region.hasAttribute("data-now") ? 0 : region.dataset.seconds * 1000; ; ) {
     await sleep(pause);
@@ -95,6 +118,7 @@ async function refresh(region) {
       findAll(".scroll", region).forEach((one, index) => (one.scrollLeft = scrolled[index]));
     }
     pause = Math.max(region.dataset.seconds * 1000, Math.min(10 * (performance.now() - began), 20_000));
+    if (fresh) noteAnswer(pause + performance.now() - began);
   }
 }
 findAll("[data-refresh]").forEach(refresh);
@@ -153,6 +177,7 @@ async function follow(button) {
     const part = isWatched && (await load(url));
     if (!part) continue;
     url = find("table", part).dataset.tail;
+    find("#total").textContent = find("table", part).dataset.total;
     find("#outage").append(...findAll(".notice", part));
     const rows = findAll("tr", part);
     rows.forEach((row) => row.classList.add("arrived"));
@@ -178,7 +203,7 @@ function savedFilters(change) {
     );
   }
 }
-on("click", "#save", ({ form }) => savedFilters((all) => form.filter.value.trim() && all.add(form.filter.value.trim())));
+on("click", "#save", ({ form }) => savedFilters((all) => form.filter.value.trim() && all.add(filterWithOffsets(form.filter.value.trim()))));
 
 on("click", ".fold", (button) => (button.ariaExpanded = button.ariaExpanded !== "true"));
 on("click", "[data-fold]", (button) => {
@@ -239,8 +264,27 @@ on("change", "select", showPositions);
 on("change", "[data-choice] select", (select) => {
   const together = findAll("select", select.closest(".choice"));
   together.slice(together.indexOf(select) + 1).forEach((later) => (later.disabled = true)); // they belong to the old choice
-  select.form.requestSubmit();
+  chooseSchema(select.form, [select.name.split("_")[0]], false).then(() => find(`[data-choice] [name=${select.name}]`)?.focus());
 });
+on("submit", "[data-choice]", (form, event) => {
+  event.preventDefault();
+  chooseSchema(form, ["key", "value"], true);
+});
+
+/** Replaces the forms by those for other schemas of these sides, and keeps what the person has typed or chosen. */
+async function chooseSchema(form, sides, wantsSample) {
+  const url = `${form.action}?${new URLSearchParams(new FormData(form))}`;
+  findAll("select", form).forEach((select) => (select.disabled = false));
+  const fresh = (await load(url))?.getElementById("forms");
+  if (!fresh || !form.isConnected) return;
+  for (const field of findAll("#forms [method=post] [name]:not([type=hidden])")) {
+    const proposal = find(`[name=${field.name}]`, fresh);
+    const { side, sample } = field.dataset;
+    const isTyped = sample !== undefined && field.value && field.value !== sample && !(wantsSample && proposal.value);
+    if (isTyped || !sides.includes(side)) proposal?.replaceWith(field);
+  }
+  find("#forms").replaceWith(fresh);
+}
 on("change", "[data-megabytes]", (input) => {
   const isTooLarge = input.files[0]?.size > input.dataset.megabytes * 1e6;
   input.setCustomValidity(isTooLarge ? `Send a file above ${input.dataset.megabytes} MB with rafka produce --file.` : "");
@@ -265,7 +309,6 @@ async function submitDialog(form, button) {
 }
 addEventListener("pageshow", () => {
   findAll("form").forEach((form) => (form.ariaBusy = null));
-  findAll("[data-choice] select").forEach((select) => (select.disabled = false));
   showPositions();
 });
 on("click", "[data-open]", (button) => document.getElementById(button.dataset.open).showModal());

@@ -1,14 +1,13 @@
 """Produces the records of a file: all of them, after a question that shows how the file was read, or none."""
 
-import secrets
 import time
-from contextlib import nullcontext, suppress
+from contextlib import suppress
 from math import inf
 
 import attrs
 from starlette.responses import Response
 
-from rafka.client.errors import ClientError, TransactionAborted
+from rafka.client.errors import NotAuthorized, TransactionAborted
 from rafka.client.expiry import expiry_refusal, oldest_kept_ms
 from rafka.core.record.builder import Record, build_batch
 from rafka.core.record.schema_id import schema_id_of
@@ -69,19 +68,15 @@ async def question_about(page: PageRequest, file: KeptFile) -> Response | None:
     if not total:
         raise PageError("Nothing was sent. The file has no records.")
     if not page.text("upload"):
-        file.transactional_id = await _transactional_id(page)
+        await _check_transactions(page, file)
     effect = (
         f"This sends {counted(total, 'record')} to {topic}. The file was read as “{FILE_KINDS[file.kind]}”."
     )
     effect += "".join(f" Note: {reworded(notice)}." for notice in notices)
-    if file.transactional_id is None:
-        effect += (
-            f" You cannot use the transactional ids that begin with {TRANSACTION_PREFIX}, so if a broker fails or"
-            " refuses a record, others stay."
-        )
     rows = [(line, _shown(record.key), _shown(record.value)) for line, record, _ in first]
     table, back = [("Line", "Key", "Value"), *rows], url("/topics", topic, "produce")
-    return page.question("Send records", effect, back, table=table, plan={"upload": file.id})
+    basis = (await page.topic()).topic_id, file.id, effect, table
+    return page.question("Send records", effect, back, table=table, plan={"upload": file.id}, basis=basis)
 
 
 async def _rules(page: PageRequest) -> _TopicRules:
@@ -95,14 +90,18 @@ async def _rules(page: PageRequest) -> _TopicRules:
     )
 
 
-async def _transactional_id(page: PageRequest) -> str | None:
-    """Return a new id that the cluster has accepted, or None if this user can have no transaction."""
-    transactional_id = TRANSACTION_PREFIX + secrets.token_hex(8)
+async def _check_transactions(page: PageRequest, file: KeptFile) -> None:
+    """Raise an error unless the user can have a transaction. Without one, a failure would leave a part of the file."""
     try:
-        async with page.session.producer(transactional_id) as producer, producer.transaction():
-            return transactional_id
-    except ClientError:
-        return None
+        async with page.session.producer(TRANSACTION_PREFIX + file.id) as producer, producer.transaction():
+            pass
+    except NotAuthorized:
+        raise PageError(
+            "Nothing was sent. A file is sent in one transaction, which needs an ACL that allows your user Write on"
+            f" the transactional ids that begin with {TRANSACTION_PREFIX}. The command `rafka produce --file` needs"
+            " none, but may stop halfway.",
+            403,
+        ) from None
 
 
 def _shown(data: bytes | None) -> str | None:
@@ -117,11 +116,7 @@ def _shown(data: bytes | None) -> str | None:
 async def send_file(page: PageRequest, file: KeptFile) -> int:
     """Return the number of records sent. Raises PageError."""
     topic, sent = page.text("topic"), 0
-    is_atomic = file.transactional_id is not None
-    async with (
-        page.session.producer(file.transactional_id) as producer,
-        producer.transaction() if is_atomic else nullcontext(),
-    ):
+    async with page.session.producer(TRANSACTION_PREFIX + file.id) as producer, producer.transaction():
         async for entries in file_records(page, file, lambda _: None):
             deliveries = []
             with suppress(TransactionAborted):  # an earlier record has failed, which is reported below
@@ -137,9 +132,8 @@ async def send_file(page: PageRequest, file: KeptFile) -> int:
                     deliveries.append((line, delivery))
             await producer.flush()
             failures = [(line, delivery.error) for line, delivery in deliveries if delivery.error is not None]
-            sent += len(deliveries) - len(failures)
+            sent += len(deliveries)
             if failures:
                 line, why = failures[0][0], explained(failures[0][1])
-                outcome = "The upload was aborted" if is_atomic else f"Only {counted(sent, 'record')} arrived"
-                raise PageError(f"{outcome}. Line {line}, or one near it: {why}", why.status)
+                raise PageError(f"The upload was aborted. Line {line}, or one near it: {why}", why.status)
     return sent
