@@ -5,12 +5,16 @@ transactions of the database, although a large one takes many Kafka transactions
 positions topic, in the same Kafka transaction as the records: each topic that has moved gets a record with its
 `TopicCut`, and the last of them says that the cut is complete. So compaction keeps the newest cut whole, even if the
 capture has stopped in the middle of the next transaction.
+
+A view commits its input only at cuts, and stores a `CutLabel` with its offsets.
 """
 
 import json
-from collections.abc import Sequence
+from collections.abc import Mapping, Sequence
 from enum import StrEnum
 from typing import Final, NamedTuple
+
+import attrs
 
 from rafka.core.record.reader import Headers
 from rafka.formats.stored_json import read_stored
@@ -49,3 +53,31 @@ class TopicCut(NamedTuple):
         content = dict(headers).get(CUT_HEADER)
         fields = content and read_stored(content, tuple[str, list[int], list[int], CaptureState])
         return cls(*fields) if fields else None
+
+
+def uncut_topic(key: bytes | None, headers: Headers) -> str:
+    """Return the topic whose ends a record of a positions topic stores without a cut, or "" if it is no such record."""
+    name = read_stored(key, tuple[str, dict[str, str]]) if headers and not TopicCut.of(headers) else None
+    return name[1].get("output", "") if name else ""
+
+
+class CutLabel(NamedTuple):
+    """Says at which cut a view has committed its input."""
+
+    sums: Mapping[str, int]
+    """The sum of the cut's offsets, for each captured topic that the view reads directly or through other views."""
+    is_catching_up: bool = False
+    """Whether the view's rows may be a mix that its source never had, or are far behind."""
+    is_shared: bool = False
+    """Whether all views commit at this cut, so that a view over several of them finds them at one moment."""
+
+    @classmethod
+    def of(cls, metadata: str | None) -> "CutLabel | None":
+        """Return the label in the metadata of a committed offset, if it has one."""
+        stored = read_stored(metadata, _LabelledOffset) if '"cut":' in (metadata or "") else None
+        return cls(*stored.cut) if stored else None
+
+
+@attrs.frozen
+class _LabelledOffset:
+    cut: tuple[dict[str, int], bool, bool]

@@ -17,10 +17,11 @@ from rafka.client.offsets import READ_UNCOMMITTED
 from rafka.client.reports.topic_scan import offset_ranges
 from rafka.client.script import Steps
 from rafka.core.record.compression import Codecs
+from rafka.core.record.reader import Headers
 from rafka.formats.stored_json import read_stored
 from rafka.formats.table_header import TableHeader, table_header
 
-_POSITIONS_TOPIC: Final = re.compile(r"connect-.+-offsets")
+POSITIONS_TOPIC: Final = re.compile(r"connect-.+-offsets")
 
 
 def declaration_key(pipeline: str, topic: str) -> bytes:
@@ -28,12 +29,18 @@ def declaration_key(pipeline: str, topic: str) -> bytes:
     return json.dumps([pipeline, {"table": topic}]).encode()
 
 
+def declared_topic(key: bytes | None, headers: Headers) -> str:
+    """Return the topic that a record of a positions topic declares, or "" if it is no declaration."""
+    name = read_stored(key, tuple[str, dict[str, str]]) if headers and table_header(headers) else None
+    return name[1].get("table", "") if name else ""
+
+
 def declared_tables(
     topology: Topology, topics: Collection[str], codecs: Codecs
 ) -> Steps[dict[str, TableHeader]]:
     """Return the newest declaration of each table, from those of a cluster's `topics` that this client may read."""
     found: list[tuple[int, str, TableHeader]] = []
-    for positions_topic in filter(_POSITIONS_TOPIC.fullmatch, topics):
+    for positions_topic in filter(POSITIONS_TOPIC.fullmatch, topics):
         with suppress(NotAuthorized, NotThere):
             for partition, offsets in (yield from offset_ranges(topology, positions_topic)).items():
                 reader = RangeReader(
@@ -42,6 +49,6 @@ def declared_tables(
                 while not reader.is_done:
                     for key, _, headers, time, _ in (yield from reader.fetch_rows(topology, codecs)):
                         header = table_header(headers)
-                        if header and (name := read_stored(key, tuple[str, dict[str, str]])):
-                            found.append((time, name[1].get("table", ""), header))
+                        if header and (topic := declared_topic(key, headers)):
+                            found.append((time, topic, header))
     return {topic: header for _, topic, header in sorted(found, key=lambda entry: entry[0])}

@@ -28,7 +28,7 @@ from rafka.streams.operators.windows import TimeSpan, span_ms
 from rafka.streams.plan import TopologyPlan
 from rafka.streams.stores import MemoryStore
 from rafka.streams.task import StreamTask
-from rafka.streams.timing.clocks import TimePassed, TimeResumed
+from rafka.streams.timing.clocks import TimeIdle, TimePassed, TimeResumed
 from rafka.streams.timing.relay import WatermarkRelay
 
 
@@ -99,7 +99,8 @@ class TestDriver:
         self._stores: dict[tuple[str, int], dict[str, MemoryStore]] = {}
         """The stores of each task, by subtopology and partition. They outlast a restart."""
         for part in parts:
-            for partition in range(max(self._counts[topic] for topic in part.input_topics)):
+            tasks = 1 if part.is_undivided else max(self._counts[topic] for topic in part.input_topics)
+            for partition in range(tasks):
                 self._stores[part.id, partition] = {store.name: MemoryStore() for store in part.stores}
         self._written: dict[str, list[tuple[int, OutputRow]]] = {
             topic: [] for part in parts for topic in part.sink_topics
@@ -193,6 +194,8 @@ class TestDriver:
         """Propagate watermarks and finish the calls that are due, until nothing more happens."""
         while True:
             self._relay.spread(self._deliver_output)
+            if self._plan.is_undivided:
+                self._pass_over_partitions()
             for task in self._tasks.values():
                 self._calls.queue.add(task.take_calls())
             if ready := next((task for task in self._tasks.values() if task.inbox), None):
@@ -200,6 +203,18 @@ class TestDriver:
                 self._deliver_output([ready])
             elif not self._calls.step(self._wall):
                 return
+
+    def _pass_over_partitions(self) -> None:
+        """Bring all partitions of an undivided task to its highest event time, since no record is on its way."""
+        (task,) = self._tasks.values()
+        idle = TimeIdle([(topic, index) for topic in self._readers for index in range(self._counts[topic])])
+        task.move_time(idle)  # the first event only notes the time
+        task.move_time(idle)
+        task.end_batch()
+        self._deliver_output([task])
+
+    def _task_for(self, topic: str, partition: int) -> StreamTask:
+        return self._tasks[self._readers[topic], 0 if self._plan.is_undivided else partition]
 
     def _deliver(self, pending: deque[tuple[str, int, OutputRow]]) -> None:
         """Process records, and then the records that they produce for topics which the topology reads."""
@@ -212,8 +227,8 @@ class TestDriver:
                     self._dropped_before["keyless"] += 1
             elif topic in self._readers:
                 self._relay.before_record(topic)
-                task = self._tasks[self._readers[topic], partition]
-                task.process(topic, [(*row, self._offsets[topic, partition])])
+                task = self._task_for(topic, partition)
+                task.process(topic, [(*row, self._offsets[topic, partition])], partition)
                 task.end_batch()
                 self._offsets[topic, partition] += 1
                 pending += self._take(task)

@@ -5,6 +5,7 @@ from typing import Any, Literal
 
 import attrs
 
+from rafka.client.offsets import TopicPartition
 from rafka.streams.errors import TopologyError
 from rafka.streams.operators.operation import BATCH, GlobalSource, Intake, Operation, StoreLayout
 
@@ -38,6 +39,13 @@ class StorePlan:
     """Returns the bytes whose hash gives a key's partition."""
     merge: Callable[[Any, Any], Any] | None = attrs.field(default=None, eq=False, repr=False)
     finish: Callable[[Any], Any] | None = attrs.field(default=None, eq=False, repr=False)
+    shared_partition: int | None = None
+    """The stores of an undivided task share one changelog topic, in which each has such a partition."""
+
+    def changelog(self, task: int) -> TopicPartition:
+        """Return the partition that logs the store of the task with this number."""
+        shared = self.shared_partition
+        return TopicPartition(self.changelog_topic, task if shared is None else shared)
 
 
 @attrs.frozen
@@ -96,6 +104,16 @@ class SubtopologyPlan:
     origins: tuple[str, ...] = ()
     """All source topics of the topology. A sink that it creates inherits their encryption and masks."""
     order: TaskOrder = attrs.field(factory=TaskOrder, repr=False)
+    only_task: int | None = None
+    """If the subtopology is undivided, the number of the one task that runs, and reads all partitions.
+
+    A streams group has a task for each input partition. The others stay empty, and the number differs between
+    applications, so that these spread over the members.
+    """
+
+    @property
+    def is_undivided(self) -> bool:
+        return self.only_task is not None
 
     @property
     def global_tables(self) -> dict[str, GlobalSource]:
@@ -134,6 +152,11 @@ class TopologyPlan:
     @property
     def global_tables(self) -> dict[str, GlobalSource]:
         return {topic: table for part in self.subtopologies for topic, table in part.global_tables.items()}
+
+    @property
+    def is_undivided(self) -> bool:
+        """Whether a single task runs the whole topology. Its changelog must be created beforehand."""
+        return self.subtopologies[0].is_undivided if self.subtopologies else False
 
     @property
     def has_batches(self) -> bool:

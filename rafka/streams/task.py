@@ -88,6 +88,8 @@ class StreamTask:
             topic: TimeLimit(wall_ms if topic in plan.timed_sources else None) for topic in plan.input_topics
         }
         self._unguarded_stores = stores
+        if plan.is_undivided:
+            partition = 0
         self._context = TaskContext(partition, partitions, marked=plan.order.writes)
         self._clocks = TaskClocks(plan, self._context)
         self._origin: StreamOrigin | None = None
@@ -96,7 +98,8 @@ class StreamTask:
         self._context.global_copies = {topic: copies_of(topic, stores) for topic in plan.global_tables}
         self.warn: Callable[[str], None] = lambda _: None
         """Called with each warning for the log."""
-        self._placement = PlacementCheck(plan.operations, plan.topics, partition, partitions, stores)
+        placed = {} if plan.is_undivided else plan.operations
+        self._placement = PlacementCheck(placed, plan.topics, partition, partitions, stores)
         self._repartition_intakes = {
             plan.topics[operation]: operation.intake
             for operation in plan.operations
@@ -130,6 +133,8 @@ class StreamTask:
         self._readers: dict[str, TopicReader] = {}
         self._renewable: dict[Operation, RenewableOperator] = {}
         """The stateful operators that `_run_triggered` may have to rebuild while the others keep running."""
+        self.inputs: dict[str, Sequence[Push]] = {}
+        """The functions that take the records of each named step, for a migration that has some left over."""
         self._context.forget_operators()
         self._clocks.rebuild()
         # For each operation and output port, the functions of its readers, each with whether it may change the
@@ -144,12 +149,13 @@ class StreamTask:
                 continue  # it only reads a topic, and gets a reader below
             outputs = {port: fan_out(pushes) for port, pushes in ports[operation].items()}
             pushes = self._build_operator(operation, outputs, downstream_of_timed)
-            clock = self._clocks.steps.get(operation)
+            if operation.name:
+                self.inputs[operation.name] = pushes
             may_change_record = operation not in plan.topics  # a step that writes a topic only encodes it
             # The steps are visited backwards, so inserting at the front keeps the readers in their declared order.
             for outlet, push in reversed(list(zip(operation.inputs, pushes, strict=True))):
                 if push is not discard:
-                    receive = clock.watching(push) if clock else push
+                    receive = self._clocks.watching(operation, push)
                     ports[outlet.operation][outlet.port].insert(0, (receive, may_change_record))
         for operation in plan.operations:
             if operation.intake and (topic := plan.topics[operation]) in inputs:
@@ -192,11 +198,14 @@ class StreamTask:
         self._renewable[operation] = RenewableOperator(build, wiring)
         return self._renewable[operation].pushes
 
-    def process(self, topic: str, rows: Sequence[RecordRow]) -> int:
+    def process(self, topic: str, rows: Sequence[RecordRow], partition: int | None = None) -> int:
         """Process records of one input topic until the task must pause, and return how many: at least one.
+
+        Only an undivided task needs to be told their `partition`.
 
         Raises ProcessingFailed or RegistryUnavailable.
         """
+        self._context.source_partition = self._context.partition if partition is None else partition
         self._placement.sample(topic, rows, self.warn)
         if self._guard is None:
             return self._readers[topic].read(rows)
@@ -213,7 +222,7 @@ class StreamTask:
         if topic in self._repartition_intakes:
             origin, headers = split_origin(headers)
             row = raw_key, raw_value, headers, time, offset
-        origin = origin or StreamOrigin(topic, self._context.partition, offset)
+        origin = origin or StreamOrigin(topic, self._context.source_partition, offset)
         error = self._attempt(guard, partial(self._read, topic, row), origin)
         if not error:
             return
@@ -471,8 +480,12 @@ class StreamTask:
             self._without_record(partial(self._punctuate, index, wall_ms))
         self.end_batch()
 
-    def end_batch(self) -> None:
-        """Let the steps that gather records work on them. It must come between `process` and `flush`."""
+    def end_batch(self, *, has_more: bool = False) -> None:
+        """Let the steps that gather records work on them. With `has_more`, some may wait for the next batch.
+
+        A call without it must come between `process` and `flush`.
+        """
+        self._context.has_more_batches = has_more
         for work in self._context.after_batch:
             self._context.row = None
             self._context.headers = ()

@@ -127,6 +127,16 @@ class Count(SourceConnector):
         return SourceBatch(records, {"count": self.next}, is_last=self.next == self.settings.up_to)
 
 
+class Tens(Count):
+    """Reads ten records to a transaction, after a snapshot of ten, in batches of three."""
+
+    def is_between_transactions(self):
+        return self.next % 10 == 0
+
+    def is_reading_tables(self):
+        return self.next <= 10
+
+
 class Collect(SinkConnector):
     """Appends values to the list that is given as its settings, and rejects those with the field "bad"."""
 

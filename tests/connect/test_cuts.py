@@ -1,17 +1,7 @@
 """A capture stores where its records end between two transactions of its database."""
 
 from rafka.client.cuts import CaptureState, TopicCut
-from tests.connect.support import Count, committed, counting, drain, unique
-
-
-class Tens(Count):
-    """Reads ten records to a transaction, after a snapshot of ten, in batches of three."""
-
-    def is_between_transactions(self):
-        return self.next % 10 == 0
-
-    def is_reading_tables(self):
-        return self.next <= 10
+from tests.connect.support import Tens, committed, counting, drain, unique
 
 
 def stored_cuts(broker, name):

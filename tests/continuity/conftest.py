@@ -51,8 +51,7 @@ class CachingPlanner:
 def _cheap_programs(monkeypatch):
     for name, wait in WAITS.items():
         monkeypatch.setattr(f"rafka.{name}", wait)
-    for module in ("runner", "switching"):
-        monkeypatch.setattr(f"rafka.sql.views.{module}.ViewPlanner", CachingPlanner)
+    monkeypatch.setattr("rafka.sql.views.runner.ViewPlanner", CachingPlanner)
 
 
 @pytest.fixture(scope="package")

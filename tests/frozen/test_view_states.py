@@ -8,6 +8,7 @@ from random import Random
 import pytest
 
 from rafka.client.views import ViewDefinition
+from rafka.sql.views.migrations import merge_store
 from rafka.sql.views.planner import ViewPlanner
 from rafka.streams import TestDriver
 from tests.frozen.view_states import WITH_VIEWS, path_of
@@ -22,11 +23,11 @@ def test_views_go_on_with_their_state(release):
         headers = [(name, content.encode()) for name, content in stored["headers"]]
         view = ViewDefinition.decode(stored["definition"].encode(), headers)
         assert view.details.is_stored == bool(headers)
-        driver = TestDriver(ViewPlanner(view.query, view.sources, 2, None).topology(view), partitions=2)
-        for part, partition, name, entries in stored["stores"]:
-            store = driver._stores[part, partition][name]
-            for key, value in entries.items():
-                store.put(bytes.fromhex(key), bytes.fromhex(value))
+        driver = TestDriver(ViewPlanner(view.query, view.sources, None).topology(view), partitions=2)
+        (stores,) = driver._stores.values()
+        for _, task, name, entries in stored["stores"]:
+            old_entries = [(bytes.fromhex(key), bytes.fromhex(value)) for key, value in entries.items()]
+            merge_store(name, task, old_entries, stores[name])
         driver._offsets.update({(topic, partition): end for topic, partition, end in stored["offsets"]})
         driver.restart()
         deliver(driver, later)

@@ -26,7 +26,7 @@ QUERIES = [
     "SELECT DISTINCT x.s, y.n FROM latest(a) x FULL JOIN latest(b) y ON x.k = y.k LEFT JOIN b ON b.s = x.s",
 ]
 IN_THE_RELEASE = """
-import json, sys
+import inspect, json, sys
 from rafka.client.views import ViewSource
 from rafka.sql.views.planner import ViewPlanner, definition_of
 from rafka.streams import TestDriver
@@ -35,7 +35,8 @@ queries, sources, records = json.load(sys.stdin)
 sources, views = {name: ViewSource(**fields) for name, fields in sources.items()}, {}
 for query in queries:
     view = definition_of("v", query, sources, 2, {}, is_view=True)
-    driver = TestDriver(ViewPlanner(view.query, sources, 2, None).topology(view), partitions=2)
+    partitions = [2] * ("partitions" in inspect.signature(ViewPlanner).parameters)
+    driver = TestDriver(ViewPlanner(view.query, sources, *partitions, None).topology(view), partitions=2)
     for topic, key, value in records:
         if topic in driver._readers:
             driver.send(topic, value and json.dumps(value).encode(), key=key.encode())

@@ -62,6 +62,12 @@ class Program:
         self._process.terminate()
         assert self.wait() == 0, self.log
 
+    def pause(self):
+        self._process.send_signal(signal.SIGSTOP)
+
+    def resume(self):
+        self._process.send_signal(signal.SIGCONT)
+
     def kill(self):
         if self._process.returncode is None:
             with suppress(ProcessLookupError):

@@ -74,11 +74,11 @@ def schema_change(shop):
 
 
 def _spread_erased_name(shop):
-    """Write the name again, because views soon trim their repartition topics. Return whether it is everywhere."""
+    """Write the name again, and return whether it is everywhere."""
     shop.write("UPDATE customers SET name = name || '.' WHERE id = 3")
     shop.settle()
     holders = " ".join(files_with_erased_name(shop))
-    return all(place in holders for place in ("/report_orders-0/", "-changelog-", "-repartition-", ".sqlite"))
+    return all(place in holders for place in ("/report_orders-0/", "-changelog-", ".sqlite"))
 
 
 def erasure(shop):

@@ -169,7 +169,7 @@ def commit(broker, stamped):
     """Commit an offset with its metadata, as the last round of a mirror may have done."""
     with Admin(broker.bootstrap) as admin:
         admin.perform(lambda cluster: fetch_metadata(["orders"], cluster.topology), "the topic's id")
-        maintenance._commit(admin, "app", {ORDERS: stamped})
+        maintenance.commit_offsets(admin, "app", {ORDERS: stamped})
 
 
 @pytest.mark.long

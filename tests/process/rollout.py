@@ -6,6 +6,7 @@ from collections import defaultdict
 from contextlib import ExitStack
 
 from rafka.core.metadata.features import PREVIOUS_RELEASE
+from tests.cli.process import ROOT
 from tests.frozen.broker.nodes import PATIENCE_S, cluster_in
 from tests.frozen.programs.deployment import Deployment, key_of
 from tests.process.cluster import Asked
@@ -109,6 +110,8 @@ class Programs:
     def restart(self, source):
         """Stop the programs, and start them with the version in `source`."""
         self._processes.close()
+        if self._site.source == ROOT != source:
+            self._site.command("sql", "--roll-back")
         site = self._site = self._site_of(source)
         words = ["streams", "run", "counts.py:topology", "--state-dir", "state"]
         for program in (site.pipelines(PIPELINES), site.views(), site.background("counts", *words)):

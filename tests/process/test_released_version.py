@@ -238,6 +238,8 @@ def test_a_release_runs_a_view_with_a_primary_key(released, tmp_path):
             producer.flush()
             if source == ROOT:
                 command_of(ROOT, "sql", view, "-b", broker.bootstrap)
+            else:
+                command_of(ROOT, "sql", "--roll-back", "-b", broker.bootstrap)
             with views_running(source, broker, tmp_path / "state"):
                 row = {"id": 1, "amount": amount}
                 until(lambda row=row: rows_of("paid", broker) == [row], "the row is replaced")

@@ -118,7 +118,7 @@ class CapturedShop:
     def view_rows(self, view):
         """Return the rows of a view that runs from its stored definition. It gets the changes in several batches."""
         view = ViewDefinition.decode(view.encode(), [view.details.header()])
-        planner = ViewPlanner(view.query, view.sources, 2, None, details=view.details)
+        planner = ViewPlanner(view.query, view.sources, None, details=view.details)
         with TestDriver(planner.topology(view), partitions=2) as driver:
             driver.advance_wall_clock(f"{int(time.time())}s")
             for start in range(0, max(map(len, self.records.values())), BATCH_RECORDS):

@@ -116,7 +116,7 @@ def comparable(line):
 def planned(query, *, is_view=True):
     sources = {name: one for name, one in SOURCES.items() if name in query or "(" not in name}
     view = definition_of("v", query, sources, 2, {}, is_view=is_view)
-    return TestDriver(ViewPlanner(view.query, sources, 2, None).topology(view), partitions=2)
+    return TestDriver(ViewPlanner(view.query, sources, None).topology(view), partitions=2)
 
 
 def deliver(driver, records):

@@ -38,8 +38,8 @@ def deliver_batch(driver, pending):
         touched = {}
         for topic, partition, record in pending:
             if topic in driver._readers:
-                touched[task := driver._tasks[driver._readers[topic], partition]] = None
-                task.process(topic, [(*record, driver._offsets[topic, partition])])
+                touched[task := driver._task_for(topic, partition)] = None
+                task.process(topic, [(*record, driver._offsets[topic, partition])], partition)
                 driver._offsets[topic, partition] += 1
         pending = []
         for task in touched:

@@ -5,7 +5,7 @@ from random import Random
 
 import pytest
 
-from rafka.sql.views import group_steps
+from rafka.sql.views.migrations import merge_store
 from rafka.sql.views.planner import ViewPlanner, definition_of
 from rafka.testing import broker as started_broker
 from tests.sql.generated_queries import SOURCES, TABLES, deliver, generated, judge, planned
@@ -84,7 +84,7 @@ def defined(query):
 
 def kept_parts(query):
     view = defined(query)
-    return [state.construct for state in ViewPlanner(view.query, view.sources, 2, None).kept_state(view)]
+    return [state.construct for state in ViewPlanner(view.query, view.sources, None).kept_state(view)]
 
 
 @pytest.mark.parametrize(
@@ -116,12 +116,16 @@ def test_a_row_without_input_appears_once_beside_a_table_with_several_partitions
         assert current_values(driver, {}) == expected
 
 
-def test_a_total_that_an_earlier_release_has_computed_in_another_partition_is_retracted(monkeypatch):
-    monkeypatch.setattr(group_steps, "_SEEDED_PARTITION", 1)
+def test_a_total_that_an_earlier_release_has_computed_in_another_partition_is_retracted():
     with planned("SELECT k FROM a UNION ALL SELECT count(*) FROM a") as driver:
+        rows = {}
+        assert current_values(driver, rows) == [0]
+        (stores,) = driver._stores.values()
+        for name, store in stores.items():  # a second task has done the same
+            merge_store(name, 1, list(store.entries.items()), store)
+        rows |= {key.replace("0-", "1-", 1): row for key, row in rows.items()}
         deliver(driver, [("a", "key", {"k": 5})])
-        assert current_values(driver, rows := {}) == [0, 1, 5]
-        monkeypatch.undo()
+        assert current_values(driver, rows) == [0, 1, 5]
         driver.restart()
         assert current_values(driver, rows) == [1, 5]
 
@@ -153,7 +157,7 @@ def test_distinct_on_gives_the_view_its_key():
     ],
 )
 def test_the_planner_tells_an_order_without_effect(query, is_ignored):
-    assert ViewPlanner(query, {"a": SOURCES["a"]}, 2, None).ignores_order is is_ignored
+    assert ViewPlanner(query, {"a": SOURCES["a"]}, None).ignores_order is is_ignored
 
 
 def test_create_and_explain_say_that_an_order_is_ignored():

@@ -65,7 +65,7 @@ def test_an_exact_average_takes_the_clauses_of_an_aggregate():
 @pytest.mark.parametrize("aggregate", ["exact_avg(total, 2)", "sum(to_days(id::INT))"])
 def test_a_view_keeps_one_row_for_each_group(aggregate):
     view = defined(f"SELECT customer, {aggregate} FROM latest(orders) GROUP BY customer")
-    states = ViewPlanner(view.query, view.sources, 2, None, details=view.details).kept_state(view)
+    states = ViewPlanner(view.query, view.sources, None, details=view.details).kept_state(view)
     assert [content for part, content, _ in states if part == "GROUP BY"] == ["one row for each group"]
 
 

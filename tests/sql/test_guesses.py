@@ -119,7 +119,7 @@ def test_a_guess_takes_the_narrowest_type_that_holds_a_value(kind, values, expec
 
 def test_a_sum_that_overflows_stops_its_view():
     view = defined("SELECT sum(total) AS total FROM orders")
-    planner = ViewPlanner(view.query, view.sources, 2, None, details=view.details)
+    planner = ViewPlanner(view.query, view.sources, None, details=view.details)
     record = ("orders", 0, (None, b'{"total": %d}' % (9 * 10**35), (), 0))
     driver = TestDriver(planner.topology(view), partitions=2)
     deliver_batch(driver, [record])

@@ -183,7 +183,7 @@ def test_records_leave_a_table_at_their_age():
     query = "SELECT k, count(*) AS n, max(n) AS most FROM a GROUP BY k"
     sources = {"a": attrs.evolve(SOURCES["a"], keep_ms=60_000, start_ms=1000)}
     view = definition_of("v", query, sources, 2, {}, is_view=True)
-    driver, rows = TestDriver(ViewPlanner(query, sources, 2, None).topology(view), partitions=2), {}
+    driver, rows = TestDriver(ViewPlanner(query, sources, None).topology(view), partitions=2), {}
 
     def after(span):
         driver.advance_wall_clock(span)

@@ -148,7 +148,7 @@ def view_of(query):
         for name, columns in TABLES.items()
     }
     view = definition_of("v", query, sources, 2, {}, is_view=True)
-    return TestDriver(ViewPlanner(view.query, sources, 2, None).topology(view), partitions=2)
+    return TestDriver(ViewPlanner(view.query, sources, None).topology(view), partitions=2)
 
 
 def in_duckdb(query, records):

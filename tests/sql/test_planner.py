@@ -65,7 +65,7 @@ def test_a_rewrite_reaches_every_column_and_leaves_the_original(serialized):
 def drawing(operation):
     """Return the lines that show a step and its inputs, as the package's docstring describes them."""
     inputs = [outlet.operation for outlet in operation.inputs]
-    label = "repartition" if operation.is_repartition else operation.build.func.__name__
+    label = getattr(operation.build, "func", operation.build).__name__
     if label == "read":
         label += f" {inputs.pop().topic}"
     if operation.name:
@@ -91,7 +91,7 @@ def test_a_module_shows_the_real_plan_of_its_example(module):
         for topic, columns in TABLES.items()
         for table in (topic, f"latest({topic})")
     }
-    planner = ViewPlanner(query, sources, 2, None)
+    planner = ViewPlanner(query, sources, None)
     view = ViewDefinition(
         "v", True, query, "", 2, sources, planner.columns, ViewLineage([], {}), has_sorted_state=True
     )
@@ -103,4 +103,4 @@ def test_a_module_shows_the_real_plan_of_its_example(module):
 def test_a_deeply_nested_expression_is_planned():
     expression = "CASE WHEN id > 1 THEN id ELSE " * 240 + "0" + " END" * 240
     sources = {"orders": ViewSource("orders", TABLES["orders"], {})}
-    assert ViewPlanner(f"SELECT {expression} AS n FROM orders", sources, 2, None).columns == {"n": "BIGINT"}
+    assert ViewPlanner(f"SELECT {expression} AS n FROM orders", sources, None).columns == {"n": "BIGINT"}

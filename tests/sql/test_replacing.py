@@ -25,9 +25,7 @@ from rafka.sql.views import catalog as catalog_module
 from rafka.sql.views.catalog import CatalogRecord, ViewCatalog
 from rafka.sql.views.lineage import with_current_lineage
 from rafka.sql.views.metrics import metrics_text
-from rafka.sql.views.planner import ViewPlanner
 from rafka.sql.views.runner import ViewRunner
-from rafka.sql.views.switching import input_stages
 from rafka.web.clients import ClusterAccess
 from rafka.web.console import sql_process
 from rafka.web.registry.app import registry_app
@@ -143,13 +141,6 @@ def test_a_query_that_overlaps_a_switch_has_the_columns_of_the_rows_that_it_read
         ask = partial(console.client.get, "/sql?query=FROM+counts", headers={"x-fragment": "1"})
         assert "has just been replaced" in ask().text
         assert Page(console.client, ask()).rows == [["ann", "2.5", "x"]]
-
-
-@pytest.mark.parametrize("branch", ["SELECT count(*) FROM customers", "SELECT 0"])
-def test_a_switch_waits_for_the_topics_in_order_if_a_task_reads_its_own_output(branch):
-    view = defined(f"SELECT id FROM customers UNION ALL {branch}")
-    plan = ViewPlanner(view.query, view.sources, 2, None).topology(view).plan("app")
-    assert input_stages(plan) == [["customers"], ["app-rows-1-repartition"], ["app-rows-3-repartition"]]
 
 
 @pytest.mark.long

@@ -96,7 +96,7 @@ def test_a_primary_key_is_derived(query, key):
 )
 def test_the_plan_says_how_each_state_grows(query, growths):
     view = definition_of("v", query, SOURCES, 2, {}, is_view=True)
-    states = ViewPlanner(view.query, SOURCES, 2, None).kept_state(view)
+    states = ViewPlanner(view.query, SOURCES, None).kept_state(view)
     assert [state.growth for state in states] == [Growth[name] for name in growths.split()]
 
 

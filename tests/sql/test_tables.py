@@ -34,7 +34,7 @@ class RunningView:
 
     def start(self, view):
         self.view = view
-        planner = ViewPlanner(view.query, view.sources, 2, None, details=view.details, record_bytes=20_000)
+        planner = ViewPlanner(view.query, view.sources, None, details=view.details, record_bytes=20_000)
         self.driver = TestDriver(planner.topology(view), partitions=2)
         self.records, self.letters = [], []
         """The output as (key, value, headers, time), and the dead letters."""
@@ -51,8 +51,8 @@ class RunningView:
             touched = {}
             for name, partition, record in pending:
                 if name in driver._readers:
-                    touched[task := driver._tasks[driver._readers[name], partition]] = None
-                    task.process(name, [(*record, driver._offsets[name, partition])])
+                    touched[task := driver._task_for(name, partition)] = None
+                    task.process(name, [(*record, driver._offsets[name, partition])], partition)
                     driver._offsets[name, partition] += 1
                 elif name == "v":
                     self.records.append(record)

@@ -1,4 +1,4 @@
-"""Runs views over given batches, and prints all that they write and store: `python written_bytes.py GROUP`.
+"""Runs views over given batches, and prints their records and their state: `python written_bytes.py GROUP`.
 
 It uses the `rafka` that PYTHONPATH names, so the outputs of two releases can be compared. The groups "generated" and
 "nexmark" take their queries from the tests in the directory that the second argument names.
@@ -9,6 +9,7 @@ import struct
 import sys
 from collections import Counter, deque
 from importlib import import_module
+from inspect import signature
 from random import Random
 
 import attrs
@@ -21,6 +22,8 @@ from rafka.sql.records import SchemaReaders
 from rafka.sql.views.planner import ViewPlanner, definition_of
 from rafka.streams import TestDriver
 
+IS_STAGED = "partitions" in signature(ViewPlanner).parameters
+"""Whether this is a release that runs a view in several tasks."""
 FIELDS = {"k": "BIGINT", "s": "VARCHAR", "d": "DECIMAL(38,2)", "f": "DOUBLE", "t": "TIMESTAMP", "tags": "VARCHAR[]"}  # fmt: skip
 BUILT_IN = {"_key": "VARCHAR", "_offset": "BIGINT", "_time": "TIMESTAMPTZ", "_headers": "MAP(VARCHAR, VARCHAR)", "_value": "VARCHAR"}  # fmt: skip
 TABLE = TableHeader({"k": "int64", "s": "string", "d": "decimal(12,2)", "f": "float64", "t": "timestamp", "tags": ""})  # fmt: skip
@@ -124,6 +127,11 @@ def records_in(form, random):
     return records
 
 
+def staged_planner(query, sources, partitions, schemas, **options):
+    """Return a planner, given the arguments that the previous release and its tests pass."""
+    return ViewPlanner(query, sources, *[partitions] * IS_STAGED, schemas, **options)
+
+
 def driver_of(query, form):
     columns, fields = BUILT_IN | FIELDS, {name: name for name in FIELDS}
     sources = {topic: ViewSource(topic, columns, fields) for topic in "ab"}
@@ -133,7 +141,7 @@ def driver_of(query, form):
     known = {} if form == "json" else dict.fromkeys(sources, SourceSchemas(list(FIELDS), [], []))
     view = definition_of("v", query, sources, 2, {}, is_view=True, schemas=known)
     details = attrs.evolve(view.details, created_ms=0)
-    planner = ViewPlanner(view.query, sources, 2, SchemaReaders(Registry()), details=details)
+    planner = staged_planner(view.query, sources, 2, SchemaReaders(Registry()), details=details)
     return TestDriver(planner.topology(attrs.evolve(view, details=details)), partitions=2)
 
 
@@ -145,7 +153,7 @@ def written_by(driver, batches):
     def take_and_note(task):
         taken = sorted(take(task), key=lambda record: record[:2])
         for topic, partition, row in taken:
-            written.setdefault(f"{topic} {partition}", []).append(repr(row))
+            written.setdefault(f"{topic} {partition}", []).append(list(map(repr, row)))
         return taken
 
     driver._take = take_and_note
@@ -156,8 +164,9 @@ def written_by(driver, batches):
             touched = set()
             for topic, partition, row in pending:
                 if topic in driver._readers:
-                    touched.add(name := (driver._readers[topic], partition))
-                    driver._tasks[name].process(topic, [(*row, offsets[topic, partition])])
+                    touched.add(name := (driver._readers[topic], partition if len(driver._tasks) > 1 else 0))
+                    where = [] if IS_STAGED else [partition]
+                    driver._tasks[name].process(topic, [(*row, offsets[topic, partition])], *where)
                     offsets[topic, partition] += 1
             pending = deque()
             for name in sorted(touched):
@@ -168,11 +177,12 @@ def written_by(driver, batches):
     for name, records in written.items():
         if name.startswith("v-failed"):  # the order of dead letters is not defined
             records.sort()
-    for task, stores in driver._stores.items():
-        written |= {
-            f"{task} {name}": list(map(repr, sorted(store.entries.items()))) for name, store in stores.items()
-        }
-    return written
+    stores = [
+        [name, task, {key.hex(): value.hex() for key, value in store.entries.items()}]
+        for (_, task), by_name in driver._stores.items()
+        for name, store in by_name.items()
+    ]
+    return {"records": written, "stores": stores, "is_divided": len(driver._tasks) > 1}
 
 
 def from_tests(records):
@@ -184,6 +194,7 @@ def cases(group):
     if group == "generated":
         test_judge = import_module("tests.sql.test_judge")  # that of the release, whose queries both can run
         queries = import_module("tests.sql.generated_queries")
+        queries.ViewPlanner = staged_planner
         for seed in range(24):
             random = Random(seed)
             query = (test_judge.generated_nested if seed % 3 == 2 else queries.generated)(random)
@@ -194,12 +205,18 @@ def cases(group):
             yield query, queries.planned(query), records
     elif group == "nexmark":
         test_nexmark = import_module("tests.sql.test_nexmark")
+        test_nexmark.ViewPlanner = staged_planner
         for name, query in test_nexmark.QUERIES.items():
             yield name, test_nexmark.view_of(query), from_tests(test_nexmark.auction_site(Random(1)))
     else:
         for form, short in SHORT.items():
             for name in short if group == "short" else [name for name in QUERIES if name not in short]:
-                yield f"{name}, {form}", driver_of(QUERIES[name], form), records_in(form, Random(name))
+                records = records_in(form, Random(name))
+                if (
+                    "watermark" in name
+                ):  # which rows are late would otherwise depend on the order of the partitions
+                    records = [(topic, b"key", *rest) for topic, _, *rest in records]
+                yield f"{name}, {form}", driver_of(QUERIES[name], form), records
 
 
 if __name__ == "__main__":

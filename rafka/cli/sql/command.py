@@ -123,6 +123,9 @@ def read_memory(_ctx: click.Context, _param: click.Parameter, text: str) -> int:
     "--run", is_flag=True, help="After any QUERY, keep all continuous queries running until Ctrl-C."
 )
 @click.option(
+    "--roll-back", is_flag=True, help="Hand the stopped continuous queries back to the previous release."
+)
+@click.option(
     "--state-dir",
     default="rafka-state",
     show_default=True,
@@ -156,7 +159,9 @@ def sql(
     `rafka sql --run` runs them.
     """
     ctx = click.get_current_context()
-    if query is None and not options["run"]:
+    if options["roll_back"] and (query is not None or options["run"]):
+        raise click.UsageError("--roll-back goes with neither a QUERY nor --run")
+    if query is None and not (options["run"] or options["roll_back"]):
         raise click.UsageError("give a QUERY, or --run")
     # `refuse_idle` refuses the options that were given and would have no effect, and says what they go with.
     if not options["run"]:
@@ -209,6 +214,8 @@ def sql(
             elif query is not None:
                 while not _run(text, bootstrap, bounds, choices, memory, form, output, follow):
                     pass
+        if options["roll_back"]:
+            views.roll_back_all(bootstrap)
         if options["run"]:
             views.run_all(
                 bootstrap, schemas, options["state_dir"], options["gaps"], options["metrics_listen"]

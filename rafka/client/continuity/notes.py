@@ -13,7 +13,7 @@ from rafka.core.types import PROGRAM_METADATA_KEY
 
 
 class OffsetNotes(NamedTuple):
-    """The notes of one offset. Stream tasks use only the first three fields, since their own metadata has the rest."""
+    """The notes of one offset. Stream tasks use only the first four fields, since their own metadata has the rest."""
 
     outputs: Sequence[OutputEnd] = ()
     """Where the latest records that the program has written end."""

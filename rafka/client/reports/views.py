@@ -3,17 +3,18 @@
 Every request is made with the user's own permissions. A figure that the user may not see is None.
 """
 
-from collections.abc import Collection, Sequence
+from collections.abc import Collection, Mapping, Sequence
 from contextlib import suppress
 from typing import Final
 
 import attrs
 
+from rafka.client.cuts import CutLabel
 from rafka.client.errors import NotAuthorized, NotThere, check
 from rafka.client.group.requests import find_coordinator, offset_fetch_request, read_offsets
 from rafka.client.network.discovery import fetch_metadata
 from rafka.client.network.topology import Topology
-from rafka.client.offsets import TopicPartition
+from rafka.client.offsets import Position, TopicPartition
 from rafka.client.positions import look_up_histories
 from rafka.client.reports.groups import describe_any_group
 from rafka.client.reports.lineage.record import read_record
@@ -30,7 +31,9 @@ from rafka.core.record.compression import Codecs
 
 REBUILDING: Final = "rebuilding"
 """The state of a query whose current version has stopped to make way for a new one."""
-VIEW_STATES: Final = ("running", "waiting", REBUILDING, "stopped", "failed", "broken")
+CATCHING_UP: Final = "catching up"
+"""The state of a running query whose rows may be a mix that its source never had."""
+VIEW_STATES: Final = ("running", CATCHING_UP, "waiting", REBUILDING, "stopped", "failed", "broken")
 _STATES_BY_GROUP: Final = {"empty": "stopped", "dead": "stopped", "notready": "waiting"}
 """A query's state by that of its streams group, where it is not "running"."""
 
@@ -51,7 +54,7 @@ class ViewStatus:
     has_dead_letter: bool = False
     """Whether `error` comes from a dead letter. It may then quote a record."""
     lag: int | None = None
-    """The offsets that the query has yet to process, in its sources and its repartition topics."""
+    """The offsets that the query has yet to process."""
     state_bytes: int | None = None
     """The size of one replica of the query's changelogs."""
     replacement: "ViewStatus | None" = None
@@ -93,7 +96,7 @@ def view_statuses(
         if replacement := contents.replacements.get(view.name):
             new = yield from _status(topology, topics, replacement.version, is_brief=is_brief)
             status = _while_replaced(status, new, replacement.phase)
-        if status.state in ("running", "stopped") and not is_brief:
+        if status.state in ("running", CATCHING_UP, "stopped") and not is_brief:
             with suppress(NotAuthorized, NotThere):
                 if error := (yield from read_last_failure(topology, codecs, view)):
                     status = attrs.evolve(status, error=error, has_dead_letter=True)
@@ -115,7 +118,9 @@ def _while_replaced(current: ViewStatus, new: ViewStatus, phase: ReplacementPhas
     """Return the status of a query that has a new version. Once the old one has stopped, the new one decides."""
     if phase is ReplacementPhase.BUILDING:
         return attrs.evolve(current, replacement=new)
-    is_advancing = new.state == "running" or (phase is ReplacementPhase.SWITCHING and new.state == "stopped")
+    is_advancing = new.state in ("running", CATCHING_UP) or (
+        phase is ReplacementPhase.SWITCHING and new.state == "stopped"
+    )
     return attrs.evolve(
         current, state=REBUILDING if is_advancing else new.state, error=new.error, replacement=new
     )
@@ -134,11 +139,19 @@ def _status(
         node = yield from find_coordinator(topology, view.application)
         group_state, sees_all_topics = yield from _group_state(node, view.application)
         state = _STATES_BY_GROUP.get(group_state, "running")
-        lag = (yield from _lag(topology, node, view, usage)) if sees_all_topics else None
+        request = offset_fetch_request(topology, view.application, None)
+        response = yield from call(request, OffsetFetchResponse, node=node)
+        lag = (
+            _lag(view, read_offsets(topology, response, view.application), usage) if sees_all_topics else None
+        )
         status = ViewStatus(view, state, lag=lag, has_run=group_state != "dead")
+        if state == "running" and _is_catching_up(
+            response, is_undivided=f"{view.application}-changelog" in usage
+        ):
+            status = attrs.evolve(status, state=CATCHING_UP)
         if record := (yield from read_record(topology, view.application)):
             has_failed = record.state == "failed" or (record.state == "restarting" and state == "running")
-            status = attrs.evolve(status, state="failed" if has_failed else state, error=record.error)
+            status = attrs.evolve(status, state="failed" if has_failed else status.state, error=record.error)
     if reason := (yield from broken_views(topology, [view])).get(view.application):
         status = attrs.evolve(status, state="broken", error=reason)
     sizes = [
@@ -169,19 +182,24 @@ def _is_internal(topic: str, view: ViewDefinition) -> bool:
     return topic.startswith(f"{view.application}-")
 
 
-def _lag(
-    topology: Topology, node: int, view: ViewDefinition, usage: dict[str, TopicUsage]
-) -> Steps[int | None]:
-    """Return a query's lag. A partition without a committed offset counts from its start."""
-    request = offset_fetch_request(topology, view.application, None)
-    committed = read_offsets(
-        topology, (yield from call(request, OffsetFetchResponse, node=node)), view.application
+def _is_catching_up(response: OffsetFetchResponse, *, is_undivided: bool) -> bool:
+    """Return whether a query's last commit says so. One with state is also catching up before its first commit."""
+    offsets = (
+        partition for group in response.groups for topic in group.topics for partition in topic.partitions
     )
+    label = next((CutLabel.of(offset.metadata) for offset in offsets), None)
+    return label.is_catching_up if label else is_undivided
+
+
+def _lag(
+    view: ViewDefinition, committed: Mapping[TopicPartition, Position], usage: dict[str, TopicUsage]
+) -> int | None:
+    """Return a query's lag. A partition without a committed offset counts from its start."""
     if not usage.keys() >= set(view.source_topics):
         return None
     lag = 0
     for name, topic in usage.items():
-        if name in view.source_topics or name.endswith("-repartition"):
+        if name in view.source_topics:
             for index, partition in topic.partitions.items():
                 if partition.start is None or partition.end is None:
                     return None

@@ -13,10 +13,8 @@ import attrs
 from rafka.client.batches.ranges import committed_reader
 from rafka.client.errors import BadLookup
 from rafka.client.group.requests import find_coordinator, offset_fetch_request, read_offsets
-from rafka.client.network.discovery import fetch_metadata
 from rafka.client.network.topology import Topology
 from rafka.client.offsets import TopicPartition
-from rafka.client.protections import need_topic_permissions
 from rafka.client.reports.topic_scan import offset_ranges
 from rafka.client.script import Sleep, Steps, call
 from rafka.client.view_reader.freshness import ViewSurvey
@@ -153,14 +151,6 @@ class WriteWait:
         if not ends:
             return False
         yield from self._until_committed(query, ends)
-        # A listing leaves hidden topics out, so ask first whether the query's own would be among them.
-        yield from need_topic_permissions(self._topology, [f"{query.application}-repartition"])
-        listed = (topic.name or "" for topic in (yield from fetch_metadata(None, self._topology)).topics)
-        stages = [
-            name for name in listed if name.startswith(query.application) and name.endswith("-repartition")
-        ]
-        for _ in stages:  # their order is not known, but each round takes the change through at least one
-            yield from self._until_committed(query, (yield from self._ends(stages)))
         # A transaction's markers reach its partitions one by one.
         ends = yield from self._ends([query.name])
         while not _has_reached((yield from stable_offsets(self._topology, ends)), ends):

@@ -1,7 +1,7 @@
 """Removes a person from the continuous queries that have read an erased topic.
 
 A query is rebuilt from its sources, as by CREATE OR REPLACE. `rafka sql --run` does that work, erases the outdated
-rows (`sql/views/history.py`), and deletes the old version's changelogs, repartition topics and state files. The new
+rows (`sql/views/history.py`), and deletes the old version's changelogs and state files. The new
 definition notes which erasures it includes, so that a later command knows whether the query is clean.
 
 An *erasure* is an entry in a topic's list of erased keys. It starts a new leader epoch, and the brokers remove the
@@ -99,9 +99,9 @@ class QueryEraser:
 
     def correct_appending(self, *, erases_outputs: bool) -> CopyOutcome:
         """Clean an INSERT that only appends, apart from its topic. That is erased by key, as a pipeline's output is."""
-        # Every query has the changelog of its last step, which holds no rows.
-        internal_topic_count = sum(edge.role == INTERNAL for edge in self._graph.outgoing(self._node.id))
-        if internal_topic_count > 1:
+        # A query without state has only the changelog of its last step, which holds no rows.
+        internal = [edge.target for edge in self._graph.outgoing(self._node.id) if edge.role == INTERNAL]
+        if any("-copies-" not in topic.rpartition(self._view.application)[2] for topic in internal):
             return self._outcome(NOT_DONE, f"its state has the person: {self._recreating()}")
         if not self._has_failed_records():
             if erases_outputs and not self._eraser.is_dry_run:

@@ -8,6 +8,8 @@ that application's topology, in these passes:
 3. `selects.py` plans each clause, with a module for each construct. `sources.py` plans the tables.
 4. `outputs.py` adds the step that writes the result.
 
+A query with state runs in one task, and commits only at the cuts that `cuts.py` chooses.
+
 Apart from the plan, `dialect/` finds where a query differs from the database that its tables come from.
 
 The planner's terms are:
@@ -18,8 +20,9 @@ The planner's terms are:
     packed row   a row as it travels and is stored: a JSON object of texts
     evaluation   a function with which a step has DuckDB run one query over batches of packed rows
     relation     the plan of a part of the query: a flow, and a row-by-row query that is yet to be applied to it
-    KEY          the hidden column by which rows are partitioned
+    KEY          the hidden column by which rows are grouped or joined
+    regroup      the step from which on rows meet by their KEY; it only has a name, and passes them on
 
-The modules draw a plan as a tree. Each step is named after the function that builds it, has the name of its store or
-topic in brackets, and has its inputs indented below it. The tests compare these drawings with the real plans.
+The modules draw a plan as a tree. Each step is named after the function that builds it, has its name or that of its
+store in brackets, and has its inputs indented below it. The tests compare these drawings with the real plans.
 """

@@ -41,6 +41,7 @@ from rafka.core.security.acl.model import AclOperation
 from rafka.net.compression import Compression
 from rafka.operations.session import AdminSession, ClusterSession
 from rafka.operations.teams import selected_team
+from rafka.streams.plan import CHANGELOG_CONFIGS, SubtopologyPlan
 
 LOOK_S = 1.0
 """How often a runner reads the definitions."""
@@ -262,6 +263,11 @@ class ViewCatalog:
             version.staged_topic, len(self.partitions([version.name])), settings, version.source_topics
         )
 
+    def ensure_changelog(self, view: ViewDefinition, plan: SubtopologyPlan) -> None:
+        """Create the changelog topic of a query that runs in one task, with a partition for each store."""
+        topic = plan.stores[0].changelog_topic
+        self.ensure_topic(topic, len(plan.stores), CHANGELOG_CONFIGS, view.source_topics)
+
     def partitions(self, topics: Iterable[str]) -> list[TopicPartition]:
         return [
             TopicPartition(topic, index)
@@ -337,10 +343,10 @@ class ViewCatalog:
 
     def delete_state(self, prefix: str) -> bool:
         """Delete a group and the topics that are named after it. Return False if the group still has members."""
-        if not self._delete_group(prefix):
+        if not self.delete_group(prefix):
             return False
         with suppress(NotAuthorized):
-            self._delete_group(continuity_group(prefix))
+            self.delete_group(continuity_group(prefix))
         for topic in self.state_topics(prefix):
             with suppress(NotThere):
                 self.admin.delete_topic(topic)
@@ -382,7 +388,8 @@ class ViewCatalog:
             lambda cluster: look_up_histories(cluster.topology, sorted(topics)), "topic ids"
         )
 
-    def _delete_group(self, name: str) -> bool:
+    def delete_group(self, name: str) -> bool:
+        """Delete a group if it exists. Return False if it still has members."""
         try:
             self.admin.delete_group(name)
         except BrokerError as error:

@@ -1,16 +1,16 @@
 """Plans the join of two relations.
 
-Both sides are repartitioned by the expressions that must be equal. DuckDB then runs the join, with its whole
+Both sides are regrouped by the expressions that must be equal. DuckDB then runs the join, with its whole
 condition, on the rows that have the same key. For example:
 
     SELECT total, name FROM orders JOIN customers c ON customer = c.id
 
     write [copies-4]
       join [join-3]             stores both sides, and joins each change with the other side's rows
-        repartition [rows-1]
+        regroup [rows-1]
           transform             computes the key from `customer`
             read orders
-        repartition [rows-2]
+        regroup [rows-2]
           transform             computes the key from `c.id`
             read customers
 
@@ -71,12 +71,12 @@ class JoinSides:
             equalities.append(JoinEquality(first, second, common_type))
         return equalities
 
-    def copartition(self, plan: PlanBuilder, equalities: list[JoinEquality]) -> tuple[KeyedFlow, KeyedFlow]:
-        """Repartition both sides so that rows meet if they may satisfy the equalities."""
+    def regroup(self, plan: PlanBuilder, equalities: list[JoinEquality]) -> tuple[KeyedFlow, KeyedFlow]:
+        """Regroup both sides so that rows meet if they may satisfy the equalities."""
         left_parts = [(equality.left, equality.kind) for equality in equalities]
         right_parts = [(equality.right, equality.kind) for equality in equalities]
-        left = _partition_side(plan, self.left, self.left_alias, left_parts, KEY)
-        right = _partition_side(plan, self.right, FROM, right_parts, _RIGHT_KEY)
+        left = _regroup_side(plan, self.left, self.left_alias, left_parts, KEY)
+        right = _regroup_side(plan, self.right, FROM, right_parts, _RIGHT_KEY)
         return left, right
 
 
@@ -92,7 +92,7 @@ def plan_join(plan: PlanBuilder, sides: JoinSides, join: JoinRef) -> ViewRelatio
         refuse(
             "a join without an equality", "let ON compare an expression of each side with =, in like types"
         )
-    left, right = sides.copartition(plan, equalities)
+    left, right = sides.regroup(plan, equalities)
     plan.ledger.record(f"{join.kind} JOIN", "the rows of the left side", like=left.flow)
     plan.ledger.record(f"{join.kind} JOIN", "the rows of the right side", like=right.flow)
 
@@ -142,7 +142,7 @@ def _join_equalities(sql: SqlBinder, sides: JoinSides, join: JoinRef) -> list[Jo
     return sides.equalities(sql, pairs)
 
 
-def _partition_side(
+def _regroup_side(
     plan: PlanBuilder,
     side: ViewRelation,
     alias: str,
@@ -151,4 +151,4 @@ def _partition_side(
 ) -> KeyedFlow:
     key = partition_key([(f"TRY_CAST({expression} AS {kind})", kind) for expression, kind in key_parts])
     keyed = plan.with_query(side, f"SELECT *, {key} AS {key_column} FROM {side.aliased(alias)}")
-    return plan.partition_by(keyed, key_column, to_one_partition=not key_parts)
+    return plan.regroup_by(keyed, key_column)

@@ -187,9 +187,7 @@ def _rebuild_obstacle(catalog: ViewCatalog, view: ViewDefinition, version: ViewD
 
 
 def _has_state(view: ViewDefinition) -> bool:
-    planner = ViewPlanner(view.query, view.sources, view.partitions, None, details=view.details)
-    stores = planner.topology(view).plan(view.application).stores
-    return len(stores) > 1  # every query has the store of its last step
+    return not ViewPlanner(view.query, view.sources, None, details=view.details).is_divisible
 
 
 def retyped(

@@ -45,7 +45,7 @@ class ExtremeQueries(NamedTuple):
     """The queries of a grouping that keeps the operands of each extreme, such as `max`, in order."""
 
     operands: ViewRelation
-    """The rows to repartition, which have a column for each argument and filter of the aggregates."""
+    """The rows to regroup, which have a column for each argument and filter of the aggregates."""
     summaries: SummaryQueries
     sort_entries: Evaluation
     """Returns, for each row and each extreme, a sort key and the packed operand, or NULLs if the row does not count."""

@@ -4,13 +4,13 @@
 
     write [copies-3]
       recompute [groups-2]      adds the partial results to the stored ones, and divides the sum by the count
-        repartition [rows-1]    by customer
+        regroup [rows-1]    by customer
           summarize             computes a sum and a count for each customer in a batch
             read orders
 
 What is stored for a group depends on its aggregates:
 
-- If all can be computed from partial results, as here, only those are repartitioned and stored.
+- If all can be computed from partial results, as here, only those are regrouped and stored.
 - If the others are extremes such as `max`, their operands are stored in order beside the partial results.
 - Otherwise all rows of the group are stored.
 
@@ -53,7 +53,7 @@ def plan_grouping(plan: PlanBuilder, grouped: GroupedSelect) -> ViewRelation:
 
     queries = GroupQueries(plan, grouped, rows)
     if queries.has_only_partials:
-        groups = _store_partials(plan, grouped, queries)
+        groups = _store_partials(plan, queries)
     elif plan.may_sort_state and queries.has_only_partials_and_extremes:
         groups = _store_extremes(plan, grouped, queries)
     else:
@@ -68,17 +68,17 @@ def plan_grouping(plan: PlanBuilder, grouped: GroupedSelect) -> ViewRelation:
     return stored_relation(flow, groups.result.columns, can_retract=True, is_unique=True, keys=keys)
 
 
-def _store_partials(plan: PlanBuilder, grouped: GroupedSelect, queries: GroupQueries) -> _GroupPlan:
+def _store_partials(plan: PlanBuilder, queries: GroupQueries) -> _GroupPlan:
     summaries, result = queries.for_partials(queries.rows)
     summarize = partial(group_steps.summarize, summaries.of_added_rows, summaries.of_retracted_rows)
     flow = plan.step(summarize, queries.rows.flow)
-    flow = plan.repartition(flow, to_one_partition=not grouped.groups)
+    flow = plan.regroup(flow)
     return _GroupPlan(flow, partial(MergedPartials, summaries.merge), result)
 
 
 def _store_extremes(plan: PlanBuilder, grouped: GroupedSelect, queries: GroupQueries) -> _GroupPlan:
     extremes = queries.for_extremes()
-    flow = plan.partition_by(extremes.operands, to_one_partition=not grouped.groups).flow
+    flow = plan.regroup_by(extremes.operands).flow
     plan.has_sorted_state = True
     plan.ledger.record(grouped.construct, "the distinct operands of each min or max, sorted", like=flow)
     open_state = partial(
@@ -88,6 +88,6 @@ def _store_extremes(plan: PlanBuilder, grouped: GroupedSelect, queries: GroupQue
 
 
 def _store_all_rows(plan: PlanBuilder, grouped: GroupedSelect, queries: GroupQueries) -> _GroupPlan:
-    flow = plan.partition_by(queries.rows, to_one_partition=not grouped.groups).flow
+    flow = plan.regroup_by(queries.rows).flow
     plan.ledger.record(grouped.construct, "the distinct rows of each group", like=flow)
     return _GroupPlan(flow, partial(AllRows, 1), queries.for_all_rows())

@@ -8,16 +8,16 @@ here, so `orders` is joined before `products`:
 
     write [copies-7]
       join [join-6]                   ON o.product = p.id
-        repartition [rows-4]
+        regroup [rows-4]
           transform
             join [join-3]             ON o.customer = c.id
-              repartition [rows-1]
+              regroup [rows-1]
                 transform
                   read customers
-              repartition [rows-2]
+              regroup [rows-2]
                 transform
                   read orders
-        repartition [rows-5]
+        regroup [rows-5]
           transform
             read products
 """

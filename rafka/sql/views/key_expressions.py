@@ -1,4 +1,4 @@
-"""Writes the SQL that computes the keys by which rows are partitioned and sorted.
+"""Writes the SQL that computes the keys by which rows are grouped and sorted.
 
 For `GROUP BY customer, city`, a row's partition key is a text such as `[7,"Oslo"]`. Both kinds of keys are stored, so
 their form must not change.

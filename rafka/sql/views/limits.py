@@ -6,7 +6,7 @@ For example:
 
     write [copies-3]
       recompute [groups-2]      SELECT id … QUALIFY row_number() OVER (ORDER BY __order1 DESC) BETWEEN 1 AND 3
-        repartition [rows-1]    to a single partition
+        regroup [rows-1]    into a single group
           transform             SELECT id, total AS __order1
             read orders
 """

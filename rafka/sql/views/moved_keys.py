@@ -72,7 +72,7 @@ class MovedKeysWatch:
         Thread(target=self._run, name="rafka-keys", daemon=True).start()
 
     def add(self, view: ViewDefinition) -> None:
-        self._views[view.application] = _WatchedView(view, dict.fromkeys(view.table_partitions, 1))
+        self._views[view.application] = _WatchedView(view, dict.fromkeys(view.table_topics, 1))
         self._has_news.set()
 
     def remove(self, view: ViewDefinition) -> None:

@@ -1,6 +1,6 @@
 """Plans a SELECT with window functions.
 
-Rows are repartitioned by the PARTITION BY expressions that all windows share, and the SELECT runs again for each
+Rows are regrouped by the PARTITION BY expressions that all windows share, and the SELECT runs again for each
 partition that changes. If QUALIFY limits a rank, the query is a "top N": its rows are stored in the window's order, and
 the SELECT reads only the first ones. For example:
 
@@ -8,7 +8,7 @@ the SELECT reads only the first ones. For example:
 
     write [copies-3]
       recompute [groups-2]      keeps each customer's orders sorted by total, and ranks the first three
-        repartition [rows-1]
+        regroup [rows-1]
           transform             computes the key from `customer`
             read orders
 """
@@ -75,7 +75,7 @@ class WindowedSelect:
     def plan_windows(self) -> ViewRelation:
         plan = self._plan
         rows = plan.keyed_source(self._block, self._partition_by, "PARTITION BY")
-        partitioned = plan.partition_by(rows, to_one_partition=not self._partition_by)
+        partitioned = plan.regroup_by(rows)
         select = with_stars_excluding(self._block.select, rows.hidden)
         query = plan.keyed_select(self._block.with_select(select), KEY, partitioned.columns)
 

@@ -21,7 +21,7 @@ from rafka.sql.views.syntax import with_aliases_expanded
 from rafka.streams.dsl.flow import Flow
 
 KEY = "__key"
-"""The name of the column that holds the key by which rows are partitioned and grouped."""
+"""The name of the column that holds the key by which rows are grouped."""
 ROWS = "__0"
 """The table name by which a relation's query refers to the rows of its flow."""
 FROM = "__from"

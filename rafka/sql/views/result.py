@@ -35,7 +35,6 @@ from rafka.sql.views.encoding import row_encoder
 from rafka.sql.views.moved_keys import keeps_misplaced_rows
 from rafka.sql.views.planner import ViewPlanner
 from rafka.sql.views.recomputation import recomputation
-from rafka.sql.views.switching import input_stages
 
 FLOAT_DIGITS: Final = 9
 """The digits in which floating-point results must agree. The later ones depend on the order of the additions."""
@@ -190,7 +189,7 @@ class ViewResult:
     @cached_property
     def _planner(self) -> ViewPlanner:
         view = self._view
-        return ViewPlanner(view.query, view.sources, view.partitions, None, details=view.details)
+        return ViewPlanner(view.query, view.sources, None, details=view.details)
 
     def compare(self, outcome: ComparisonOutcome, limit: WaitLimit, progress: ProgressFactory) -> None:
         view = self._view
@@ -244,16 +243,14 @@ class ViewResult:
         return not reads_clock and inputs == stored_ranges(session, view.source_topics)
 
     def _catch_up(self, limit: WaitLimit) -> bool:
-        """Wait until the records that the sources have now have passed through all stages of the query."""
+        """Wait until the query has processed the records that its sources have now."""
         application = self._view.application
-        is_running = application in self._catalog.active_groups()
         existing = set(self._catalog.admin.list_topics(internal=True))
-        for topics in input_stages(self._planner.topology(self._view).plan(application)):
-            ranges = stored_ranges(self._session, existing.intersection(topics))
-            is_processed = partial(has_processed, self._catalog.admin, application, ranges)
-            if not (limit.wait_for(is_processed) if is_running else is_processed()):
-                return False
-        return True
+        ranges = stored_ranges(self._session, existing.intersection(self._view.source_topics))
+        is_processed = partial(has_processed, self._catalog.admin, application, ranges)
+        return (
+            limit.wait_for(is_processed) if application in self._catalog.active_groups() else is_processed()
+        )
 
     def _add_expected(
         self,

@@ -7,10 +7,10 @@ list, DISTINCT and LIMIT. For example:
 
     write [copies-4]
       recompute [groups-3]        GROUP BY id
-        repartition [rows-2]
+        regroup [rows-2]
           summarize
-            repartition [rows-1]
-              scatter             UNION ALL
+            regroup [rows-1]
+              concatenate             UNION ALL
                 transform         SELECT id
                   read customers
                 transform         SELECT customer … WHERE total > 10

@@ -7,10 +7,10 @@ INTERSECT count the rows that each side has in a group. For example:
 
     write [copies-4]
       recompute [groups-3]        GROUP BY id HAVING count(*) FILTER (__side = 1) = 0
-        repartition [rows-2]
+        regroup [rows-2]
           summarize
-            repartition [rows-1]
-              scatter             UNION ALL
+            regroup [rows-1]
+              concatenate             UNION ALL
                 transform         SELECT id, 0 AS __side
                   read customers
                 transform         SELECT customer, 1 AS __side
@@ -83,11 +83,9 @@ def _merge(
         cells = [*casts, f"{index} AS {_SIDE}"] if notes_side else casts
         converted = plan.with_query(side, f"SELECT {', '.join(cells)} FROM ({side.query})")
         flows.append(plan.transform(converted, key="NULL").flow)
-    merged = plan.step(partial(steps.scatter, len(flows)), *flows)
+    merged = plan.step(partial(steps.concatenate, len(flows)), *flows)
     stored = {**columns, _SIDE: INTEGER} if notes_side else columns
-    return stored_relation(
-        plan.repartition(merged), stored, can_retract=any(side.can_retract for side in sides)
-    )
+    return stored_relation(plan.regroup(merged), stored, can_retract=any(side.can_retract for side in sides))
 
 
 def _plan_groups(plan: PlanBuilder, rows: ViewRelation, grouping: str, construct: str) -> ViewRelation:

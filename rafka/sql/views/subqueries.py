@@ -3,20 +3,20 @@
 By now each subquery is a placeholder call (`placeholders.py`). It stands for the subquery's planned rows, and for a
 residual query that runs over those for each outer row (`decorrelation.py`).
 
-A subquery is planned like a LEFT JOIN. The outer rows and the subquery's rows are repartitioned by the expressions that
+A subquery is planned like a LEFT JOIN. The outer rows and the subquery's rows are regrouped by the expressions that
 must be equal, and DuckDB runs the residual over the rows that meet, with SQL's rules for NULL. For example:
 
     SELECT name FROM customers c WHERE EXISTS (FROM orders WHERE customer = c.id)
 
     write [copies-6]
       join [subquery-5]             WHERE EXISTS (SELECT 1 FROM __1 WHERE __inner0 = __outer0)
-        repartition [rows-3]
+        regroup [rows-3]
           transform                 adds c.id AS __outer0, and computes the key from it
             read customers
-        repartition [rows-4]
+        regroup [rows-4]
           transform                 computes the key from __inner0
             recompute [groups-2]    SELECT DISTINCT customer AS __inner0
-              repartition [rows-1]
+              regroup [rows-1]
                 summarize
                   read orders
 """
@@ -202,7 +202,7 @@ class SubqueryPlanner:
                 "a subquery that refers to the outer query without an equality",
                 "let its WHERE compare an expression of each query with =, in like types",
             )
-        outer, inner = sides.copartition(plan, equalities)
+        outer, inner = sides.regroup(plan, equalities)
 
         cells = listed(source.columns)
         if new_column:

@@ -11,11 +11,9 @@ replacement, and check the catalog after they have fenced the others. So only on
 import logging
 import random
 import time
-from collections import defaultdict
 from collections.abc import Callable, Iterator
 from contextlib import closing, contextmanager
 from functools import partial
-from graphlib import TopologicalSorter
 from math import inf
 from threading import Event, Thread
 from typing import Final
@@ -29,9 +27,6 @@ from rafka.operations.results.difference import TRANSACTION_MS_MIN, TopicDiffere
 from rafka.operations.results.reading import has_processed, stored_ranges
 from rafka.sql.views.catalog import LOOK_S, CatalogRecord, ViewCatalog
 from rafka.sql.views.history import HistoryEraser
-from rafka.sql.views.planner import ViewPlanner
-from rafka.streams.operators.operation import Operation
-from rafka.streams.plan import TopologyPlan
 
 LOG: Final = logging.getLogger("rafka.streams")
 POLL_S: Final = 0.2
@@ -100,18 +95,13 @@ class ViewSwitch:
     def _catch_up(self) -> None:
         """Wait until the new version is close behind its sources, or no longer gains on them."""
         version = self._version
-        planner = ViewPlanner(
-            version.query, version.sources, version.partitions, None, details=version.details
-        )
-        stages = input_stages(planner.topology(version).plan(version.application))
-        topics = {version.staged_topic}.union(*stages)
+        topics = {version.staged_topic, *version.source_topics}
         self._wait_until(lambda: topics <= set(self._admin.list_topics(internal=True)))
         previous_s = inf
         while True:
             start = time.monotonic()
-            for stage in stages:
-                ranges = stored_ranges(self._catalog.session, stage)
-                self._wait_until(partial(has_processed, self._admin, version.application, ranges))
+            ranges = stored_ranges(self._catalog.session, version.source_topics)
+            self._wait_until(partial(has_processed, self._admin, version.application, ranges))
             taken_s = time.monotonic() - start
             if taken_s <= CAUGHT_UP_S or taken_s >= previous_s:
                 return
@@ -178,25 +168,3 @@ class ViewSwitch:
                 ):
                     record.enqueue(producer, self._catalog.topic)
         LOG.info("%s: switched to the new version", version.name)
-
-
-def input_stages(plan: TopologyPlan) -> list[list[str]]:
-    """Return the source topics and then the repartition topics, in stages whose records come only from earlier ones.
-
-    Subtopologies have no such order: with a UNION, one may read a topic that it also writes.
-    """
-    topics = {operation: topic for part in plan.subtopologies for operation, topic in part.topics.items()}
-    inputs = {
-        operation: [outlet.operation for outlet in operation.inputs]
-        for part in plan.subtopologies
-        for operation in part.operations
-    }
-    depths: dict[Operation, int] = {}
-    stages: dict[int, set[str]] = defaultdict(set)
-    for operation in TopologicalSorter(inputs).static_order():
-        depths[operation] = (
-            max(map(depths.__getitem__, inputs[operation]), default=0) + operation.is_repartition
-        )
-        if operation.intake:
-            stages[depths[operation]].add(topics[operation])
-    return [sorted(stages[depth]) for depth in sorted(stages)]

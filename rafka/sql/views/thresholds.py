@@ -88,8 +88,8 @@ class ThresholdFilter:
         """Return the rows that pass, if the threshold's table has the rows of a subquery."""
         plan = self._plan
         rows = self._rows_by_sort_key()
-        outer_flow = plan.repartition(rows.flow, to_one_partition=True)
-        subquery_flow = plan.partition_by(subquery_rows, literal(WHOLE), to_one_partition=True).flow
+        outer_flow = plan.regroup(rows.flow)
+        subquery_flow = plan.regroup_by(subquery_rows, literal(WHOLE)).flow
         build = partial(threshold_steps.filter_by_subquery, self._test, self._threshold_evaluation())
         flow = plan.step(build, outer_flow, subquery_flow, store="threshold")
         plan.ledger.record("subquery", "the rows of the outer query, sorted", like=rows.flow)

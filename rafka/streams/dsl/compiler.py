@@ -10,6 +10,9 @@ from collections import defaultdict
 from collections.abc import Hashable, Iterable, Sequence
 from typing import TypeVar
 
+import attrs
+
+from rafka.core.record.crc32c import crc32c
 from rafka.streams.dsl.flow import checked_name
 from rafka.streams.errors import TopologyError
 from rafka.streams.operators.operation import BATCH, Intake, Operation
@@ -184,8 +187,26 @@ class _Compiler:
                 )
             if operation.intake:
                 links.append([self._output_vertex(operation)])
+        if any(operation.is_undivided for operation in self._order):
+            whole = self._subtopology("0", {vertex for link in links for vertex in link})
+            return TopologyPlan(self._application, (self._undivided(whole),))
         parts = [self._subtopology(str(index), part) for index, part in enumerate(_components(links))]
         return TopologyPlan(self._application, with_order(parts))
+
+    def _undivided(self, part: SubtopologyPlan) -> SubtopologyPlan:
+        """Return a subtopology as one task, whose stores share a changelog topic in the order of their names."""
+        changelog = checked_name(f"{self._application}-changelog", "The name of an internal topic")
+        stores = tuple(
+            attrs.evolve(
+                store,
+                changelog_topic=changelog,
+                shared_partition=index,
+                meaning=f"{store.meaning}, undivided",
+            )
+            for index, store in enumerate(sorted(part.stores, key=lambda store: store.name))
+        )
+        only_task = crc32c(self._application.encode()) % len(stores)
+        return attrs.evolve(part, stores=stores, copartition_groups=(), only_task=only_task)
 
     def _subtopology(self, name: str, vertices: set[Operation | str]) -> SubtopologyPlan:
         """Return the plan of one connected component, whose vertices are operations and the topics that they read."""

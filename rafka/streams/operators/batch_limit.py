@@ -9,6 +9,8 @@ from typing import Final
 
 BATCH_BYTES: Final = 3 << 20
 """The limit for a batch's records, and for the rows that any one step passes on."""
+PUT_OFF_BYTES: Final = 3 * BATCH_BYTES
+"""The limit for the rows that a step gathers over several batches of a backlog."""
 ROW_BYTES: Final = 100
 """What each record or row counts beyond its length, for the objects that hold it."""
 BATCH_RECORDS: Final = 65_536

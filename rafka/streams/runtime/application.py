@@ -27,6 +27,7 @@ from rafka.streams.query import StateRow
 from rafka.streams.runtime.engine.continuity import TopicRoles
 from rafka.streams.runtime.engine.machine import EngineIdentity, StreamsEngine
 from rafka.streams.runtime.engine.settings import STREAMS_OPTIONS, StreamsSettings
+from rafka.streams.runtime.engine.undivided import CutFinder
 from rafka.streams.runtime.http_queries import QueryServer, listen_address
 from rafka.streams.runtime.lineage import application_record
 from rafka.streams.runtime.queries import QueryRouter
@@ -78,6 +79,8 @@ class Application:
         """Why the runner of views has started the instance again. The lineage shows it until this is emptied."""
         self.shared_threads: SharedThreads | None = None
         """The runner of views sets this before `start`. It must then store the `lineage_records` itself."""
+        self.cut_finder: CutFinder | None = None
+        """The runner of views sets this before `start`."""
         self._state_dir = state_dir
         self._resources_used = topology.resources
         self._settings = settings_from(
@@ -121,7 +124,14 @@ class Application:
             identity = EngineIdentity(instance_id, None if server is None else server.endpoint)
             new_task = partial(StreamTask, wall_ms=lambda: now().wall)
             engine = StreamsEngine(
-                self._plan, identity, *self._settings, storage, ClientEntropy(), Compression(), new_task
+                self._plan,
+                identity,
+                *self._settings,
+                storage,
+                ClientEntropy(),
+                Compression(),
+                new_task,
+                cut_finder=self.cut_finder,
             )
             engine.note = LOG.warning
             engine.check_continuity(self.topic_roles, lambda: now().wall)
@@ -206,6 +216,16 @@ class Application:
         """
         end = END_OF_TIME if until is None else milliseconds(until)
         return self._parts()[2].rows(store, key, milliseconds(since), end, limit, timeout_s)
+
+    def _wake(self) -> None:
+        """Have the engine take a turn, because its `cut_finder` has news."""
+        if self._started is None:
+            return  # the engine has yet to take its first turns
+        engine, driver, _ = self._started
+        with driver.lock:
+            if not engine.is_closed:
+                engine.wake()
+                driver.schedule_turn()
 
     def lineage_records(self) -> dict[str, ProgramRecord]:
         """Return what `rafka lineage` is to show of the instance, by consumer group."""

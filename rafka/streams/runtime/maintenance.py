@@ -126,9 +126,9 @@ def upgrade(
             if report.obstacles:
                 raise RafkaError("\n".join(report.obstacles))
             offsets = _kept_offsets(plan, deployed, report)
-            _commit(admin, _holding_group(name), offsets)
+            commit_offsets(admin, _holding_group(name), offsets)
             _delete(admin, report.deleted_topics, [name])
-            _commit(admin, name, offsets)
+            commit_offsets(admin, name, offsets)
             _delete(admin, [], [_holding_group(name)])
     return report
 
@@ -155,10 +155,11 @@ def _kept_offsets(
     }
 
 
-def _commit(admin: Admin, group_id: str, offsets: dict[TopicPartition, StampedOffset]) -> None:
+def commit_offsets(admin: Admin, group_id: str, offsets: dict[TopicPartition, StampedOffset]) -> None:
     """Commit offsets with their stamps, for a group without members."""
 
     def attempt(cluster: NetworkClient) -> Steps[None]:
+        yield from fetch_metadata(sorted({tp.topic for tp in offsets}), cluster.topology)  # for their ids
         positions = {tp: Position(committed.offset) for tp, committed in offsets.items()}
         request = commit_request(cluster.topology, group_id, positions, "", -1)
         for topic in request.topics:

@@ -69,8 +69,8 @@ class JournalingTask(StreamTask):
         self._entry = JournalEntry((plan.id, partition), [])
         self._entry.steps.append(OPENED)
 
-    def process(self, topic: str, rows: Sequence[RecordRow]) -> int:
-        count = super().process(topic, rows)
+    def process(self, topic: str, rows: Sequence[RecordRow], partition: int | None = None) -> int:
+        count = super().process(topic, rows, partition)
         self._entry.steps.extend((topic, row) for row in rows[:count])
         return count
 

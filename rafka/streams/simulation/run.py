@@ -29,6 +29,7 @@ from rafka.streams.calls.host import FunctionHost
 from rafka.streams.calls.resources import StreamResource
 from rafka.streams.plan import TopologyPlan
 from rafka.streams.runtime.engine.machine import EngineIdentity
+from rafka.streams.runtime.engine.merging import InputMerger
 from rafka.streams.runtime.engine.replica import TaskReplica
 from rafka.streams.runtime.engine.settings import StreamsSettings
 from rafka.streams.simulation.brokers import TRANSACTION_MS, boots_of, bootstrap_of
@@ -241,7 +242,7 @@ class StreamsRun:
         """Return whether an active task runs and has nothing left to do."""
         task = replica.task
         merger = replica.merger  # merges the task's inputs in event-time order
-        if task is None or merger is None:
+        if task is None or not isinstance(merger, InputMerger):
             return False
         has_waiting_records = bool(merger.awaited)
         is_event_time_held_back = not merger.is_level

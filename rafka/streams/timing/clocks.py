@@ -5,15 +5,16 @@ it may still emit. The clocks downstream do not advance beyond that. `clock.py` 
 """
 
 from collections import defaultdict
-from collections.abc import Callable, Mapping, Sequence
+from collections.abc import Callable, Collection, Mapping, Sequence
 from typing import NamedTuple
 
 from rafka.serdes.errors import RegistryUnavailable
 from rafka.streams.errors import ProcessingFailed, StoreFailed, TimeFailed
-from rafka.streams.operators.operation import Operation, TaskContext
+from rafka.streams.operators.operation import Operation, Push, TaskContext
 from rafka.streams.plan import SubtopologyPlan
 from rafka.streams.timing.clock import FOR_EVER, NO_TIME, InputHold, StepClock, Watermark
 from rafka.streams.timing.order import time_sources, topics_above
+from rafka.streams.timing.partition_hold import PartitionHold
 
 StepTimes = Mapping[str, Sequence[int]]
 """The result of `StepClock.saved` for each step, by the step's name."""
@@ -51,7 +52,13 @@ class TimeResumed(NamedTuple):
     times: StepTimes
 
 
-TimeEvent = TimeReached | TimeHeld | TimePassed | TimeResumed
+class TimeIdle(NamedTuple):
+    """These input partitions of an undivided task have had no records for a while, since the last such event."""
+
+    partitions: Collection[tuple[str, int]]
+
+
+TimeEvent = TimeReached | TimeHeld | TimePassed | TimeResumed | TimeIdle
 
 
 class TaskClocks:
@@ -67,6 +74,7 @@ class TaskClocks:
         """For each input topic, the clocks that its watermarks advance."""
         self._writers: dict[str, StepClock] = {}
         """For each output topic with watermarks, the clock that gives the watermark."""
+        self._partition_holds: dict[Operation, PartitionHold] = {}
 
     def rebuild(self) -> None:
         """Replace all clocks with new ones that have no time yet, for operators that are about to be built."""
@@ -82,7 +90,16 @@ class TaskClocks:
                 self._writers[plan.topics[operation]] = clock
                 clock.reach = 0  # silence does not advance a watermark
                 clock.due = FOR_EVER  # the step needs no call when its time advances
-            self._connect(operation, clock)
+            if plan.is_undivided:
+                counts = {topic: self._context.partitions[topic] for topic in topics_above(operation, plan)}
+                self._partition_holds[operation] = PartitionHold(clock, counts, self._context)
+            else:
+                self._connect(operation, clock)
+
+    def watching(self, operation: Operation, push: Push) -> Push:
+        """Wrap an input of a step so that its records advance the step's clock, if it has one."""
+        watcher = self._partition_holds.get(operation) or self.steps.get(operation)
+        return watcher.watching(push) if watcher else push
 
     def _connect(self, operation: Operation, clock: StepClock) -> None:
         """Connect a step's clock to the nearest upstream steps that hold results back or read a topic."""
@@ -136,6 +153,9 @@ class TaskClocks:
             case TimePassed(span, quiet_ms, early_ms):
                 for clock in self.steps.values():
                     clock.wait(span, quiet_ms, early_ms)
+            case TimeIdle(partitions):
+                for hold in self._partition_holds.values():
+                    hold.pass_over(partitions)
             case TimeResumed(times):
                 steps = self.steps.items()
                 resumed = [
@@ -148,6 +168,8 @@ class TaskClocks:
                 for clock, saved in resumed:
                     saved_watermark = saved[1]
                     clock.move_to(saved_watermark)
+        for hold in self._partition_holds.values():
+            hold.update()
         for clock in self.steps.values():
             clock.refresh()
 

@@ -220,8 +220,10 @@ def test_an_upgrade_keeps_offsets_and_the_stores_that_mean_the_same(site, monkey
     assert {one.store: one.fate for one in report.stores} == {"counts": "kept", "new": "new", "old": "unused"}
     if is_interrupted:
         with monkeypatch.context() as patch, pytest.raises(ZeroDivisionError):
-            real = maintenance._commit
-            patch.setattr(maintenance, "_commit", lambda *words: 1 / (words[1] != site.name) and real(*words))
+            real = maintenance.commit_offsets
+            patch.setattr(
+                maintenance, "commit_offsets", lambda *words: 1 / (words[1] != site.name) and real(*words)
+            )
             upgrade(changed, site.broker.bootstrap, name=site.name)
     upgrade(changed, site.broker.bootstrap, name=site.name)
     site.count("a", what=changed)

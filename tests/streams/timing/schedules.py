@@ -14,7 +14,7 @@ from rafka.core.record.builder import Record, build_batch
 from rafka.core.types import Now
 from rafka.streams.runtime.engine.feeds import PartitionFeed
 from rafka.streams.runtime.engine.merging import InputMerger
-from rafka.streams.runtime.engine.offsets import _stamped, metadata_of
+from rafka.streams.runtime.engine.offsets import metadata_of, stamped_offset
 from rafka.streams.runtime.engine.settings import StreamsSettings
 from rafka.streams.simulation.generated import GeneratedCase
 from rafka.streams.simulation.promise import check_promise
@@ -78,7 +78,7 @@ class Worker:
         self.task.flush()
         progress = self.merger.progress()
         offsets = {
-            at: _stamped(offset, metadata_of({}, {}, progress[at]))
+            at: stamped_offset(offset, metadata_of({}, {}, progress[at]))
             for at, offset in self.merger.offsets().items()
         }
         stores = {name: MemoryStore() for name in self.stores}

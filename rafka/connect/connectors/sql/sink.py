@@ -38,6 +38,8 @@ class UpsertSink(SinkConnector, ABC):
     errors: type[Exception]
     """The base class of the database library's errors."""
     takes_types = takes_table_headers = True
+    keeps_transactions = True
+    """A batch ends only between two transactions of a view, even if it then exceeds its limits."""
     batch_records = 5000
     batch_bytes = 4 << 20
     _database: SqlDatabase | None = None

@@ -6,6 +6,7 @@ is fenced. `SinkInput` (`../ports.py`) describes `poll`, `commit`, `commit_skipp
 
 from collections.abc import Mapping
 from contextlib import suppress
+from functools import partial
 
 from rafka.client.batches.reader import ConsumerBatch
 from rafka.client.blocking import Consumer
@@ -18,6 +19,7 @@ from rafka.connect.records import RecordOrigin
 from rafka.connect.worker.continuity import InputContinuity, TaskContinuity
 from rafka.connect.worker.kafka.input_topics import InputTopics
 from rafka.connect.worker.kafka.seeking import AssignmentSeeker
+from rafka.connect.worker.kafka.whole_transactions import UnfinishedTransactions
 from rafka.connect.worker.ports import OffsetLookup, size_of
 from rafka.connect.worker.retention import with_own_time
 from rafka.connect.worker.task import ConnectTask
@@ -66,6 +68,8 @@ class GroupMember:
         """Where the partitions of other instances ended when this one had first read all of its own."""
         self._mean_record_bytes = ASSUMED_RECORD_BYTES
         """The mean size of the last records, by which `poll` estimates how many more fit into its limit."""
+        self._keeps_transactions = getattr(task.connector, "keeps_transactions", False)
+        self._unfinished = UnfinishedTransactions()
         self.consumer = cluster.consumer(
             *task.reads.topic,
             group_id=f"connect-{task.pipeline}",
@@ -89,6 +93,7 @@ class GroupMember:
 
     def _on_assign(self, consumer: Consumer, partitions: list[TopicPartition]) -> None:
         self._rebalance_count += 1
+        self._unfinished.clear()
         # A static member first gets its old assignment. If the topic has since been recreated with fewer
         # partitions, some of them no longer exist.
         existing = self._existing_partitions(consumer)
@@ -102,6 +107,7 @@ class GroupMember:
     def _on_revoke(self, _consumer: Consumer, _partitions: list[TopicPartition]) -> None:
         self._rebalance_count += 1
         self._is_assigned = False
+        self._unfinished.clear()
         self._look_up_sink_offsets([])  # makes the sink drop the records that it has not written yet
 
     def poll(self, timeout_s: float, records_max: int, bytes_max: int) -> list[RecordOrigin]:
@@ -125,8 +131,23 @@ class GroupMember:
                 self._mean_record_bytes = step_bytes // len(records) + 1
             if not records or len(polled) >= records_max or polled_bytes >= bytes_max:
                 self._topics.check_cached_ids(self.consumer.machine.cluster.topology)
+                if self._keeps_transactions and records_max:
+                    polled = self._unfinished.whole(
+                        polled, partial(self._is_followed, has_more=bool(records))
+                    )
                 # The pipeline's own source may have replaced timestamps, to protect the records from retention.
                 return list(map(with_own_time, polled)) if self._task.is_linked else polled
+
+    def _is_followed(self, partition: TopicPartition, offset: int, *, has_more: bool) -> bool:
+        """Whether a record may come at an offset. Only a copy of a view that has no markers can end without a gap."""
+        if self.consumer.position(partition) > offset:
+            return False
+        return has_more or self._topics.high_watermarks([partition])[partition] > offset
+
+    def _written_position(self, partition: TopicPartition) -> int:
+        """Return the offset up to which `poll` has returned a partition's records."""
+        held = self._unfinished.held.get(partition)
+        return held[0].offset if held else self.consumer.position(partition)
 
     def poll_batches(self, timeout_s: float) -> list[ConsumerBatch]:
         batches = self.consumer.poll_batches(timeout_s)
@@ -139,7 +160,7 @@ class GroupMember:
 
     def commit_skipped(self) -> None:
         partitions = self.consumer.assignment() if self._is_assigned else []
-        positions = {partition: self.consumer.position(partition) for partition in partitions}
+        positions = {partition: self._written_position(partition) for partition in partitions}
         advanced = {
             partition: offset
             for partition, offset in positions.items()
@@ -159,7 +180,7 @@ class GroupMember:
         if not self._is_assigned:
             return None
         ends = self._topics.high_watermarks(self.consumer.assignment())
-        positions = {partition: self.consumer.position(partition) for partition in ends}
+        positions = {partition: self._written_position(partition) for partition in ends}
         if self._checks.check_if_due():
             self._input_checks.check_tombstones(positions)
         return sum(max(0, end - positions[partition]) for partition, end in ends.items())

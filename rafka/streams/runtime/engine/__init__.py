@@ -26,6 +26,9 @@ with marks: control records that carry their watermark to every partition of a r
     channel 0:  t=5  t=9            t=5 is processed, because channel 1 has reached t=7.
     channel 1:  mark(t=7)           t=9 waits for channel 1's next record or mark, or for it to become idle.
 
+The task of a view with state is *undivided*: it reads all partitions of its inputs, and has neither repartition topics
+nor lanes. `undivided.py` feeds it.
+
 Three kinds of time occur, all in milliseconds unless a name or type says otherwise:
 
 - Event time is the time of a record. Positions, watermarks and holds are event times.

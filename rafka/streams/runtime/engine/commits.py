@@ -28,6 +28,7 @@ from rafka.streams.runtime.engine.transactions import (
     LogEnds,
     TransactionWriter,
 )
+from rafka.streams.runtime.engine.undivided import UndividedInput
 
 
 class CommitPhase(Enum):
@@ -94,12 +95,15 @@ class TaskCommitter:
     def committing_tasks(self) -> list[TaskReplica]:
         return [share.replica for share in self._sealed]
 
-    def is_full(self) -> bool:
-        """Return whether the open transaction has reached its size limit."""
+    def _open_bytes(self) -> int:
         size_bytes = self._writer.size_bytes
         for replica in self._tasks.replicas.values():
             size_bytes += sum(store.size_bytes for store in replica.stores.values())
-        return size_bytes >= self._settings.transaction_bytes
+        return size_bytes
+
+    def is_full(self) -> bool:
+        """Return whether the open transaction has reached its size limit."""
+        return self._open_bytes() >= self._settings.transaction_bytes
 
     def should_commit(self, now: Now, *, is_stopping: bool) -> bool:
         due = self.due
@@ -112,6 +116,9 @@ class TaskCommitter:
         """Move a task's output records into the open transaction."""
         for (topic, partition), rows in replica.take_output().items():
             self._writer.add(topic, partition, rows)
+        if isinstance(replica.merger, UndividedInput):
+            has_failed = self._recovery.failures_since_commit > 1
+            replica.merger.limit_transaction(self._open_bytes(), has_failed=has_failed)
 
     def commit(self, now: Now) -> None:
         """Seal the open transaction, and start the script that commits it."""

@@ -13,6 +13,7 @@ from rafka.streams.runtime.engine.settings import StreamsSettings
 from rafka.streams.runtime.engine.storage import (
     StateStorage,
 )
+from rafka.streams.runtime.engine.undivided import CutFinder
 from rafka.streams.stores import ByteStore
 from rafka.streams.task import StreamTask
 
@@ -44,3 +45,4 @@ class TaskEnvironment:
     global_copies: GlobalCopies
     report_gap: GapReporter
     """Called with a message if records were lost or are processed again, as after a restore or a failover."""
+    cut_finder: CutFinder

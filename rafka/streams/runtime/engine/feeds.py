@@ -27,6 +27,8 @@ from rafka.core.types import MonoNs, Now, Uuid
 PARTITION_BYTES_MAX: Final = 2 << 20
 BRIEF_WAIT_MS: Final = 10
 """The maximum wait of a fetch that leaves out a full feed. It is short, since that feed will soon need a fetch."""
+RESTING_WAIT_MS: Final = 3_000
+"""The wait of a fetch whose empty response would tell the engine nothing. A new task may have to wait for it."""
 TOMBSTONE_MS: Final = 86_400_000
 """The default of delete.retention.ms. An older copy of a changelog may have missed a tombstone for good."""
 TIME: Final = 3
@@ -186,12 +188,15 @@ class PartitionFeed(BatchReader):
 class FeedFetcher(BatchFetcher[PartitionFeed]):
     """Sends the fetch requests that fill the feeds. Its `error` is a refusal that no retry would change."""
 
-    def __init__(self, cluster: NetworkClient, buffer_bytes: int, wait_ms: int) -> None:
-        super().__init__(cluster, wait_ms + min(cluster.settings.request_timeout_ms, FETCH_GRACE_MS))
+    def __init__(self, cluster: NetworkClient, buffer_bytes: int, wait_ms: int, rest_ms: int = 0) -> None:
+        grace_ms = min(cluster.settings.request_timeout_ms, FETCH_GRACE_MS)
+        super().__init__(cluster, max(wait_ms, rest_ms) + grace_ms)
         self.due: MonoNs | None = None
         """When the next feed that is backing off may be fetched again."""
         self._buffer_bytes = self._share = buffer_bytes
         self._wait_ms = wait_ms
+        self._rest_ms = rest_ms
+        """The wait of a fetch while the engine rests."""
         self._held: list[InFlightRequest] | None = None
         """The responses that were set aside since `hold`, or None if responses are handled at once."""
 
@@ -212,8 +217,8 @@ class FeedFetcher(BatchFetcher[PartitionFeed]):
         else:
             self._held.append(call)
 
-    def tick(self, feeds: Sequence[PartitionFeed], now: Now) -> None:
-        """Fetch the feeds that have room."""
+    def tick(self, feeds: Sequence[PartitionFeed], now: Now, *, is_resting: bool = False) -> None:
+        """Fetch the feeds that have room. `is_resting` says that only a new record would give the engine work."""
         self._share = share = min(max(self._buffer_bytes // (2 * len(feeds) or 1), 1), PARTITION_BYTES_MAX)
         for feed in feeds:
             if self._cluster.topology.topic_id(feed.place.topic) != feed.topic_id:
@@ -221,7 +226,9 @@ class FeedFetcher(BatchFetcher[PartitionFeed]):
         # A broker sends a batch above the limit only for the first partition with records, so they take turns.
         intact = sorted((feed for feed in feeds if not feed.break_reason), key=lambda feed: feed.served)
         brief_ms = min(BRIEF_WAIT_MS, self._wait_ms)
-        wait_ms = brief_ms if any(feed.retry_at > now.mono for feed in feeds) else self._wait_ms
+        wait_ms = max(self._rest_ms, self._wait_ms) if is_resting else self._wait_ms
+        if any(feed.retry_at > now.mono for feed in feeds):
+            wait_ms = brief_ms
         self.fetch(
             intact,
             FetchLimits(share, min(share * len(feeds), 1 << 30), READ_COMMITTED, wait_ms),

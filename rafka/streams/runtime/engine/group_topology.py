@@ -29,6 +29,10 @@ def _subtopology(subtopology: SubtopologyPlan, replication_factor: int) -> Subto
     sources = sorted(subtopology.source_topics)
     repartitioned = sorted(subtopology.repartition_sources, key=lambda source: source.topic)
     changelogs = sorted(store.changelog_topic for store in subtopology.stores)
+    if subtopology.is_undivided:
+        # The coordinator would give a changelog one partition for each task. As a source, it ensures that `only_task`
+        # exists, and that the group waits for the topic.
+        sources, changelogs = sorted([*sources, changelogs[0]]), []
     return Subtopology(
         subtopology_id=subtopology.id,
         source_topics=sources,

@@ -27,6 +27,18 @@ def lanes_complete_at(lanes: Sequence[InputLane]) -> int:
     return min((channel.complete_at for lane in lanes for channel in lane.channels), default=NEVER)
 
 
+def punctuation_time(complete_at: int, now_at: int, wall_ms: int, settings: StreamsSettings) -> int | None:
+    """Return the time for wall-clock punctuations, or None while it is unknown how far a task has caught up.
+
+    For a task that lags, this is not the current time, but the time up to which it has read its input.
+    """
+    if complete_at == NEVER:
+        return None
+    lag_ms = now_at - complete_at
+    usual_lag_ms = 3 * settings.fetch_wait_ms + settings.commit_interval_ms
+    return wall_ms if lag_ms <= usual_lag_ms else wall_ms - lag_ms
+
+
 class IdlenessTracker:
     """The idleness of one task's inputs. `lanes` begins with the main lane, and `now_at` is the local time."""
 

@@ -52,7 +52,7 @@ from rafka.streams.runtime.engine.drops import DropLog
 from rafka.streams.runtime.engine.environment import TaskEnvironment, TaskFactory
 from rafka.streams.runtime.engine.errors import TopologyChanged
 from rafka.streams.runtime.engine.expiry import OutputExpiry
-from rafka.streams.runtime.engine.feeds import FeedFetcher
+from rafka.streams.runtime.engine.feeds import RESTING_WAIT_MS, FeedFetcher
 from rafka.streams.runtime.engine.global_copies import GlobalCopies
 from rafka.streams.runtime.engine.housekeeping import StreamsHousekeeping
 from rafka.streams.runtime.engine.membership import REBALANCE_TIMEOUT_MS, StreamsMembership, join_request
@@ -65,6 +65,7 @@ from rafka.streams.runtime.engine.tasks import AssignedTasks
 from rafka.streams.runtime.engine.transactions import (
     TransactionWriter,
 )
+from rafka.streams.runtime.engine.undivided import AnyOffsets, CutFinder
 from rafka.streams.runtime.engine.work import WorkScheduler
 from rafka.streams.task import StreamTask
 
@@ -89,7 +90,7 @@ class EngineIdentity(NamedTuple):
 class StreamsEngine(ClientMachine):
     """One instance of an application: its group membership, its tasks and its transactions."""
 
-    def __init__(
+    def __init__(  # noqa: PLR0913 – the last two are options
         self,
         plan: TopologyPlan,
         identity: EngineIdentity,
@@ -99,6 +100,8 @@ class StreamsEngine(ClientMachine):
         entropy: Entropy,
         codecs: Codecs,
         new_task: TaskFactory = StreamTask,
+        *,
+        cut_finder: CutFinder | None = None,
     ) -> None:
         super().__init__(settings, entropy)
         self.plan = plan
@@ -114,11 +117,12 @@ class StreamsEngine(ClientMachine):
         """How often records were found to be lost or to be processed again, as after a restore or a failover."""
         self.last_gaps: deque[str] = deque(maxlen=GAPS_KEPT)
         """The messages about the most recent gaps."""
-        self._recovery = RecoveryState(self._note, self._wake)
+        self._recovery = RecoveryState(self._note, self.wake)
         self.member = StreamsMembership(
             self.cluster,
             self.scripts,
             join_request(plan, identity.id, identity.endpoint, streaming.replication_factor),
+            is_empty=self._is_empty,
             running=self._held_tasks,
             stored=self._stored_offsets,
             on_removal=self._recovery.request,
@@ -128,7 +132,15 @@ class StreamsEngine(ClientMachine):
         self._drops = DropLog(self._note)
         self.global_copies = GlobalCopies(plan, group, self.scripts, storage, codecs, self._drops)
         environment = TaskEnvironment(
-            group, storage, codecs, new_task, self._note, streaming, self.global_copies, self._report_gap
+            group,
+            storage,
+            codecs,
+            new_task,
+            self._note,
+            streaming,
+            self.global_copies,
+            self._report_gap,
+            cut_finder or AnyOffsets(),
         )
         self._tasks = AssignedTasks(plan, self.member, self.scripts, environment)
         self.calls = self._tasks.calls
@@ -147,9 +159,13 @@ class StreamsEngine(ClientMachine):
         self._scheduler = WorkScheduler(
             self._tasks, self._committer, self._recovery, alignment, pacing, streaming.commit_interval_ms
         )
-        self._fetcher = FeedFetcher(self.cluster, streaming.buffer_bytes, streaming.fetch_wait_ms)
+        # Only the steps of views are known not to need the times at which their inputs were complete.
+        rest_ms = RESTING_WAIT_MS if plan.has_batches else 0
+        self._fetcher = FeedFetcher(self.cluster, streaming.buffer_bytes, streaming.fetch_wait_ms, rest_ms)
+        self._rests_from = MonoNs(0)
         self._housekeeping = StreamsHousekeeping(group, self.scripts, storage, streaming)
         self._checks: TaskChecks | None = None
+        self._epoch_at_refresh = self.member.epoch
         self._has_missed_turn = False
         """Whether a turn was due while the work ran."""
         self._stop_due: MonoNs | None = None
@@ -210,8 +226,12 @@ class StreamsEngine(ClientMachine):
         self._checks = TaskChecks(guard, self.member.group, self.scripts, sources, roles)
         self._writer.expiry = OutputExpiry(self.plan, self.cluster.topology, wall_ms)
 
-    def _wake(self) -> None:
+    def wake(self) -> None:
+        """Ask for a turn."""
         self._needs_tick = True
+
+    def _is_empty(self, task_id: TaskId) -> bool:
+        return self.plan.is_undivided and task_id[1] != self.plan.subtopologies[0].only_task
 
     def _held_tasks(self) -> list[TaskId]:
         return self._tasks.held()
@@ -366,10 +386,28 @@ class StreamsEngine(ClientMachine):
     def _follow_assignment(self, now: Now) -> None:
         """Close the tasks that are no longer assigned, once their work is committed, and open the new ones."""
         self._tasks.close_unassigned(self._committer.committing_tasks())
+        if self.plan.is_undivided:
+            self._follow_undivided_task()
         if self._stop_due is None:
             has_producer_epoch = self._committer.phase is not CommitPhase.RENEWING_EPOCH
             self._tasks.open_assigned(now, has_producer_epoch=has_producer_epoch)
         self._tasks.finish_opening(now)
+
+    def _follow_undivided_task(self) -> None:
+        if not self.replicas:
+            self._writer.discard()  # the task may have been closed between two cuts
+        # New partitions mean no new task here, but they do give the group a new epoch.
+        if self._epoch_at_refresh != self.member.epoch:
+            self._epoch_at_refresh = self.member.epoch
+            self.cluster.refresh()
+        self._check_partitions()
+
+    def _check_partitions(self) -> None:
+        counts = self.cluster.topology.counts
+        if any(
+            replica.lacks_an_input(counts(replica.plan.source_topics)) for replica in self.replicas.values()
+        ):
+            self._recovery.request("a source topic has more partitions")
 
     def _fetch(self, now: Now) -> None:
         """Fetch for all feeds, and reopen the tasks that have a broken feed."""
@@ -378,7 +416,7 @@ class StreamsEngine(ClientMachine):
             if feed.lost:
                 self._report_gap(loss_message(feed.place, feed.lost), feed.topic_id)
                 feed.lost = range(0)
-        self._fetcher.tick(feeds + self.global_copies.feeds, now)
+        self._fetcher.tick(feeds + self.global_copies.feeds, now, is_resting=self._is_resting(now))
         if self.global_copies.is_outdated():
             self.global_copies.close()
             self._recovery.request("the topic of a global table has changed")
@@ -390,19 +428,26 @@ class StreamsEngine(ClientMachine):
                 else:
                     self._recovery.request(reason)
 
+    def _is_resting(self, now: Now) -> bool:
+        """Return whether the tasks have long had nothing to do, and time alone will give them nothing."""
+        is_idle = all(
+            replica.task
+            and not replica.task.wants_ticks
+            and not any(feed.has_records for feed in replica.inputs)
+            for replica in self.replicas.values()
+        )
+        if not is_idle:
+            self._rests_from = MonoNs(now.mono + RESTING_WAIT_MS * MS)
+        return now.mono >= self._rests_from
+
     def _sweep(self, now: Now) -> None:
         """Check for new input partitions, and delete the repartition records and local state that are no longer
         needed.
         """
-        replicas = self.replicas.values()
-        if any(
-            replica.lacks_an_input(self.cluster.topology.counts(replica.plan.source_topics))
-            for replica in replicas
-        ):
-            self._recovery.request("a source topic has more partitions")
+        self._check_partitions()
         processed = {
             partition: offset
-            for replica in replicas
+            for replica in self.replicas.values()
             for partition, offset in replica.committed.items()
             if partition.topic in self._repartition_topics
         }

@@ -50,6 +50,7 @@ class StreamsMembership:
 
     It takes these callbacks from the engine:
 
+    - `is_empty` says whether a task has nothing to do, which holds for all but one of an undivided subtopology.
     - `running` returns the active tasks that are still open.
     - `stored` returns how much of each task's changelogs is on this disk. The assignor prefers a member that has
       the state.
@@ -63,6 +64,7 @@ class StreamsMembership:
         scripts: ScriptRunner,
         template: StreamsGroupHeartbeatRequest,
         *,
+        is_empty: Callable[[TaskId], bool],
         running: Callable[[], list[TaskId]],
         stored: Callable[[], Mapping[TaskId, int]],
         on_removal: Callable[[str], None],
@@ -73,6 +75,9 @@ class StreamsMembership:
         self.epoch = JOIN
         self.target: dict[TaskId, int] = {}
         """The assigned tasks, each with its role: active, standby or warm-up."""
+        self._empty_tasks: dict[TaskId, int] = {}
+        """The assigned tasks that `target` leaves out."""
+        self._is_empty = is_empty
         self.epochs: dict[TaskId, int] = {}
         """For each active task, the last member epoch in which it was assigned. A commit names no later one."""
         self.statuses: dict[int, str] = {}
@@ -141,6 +146,7 @@ class StreamsMembership:
                 if isinstance(error, BrokerError) and error.code in REMOVED and self.epoch != JOIN:
                     self.epoch = JOIN
                     self.target = {}
+                    self._empty_tasks = {}
                     self.epochs = {}
                     self.endpoints = {}
                     self._endpoints_epoch = -1
@@ -207,7 +213,11 @@ class StreamsMembership:
                 for (name, index), offset in self._stored().items()
             ],
         )
-        held = {} if self.epoch == JOIN else self.target | dict.fromkeys(self._running(), ACTIVE)
+        held = (
+            {}
+            if self.epoch == JOIN
+            else self._empty_tasks | self.target | dict.fromkeys(self._running(), ACTIVE)
+        )
         request.active_tasks, request.standby_tasks, request.warmup_tasks = task_lists(held, TaskIds)
         if self.epoch == JOIN:
             request.topology, request.user_endpoint = template.topology, template.user_endpoint
@@ -222,7 +232,9 @@ class StreamsMembership:
             self._interval_ms = FIRST_INTERVAL_MS
             self.group.member_id, self.group.generation = self.member_id, self.epoch
         if answer.active_tasks is not None:
-            self.target = roles_of(answer.active_tasks, answer.standby_tasks or (), answer.warmup_tasks or ())
+            roles = roles_of(answer.active_tasks, answer.standby_tasks or (), answer.warmup_tasks or ())
+            self._empty_tasks = {task: role for task, role in roles.items() if self._is_empty(task)}
+            self.target = {task: role for task, role in roles.items() if task not in self._empty_tasks}
         self.epochs |= {task: self.epoch for task, role in self.target.items() if role == ACTIVE}
         if answer.status is not None:
             self.statuses = {status.status_code: status.status_detail for status in answer.status}

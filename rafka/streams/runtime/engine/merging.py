@@ -22,8 +22,8 @@ from rafka.core.time_units import MS
 from rafka.core.types import Now
 from rafka.streams.plan import SubtopologyPlan
 from rafka.streams.runtime.engine.channels import FeedChannels
-from rafka.streams.runtime.engine.feeds import NEVER, PartitionFeed
-from rafka.streams.runtime.engine.idleness import IdlenessTracker
+from rafka.streams.runtime.engine.feeds import PartitionFeed
+from rafka.streams.runtime.engine.idleness import IdlenessTracker, punctuation_time
 from rafka.streams.runtime.engine.lanes import InputLane, RecordProcessor
 from rafka.streams.runtime.engine.offsets import InputProgress, TaskPace
 from rafka.streams.runtime.engine.run_ahead import RunAheadLimit
@@ -130,15 +130,8 @@ class InputMerger:
         return f"{partition}, from task {upstream_task}" if upstream_task >= 0 else partition
 
     def wall_ms(self) -> int | None:
-        """Return the time for wall-clock punctuations, or None while it is unknown how far the task has caught up.
-
-        For a task that lags, this is not the current time, but the time up to which it has read its input.
-        """
-        if self._idleness.complete_at == NEVER:
-            return None
-        lag_ms = self._now_at - self._idleness.complete_at
-        usual_lag_ms = 3 * self._settings.fetch_wait_ms + self._settings.commit_interval_ms
-        return self._wall_ms if lag_ms <= usual_lag_ms else self._wall_ms - lag_ms
+        """Return the time for wall-clock punctuations. See `punctuation_time`."""
+        return punctuation_time(self._idleness.complete_at, self._now_at, self._wall_ms, self._settings)
 
     # ---- what a commit writes --------------------------------------------------------------------------
 

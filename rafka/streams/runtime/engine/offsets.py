@@ -14,6 +14,7 @@ from functools import partial
 from typing import Any, Final, NamedTuple
 
 from rafka.client.continuity.notes import OffsetNotes
+from rafka.client.cuts import CutLabel
 from rafka.client.errors import Unanswered
 from rafka.client.group.coordinator import CoordinatorClient
 from rafka.client.group.requests import offset_fetch_request, read_offsets
@@ -79,6 +80,8 @@ class InputProgress(NamedTuple):
     """
     histories: Mapping[str, str] | None = None
     """The `brief_id` of the history id of each input and changelog topic whose own id is another."""
+    cut: CutLabel | None = None
+    """The cut that an undivided task has reached. Other tasks have none."""
 
 
 class StampedOffset(NamedTuple):
@@ -185,18 +188,24 @@ def committed_offsets(
     }
     offsets = read_offsets(topology, response, group.group_id)
     return {
-        partition: _stamped(position.offset, texts[partition] or "")
+        partition: stamped_offset(position.offset, texts[partition] or "")
         for partition, position in offsets.items()
     }
 
 
-def _stamped(offset: int, metadata: str) -> StampedOffset:
+def stamped_offset(offset: int, metadata: str) -> StampedOffset:
+    """Parse the metadata of a committed offset."""
     try:
         parts = json.loads(metadata)
         stamps = {name: StoreStamp(*fields) for name, fields in parts.get("stores", {}).items()}
         pace = TaskPace(*parts["pace"]) if "pace" in parts else None
         progress = InputProgress(
-            parts.get("ahead", ()), parts.get("times"), pace, parts.get("at", ()), parts.get("histories")
+            parts.get("ahead", ()),
+            parts.get("times"),
+            pace,
+            parts.get("at", ()),
+            parts.get("histories"),
+            CutLabel.of(metadata),
         )
         return StampedOffset(
             offset, stamps, dict(parts.get("inputs", {})), progress, OffsetNotes.decode(metadata)

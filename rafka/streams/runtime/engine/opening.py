@@ -91,7 +91,7 @@ def look_up_task(
     create topics on demand, unless they need an input's encryption key.
     """
     cluster = group.cluster
-    changelogs = [TopicPartition(store.changelog_topic, partition) for store in plan.stores]
+    changelogs = [store.changelog(partition) for store in plan.stores]
     names = [tp.topic for tp in changelogs]
     if is_active:
         names += [*plan.input_topics, *plan.repartition_sinks]
@@ -109,9 +109,10 @@ def look_up_task(
         raise BrokerError(ErrorCode.UNKNOWN_TOPIC_OR_PARTITION, f"topic {forgotten[0]}")
     # Inputs that are not joined may differ in their numbers of partitions.
     inputs = [
-        TopicPartition(name, partition)
-        for name in plan.input_topics
-        if is_active and partition < counts[name]
+        TopicPartition(name, index)
+        for name in (plan.input_topics if is_active else ())
+        for index in (range(counts[name]) if plan.is_undivided else [partition])
+        if index < counts[name]
     ]
     if is_active and not inputs:
         raise BrokerError(

@@ -38,6 +38,7 @@ from rafka.streams.runtime.engine.storage import (
     Changes,
     TransactionalStore,
 )
+from rafka.streams.runtime.engine.undivided import UndividedInput
 from rafka.streams.task import StreamTask
 
 TaskState = Literal["opening", "restoring", "running", "standby"]
@@ -95,7 +96,7 @@ class TaskReplica:
         self._sealed: dict[TopicPartition, int] = {}
         """The input offsets at the last `seal`."""
         self._partitions: Mapping[str, int] = {}
-        self.merger: InputMerger | None = None
+        self.merger: InputMerger | UndividedInput | None = None
         self._progress: dict[TopicPartition, InputProgress] = {}
         """The progress that goes with each input offset: at first the previous owner's, then that of the last
         `seal`.
@@ -135,15 +136,17 @@ class TaskReplica:
     @property
     def is_dirty(self) -> bool:
         """Whether the task may have something to commit."""
-        return self.merger is not None and (
-            self.is_touched or self.has_new_notes or self.merger.offsets() != self._sealed
-        )
+        merger = self.merger
+        if merger is None or (isinstance(merger, UndividedInput) and not merger.may_commit):
+            return False
+        return self.is_touched or self.has_new_notes or merger.offsets() != self._sealed
 
     def lacks_an_input(self, counts: Mapping[str, int]) -> bool:
         """Return whether an input has gained this task's partition since the task was opened."""
-        return self.task is not None and any(
-            self._partitions[name] <= self.partition < counts.get(name, 0) for name in self.plan.source_topics
-        )
+        if self.task is None:
+            return False
+        gained = (range(self._partitions[name], counts.get(name, 0)) for name in self.plan.source_topics)
+        return any(gained) if self.plan.is_undivided else any(self.partition in indexes for indexes in gained)
 
     @property
     def _state(self) -> TaskState:
@@ -248,7 +251,7 @@ class TaskReplica:
         for partition in opening.inputs:
             topic = partition.topic
             stamped = opening.committed.get(partition, stamped_by_input.get(topic))
-            if stamped is None or topic not in stamped.inputs:
+            if stamped is None or topic not in stamped.inputs or self._is_new_input(partition, opening):
                 continue
             is_continued = stamped.continues(topic, stamped.inputs[topic], opening.histories[topic])
             if is_continued and partition not in opening.committed:
@@ -262,6 +265,15 @@ class TaskReplica:
                 "or start anew with `rafka streams reset`"
             )
 
+    def _is_new_input(self, partition: TopicPartition, opening: TaskOpening) -> bool:
+        """Return whether a topic of an undivided task has gained a partition since the task's last commit."""
+        counts = [
+            max(index + 1, stamped.notes.partitions if stamped.notes else 0)
+            for (topic, index), stamped in opening.committed.items()
+            if topic == partition.topic
+        ]
+        return self.plan.is_undivided and bool(counts) and partition.partition >= max(counts)
+
     def run_if_restored(self) -> None:
         """Start an active task whose stores are complete."""
         if self._state != "restoring" or not self._environment.global_copies.is_loaded:
@@ -271,8 +283,7 @@ class TaskReplica:
             return
         self.stores = stores
         stores_by_name = {
-            store.name: self.stores[TopicPartition(store.changelog_topic, self.partition)]
-            for store in self.plan.stores
+            store.name: self.stores[store.changelog(self.partition)] for store in self.plan.stores
         }
         for store in self.loader.to_rekey:
             self.is_touched |= rekey(stores_by_name[store.name], store.layout, store.merge) > 0
@@ -284,10 +295,13 @@ class TaskReplica:
         )
         self.task.warn = self._environment.note
         self.committed_calls = self.task.pending_calls
-        tasks = max(self._partitions[topic] for topic in self.plan.input_topics)
-        self.merger = InputMerger(
-            self.task, self.plan, tasks, self.inputs, self._progress, self._environment.settings
-        )
+        settings = self._environment.settings
+        if self.plan.is_undivided:
+            finder = self._environment.cut_finder
+            self.merger = UndividedInput(self.task, self.plan, self.inputs, self._progress, settings, finder)
+        else:
+            tasks = max(self._partitions[topic] for topic in self.plan.input_topics)
+            self.merger = InputMerger(self.task, self.plan, tasks, self.inputs, self._progress, settings)
 
     # ---- running -------------------------------------------------------------------------------------
 
@@ -299,8 +313,9 @@ class TaskReplica:
             budget = min(budget, batch_limit.room)
         count = self.merger.process(max(budget - len(self.task.inbox), 0))
         finished = self.task.finish_calls(budget - count)
-        self.task.end_batch()
+        self.task.end_batch(has_more=isinstance(self.merger, UndividedInput) and self.merger.has_more_batches)
         self.is_touched |= self.merger.is_touched or finished > 0
+        self.has_new_notes |= isinstance(self.merger, UndividedInput) and self.merger.has_new_label
         return count + finished
 
     def take_output(self) -> dict[tuple[str, int], list[OutputRow]]:
@@ -314,6 +329,7 @@ class TaskReplica:
             TopicPartition(topic, index) for topic, index in output if topic in self.result_topics
         )
         if sent := sum(len(rows) for (topic, _), rows in output.items() if topic in marked):
+            assert isinstance(self.merger, InputMerger)
             self.merger.count_sent(sent)
         return output
 
@@ -321,7 +337,8 @@ class TaskReplica:
         """Return the marks (watermark records) that end the task's share of a transaction, for every output
         partition.
         """
-        assert self.merger is not None
+        if not isinstance(self.merger, InputMerger):
+            return {}
         self.merger.observe(now)
         rows = {topic: mark.row(self.partition) for topic, mark in self.merger.marks().items()}
         self.has_output |= bool(rows)
@@ -374,7 +391,7 @@ class TaskReplica:
         """
         stamps = {}
         for store in self.plan.stores:
-            changelog = TopicPartition(store.changelog_topic, self.partition)
+            changelog = store.changelog(self.partition)
             checkpoint = self._environment.storage.checkpoints[changelog]
             stamps[store.name] = stamp_of(store, checkpoint.topic_id, ends.get(changelog, checkpoint.offset))
         inputs = {feed.place.topic: brief_id(feed.topic_id) for feed in self.inputs}
@@ -397,5 +414,8 @@ class TaskReplica:
         if not self.commits_notes:
             return None
         return OffsetNotes(
-            self.outputs.newest(), self.removal_offsets.get(partition, 0), self.outputs.offsets.to_store()
+            self.outputs.newest(),
+            self.removal_offsets.get(partition, 0),
+            self.outputs.offsets.to_store(),
+            self._partitions[partition.topic] if self.plan.is_undivided else 0,
         )

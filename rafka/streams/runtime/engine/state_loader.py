@@ -93,7 +93,7 @@ class TaskStateLoader:
         """Begin to restore a store: from its local copy if that is usable, and otherwise from the start of its
         changelog.
         """
-        changelog = TopicPartition(store.changelog_topic, self.partition)
+        changelog = store.changelog(self.partition)
         storage = self._environment.storage
         topic_id, position, end = opening.changelogs[changelog]
         stamps = []

@@ -173,11 +173,17 @@ class AssignedTasks:
 
     def stored_offsets(self) -> dict[TaskId, int]:
         """Return the sum of the changelog offsets on this disk for each task, which the group's assignor considers."""
-        subtopology_of = {store.changelog_topic: store.subtopology for store in self._plan.stores.values()}
+        subtopology_of = {
+            store.changelog_topic: self._subtopologies[store.subtopology]
+            for store in self._plan.stores.values()
+        }
         sums: dict[TaskId, int] = {}
         for (topic, partition), checkpoint in self._environment.storage.checkpoints.items():
-            if topic in subtopology_of:
-                task_id = subtopology_of[topic], partition
+            if subtopology := subtopology_of.get(topic):
+                task_id = (
+                    subtopology.id,
+                    partition if subtopology.only_task is None else subtopology.only_task,
+                )
                 sums[task_id] = sums.get(task_id, 0) + checkpoint.offset
         return sums
 
@@ -189,7 +195,7 @@ class AssignedTasks:
         used = {partition for partition in stored if partition.topic in self._plan.global_tables}
         for subtopology_id, index in (*self.replicas, *self._member.target):
             for store in self._subtopologies[subtopology_id].stores:
-                used.add(TopicPartition(store.changelog_topic, index))
+                used.add(store.changelog(index))
         return used
 
 

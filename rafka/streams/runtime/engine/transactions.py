@@ -122,10 +122,14 @@ class TransactionWriter:
             self._open[topic_partition] = BatchEncoder(self._limits.get(topic, self._batch_bytes))
         self.size_bytes += self._open[topic_partition].add(rows)
 
-    def restart(self) -> Steps[LogEnds]:
-        """Discard the open transaction, and return the script that gets a new epoch."""
+    def discard(self) -> None:
+        """Forget the records of the open transaction."""
         self._open = {}
         self.size_bytes = 0
+
+    def restart(self) -> Steps[LogEnds]:
+        """Discard the open transaction, and return the script that gets a new epoch."""
+        self.discard()
         return self._renewing()
 
     def commit(self, consumed: Callable[[LogEnds], ConsumedOffsets]) -> Steps[LogEnds]:
@@ -135,8 +139,7 @@ class TransactionWriter:
         commit.
         """
         outputs = self._open
-        self._open = {}
-        self.size_bytes = 0
+        self.discard()
         return self._committing(outputs, consumed)
 
     def _renewing(self) -> Steps[LogEnds]:

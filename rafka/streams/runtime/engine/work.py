@@ -15,6 +15,7 @@ from rafka.streams.errors import ProcessingFailed
 from rafka.streams.operators.batch_limit import BATCH_BYTES
 from rafka.streams.runtime.engine.alignment import TaskAlignment
 from rafka.streams.runtime.engine.commits import CommitPhase, TaskCommitter
+from rafka.streams.runtime.engine.merging import InputMerger
 from rafka.streams.runtime.engine.pacing import SLOW_NS, TurnPacing
 from rafka.streams.runtime.engine.recovery import RecoveryState
 from rafka.streams.runtime.engine.replica import TaskReplica
@@ -66,11 +67,14 @@ class WorkScheduler:
         if not running or self._recovery.is_needed or not self._may_process():
             return
         mergers = {
-            (replica.plan.id, replica.partition): replica.merger for replica in running if replica.merger
+            (replica.plan.id, replica.partition): replica.merger
+            for replica in running
+            if isinstance(replica.merger, InputMerger)
         }
         # Give each merger the current time, and then pause the tasks that are too far ahead in event time.
-        for merger in mergers.values():
-            merger.observe(now)
+        for replica in running:
+            assert replica.merger is not None
+            replica.merger.observe(now)
         self._alignment.align(mergers, now)
         self.work = partial(self._perform, self._next_piece(running, now))
         refused_rows = self._recovery.refused_rows(now)
