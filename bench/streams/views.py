@@ -16,6 +16,7 @@ import gc
 import json
 import socket
 import statistics
+import subprocess
 import sys
 import tempfile
 import time
@@ -29,7 +30,6 @@ from random import Random
 from typing import NamedTuple
 
 import duckdb
-from click.testing import CliRunner
 from harness import (
     KEEP_JIT_THREADS,
     PARTITIONS,
@@ -52,8 +52,6 @@ from harness import (
     write,
 )
 
-from rafka.cli.main import rafka as command
-from rafka.client.offsets import TopicPartition
 from rafka.serdes import SchemaRegistry
 from rafka.sql.views.catalog import ViewCatalog
 from tests.jvm.support import LOGGING, jars
@@ -67,7 +65,7 @@ TABLES = {
 }  # fmt: skip
 KEYS = 4000
 ORDERS = 20_000
-"""All orders are inserted before the first round, so the backlogs consist of updates."""
+"""The default of --orders. All orders are inserted before the first round, so the backlogs consist of updates."""
 BACKLOGS = 3
 """The rounds cycle through this many different backlogs."""
 QUIET_S = 1.2
@@ -75,6 +73,12 @@ QUIET_S = 1.2
 LONE_RECORDS = 30
 IDLE_VIEWS = 100
 IDLE_S = 10
+RUN_COMMANDS = """
+import json, sys
+from rafka.cli.main import rafka
+for words in json.loads(sys.argv[1]):
+    rafka(words, standalone_mode=False)
+"""
 
 
 class View(NamedTuple):
@@ -87,6 +91,7 @@ class View(NamedTuple):
     """Its backlog, as a part of --records."""
     is_avro: bool = False
     has_flink: bool = True
+    orders: int = ORDERS
 
     @property
     def topics(self):
@@ -126,14 +131,15 @@ class Part(NamedTuple):
     topic: str
     first: int
     count: int
+    orders: int = ORDERS
 
 
 def parts_of(view, count):
     """Return the parts that are there before a contestant starts, and the backlogs of `count` records each."""
     topic, *tables = view.topics
-    preloaded = ORDERS if topic == "orders" else count // 5
-    backlogs = [Part(topic, preloaded + number * count, count) for number in range(BACKLOGS)]
-    return [*(Part(table, 0, KEYS) for table in tables), Part(topic, 0, preloaded)], backlogs
+    preloaded = view.orders if topic == "orders" else count // 5
+    backlogs = [Part(topic, preloaded + number * count, count, view.orders) for number in range(BACKLOGS)]
+    return [*(Part(table, 0, KEYS) for table in tables), Part(topic, 0, preloaded, view.orders)], backlogs
 
 
 @cache
@@ -149,7 +155,7 @@ def rows_of(part):
             str(began + timedelta(seconds=number // 100)),
         ),
         "orders": lambda number: (
-            order := number if number < ORDERS else random.randrange(ORDERS),
+            order := number if number < part.orders else random.randrange(part.orders),
             order % KEYS,
             random.randrange(10**6),
         ),
@@ -236,18 +242,28 @@ class Testbed(NamedTuple):
     admin: object
     registry: str
 
-    def sql(self, statement, *options):
-        words = ["sql", statement, "-b", self.bootstrap, "--registry", self.registry, *options]
-        result = CliRunner().invoke(command, words)
-        assert result.exit_code == 0, result.output
-
-    def create_view(self, name, query):
-        """Create a view, and return its consumer group."""
-        self.sql(
-            f"CREATE MATERIALIZED VIEW {name} AS {query}",
-            *(["--column", "bids.placed=TIMESTAMP"] * ("bids" in query)),
+    def create_views(self, python, queries):
+        """Create views with the release that is to run them, and return their consumer groups."""
+        commands = [
+            [
+                "sql",
+                f"CREATE MATERIALIZED VIEW {name} AS {query}",
+                "-b",
+                self.bootstrap,
+                "--registry",
+                self.registry,
+            ]
+            + ["--column", "bids.placed=TIMESTAMP"] * ("bids" in query)
+            for name, query in queries.items()
+        ]
+        subprocess.run(
+            [python, "-c", RUN_COMMANDS, json.dumps(commands)],
+            cwd=self.folder,
+            check=True,
+            capture_output=True,
         )
-        return ViewCatalog(self.admin, self.bootstrap).definitions()[name].application
+        definitions = ViewCatalog(self.admin, self.bootstrap).definitions()
+        return [definitions[name].application for name in queries]
 
     def runner(self, python):
         words = [python, "-m", "rafka", "sql", "--run", "-b", self.bootstrap, "--registry", self.registry]
@@ -332,7 +348,8 @@ def flink_waiter(bed, process):
 
 def result_of(bed):
     appended, latest = Counter(), {}
-    for batch in read(bed.admin, bed.bootstrap, "result"):
+    partitions = len(bed.admin.describe_topic("result").partitions)
+    for batch in read(bed.admin, bed.bootstrap, "result", partitions=partitions):
         appended.update(row[1] for row in batch if not row[0])
         latest.update(row[:2] for row in batch if row[0])
     appended.update(filter(None, latest.values()))
@@ -348,7 +365,7 @@ def contestant(python, view, count):
         encode = avro_encoder(bed.registry, topic) if view.is_avro else None
         for part in written:
             write(bed.bootstrap, part.topic, batches_for(part, encode))
-        group = bed.create_view("result", view.query) if python else "bench"
+        (group,) = bed.create_views(python, {"result": view.query}) if python else ["bench"]
         with bed.runner(python) if python else flink(bed, view) as process:
             await_offsets = partial(await_commits, bed.admin, topic, process, group=group)
             await_results = await_offsets if python else flink_waiter(bed, process)
@@ -382,9 +399,9 @@ def lone_records(python):
     """Return the median milliseconds until a record's result is committed, and those of CPU time for each."""
     with testbed("bids") as bed:
         write(bed.bootstrap, "bids", batches_for(Part("bids", 0, KEYS)))
-        group = bed.create_view("result", SUM)
+        (group,) = bed.create_views(python, {"result": SUM})
         catalog = ViewCatalog(bed.admin, bed.bootstrap)
-        partitions = [TopicPartition("result", index) for index in range(PARTITIONS)]
+        partitions = catalog.partitions(["result"])
         with bed.runner(python) as process:
             await_commits(bed.admin, "bids", process, group=group)
             delays, cpu_before, random = [], cpu_s(process), Random(1)
@@ -399,32 +416,28 @@ def lone_records(python):
             return f"arrives after {statistics.median(delays) * 1000:.0f} ms, for {cpu_ms:.0f} ms of CPU time"
 
 
-def idle_views(pythons):
-    """Yield the threads, the CPU load and the memory of each runner, while its views have no input."""
+def idle_views(python):
+    """Return the threads, the CPU load and the memory of a runner, while its views have no input."""
     with testbed("bids") as bed:
-        batches = batches_for(Part("bids", 0, 100))
-        write(bed.bootstrap, "bids", batches)
-        groups = [
-            bed.create_view(f"view{number}", (SUM, PROJECTION)[number % 2]) for number in range(IDLE_VIEWS)
-        ]
-        for python in pythons:
-            write(bed.bootstrap, "bids", batches)
-            with bed.runner(python) as process:
-                for group in groups:
-                    await_commits(bed.admin, "bids", process, group=group)
-                time.sleep(2)
-                cpu_before = cpu_s(process)
-                time.sleep(IDLE_S)
-                load = (cpu_s(process) - cpu_before) / IDLE_S
-                threads = len(list(Path(f"/proc/{process.pid}/task").iterdir()))
-                yield f"{threads} threads, {load:.0%} of a core, {peak_mb(process):.0f} MB"
-                process.terminate()  # so that it leaves its groups
-                process.wait()
+        write(bed.bootstrap, "bids", batches_for(Part("bids", 0, 100)))
+        groups = bed.create_views(
+            python, {f"view{number}": (SUM, PROJECTION)[number % 2] for number in range(IDLE_VIEWS)}
+        )
+        with bed.runner(python) as process:
+            for group in groups:
+                await_commits(bed.admin, "bids", process, group=group)
+            time.sleep(5)
+            cpu_before = cpu_s(process)
+            time.sleep(IDLE_S)
+            load = (cpu_s(process) - cpu_before) / IDLE_S
+            threads = len(list(Path(f"/proc/{process.pid}/task").iterdir()))
+            return f"{threads} threads, {load:.0%} of a core, {peak_mb(process):.0f} MB"
 
 
 def main():
     parser = argparse.ArgumentParser(description=__doc__, formatter_class=argparse.RawTextHelpFormatter)
     parser.add_argument("--records", type=int, default=200_000)
+    parser.add_argument("--orders", type=int, default=ORDERS, help="the rows of the table for max and join")
     parser.add_argument(
         "--release", metavar="PYTHON", help="the interpreter of another installation of Rafka"
     )
@@ -436,11 +449,11 @@ def main():
     pythons = {"this": sys.executable} | ({"release": options.release} if options.release else {})
     for name in options.only:
         if name in ("lone", "idle"):
-            results = map(lone_records, pythons.values()) if name == "lone" else idle_views(pythons.values())
+            results = map(lone_records if name == "lone" else idle_views, pythons.values())
             for version, result in zip(pythons, results, strict=True):
                 print(f"{name:<24} {version}: {result}", flush=True)
             continue
-        view = VIEWS[name]
+        view = VIEWS[name]._replace(orders=options.orders)
         count = int(options.records * view.share)
         costs = compare(view, count, pythons, options)
         print_row(name, costs | {"DuckDB": f"{floor_us(view, count):.2f} µs"})
