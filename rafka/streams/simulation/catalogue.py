@@ -178,9 +178,9 @@ def calls(simulate: Simulate, variant: int) -> Expectation:
         return _amount(event)
 
     events = stream("events", dead_letters="dead", catch=ZeroDivisionError)
-    results = events.map_async(checked, parallel=4, retries=1, backoff="10ms")
+    results = events.map_async(checked, parallel=4, retries=1, backoff="10ms", name="checked")
     counts = results.key_by(lambda event: event["owner"]).window(tumbling("2s", grace="4s")).count()
-    amounts = events.map_async(amount_of, parallel=3, order="partition")
+    amounts = events.map_async(amount_of, parallel=3, order="partition", name="amounts")
     app = simulate(results.to("results") + counts.to("counts") + amounts.to("amounts"))
     _send_events(app, "events", _draws(variant), 20)
 

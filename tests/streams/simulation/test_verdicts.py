@@ -1,12 +1,14 @@
 """A simulation does not blame a correct application for the moment at which its run ends."""
 
 from types import SimpleNamespace
+from unittest.mock import Mock
 
 import attrs
 import pytest
 
 from rafka.client.offsets import TopicPartition
 from rafka.streams import every, stream
+from rafka.streams.runtime.engine.merging import InputMerger
 from rafka.streams.simulation.application import SimulatedApplication
 from rafka.streams.simulation.journal import JOURNAL_TOPIC, OPENED, JournalEntry
 from rafka.streams.simulation.oracle import ExactlyOnceOracle
@@ -42,7 +44,7 @@ def test_a_task_is_finished_only_when_the_results_of_a_quiet_input_are_committed
     # Windows that close because the input is quiet move no offset, so the task has no lag.
     replica = SimpleNamespace(
         task=SimpleNamespace(pending_calls=0, awaits_quiet=False),
-        merger=SimpleNamespace(awaited="", is_level=True),
+        merger=Mock(InputMerger, awaited="", is_level=True),
         inputs=[],
         plan=SimpleNamespace(order=SimpleNamespace(marked=())),
         committed_calls=0,
