@@ -10,9 +10,10 @@ import pytest
 
 import rafka.testing
 from rafka.client import Admin, Producer
-from rafka.operations.results.reading import committed_batches, has_processed, stored_ranges
+from rafka.operations.results.reading import committed_batches, stored_ranges
 from rafka.sql.views import migrations
 from rafka.sql.views.catalog import ViewCatalog
+from rafka.streams.timing.marks import MARK
 from tests.cli.command import in_process
 from tests.cli.process import ROOT, until
 from tests.journey.deployment import Program
@@ -25,6 +26,8 @@ pytestmark = [pytest.mark.long, pytest.mark.timeout(600)]
 VIEWS = {
     "joined": "SELECT x.s, y.n FROM latest(a) x LEFT JOIN latest(b) y ON x.k = y.k",
     "counted": "SELECT x.s, count(*) AS n, max(y.d) AS most FROM a x JOIN latest(b) y ON x.k = y.k GROUP BY x.s",
+    "keyed": """SELECT x.k, n, m FROM (SELECT k, count(*) AS n FROM a GROUP BY k) x
+        JOIN (SELECT k, max(d) AS m FROM latest(b) GROUP BY k) y ON x.k = y.k""",
     "united": "SELECT k FROM a UNION ALL SELECT count(*) FROM b",
     "recent": "SELECT k FROM latest(a) WHERE t > now() - INTERVAL 100 YEAR",
 }
@@ -83,9 +86,18 @@ class Site:
         return [topic for topic in self.catalog.admin.list_topics() if topic.startswith("_rafka_view-")]
 
     def has_waiting_changes(self, name):
+        """Whether a repartition topic has committed rows that the next stage has not processed."""
         application = self.catalog.definitions()[name].application
         topics = [topic for topic in self.catalog.state_topics(application) if topic.endswith("-repartition")]
-        return not has_processed(self.catalog.admin, application, stored_ranges(self.catalog.session, topics))
+        processed = self.catalog.admin.group_offsets(application)
+        return any(
+            not key.startswith(MARK)
+            for partition, end in self.catalog.stable_ends(self.catalog.partitions(topics)).items()
+            for batch in committed_batches(
+                self.catalog.session, partition, range(processed.get(partition, 0), end)
+            )
+            for key, *_ in batch
+        )
 
 
 @pytest.fixture

@@ -8,7 +8,7 @@ from textwrap import dedent
 import duckdb
 import pytest
 
-from rafka.client.views import ViewDefinition, ViewLineage, ViewSource
+from rafka.client.views import ViewDefinition, ViewDetails, ViewLineage, ViewSource
 from rafka.sql import views
 from rafka.sql.statement import SqlStatement, nodes_of
 from rafka.sql.views.duckdb_tree import query_from_json, query_to_json
@@ -78,7 +78,7 @@ def drawing(operation):
     [
         *("planner", "sources", "outputs", "selects", "joins", "equi_joins"),
         *("grouping", "final_windows", "ranking", "limits", "subqueries", "thresholds"),
-        "set_operations",
+        *("set_operations", "proven_keys"),
     ],
 )
 def test_a_module_shows_the_real_plan_of_its_example(module):
@@ -91,7 +91,8 @@ def test_a_module_shows_the_real_plan_of_its_example(module):
         for topic, columns in TABLES.items()
         for table in (topic, f"latest({topic})")
     }
-    planner = ViewPlanner(query, sources, None)
+    details = ViewDetails(query, 0, {}, key=["id"])
+    planner = ViewPlanner(query, sources, None, details=details)
     view = ViewDefinition(
         "v", True, query, "", 2, sources, planner.columns, ViewLineage([], {}), has_sorted_state=True
     )

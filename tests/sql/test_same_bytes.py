@@ -45,6 +45,11 @@ def test_a_view_writes_and_stores_the_bytes_of_the_previous_release(group, tmp_p
         else:
             assert final_rows(new["records"]) == final_rows(old["records"]), case
             stores = merged(new["stores"], is_old=False), merged(old["stores"], is_old=True)
+            for name in [name for name in stores[0] if name.startswith("keys-")]:
+                # These keep only the keys of a GROUP BY's rows.
+                groups = stores[1].pop(name.replace("keys-", "groups-"))
+                keys = {key[1:-DIGEST_BYTES] for key in groups}
+                assert {key[1:] for key in stores[0].pop(name)} == keys, case
             for by_name in stores if case in GROUPED_BY_TIME else ():
                 by_name["groups-2"] = without_sampled_times(by_name["groups-2"])
             assert stores[0] == stores[1], case

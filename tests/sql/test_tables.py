@@ -46,6 +46,10 @@ class RunningView:
         for row, time in zip(rows, times or [self.view.details.created_ms] * len(rows), strict=True):
             row_id, value = (row, None) if isinstance(row, int) else (row.get("id"), json.dumps(row).encode())
             pending.append((topic, 0, (row_id and b'{"id":%d}' % row_id, value, headers, time)))
+        self.deliver(pending)
+
+    def deliver(self, pending):
+        """Process records, each given with its topic and partition."""
         driver = self.driver
         while pending:
             touched = {}
@@ -290,6 +294,32 @@ def test_a_declared_key_keeps_the_least_of_its_rows():
     for note in "bac":
         running.send("orders", [{"customer": 7, "note": note}])
     assert running.table == {"[7]": (7, "a")}
+
+
+@pytest.mark.parametrize("seed", range(3))
+def test_a_key_that_several_record_keys_claim_has_one_of_their_rows(seed):
+    running, random, table = RunningView("SELECT id, note FROM latest(orders)"), Random(seed), {}
+    for _ in range(60):
+        records = []
+        for _ in range(random.randint(1, 3)):
+            key = b'{"id":%d}' % random.randrange(4)
+            row = table[key] = random.choice(
+                [None, {"id": random.randrange(2), "note": random.choice("abc")}]
+            )
+            records.append((key, row and json.dumps(row).encode(), (), 0))
+        running.deliver([("orders", 0, record) for record in records])
+        rows = {tuple(row.values()) for row in table.values() if row}
+        assert set(running.table.values()) <= rows
+        assert set(running.table) == {f"[{row_id}]" for row_id, _ in rows}
+
+
+def test_a_proven_key_stores_no_rows():
+    running = RunningView("SELECT id, upper(note) AS note FROM latest(orders)")
+    for note in ("first", "second"):
+        running.send("orders", [{"id": 1, "note": note}])
+    (stores,) = running.driver._stores.values()
+    assert running.table == {"[1]": (1, "SECOND")}
+    assert not any(b"SECOND" in value for store in stores.values() for value in store.entries.values())
 
 
 def test_a_view_follows_compatible_schemas():

@@ -29,6 +29,8 @@ from rafka.sql.views.group_queries import GroupQueries
 from rafka.sql.views.group_states import AllRows, MergedPartials, StoredGroups, SummariesAndExtremes
 from rafka.sql.views.grouped_select import GroupedSelect
 from rafka.sql.views.growth import Growth
+from rafka.sql.views.keys import KEYED_ROWS, OTHERS
+from rafka.sql.views.proven_keys import plan_proven_key
 from rafka.sql.views.relations import KeyedQuery, ViewRelation, stored_relation
 from rafka.sql.views.syntax import conjuncts
 from rafka.streams.dsl.flow import Flow
@@ -47,6 +49,8 @@ class _GroupPlan(NamedTuple):
 def plan_grouping(plan: PlanBuilder, grouped: GroupedSelect) -> ViewRelation:
     """Plan a grouped SELECT that has no subquery and does not read the clock."""
     rows = plan.keyed_source(grouped.block, grouped.groups, "GROUP BY")
+    if plan.has_proven_key and grouped.block.alias == KEYED_ROWS and OTHERS in rows.columns:
+        return plan_proven_key(plan, grouped, rows)
     for condition in conjuncts(grouped.block.select.having):
         if closing := window_closing(condition):
             return plan_final_windows(plan, grouped, rows, closing)

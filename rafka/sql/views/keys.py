@@ -22,6 +22,8 @@ from rafka.sql.views.syntax import calls_of, column_of, conjuncts
 _ROW_MULTIPLYING_FUNCTIONS = ("unnest", "unlist", "regexp_split_to_table", "generate_subscripts")
 OTHERS = "__others"
 """The column in which `grouped_by_key` packs the columns that are not part of the key."""
+KEYED_ROWS = "__rows"
+"""The alias of the table that `grouped_by_key` groups."""
 _HEADER_TYPES = {
     "boolean": "boolean",
     "date": "date",
@@ -128,8 +130,8 @@ def _equated_columns(left: Columns, right: Columns, join: JoinRef) -> tuple[set[
 def grouped_by_key(query: str, columns: Columns, key: Sequence[str]) -> str:
     """Return a query that has the same rows as `query`, and ends with a GROUP BY of the key.
 
-    The grouping brings all changes of one key to one task, so that an update is written as one record. Of several rows
-    with one key, the least is kept.
+    The grouping brings the changes of one key together, so that an update is written as one record. Of several rows
+    with one key, the least is kept. `proven_keys.py` has a cheaper plan for a key that rows should not share.
     """
     others = [name for name in columns if name not in key]
     fields = ", ".join(f"c{index} := {quoted(name)}" for index, name in enumerate(others))
@@ -141,4 +143,4 @@ def grouped_by_key(query: str, columns: Columns, key: Sequence[str]) -> str:
         else:
             cells.append(f"(min({OTHERS})).c{others.index(name)} AS {quoted(name)}")
     rows = f"SELECT {listed(key)}{packed_others} FROM (\n{query}\n) AS __query({listed(columns)})"
-    return f"SELECT {', '.join(cells)} FROM ({rows}) AS __rows GROUP BY {listed(key)}"
+    return f"SELECT {', '.join(cells)} FROM ({rows}) AS {KEYED_ROWS} GROUP BY {listed(key)}"

@@ -46,8 +46,9 @@ from rafka.operations.results.reading import committed_batches, stored_ranges
 from rafka.sql.migrations import EXTRA_SEEDS
 from rafka.sql.views.batches import ChangeBatch
 from rafka.sql.views.catalog import COMPACTED, ViewCatalog
+from rafka.sql.views.proven_keys import ALL_STORED, STATES, WAITING
 from rafka.sql.views.reading import PARTITION_BYTES
-from rafka.sql.views.steps import WHOLE, key_digest
+from rafka.sql.views.steps import DIGEST_BYTES, WHOLE, key_digest
 from rafka.sql.views.writing import parsed_counts, stored_counts
 from rafka.streams.operators.packing import unpack
 from rafka.streams.operators.state import entries
@@ -119,6 +120,10 @@ def merge_store(name: str, task: int, old_entries: Iterable[tuple[bytes, bytes]]
         elif kind == "copies":
             of_earlier_tasks = (parsed_counts(store.get(key)) + [0] * task)[:task]
             changes[key] = stored_counts([*of_earlier_tasks, int(value)])
+        elif kind == "keys":  # the step was a GROUP BY, which stored all rows and each group's result
+            if key.startswith(WAITING):
+                changes[key] = value
+                changes[STATES + key[len(WAITING) : -DIGEST_BYTES]] = ALL_STORED
         elif kind == "clock":  # equal rows may have waited in several tasks
             changes[key] = _sum_of_rows(value, store.get(key))
         elif kind == "groups" and task and key.startswith(total):
@@ -319,7 +324,7 @@ class _Conversion(_StagedQuery):
                     raise _Busy("a runner of an earlier release has run it meanwhile")
 
     def _old_changelog(self, store: str) -> str:
-        return f"{self._application}-{store}-changelog"
+        return f"{self._application}-{store.replace('keys-', 'groups-')}-changelog"
 
     def _check_changelogs(self, offsets: _GroupOffsets) -> None:
         names = [self._old_changelog(store.name) for store in self._plan.stores]
@@ -442,11 +447,11 @@ class _Conversion(_StagedQuery):
                 stores[store.name].forget_sealed()
 
         late: list[tuple[str, ChangeBatch]] = []
-        topics = self._repartition_topics()
+        steps = {f"{self._application}-{step.name}-repartition": step.name for step in plan.operations}
         # The later a step comes in the plan, the older are the changes that wait before it.
-        for name in reversed(list(plan.operations.values())):
-            topic = f"{self._application}-{name}-repartition"
-            for partition, stored in stored_ranges(self._session, [topic] * (topic in topics)).items():
+        for topic in sorted(self._repartition_topics(), key=list(steps).index, reverse=True):
+            name = steps[topic]
+            for partition, stored in stored_ranges(self._session, [topic]).items():
                 committed = offsets.get(partition)
                 unread = range(max(stored.start, committed.offset if committed else 0), stored.stop)
                 closed_ms = _closed_until(committed)

@@ -52,6 +52,8 @@ class ViewRelation:
     """Whether no two rows have the same KEY. That column is in the flow, but not in the query's result."""
     keys: UniqueKeys = ()
     """The known unique keys among `columns`. With `is_unique`, a key here lists the parts of KEY in their order."""
+    query_with_key: str = f"FROM {ROWS}"
+    """With `is_unique`: gives the rows of `query` with their KEY."""
 
     @property
     def has_one_row(self) -> bool:
