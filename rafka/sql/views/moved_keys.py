@@ -53,6 +53,8 @@ class _WatchedView:
     view: ViewDefinition
     checked_counts: dict[str, int]
     """The number of partitions that each table had at its last check."""
+    new_marks: dict[str, int] = attrs.Factory(dict)
+    """The tables that the last check has marked, with their numbers of partitions."""
     due: float = 0
     """The time of the next check, on the monotonic clock."""
 
@@ -99,6 +101,10 @@ class MovedKeysWatch:
         def is_cancelled() -> bool:
             return self._views.get(watched.view.application) is not watched
 
+        if topic in watched.new_marks and not is_cancelled():
+            # A view that was starting may have stored its own record over the mark.
+            mark_moved_keys(self._catalog, watched.view, topic, watched.new_marks[topic])
+            del watched.new_marks[topic]
         if (
             is_cancelled()
             or (count := len(self._catalog.partitions([topic]))) <= watched.checked_counts[topic]
@@ -107,5 +113,6 @@ class MovedKeysWatch:
         has_moved_keys = keeps_misplaced_rows(self._catalog, watched.view, topic, is_cancelled)
         if has_moved_keys and not is_cancelled():
             mark_moved_keys(self._catalog, watched.view, topic, count)
+            watched.new_marks[topic] = count
         if has_moved_keys is not None:
             watched.checked_counts[topic] = count
