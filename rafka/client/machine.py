@@ -16,6 +16,7 @@ from rafka.client.outputs import ClientOutbox, Output, Pending
 from rafka.client.script import Steps
 from rafka.client.settings import ClientSettings
 from rafka.core.types import MonoNs, Now
+from rafka.speedups import hot
 
 if TYPE_CHECKING:
     from rafka.core.machine import Entropy
@@ -53,6 +54,7 @@ class ApplicationMachine(DrivenMachine, Protocol):
     def wind_down(self, now: Now) -> Pending[None] | None: ...
 
 
+@hot
 class ClientMachine:
     """The part that all clients share: the connections, the cached metadata and the running scripts (`script.py`)."""
 
@@ -73,6 +75,7 @@ class ClientMachine:
         """Handle an established connection, the result of Dial."""
         self.cluster.connected(link, now)
 
+    @hot
     def received(self, link: int, data: memoryview, now: Now) -> None:
         """Handle bytes from a link. The machine takes ownership of the buffer."""
         self.cluster.received(link, data, now)
@@ -89,6 +92,7 @@ class ClientMachine:
         """Handle a failure of TLS or of FetchToken. The machine closes the link."""
         self.cluster.failed(link, error, now)
 
+    @hot
     def tick(self, now: Now) -> None:
         """Do the work that is due. Called once per turn, after the events."""
         self._needs_tick = False
@@ -99,12 +103,14 @@ class ClientMachine:
                 self._on_refusal(self.cluster.refusals.popleft())
             self._tick(now)
 
+    @hot
     def drain(self) -> list[Output]:
         """Return and clear the outputs. Called once per turn, after `tick`."""
         self.cluster.flush()
         outputs, self.out.outputs = self.out.outputs, []
         return outputs
 
+    @hot
     def deadline(self) -> MonoNs | None:
         """Return the time of the next turn, unless an event comes first."""
         if self.out.outputs or self._needs_tick:

@@ -11,6 +11,7 @@ from weakref import ref
 from rafka.client.errors import ClientError, Closed
 from rafka.core.shape import field, mutable, value
 from rafka.core.types import Buffer
+from rafka.speedups import hot
 
 __all__ = ["Dial", "FetchToken", "HangUp", "Output", "Pending", "Settled", "Transmit", "WriteResult"]
 
@@ -138,6 +139,7 @@ class Dial:
     port: int
 
 
+@hot
 @value
 class Transmit:
     """Send bytes, in order."""
@@ -170,6 +172,7 @@ class Settled:
 Output = Dial | Transmit | HangUp | FetchToken | Settled
 
 
+@hot
 @mutable
 class ClientOutbox:
     """The outputs since the last `drain`, shared by the parts of a machine."""
@@ -184,6 +187,7 @@ class ClientOutbox:
         if failures >= LASTING_FAILURES:
             self.warnings["still retrying"] = str(reason)
 
+    @hot
     def settle(self, pending: Pending[T], result: T) -> None:
         """Complete an operation with a result, unless it is already done."""
         if not pending.is_done:
@@ -200,6 +204,7 @@ class ClientOutbox:
                     self.warnings["an enqueued write has failed"] = str(error)
             self._wake(pending)
 
+    @hot
     def _wake(self, pending: Pending[T]) -> None:
         pending.is_done = True
         if pending.waiter is not None:

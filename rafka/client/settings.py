@@ -4,6 +4,7 @@ The fields' docstrings become docs/reference/client-settings.md, which also name
 """
 
 from collections.abc import Callable, Collection, Mapping, Sequence
+from math import ceil
 from typing import TYPE_CHECKING, Any, Final, Protocol, TypedDict, TypeVar
 
 from rafka.client import offsets
@@ -27,6 +28,16 @@ ACQUIRE_MODES: Final = ("batch_optimized", "record_limit")
 """The values of `share_acquire_mode`, by number."""
 LEVELS: Final = {"gzip": (-1, 9), "lz4": (1, 17), "zstd": (-(1 << 17), 22)}
 """The lowest and highest level of the codecs that have some."""
+
+
+def _make_exact(settings: object) -> None:
+    """Give numbers and flags the types and the range that compiled code requires."""
+    for name, annotation in type(settings).__annotations__.items():
+        setting = getattr(settings, name)
+        if annotation is bool:
+            setattr(settings, name, bool(setting))
+        elif annotation is int and isinstance(setting, int | float):
+            setattr(settings, name, ceil(min(setting, 1 << 62)))
 
 
 @value
@@ -53,6 +64,8 @@ class ClientSettings:
     """Timeout for commits, offset look-ups and admin operations, including retries."""
     security: "ClientSecurity | None" = None
     """TLS and SASL; None for neither."""
+
+    __attrs_post_init__ = _make_exact
 
 
 @value
@@ -96,6 +109,8 @@ class ProducerSettings:
     allow_loss: bool = False
     """Send a record even if its `timestamp` is so old that the topic's retention will soon delete it. Otherwise it
     fails, provided that the user may read the topic's settings."""
+
+    __attrs_post_init__ = _make_exact
 
 
 @value
@@ -143,6 +158,8 @@ class ConsumerSettings:
     """The broker-side assignor for `group_protocol="consumer"`: `"uniform"` or `"range"`."""
     wait_for_topics: bool = False
     """For a consumer without a group: wait for a missing topic to be created instead of raising `BrokerError`."""
+
+    __attrs_post_init__ = _make_exact
 
     @property
     def default_start(self) -> int | None:

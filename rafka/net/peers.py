@@ -52,7 +52,6 @@ from rafka.core.security.sasl.client import SaslCredentials, SaslLogin
 from rafka.core.shape import field, mutable, value
 from rafka.core.time_units import MS
 from rafka.core.types import ConnId, MonoNs, Now, Ticket, Token
-from rafka.net.kafka import replica_fetch
 from rafka.net.kafka.client_session import RESPONSE_BYTES_MAX, ClientSession
 from rafka.speedups import hot
 
@@ -398,7 +397,7 @@ class Peers:
         while lane.waiting and len(lane.in_flight) < self.limits.in_flight_max:
             ask = lane.waiting.popleft()
             try:
-                data = lane.session.send(ask.request, encoder=replica_fetch.encode_request)
+                data = lane.session.send(ask.request)
             except LocalProtocolError as error:
                 self._unanswered(ask, f"{_label(lane)}: {error}")
                 continue
@@ -436,7 +435,7 @@ class Peers:
     def _answered(self, lane: _Lane, frame: memoryview, now: Now) -> None:
         """Handle one response: a step of the connection's setup, or the answer to the oldest request in flight."""
         was_ready, was_logged_in = lane.is_ready, lane.session.is_ready
-        version, body = lane.session.response(frame, replica_fetch.decode_response)
+        version, body = lane.session.response(frame)
         lane.active = now.mono
         if not was_ready:
             if was_logged_in:

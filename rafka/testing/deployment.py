@@ -52,7 +52,7 @@ from rafka.testing.waits import WaitTimeout, attempts
 from rafka.tls.references import with_references_resolved
 
 if TYPE_CHECKING:
-    from rafka.client.consumer.partition import ConsumerRecord
+    from rafka.client.batches.reader import ConsumerRecord
     from rafka.core.types import Now
     from rafka.jobs.app import Jobs
     from rafka.testing.groups.assignment import NodeSighting
@@ -679,7 +679,7 @@ def _shaped(
     ordered = [(index, record) for index in sorted(by_partition) for record in by_partition[index]]
     if not details:
         return [(record.key, record.value) for _, record in ordered]
-    from rafka.client.consumer.partition import ConsumerRecord
+    from rafka.client.batches.reader import ConsumerRecord
 
     return [
         ConsumerRecord(

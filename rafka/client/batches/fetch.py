@@ -12,21 +12,24 @@ from rafka.client.errors import BrokerError, Unanswered, check
 from rafka.client.network.topology import Topology
 from rafka.client.offsets import EARLIEST_LOCAL, TopicPartition, ask_leaders
 from rafka.client.script import Steps, call
-from rafka.core.api.fetch_request import FetchPartition, FetchRequest, FetchTopic
+from rafka.core.api.fetch_request import FetchRequest, FetchTopic
 from rafka.core.api.fetch_response import AbortedTransaction, FetchResponse, PartitionData
 from rafka.core.errors import CorruptRecord, ErrorCode
+from rafka.core.fetch_parts import blank_fetch_partition
 from rafka.core.record import batch
 from rafka.core.record.compression import Codecs
 from rafka.core.record.isolation import BatchFilter
 from rafka.core.record.reader import RecordRow, rows_of
 from rafka.core.shape import value
 from rafka.core.types import Uuid
+from rafka.speedups import hot
 
 UNPACKED_BYTES_MAX: Final = 32 << 20
 """The largest decompressed batch that a look-up reads."""
 LOAD_WAIT_MS: Final = 500
 LOAD_FETCHES: Final = 60
 """How often a look-up waits for LOAD_WAIT_MS while the broker loads its records from the object store."""
+_BUFFERS: Final = (bytes, bytearray, memoryview)
 
 
 class FetchLimits(NamedTuple):
@@ -51,6 +54,7 @@ class FetchPosition(NamedTuple):
     """The leader epoch that the record before `offset` must have, or -1 for any."""
 
 
+@hot
 @value
 class FetchedBatch:
     """A complete batch from a fetch response, whose CRC has been checked."""
@@ -66,18 +70,25 @@ class FetchedBatch:
         return [row for row in rows if start <= row[4] < stop]
 
 
+@hot
 def fetch_request(positions: Iterable[FetchPosition], limits: FetchLimits) -> FetchRequest:
     """Return the request for one leader. Only the first partition with records may exceed its limit."""
     topics: dict[str, FetchTopic] = {}
     for (name, index), topic_id, offset, leader_epoch, last_epoch in positions:
-        wanted = FetchPartition(
-            partition=index,
-            current_leader_epoch=leader_epoch,
-            fetch_offset=offset,
-            last_fetched_epoch=last_epoch,
-            partition_max_bytes=limits.partition_bytes,
+        wanted = blank_fetch_partition()
+        wanted.partition, wanted.fetch_offset, wanted.partition_max_bytes = (
+            index,
+            offset,
+            limits.partition_bytes,
         )
-        topics.setdefault(name, FetchTopic(topic=name, topic_id=topic_id)).partitions.append(wanted)
+        wanted.current_leader_epoch, wanted.last_fetched_epoch, wanted.log_start_offset = (
+            leader_epoch,
+            last_epoch,
+            -1,
+        )
+        if name not in topics:
+            topics[name] = FetchTopic(topic=name, topic_id=topic_id)
+        topics[name].partitions.append(wanted)
     return FetchRequest(
         max_wait_ms=limits.wait_ms,
         min_bytes=limits.min_bytes,
@@ -87,23 +98,27 @@ def fetch_request(positions: Iterable[FetchPosition], limits: FetchLimits) -> Fe
     )
 
 
+@hot
 def fetch_results(
     positions: Iterable[FetchPosition], response: FetchResponse
 ) -> list[tuple[FetchPosition, PartitionData]]:
     """Pair the partitions of a response with what was asked of them. A throttled response has none."""
-    requested = {
-        (key, position.place.partition): position
-        for position in positions
-        for key in (position.place.topic, bytes(position.topic_id))
-    }
-    return [
-        (position, data)
-        for topic in response.responses
-        for data in topic.partitions
-        if (position := requested.get((topic.topic or bytes(topic.topic_id), data.partition_index)))
-    ]
+    has_names = bool(response.responses and response.responses[0].topic)  # later versions have ids instead
+    requested: dict[tuple[object, int], FetchPosition] = {}
+    for position in positions:
+        name_or_id: object = position.place.topic if has_names else bytes(position.topic_id)
+        requested[name_or_id, position.place.partition] = position
+    results = []
+    for topic in response.responses:
+        name_or_id = topic.topic or bytes(topic.topic_id)
+        for data in topic.partitions:
+            asked = requested.get((name_or_id, data.partition_index))
+            if asked is not None:
+                results.append((asked, data))
+    return results
 
 
+@hot
 def batches_in(
     content: object,
     offset: int,
@@ -116,9 +131,10 @@ def batches_in(
     next fetch begins at the damage. No CRC covers a batch's offset, so a batch whose offset jumps past the
     response's high watermark counts as damaged too.
     """
-    assert isinstance(content, bytes | bytearray | memoryview | None), "what is received is one buffer"
+    assert content is None or isinstance(content, _BUFFERS), "what is received is one buffer"
     data = memoryview(bytes(content or b""))  # a view would keep the whole response alive
-    hidden, batches = BatchFilter(aborted), list[FetchedBatch]()
+    hidden = BatchFilter(aborted)
+    batches: list[FetchedBatch] = []
     try:
         while len(data) >= batch.LENGTH_OVERHEAD and (size := batch.size_at(data, 0)[1]) <= len(data):
             header = batch.check(data)

@@ -21,6 +21,7 @@ from rafka.core.api.fetch_response import FetchResponse, PartitionData
 from rafka.core.api.offset_for_leader_epoch_response import OffsetForLeaderEpochResponse
 from rafka.core.errors import ErrorCode
 from rafka.core.types import MonoNs, Now
+from rafka.speedups import hot
 
 R = TypeVar("R", bound=BatchReader)
 
@@ -41,10 +42,11 @@ def back_off(reader: BatchReader, cluster: NetworkClient, now: Now) -> None:
     reader.retry_at = MonoNs(now.mono + cluster.backoff_ns(reader.failures))
 
 
+@hot
 class BatchFetcher(Generic[R]):
     """The base class of fetchers. A subclass decides when a reader is full, and handles an offset out of range."""
 
-    def __init__(self, cluster: NetworkClient, timeout_ms: int) -> None:
+    def __init__(self, cluster: NetworkClient, timeout_ms: float) -> None:
         self.error: ClientError | None = None
         """A permanent error, for the client's machine to take and raise."""
         self._cluster = cluster
@@ -54,6 +56,7 @@ class BatchFetcher(Generic[R]):
         self._full_readers: dict[int, list[R]] = {}
         """The readers that were full at the last `fetch`, by leader."""
 
+    @hot
     def fetch(
         self, readers: Iterable[R], limits: FetchLimits, now: Now, brief_wait_ms: int | None = None
     ) -> None:
@@ -68,7 +71,7 @@ class BatchFetcher(Generic[R]):
         for reader in self._validated(readers, now):
             if reader.is_paused or reader.retry_at > now.mono:
                 continue
-            leader = self._cluster.topology.leader(*reader.place)
+            leader = self._cluster.topology.leader(reader.place.topic, reader.place.partition)
             if self._is_full(reader):
                 self._full_readers.setdefault(leader, []).append(reader)
             elif leader < 0:
@@ -109,12 +112,17 @@ class BatchFetcher(Generic[R]):
 
     # ---- fetching ------------------------------------------------------------------------------------
 
+    @hot
     def _fetch_from(self, node: int, readers: list[R], limits: FetchLimits, now: Now) -> None:
         positions = [reader.wanted(self._cluster.topology) for reader in readers]
-        self._fetches[node] = {reader.place: reader for reader in readers}, positions
+        self._fetches[node] = (
+            dict(zip([position.place for position in positions], readers, strict=True)),
+            positions,
+        )
         request = fetch_request(positions, limits)
         self._cluster.ask(request, self, now, node=node, lane=FETCH_LANE, timeout_ms=self._timeout_ms)
 
+    @hot
     def _take_fetch(self, node: int, answer: object, now: Now) -> None:
         readers, positions = self._fetches.pop(node)
         if isinstance(answer, FetchResponse):
@@ -146,17 +154,19 @@ class BatchFetcher(Generic[R]):
 
     # ---- validation ----------------------------------------------------------------------------------
 
+    @hot
     def _validated(self, readers: Iterable[R], now: Now) -> list[R]:
         """Return the readers that need no validation, and start to validate the others."""
         topology = self._cluster.topology
         valid: list[R] = []
         by_leader: dict[int, list[tuple[R, EpochQuery]]] = {}
         for reader in readers:
-            epoch = topology.epoch(*reader.place)
+            name, index = reader.place
+            epoch = topology.epoch(name, index)
             if not reader.needs_validation(epoch):
                 valid.append(reader)
             elif reader.retry_at <= now.mono:
-                query, leader = reader.query(epoch), topology.leader(*reader.place)
+                query, leader = reader.query(epoch), topology.leader(name, index)
                 is_ahead_of_metadata = query.fetched.leader_epoch > epoch
                 if is_ahead_of_metadata and reader.failures >= REFRESHES_MAX:
                     reader.forget_epochs()
@@ -167,7 +177,7 @@ class BatchFetcher(Generic[R]):
                     by_leader.setdefault(leader, []).append((reader, query))
         for leader, queries in by_leader.items():
             self._queries[leader] = queries
-            self._cluster.ask(epoch_request(query for _, query in queries), self, now, node=leader)
+            self._cluster.ask(epoch_request([query for _, query in queries]), self, now, node=leader)
         return valid
 
     def _take_epochs(self, queries: list[tuple[R, EpochQuery]], call: InFlightRequest, now: Now) -> None:

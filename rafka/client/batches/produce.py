@@ -13,6 +13,7 @@ from rafka.core.api.produce_request import PartitionProduceData, ProduceRequest,
 from rafka.core.api.produce_response import PartitionProduceResponse, ProduceResponse
 from rafka.core.errors import ErrorCode
 from rafka.core.types import Buffer, Uuid
+from rafka.speedups import hot
 
 ProducerIdentity = tuple[int, int]
 """A producer id and its epoch."""
@@ -33,11 +34,13 @@ def new_identity() -> Steps[ProducerIdentity]:
     return answer.producer_id, answer.producer_epoch
 
 
+@hot
 def sequence_after(sequence: int, count: int) -> int:
     """Return the sequence number that follows `count` records from this one on."""
     return (sequence + count) % SEQUENCES
 
 
+@hot
 def produce_request(
     batches: Mapping[TopicPartition, Buffer],
     topic_id: Callable[[str], Uuid],
@@ -59,12 +62,14 @@ def produce_request(
     )
 
 
+@hot
 def results_of(
     response: ProduceResponse, topology: Topology
 ) -> dict[tuple[str, int], PartitionProduceResponse]:
     """Return a response's results by topic and partition."""
-    return {
-        (topology.name_of(topic.name, topic.topic_id), result.index): result
-        for topic in response.responses
-        for result in topic.partition_responses
-    }
+    results = {}
+    for topic in response.responses:
+        name = topology.name_of(topic.name, topic.topic_id)
+        for result in topic.partition_responses:
+            results[name, result.index] = result
+    return results

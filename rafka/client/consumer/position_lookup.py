@@ -3,7 +3,7 @@
 from collections.abc import Iterable
 
 from rafka.client.batches.fetcher import back_off
-from rafka.client.consumer.partition import AssignedPartition
+from rafka.client.consumer.partition import AssignedPartition, without_position
 from rafka.client.errors import ClientError, NoOffset, TimedOut, is_retriable
 from rafka.client.group.coordinator import CoordinatorClient
 from rafka.client.network.network_client import NetworkClient
@@ -64,7 +64,7 @@ class PositionLookup:
                 return False
             self._take(self._pending, now)
             self._pending = None
-        unpositioned = [state for state in states if not state.has_position and state.retry_at <= now.mono]
+        unpositioned = without_position(states, now)
         topics = self._cluster.topology.topics
         in_known_topics = [
             state

@@ -9,6 +9,7 @@ from rafka.core.message import Message
 from rafka.core.shape import field, mutable
 from rafka.core.types import MonoNs, Now
 from rafka.net.kafka.client_session import ClientSession
+from rafka.speedups import hot
 
 
 class ResponseHandler(Protocol):
@@ -18,6 +19,7 @@ class ResponseHandler(Protocol):
         """Handle a request's response or error. Called once, and never from within `ask`."""
 
 
+@hot
 @mutable
 class InFlightRequest:
     """One request, from the time it is queued until its owner is told the outcome."""
@@ -50,6 +52,7 @@ class LinkState(Enum):
     READY = "requests go out at once"
 
 
+@hot
 @mutable
 class BrokerLink:
     """One connection to a broker, with the requests that wait for it or are in flight on it."""
@@ -80,12 +83,14 @@ class BrokerLink:
             for call in (*self.in_flight, *self.waiting):
                 call.due = MonoNs(call.due + added)
 
+    @hot
     def enqueue(self, call: InFlightRequest, now: Now) -> None:
         """Add a request to those that wait."""
         if self.throttled_until > now.mono:
             call.due = MonoNs(call.due + self.throttled_until - now.mono)
         self.waiting.append(call)
 
+    @hot
     def next_due(self) -> MonoNs | None:
         """Return the earliest deadline of the link and its requests."""
         deadlines = [call.due for call in self.in_flight]

@@ -3,8 +3,10 @@
 from collections.abc import Iterable
 
 from rafka.core.types import MonoNs, Now
+from rafka.speedups import hot
 
 
+@hot
 class MetadataSchedule:
     """The topics whose metadata a client keeps up to date, and the time of its next Metadata request.
 
@@ -37,6 +39,7 @@ class MetadataSchedule:
         self.tracked.clear()
         self.is_stale = False
 
+    @hot
     def is_due(self, now: Now) -> bool:
         """Return whether a request must be sent now."""
         if self._is_in_flight:
@@ -48,6 +51,7 @@ class MetadataSchedule:
         has_new_topic = not self._last_requested.issuperset(self.tracked)
         return has_new_topic or self._backoff_until <= now.mono
 
+    @hot
     def deadline(self) -> MonoNs | None:
         """Return the time of the next request, if one is planned."""
         if self._is_in_flight:

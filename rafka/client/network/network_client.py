@@ -20,6 +20,7 @@ Nothing blocks, and only a request's owner is called back. Bytes and time come i
 from collections import deque
 from collections.abc import Callable, Iterable
 from contextlib import suppress
+from math import ceil
 from typing import TYPE_CHECKING, Final
 
 from rafka.client.errors import (
@@ -45,6 +46,7 @@ from rafka.core.message import Message
 from rafka.core.time_units import MS
 from rafka.core.types import MonoNs, Now
 from rafka.net.kafka.client_session import ClientSession, throttle_ms
+from rafka.speedups import hot
 
 if TYPE_CHECKING:
     from rafka.core.machine import Entropy
@@ -56,6 +58,7 @@ A SASL listener hangs up without a reason on a client that has not logged in, so
 """
 
 
+@hot
 class NetworkClient:
     """Sends requests to the brokers of a cluster, and keeps the metadata of the tracked topics up to date."""
 
@@ -103,6 +106,7 @@ class NetworkClient:
 
     # ---- requests ------------------------------------------------------------------------------------
 
+    @hot
     def ask(
         self,
         request: Message,
@@ -111,7 +115,7 @@ class NetworkClient:
         *,
         node: int | None = None,
         lane: str = GENERAL,
-        timeout_ms: int | None = None,
+        timeout_ms: float | None = None,
         wants_answer: bool = True,
         version_max: int | None = None,
     ) -> InFlightRequest:
@@ -120,9 +124,11 @@ class NetworkClient:
         `timeout_ms` defaults to `request_timeout_ms`. Without `wants_answer`, the request is complete once it is
         sent.
         """
-        limit = self.settings.request_timeout_ms if timeout_ms is None else timeout_ms
+        limit_ms: int = (
+            self.settings.request_timeout_ms if timeout_ms is None else ceil(min(timeout_ms, 1 << 62))
+        )
         call = InFlightRequest(
-            request, owner, node, lane, MonoNs(now.mono + limit * MS), wants_answer, version_max
+            request, owner, node, lane, MonoNs(now.mono + limit_ms * MS), wants_answer, version_max
         )
         if node is None:
             self._anywhere.append(call)
@@ -180,6 +186,7 @@ class NetworkClient:
             link.due = MonoNs(now.mono + self.settings.request_timeout_ms * MS)
             link.unsent.append(link.connection.greet())
 
+    @hot
     def received(self, number: int, data: memoryview, now: Now) -> None:
         """Handle bytes from a link. A protocol error closes the link."""
         link = self._links.get(number)
@@ -231,6 +238,7 @@ class NetworkClient:
         if link is not None:
             self._end(link, reason, now, must_hang_up=False)
 
+    @hot
     def tick(self, now: Now) -> None:
         """Connect, expire requests, fetch metadata, and notify owners of failures."""
         for link in list(self._links.values()):
@@ -241,6 +249,7 @@ class NetworkClient:
         while self._to_notify:
             self._notify(self._to_notify.popleft(), now)
 
+    @hot
     def deadline(self) -> MonoNs | None:
         """Return the time of the next tick."""
         if self._to_notify:
@@ -252,11 +261,12 @@ class NetworkClient:
             if (due := link.next_due()) is not None:
                 deadlines.append(due)
         if self._anywhere and not self._has_general_link():
-            deadlines.append(min(self._dial_after.get(node, MonoNs(0)) for node in self._candidates()))
+            deadlines.append(min([self._dial_after.get(node, MonoNs(0)) for node in self._candidates()]))
         if (due := self._metadata.deadline()) is not None:
             deadlines.append(due)
         return min(deadlines) if deadlines else None
 
+    @hot
     def flush(self) -> None:
         """Move the unsent bytes to the outbox, as one output per link."""
         for link in self._links.values():
@@ -348,6 +358,7 @@ class NetworkClient:
         self._tick_link(link, now)
         return link
 
+    @hot
     def _tick_link(self, link: BrokerLink, now: Now) -> None:
         if link.state is LinkState.WAITING and link.due <= now.mono:
             address = self._address_of(link.node)
@@ -380,6 +391,7 @@ class NetworkClient:
     def _address_of(self, node: int) -> tuple[str, int] | None:
         return self.topology.addresses.get(node) or self._bootstrap.get(node)
 
+    @hot
     def _has_moved(self, link: BrokerLink) -> bool:
         """Return whether a link's node advertises another address than the one that was dialled."""
         advertised = self.topology.addresses.get(link.node, link.address)
@@ -419,6 +431,7 @@ class NetworkClient:
         host, port = self._address_of(link.node) or ("", 0)
         return f"{host}:{port}: {reason}" if host else reason
 
+    @hot
     def _send_waiting(self, link: BrokerLink, now: Now) -> None:
         if link.state is not LinkState.READY or not link.waiting or link.throttled_until:
             return
@@ -470,6 +483,7 @@ class NetworkClient:
                 nodes = [node for node, dial_time in dial_times.items() if dial_time == earliest]
                 self._new_link(nodes[self.entropy.below(len(nodes))], GENERAL, now)
 
+    @hot
     def _tick_anywhere(self, now: Now) -> None:
         if not self._anywhere:
             return
@@ -540,6 +554,7 @@ class NetworkClient:
         call.error = error
         self._to_notify.append(call)
 
+    @hot
     def _notify(self, call: InFlightRequest, now: Now) -> None:
         if not call.is_cancelled:
             call.owner.answered(call, now)

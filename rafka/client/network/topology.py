@@ -5,6 +5,7 @@ the newest offsets would be out of range.
 """
 
 from collections.abc import Iterable
+from typing import Any
 
 from rafka.client.errors import RETRIABLE, BrokerError
 from rafka.core.api.metadata_request import MetadataRequest, MetadataRequestTopic
@@ -12,6 +13,7 @@ from rafka.core.api.metadata_response import MetadataResponse, MetadataResponseT
 from rafka.core.errors import ErrorCode
 from rafka.core.shape import value
 from rafka.core.types import ZERO_UUID, Uuid
+from rafka.speedups import hot
 
 
 @value
@@ -42,8 +44,9 @@ class TopicLeaders:
         return f"a partition of the topic {self.name} has no leader"
 
 
+@hot
 class Topology:
-    """The client's cache of the cluster's brokers and topics."""
+    """The client's cache of the cluster's brokers and topics. A `partition` is whatever a user has given."""
 
     def __init__(self) -> None:
         self.version = 0
@@ -65,16 +68,19 @@ class Topology:
             if reported.name is not None:
                 self._learn_topic(reported.name, reported)
 
-    def leader(self, name: str, partition: int) -> int:
+    @hot
+    def leader(self, name: str, partition: Any) -> int:
         """Return a partition's leader; -1 if there is none or it is unknown."""
         topic = self.topics.get(name)
         return -1 if topic is None else topic.leaders.get(partition, -1)
 
-    def epoch(self, name: str, partition: int) -> int:
+    @hot
+    def epoch(self, name: str, partition: Any) -> int:
         """Return a partition's leader epoch; -1 if it is unknown (KIP-320)."""
         topic = self.topics.get(name)
         return -1 if topic is None else topic.epochs.get(partition, -1)
 
+    @hot
     def topic_id(self, name: str) -> Uuid:
         """Return a topic's id; zeros if it is unknown."""
         topic = self.topics.get(name)

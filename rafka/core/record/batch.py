@@ -120,11 +120,13 @@ class Header:
         return self.length + LENGTH_OVERHEAD
 
     @property
+    @hot
     def last_offset(self) -> int:
         """The offset of its last record."""
         return self.base_offset + self.last_offset_delta
 
     @property
+    @hot
     def codec(self) -> int:
         """The compression codec; see `compression.py`."""
         return self.attributes & CODEC_MASK

@@ -15,7 +15,6 @@ Sources: the Kafka protocol guide, KIP-35, KIP-368, KIP-511.
 """
 
 from collections import deque
-from collections.abc import Callable
 from struct import Struct
 from typing import TYPE_CHECKING, Final
 
@@ -24,9 +23,11 @@ from rafka.core.api.api_versions_request import ApiVersionsRequest
 from rafka.core.api.api_versions_response import ApiVersionsResponse
 from rafka.core.api.response_header import ResponseHeader
 from rafka.core.errors import ErrorCode, LocalProtocolError, LoginRefused, RemoteProtocolError
-from rafka.core.message import Message, codec, decode, encode
+from rafka.core.message import Message, codec, encode
 from rafka.core.types import MonoNs
 from rafka.net.frame import Frames, frame_of
+from rafka.net.kafka.fetch_client import decode_response, encode_request
+from rafka.speedups import hot
 
 if TYPE_CHECKING:
     from rafka.core.security.sasl.client import SaslLogin
@@ -41,15 +42,14 @@ _HEADER: Final = Struct(">hhih")
 """api key, api version, correlation id, length of the client id."""
 _BY_REQUEST: Final = {f"{api.name}Request": api for api in APIS.values()}
 
-RequestEncoder = Callable[[Message, int], bytes]
-ResponseDecoder = Callable[[type[Message], int, memoryview], Message]
 
-
+@hot
 def throttle_ms(response: Message) -> int:
     """Return the time for which a broker will read no request after this response (KIP-219)."""
     return max(getattr(response, "throttle_time_ms", 0), 0)
 
 
+@hot
 class ClientSession:
     """One client connection's session with a broker. Any error raised by `receive` or `response` ends it.
 
@@ -87,6 +87,7 @@ class ClientSession:
         """Whether the ApiVersions response has arrived, and no login is under way."""
         return self._served is not None and self._login is None
 
+    @hot
     def is_expiring(self, now: MonoNs) -> bool:
         """Whether the next request needs a new login before it."""
         return self._renew_at is not None and self._renew_at <= now
@@ -114,6 +115,7 @@ class ClientSession:
         body = encode(ApiVersionsRequest(), GREETING_VERSION)
         return self._request(body, _BY_REQUEST["ApiVersionsRequest"], GREETING_VERSION)
 
+    @hot
     def send(
         self,
         request: Message,
@@ -121,7 +123,6 @@ class ClientSession:
         wants_answer: bool = True,
         version: int | None = None,
         version_max: int | None = None,
-        encoder: RequestEncoder = encode,
     ) -> bytes:
         """Encode a request, in the given version or else the newest that both sides support.
 
@@ -136,8 +137,9 @@ class ClientSession:
         version = self._version(api) if version is None else version
         if version_max is not None:
             version = min(version, version_max)
-        return self._request(encoder(request, version), api, version, wants_answer=wants_answer)
+        return self._request(encode_request(request, version), api, version, wants_answer=wants_answer)
 
+    @hot
     def receive(self, data: memoryview) -> list[Message]:
         """Add received bytes; return the completed responses, in request order.
 
@@ -145,7 +147,8 @@ class ClientSession:
         """
         return [self.response(frame)[1] for frame in self.frames.receive(data)]
 
-    def response(self, frame: memoryview, decoder: ResponseDecoder = decode) -> tuple[int, Message]:
+    @hot
+    def response(self, frame: memoryview) -> tuple[int, Message]:
         """Read one whole frame: the version of the response, and the response. Raises like `receive`."""
         if not self._awaited:
             raise RemoteProtocolError("the broker answered, but nothing was asked")
@@ -155,7 +158,7 @@ class ClientSession:
             raise RemoteProtocolError(
                 f"the broker answered request {header.correlation_id}, but {correlation_id} was next"
             )
-        response = decoder(APIS[key].response, version, frame[end:])
+        response = decode_response(APIS[key].response, version, frame[end:])
         if self._served is None and isinstance(response, ApiVersionsResponse):
             self._learn(response)
         elif self._login is not None:
@@ -164,6 +167,7 @@ class ClientSession:
                 self._renew_at, self._login = self._login.renew_at, None
         return version, response
 
+    @hot
     def _version(self, api: Api) -> int:
         version = self._chosen.get(api.key)
         if version is None:
@@ -183,6 +187,7 @@ class ClientSession:
             raise LocalProtocolError(f"the broker serves no version of {api.name} that we speak")
         return version
 
+    @hot
     def _request(self, body: bytes, api: Api, version: int, *, wants_answer: bool = True) -> bytes:
         name, correlation_id = self._client_id, self._next_correlation_id
         header = _HEADER.pack(api.key, version, correlation_id, len(name)) + name

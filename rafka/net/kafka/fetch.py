@@ -15,7 +15,7 @@ section. A compact length is the length plus 1, so 01 is an empty array or strin
 
 Every response is encoded here, as a list of *pieces* to send. A partition's `records` may be one buffer or a
 sequence of buffers and FileSlices; they appear unchanged in that list, unless they are a few bytes.
-`replica_fetch.py` is the follower's side.
+`fetch_client.py` is the side of followers and consumers.
 
 Sources: Kafka's FetchRequest.json, FetchResponse.json; KIP-74, KIP-227, KIP-516, KIP-903.
 """
@@ -28,21 +28,28 @@ from struct import error as StructError  # noqa: N812  # an exception by its usu
 from rafka.core.api.fetch_request import FetchPartition, FetchRequest, FetchTopic, ReplicaState
 from rafka.core.api.fetch_response import FetchableTopicResponse, FetchResponse, NodeEndpoint, PartitionData
 from rafka.core.errors import LocalProtocolError
-from rafka.core.message import codec, decode_prefix
-from rafka.core.message.wire import ARRAY_LENGTH_MAX, put_uvarint, read_uvarint
-from rafka.core.node.datapath.fetch_results import (
+from rafka.core.fetch_parts import (
     NO_CURRENT_LEADER,
     NO_DIVERGING_EPOCH,
     NO_SNAPSHOT_ID,
 )
+from rafka.core.message import codec, decode_prefix
+from rafka.core.message.wire import ARRAY_LENGTH_MAX, read_uvarint
 from rafka.core.pieces import total_size
 from rafka.core.types import ZERO_UUID, Piece, Uuid
-from rafka.net.kafka.fetch_partitions import (
-    FIXED_PARTITION,
+from rafka.net.kafka.fetch_layout import (
+    ID_HEAD,
     ID_PARTITION,
+    INT32,
+    NO_TAGS,
     PLAIN_PARTITION,
-    decode_partitions,
+    REPLICA_STATE,
+    RESPONSE_HEAD,
+    TOPIC_ID,
+    length_bytes,
+    uvarint,
 )
+from rafka.net.kafka.fetch_partitions import FIXED_PARTITION, decode_partitions
 from rafka.speedups import hot
 
 _VERSIONS = frozenset(FetchRequest.VERSIONS)
@@ -54,21 +61,9 @@ _REPLICA_STATE_FROM = 15
 _ENDPOINTS_FROM = 16
 COPIED_BYTES_MAX = 4 << 10
 """Copying this many bytes of records costs less than sending two more pieces."""
-HIGH_WATERMARK_UNSUPPORTED = 0x7FFF_FFFF_FFFF_FFFF
 
-ID_HEAD = Struct(">iiibii")
-TOPIC_ID = Struct(">16s")
-REPLICA_STATE = Struct(">BBBiqB")
-"""A follower's tagged section: one field, its tag and size, the replica's id and epoch, and no further tags."""
 _FIXED_HEAD = Struct(">iiiibiii")
 _INT16 = Struct(">h")
-
-NO_TAGS = b"\0"
-_BYTE = Struct(">B")
-_TWO_BYTES = Struct(">BB")
-_THREE_BYTES = Struct(">BBB")
-_INT32 = Struct(">i")
-RESPONSE_HEAD = Struct(">ihi")
 _PARTITION = Struct(">ihqqq")
 _FIXED_RESULT = Struct(">ihqqqii")
 """Like PLAIN_PARTITION, in version 11."""
@@ -169,16 +164,16 @@ def _by_name(version: int, body: memoryview) -> FetchRequest | None:
         if name_length < 0:
             return None
         end = position + _INT16.size + name_length
-        (partition_count,) = _INT32.unpack_from(body, end)
+        (partition_count,) = INT32.unpack_from(body, end)
         if not 0 <= partition_count <= ARRAY_LENGTH_MAX:
             return None
-        partitions = decode_partitions(body, end + _INT32.size, partition_count, False)
+        partitions = decode_partitions(body, end + INT32.size, partition_count, False)
         if partitions is None:
             return None
         _add_topic(request, str(body[position + _INT16.size : end], "utf-8"), ZERO_UUID, partitions)
-        position = end + _INT32.size + partition_count * FIXED_PARTITION.size
-    (forgotten_count,) = _INT32.unpack_from(body, position)
-    position += _INT32.size
+        position = end + INT32.size + partition_count * FIXED_PARTITION.size
+    (forgotten_count,) = INT32.unpack_from(body, position)
+    position += INT32.size
     if version < _READ_REPLICA_FROM:
         rack_length = 0
     else:
@@ -301,7 +296,7 @@ def _head(version: int, response: FetchResponse) -> bytes:
         return RESPONSE_HEAD.pack(response.throttle_time_ms, response.error_code, response.session_id)
     if response.session_id:
         raise LocalProtocolError(f"session_id does not exist in version {version}")
-    return _INT32.pack(response.throttle_time_ms)
+    return INT32.pack(response.throttle_time_ms)
 
 
 @hot
@@ -340,7 +335,7 @@ def _put_numbers(out: list[bytes], version: int, partition: PartitionData) -> No
         if flexible:
             out.append(NO_TAGS)
     if version >= _READ_REPLICA_FROM:
-        out.append(_INT32.pack(read_replica))
+        out.append(INT32.pack(read_replica))
     elif read_replica != -1:
         raise LocalProtocolError(f"preferred_read_replica does not exist in version {version}")
 
@@ -372,7 +367,7 @@ def _partition_tags(partition: PartitionData) -> bytes:
         fields.append(_LEADER.pack(1, 9, leader.leader_id, leader.leader_epoch, 0))
     if snapshot.end_offset != -1 or snapshot.epoch != -1:
         fields.append(_SNAPSHOT.pack(2, 13, snapshot.end_offset, snapshot.epoch, 0))
-    return _uvarint(len(fields)) + b"".join(fields)
+    return uvarint(len(fields)) + b"".join(fields)
 
 
 def _endpoint_tags(version: int, endpoints: list[NodeEndpoint]) -> bytes:
@@ -384,23 +379,4 @@ def _endpoint_tags(version: int, endpoints: list[NodeEndpoint]) -> bytes:
     for endpoint in endpoints:
         write(endpoint, body)
     # One tagged field, with tag 0.
-    return b"\x01\x00" + _uvarint(len(body)) + bytes(body)
-
-
-@hot
-def length_bytes(count: int, *, flexible: bool) -> bytes:
-    """Encode the length of an array or of bytes; -1 is null."""
-    return _uvarint(count + 1) if flexible else _INT32.pack(count)
-
-
-@hot
-def _uvarint(number: int) -> bytes:
-    if number < 0x80:
-        return _BYTE.pack(number)
-    if number < 0x4000:
-        return _TWO_BYTES.pack(number & 0x7F | 0x80, number >> 7)
-    if number < 0x20_0000:
-        return _THREE_BYTES.pack(number & 0x7F | 0x80, number >> 7 & 0x7F | 0x80, number >> 14)
-    out = bytearray()
-    put_uvarint(out, number)
-    return bytes(out)
+    return b"\x01\x00" + uvarint(len(body)) + bytes(body)

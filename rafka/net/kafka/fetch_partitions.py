@@ -6,15 +6,12 @@
 from struct import Struct
 
 from rafka.core.api.fetch_request import FetchPartition
-from rafka.core.node.datapath.fetch_results import blank_fetch_partition
+from rafka.core.fetch_parts import blank_fetch_partition
+from rafka.net.kafka.fetch_layout import ID_PARTITION
 from rafka.speedups import hot
 
-ID_PARTITION = Struct(">iiqiqiB")
-"""A partition of a flexible request, with the size of its tagged section."""
 FIXED_PARTITION = Struct(">iiqqi")
 """A partition of a request of versions 9 to 11."""
-PLAIN_PARTITION = Struct(">ihqqqBi")
-"""A partition of a flexible response without aborted transactions, up to its records."""
 
 
 @hot

@@ -23,9 +23,9 @@ from typing import Any
 import attrs
 
 from rafka.client.admin import AdminMachine
+from rafka.client.batches.reader import ConsumerRecord
 from rafka.client.consumer.callbacks import Assigned, Lost, Revoked
 from rafka.client.consumer.machine import ConsumerMachine
-from rafka.client.consumer.partition import ConsumerRecord
 from rafka.client.errors import BufferFull, ClientError, CommitFailed, NotThere, RecordsDeleted
 from rafka.client.offsets import TopicPartition
 from rafka.client.outputs import Pending

@@ -14,7 +14,7 @@ from starlette.responses import Response, StreamingResponse
 from starlette.types import ASGIApp, Receive, Scope, Send
 
 from rafka.client.aio import Consumer
-from rafka.client.consumer.partition import ConsumerRecord
+from rafka.client.batches.reader import ConsumerRecord
 from rafka.client.errors import RecordsDeleted
 from rafka.client.offsets import TopicPartition
 from rafka.client.reports.descriptions import offline_partitions

@@ -71,10 +71,11 @@ def test_a_client_outside_async_with_says_so(live, own, name):
     producer.machine.abandon()
 
 
-def test_a_list_of_topics_and_the_largest_limits_work(live, own, interface):
+@pytest.mark.parametrize("limit", [sys.maxsize, 10**30])
+def test_a_list_of_topics_and_the_largest_limits_work(live, own, interface, limit):
     def largest(names=""):
         common = "request_timeout_ms connect_timeout_ms operation_timeout_ms metadata_max_age_ms "
-        return dict.fromkeys((common + names).split(), sys.maxsize)
+        return dict.fromkeys((common + names).split(), limit)
 
     async def steps():
         async with interface.Producer(
@@ -90,6 +91,18 @@ def test_a_list_of_topics_and_the_largest_limits_work(live, own, interface):
     assert [record.value for record in interface.run(steps)] == [b"a"]
     with native.Client(live.native, **largest()) as client:
         assert client.append(own, "b", partition=0).first == 1
+
+
+def test_an_offset_that_is_no_whole_number_is_refused_by_the_call(live, own):
+    live.produce(own, "a", partition=0)
+    with Consumer(live.bootstrap, group_id=own) as consumer:
+        consumer.assign([(own, 0)])
+        with pytest.raises(TypeError):
+            consumer.seek((own, 0), 0.5)
+        with pytest.raises(TypeError):
+            consumer.commit({(own, 0): 0.5})
+        consumer.seek((own, 0), 0)
+        assert next(consumer).value == b"a"
 
 
 def test_the_machine_of_a_client_can_be_assigned_and_patched(live, own):

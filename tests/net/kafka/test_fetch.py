@@ -22,7 +22,7 @@ from rafka.core.errors import LocalProtocolError, RemoteProtocolError
 from rafka.core.message import decode, decode_prefix, encode
 from rafka.core.message.base import replaced
 from rafka.core.types import File, FileSlice, Piece, Uuid
-from rafka.net.kafka import fetch, replica_fetch
+from rafka.net.kafka import fetch, fetch_client
 from tests.core.message import fill
 
 VERSIONS = st.sampled_from(FetchRequest.VERSIONS)
@@ -220,7 +220,7 @@ def test_partition_fields_that_a_version_lacks_are_refused(version: int, partiti
         fetch.encode_response(version, response)
 
 
-# ---- a follower's side -----------------------------------------------------------------------------
+# ---- a follower's or consumer's side-----------------------------------------------------------------
 
 FOLLOWER_VERSIONS = range(15, FetchRequest.VERSIONS.stop)
 
@@ -256,10 +256,12 @@ def outcome(function, *arguments):
 
 @pytest.mark.parametrize("version", FOLLOWER_VERSIONS)
 @pytest.mark.parametrize("counts", [[], [0], [3, 0, 1], [200], [1] * 130])
-def test_a_follower_needs_no_compiled_codec(version, counts):
+def test_a_follower_or_consumer_needs_no_compiled_codec(version, counts):
     request, response = follower_request(version, counts), leader_response(counts)
-    assert replica_fetch._usual_request(request) == encode(request, version)
-    assert replica_fetch._usual_response(memoryview(encode(response, version))) == response
+    assert fetch_client._usual_request(request) == encode(request, version)
+    assert fetch_client._usual_response(memoryview(encode(response, version))) == response
+    request.replica_state = ReplicaState()
+    assert fetch_client._usual_request(request) == encode(request, version)
 
 
 @pytest.mark.parametrize("version", FOLLOWER_VERSIONS)
@@ -268,14 +270,13 @@ def test_a_follower_encodes_a_request_with_any_field_changed_as_the_compiled_cod
         other = fill.message(FetchRequest, FetchRequest.VERSIONS[-1 - seed], Random(seed))
         changes = [(0, name, getattr(other, name)) for name in FetchRequest.__slots__]
         changes += [(0, "cluster_id", "c"), (0, "replica_id", 3), (0, "replica_state", ReplicaState())]
+        changes += [(0, "replica_state", ReplicaState(replica_epoch=4))]
         changes += [(0, "min_bytes", 2**31), (1, "topic", "t"), (1, "topic_id", b"short")]
         changes += [(2, "replica_directory_id", TOPIC_ID), (2, "high_watermark", 5), (2, "verify", True)]
         for depth, name, value in changes:
             request = follower_request(version, [2])
             setattr((request, request.topics[0], request.topics[0].partitions[1])[depth], name, value)
-            assert outcome(replica_fetch.encode_request, request, version) == outcome(
-                encode, request, version
-            )
+            assert outcome(fetch_client.encode_request, request, version) == outcome(encode, request, version)
 
 
 @settings(max_examples=300, deadline=None)
@@ -285,4 +286,4 @@ def test_a_follower_decodes_any_response_as_the_compiled_codec_does(version: int
     usual = encode(leader_response(random.choice(([], [1], [3, 0, 2]))), FOLLOWER_VERSIONS[-1])
     for body in (fill.damaged(usual, random), encode(fill.message(FetchResponse, version, random), version)):
         arguments = FetchResponse, version, memoryview(body)
-        assert outcome(replica_fetch.decode_response, *arguments) == outcome(decode, *arguments)
+        assert outcome(fetch_client.decode_response, *arguments) == outcome(decode, *arguments)

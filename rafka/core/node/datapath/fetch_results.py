@@ -10,23 +10,17 @@ from rafka.core.api.fetch_response import (
     EpochEndOffset,
     FetchableTopicResponse,
     FetchResponse,
-    LeaderIdAndEpoch,
     NodeEndpoint,
     PartitionData,
-    SnapshotId,
 )
 from rafka.core.errors import ErrorCode
+from rafka.core.fetch_parts import NO_CURRENT_LEADER, NO_DIVERGING_EPOCH, NO_SNAPSHOT_ID
 from rafka.core.log.log import Log
 from rafka.core.pieces import total_size
 from rafka.core.replication.fetch_context import SessionEntry, SessionKey
 from rafka.core.replication.partition import Partition
 from rafka.core.types import ZERO_UUID, FileSlice, Uuid
 from rafka.speedups import hot
-
-NO_DIVERGING_EPOCH = EpochEndOffset()
-NO_CURRENT_LEADER = LeaderIdAndEpoch()
-NO_SNAPSHOT_ID = SnapshotId()
-_DEFAULT_PARTITION = FetchPartition()
 
 
 @hot
@@ -66,16 +60,6 @@ class PartitionRead:
     def has_changed(self) -> bool:
         """Whether the partition has changed since the read."""
         return self.partition is not None and self.partition.version != self.version
-
-
-@hot
-def blank_fetch_partition() -> FetchPartition:
-    """Return a partition of a request in which only the tagged fields are set. The caller sets the others."""
-    partition = FetchPartition.__new__(FetchPartition)
-    partition.replica_directory_id = ZERO_UUID
-    partition.high_watermark = _DEFAULT_PARTITION.high_watermark
-    partition.verify = False
-    return partition
 
 
 @hot

@@ -41,9 +41,9 @@ from rafka.core.api.list_offsets_response import ListOffsetsResponse
 from rafka.core.backoff import Backoff
 from rafka.core.errors import ErrorCode
 from rafka.core.events import Answered, PeerEvent
+from rafka.core.fetch_parts import blank_fetch_partition
 from rafka.core.machine import Address, Outbox, bind
 from rafka.core.node.channels import Channel
-from rafka.core.node.datapath.fetch_results import blank_fetch_partition
 from rafka.core.node.partitions import Partitions
 from rafka.core.record.batch import HEADER_BYTES, size_at
 from rafka.core.replication.fetch_session import FINAL_EPOCH

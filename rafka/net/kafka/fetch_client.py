@@ -1,6 +1,6 @@
-"""A follower's side of `fetch.py`: it encodes the usual Fetch request and decodes the usual response.
+"""A follower's or consumer's side of `fetch.py`: it encodes the usual Fetch request and decodes the usual response.
 
-The usual messages are those of versions 15 to 18 with no tagged field other than the follower's state. Every other
+The usual messages are those of versions 15 to 18 with no tagged field other than a follower's state. Every other
 message, and anything malformed, is left to the generated codec, which gives the same result. A response is
 
     throttle time i32 | error i16 | session id i32 | topics | 00
@@ -16,25 +16,31 @@ from struct import error as StructError  # noqa: N812  # an exception by its usu
 
 from rafka.core.api.fetch_request import FetchRequest
 from rafka.core.api.fetch_response import FetchableTopicResponse, FetchResponse, PartitionData
+from rafka.core.fetch_parts import (
+    HIGH_WATERMARK_UNSUPPORTED,
+    NO_CURRENT_LEADER,
+    NO_DIVERGING_EPOCH,
+    NO_SNAPSHOT_ID,
+)
 from rafka.core.message import Message, decode, encode
 from rafka.core.message.wire import ARRAY_LENGTH_MAX, read_uvarint
-from rafka.core.node.datapath.fetch_results import NO_CURRENT_LEADER, NO_DIVERGING_EPOCH, NO_SNAPSHOT_ID
 from rafka.core.types import ZERO_UUID, Uuid
-from rafka.net.kafka.fetch import (
-    HIGH_WATERMARK_UNSUPPORTED,
+from rafka.net.kafka.fetch_layout import (
     ID_HEAD,
+    ID_PARTITION,
     NO_TAGS,
+    PLAIN_PARTITION,
     REPLICA_STATE,
     RESPONSE_HEAD,
     TOPIC_ID,
     length_bytes,
 )
-from rafka.net.kafka.fetch_partitions import ID_PARTITION, PLAIN_PARTITION
 from rafka.speedups import hot
 
 _VERSIONS = frozenset(range(15, 19))
 
 
+@hot
 def encode_request(request: Message, version: int) -> bytes:
     """Encode any request, as `rafka.core.message.encode` does."""
     if isinstance(request, FetchRequest) and version in _VERSIONS:
@@ -47,9 +53,10 @@ def encode_request(request: Message, version: int) -> bytes:
 
 @hot
 def _usual_request(request: FetchRequest) -> bytes | None:
-    """Encode a follower's usual request; return None for any other."""
+    """Encode a usual request; return None for any other."""
     state = request.replica_state
-    if state.replica_id < 0 or request.replica_id != -1 or request.cluster_id is not None:
+    is_consumer = state.replica_id == state.replica_epoch == -1
+    if request.replica_id != -1 or request.cluster_id is not None:
         return None
     if request.forgotten_topics_data or request.rack_id or request.idle_wait_ms:
         return None
@@ -87,11 +94,14 @@ def _usual_request(request: FetchRequest) -> bytes | None:
             )
         out.append(NO_TAGS)
     out.append(b"\x01\x01")  # no forgotten topics, and an empty rack
-    # One tagged field: tag 1, of 13 bytes.
-    out.append(REPLICA_STATE.pack(1, 1, 13, state.replica_id, state.replica_epoch, 0))
+    # A follower has one tagged field: tag 1, of 13 bytes.
+    out.append(
+        NO_TAGS if is_consumer else REPLICA_STATE.pack(1, 1, 13, state.replica_id, state.replica_epoch, 0)
+    )
     return b"".join(out)
 
 
+@hot
 def decode_response(cls: type[Message], version: int, body: memoryview) -> Message:
     """Decode any response, as `rafka.core.message.decode` does."""
     response = None
@@ -103,6 +113,7 @@ def decode_response(cls: type[Message], version: int, body: memoryview) -> Messa
     return decode(cls, version, body) if response is None else response
 
 
+@hot
 def _usual_response(body: memoryview) -> FetchResponse | None:
     """Decode a usual response; return None for any other."""
     response = object.__new__(FetchResponse)
