@@ -15,6 +15,8 @@ EARLIEST: Final = -2
 LATEST: Final = -1
 EARLIEST_LOCAL: Final = -4
 """Asks for the first offset on the leader's disk. Earlier records are only in the object store (KIP-405)."""
+EARLIEST_PENDING_UPLOAD: Final = -6
+"""Asks for the first offset that the object store lacks."""
 CONSUMER: Final = -1
 """The replica id that clients send."""
 ISOLATION_LEVELS: Final = ("read_uncommitted", "read_committed")

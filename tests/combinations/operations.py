@@ -188,7 +188,7 @@ def fail_back(scenario):
 def fork(scenario):
     yield
     scenario.fork("copy")
-    scenario.kinds -= set(KINDS_LOST[TopicOperation.FORK])
+    scenario.kinds -= {*KINDS_LOST[TopicOperation.FORK], TopicKind.MIRRORED}
 
 
 def erase(scenario):

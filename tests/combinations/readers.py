@@ -20,7 +20,7 @@ SURPLUS_MS = 300
 
 def check_reader(scenario, reader):
     model, clients, topic = scenario.model, scenario.clients, scenario.topic
-    reading = {"is_committed": reader in (ReaderKind.COMMITTED, ReaderKind.NATIVE)}
+    reading = {"is_committed": reader in (ReaderKind.COMMITTED, ReaderKind.SHARE_GROUP, ReaderKind.NATIVE)}
     if reader is ReaderKind.BY_TIME:
         reading["since_ms"] = model.records[len(model.records) // 2].timestamp if model.records else 1
     expected_offsets = {record.offset for record in model.required(**reading)}

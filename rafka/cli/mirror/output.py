@@ -16,17 +16,16 @@ from rafka.client.mirrors.rejoin import Rejoining
 from rafka.client.mirrors.rewind import Rewinding
 from rafka.client.mirrors.status import MirrorPartitionStatus, MirrorStatus, MirrorTopicStatus
 from rafka.core.config.remote.mirror import SERVERS, TOPIC_PREFIX
-from rafka.core.config.remote.tiering import DISKLESS, IS_TIERED
+from rafka.core.config.remote.tiering import IS_TIERED
 from rafka.core.config.topic import MIRRORING, RECEIPTS
 from rafka.core.metadata.mirrors.setting_notices import settings_left_behind
 from rafka.formats.units import counted
 
 PARTITION_COLUMNS = ("topic", "partition", "state", "end", "source_end", "lag", "lag_seconds", "cut")
-_NO_FAILBACK = "`rafka mirror reverse` refuses such a topic at the source"
 _REMEDIES = {
-    IS_TIERED: f"all records stay on the brokers' disks until you switch tiering on here. {_NO_FAILBACK}",
-    DISKLESS: f"all records stay on the brokers' disks until you switch tiering on here. {_NO_FAILBACK}",
-    RECEIPTS: f"there are no receipts until you switch them on here. {_NO_FAILBACK}",
+    IS_TIERED: "all records stay on the brokers' disks until you switch tiering on here",
+    RECEIPTS: "there are no receipts until you switch them on here. "
+    "`rafka mirror reverse` refuses such a topic at the source",
 }
 
 

@@ -34,6 +34,7 @@ from rafka.client.mirrors.rewind import (
     truncate_logs,
 )
 from rafka.client.mirrors.status import MirrorStatus, MirrorTopicStatus, alter_mirror
+from rafka.client.mirrors.tiered_cuts import need_only_on_disks
 from rafka.client.offsets import EARLIEST, TopicPartition
 from rafka.client.reports.groups import SHARE
 from rafka.core.api.alter_mirror_request import AlteredMirrorTopic
@@ -164,6 +165,9 @@ def _return_to(
             cuts[partition] = PartitionCut(
                 offsets.end, (yield from open_at(partition, offsets.end, offsets.stable))
             )
+    yield from need_only_on_disks(
+        {partition: range(cut.unchanged_end, cut.offset) for partition, cut in cuts.items()}
+    )
     saved = (yield from save_lost(cuts, ends, codecs)) if cuts else {}
     # Even a partition that ends at the point is truncated, because its leader may not have heard of the pause yet.
     offsets_by_partition = {

@@ -38,12 +38,14 @@ from rafka.client.mirrors.procedure import (
 from rafka.client.mirrors.rewind import (
     PartitionCut,
     await_truncation,
+    earlier_cuts,
     need_able_to_follow,
     replicated_ends,
     save_lost,
     truncate_logs,
 )
 from rafka.client.mirrors.status import MirrorStatus, MirrorTopicStatus
+from rafka.client.mirrors.tiered_cuts import tiered_among
 from rafka.client.network.topology import Topology, metadata_request
 from rafka.client.offsets import LATEST, READ_COMMITTED, TopicPartition
 from rafka.client.reports.groups import SHARE
@@ -102,6 +104,9 @@ def rejoin(name: str, topics: Sequence[str], codecs: Codecs, now_ms: int) -> Mir
     yield from freeze(TARGET, names, [])
     ends = yield from _settled_ends(names, cuts)
     recopied = yield from _damaged(status, stopped, now_ms)
+    tiered = yield from tiered_among(cuts)
+    diverged = yield from earlier_cuts({partition: cuts[partition] for partition in tiered}, mirror.prefix)
+    cuts |= {partition: cut.offset for partition, cut in diverged.items()}
     groups, own_groups = yield from _restore_groups(mirror, names, cuts)
     saved_names = [saved_name(topic.name) for topic in stopped if topic.is_consistent]
     duplicates = sorted((yield from at(TARGET, existing_topics, saved_names))) if saved_names else []
@@ -109,6 +114,7 @@ def rejoin(name: str, topics: Sequence[str], codecs: Codecs, now_ms: int) -> Mir
     lost = {
         partition: PartitionCut(cut) for partition, cut in cuts.items() if partition.topic in topics_to_save
     }
+    lost |= diverged  # the source has lost copied records since the failover
     saved = (yield from save_lost(lost, ends, codecs)) if lost else {}
     own_topics = yield from at(TARGET, _own_topics, mirror, status)
     followed = [
@@ -117,6 +123,12 @@ def rejoin(name: str, topics: Sequence[str], codecs: Codecs, now_ms: int) -> Mir
         )
         for topic in stopped
     ]
+    # An object records which of its transactions the failover has aborted, so those are copied again.
+    for topic in stopped:
+        for progress in topic.partitions:
+            if (partition := TopicPartition(topic.name, progress.index)) in tiered:
+                cut = diverged.get(partition, PartitionCut(cuts[partition]))
+                cuts[partition] = min([cut.unchanged_end, *progress.aborted.values()])
     cuts |= dict.fromkeys(recopied, 0)
     yield from truncate_logs(name, followed, cuts, is_rejoin=True)
     return Rejoining(cuts, recopied, saved, groups, own_groups, own_topics, duplicates)

@@ -20,6 +20,7 @@ from typing import Final
 from rafka.client.batches.fetch import FetchedBatch
 from rafka.client.batches.produce import produce_request
 from rafka.client.batches.ranges import AtDeleted, AtOpenTransaction, RangeReader
+from rafka.client.capabilities import may_store
 from rafka.client.errors import BrokerError, ClientError, check
 from rafka.client.group.requests import commit_request, offset_fetch_request, read_offsets
 from rafka.client.mirrors.failover import chosen
@@ -42,6 +43,7 @@ from rafka.client.mirrors.procedure import (
 )
 from rafka.client.mirrors.reversal import hand_over, mirrored_groups, reversible_topics
 from rafka.client.mirrors.status import MirrorStatus, MirrorTopicStatus, alter_mirror, describe_mirrors
+from rafka.client.mirrors.tiered_cuts import first_differences, tiered_among
 from rafka.client.mirrors.verify import unconfirmed_offsets
 from rafka.client.network.discovery import fetch_metadata
 from rafka.client.network.topology import Topology
@@ -70,11 +72,13 @@ from rafka.core.config.remote.mirror import (
     SERVERS,
     SOURCE_CLUSTER,
 )
-from rafka.core.config.remote.tiering import DISKLESS, IS_TIERED
+from rafka.core.config.remote.tiering import DISKLESS, IS_TIERED, is_tiered
 from rafka.core.config.security.encryption import ENCRYPTION_KEY
 from rafka.core.config.setting import INT32_MAX, INT64_MAX
 from rafka.core.config.topic import MIRRORING, RECEIPTS, STOPPED, kinds_in
 from rafka.core.errors import ErrorCode, RafkaError
+from rafka.core.message.base import replaced
+from rafka.core.metadata.capabilities import TIERED_COPIES
 from rafka.core.metadata.mirrors.model import OTHER_SOURCE, MirrorAction, MirrorFact, saved_name
 from rafka.core.record.builder import Record, build_batch
 from rafka.core.record.compression import Codecs
@@ -99,6 +103,11 @@ class PartitionCut:
     offset: int
     aborted: Mapping[int, int] = field(factory=dict)
     """The transactions that begin below the offset and that the source may abort: first offsets by producer id."""
+
+    @property
+    def unchanged_end(self) -> int:
+        """The offset below which no record is lost or hidden."""
+        return min([self.offset, *self.aborted.values()])
 
     def loses(self, batch: FetchedBatch) -> bool:
         """Whether a batch's records will be gone, or hidden."""
@@ -228,9 +237,13 @@ def need_able_to_follow(names: list[str]) -> MirrorProcedure[None]:
             if conflict.second is TopicOperation.FAIL_BACK:
                 raise ClientError(
                     f"{conflict.explain(name)} Name the other topics with --topic. To fail this topic back, first "
-                    "switch the feature off here, or delete the topic here so that it is copied in full. Both can "
-                    "delete records that were never copied. A failback does not switch the feature on again."
+                    "switch its receipts off here, or delete the topic here so that it is copied in full, which loses "
+                    "the records that were never copied. A failback does not switch the feature on again."
                 )
+        if is_tiered(topic_settings) and not (yield from at(TARGET, lambda _: may_store(TIERED_COPIES))):
+            raise ClientError(
+                f"{name} is tiered, so it can follow another cluster only after `rafka upgrade finalize` here"
+            )
 
 
 def _lower_cuts(
@@ -437,6 +450,11 @@ def _rewind(
     # These are the compacted partitions whose records below the cut are not known to be at the source.
     unproven = (yield from _unconfirmed_cuts(compacted, ends, codecs)) if can_compare else compacted
     cuts = {**cuts, **unproven}
+    tiered = yield from tiered_among(cuts)
+    if can_compare:  # otherwise the brokers have found the first difference
+        cuts |= yield from earlier_cuts(
+            {partition: min(cuts[partition].offset, ends[partition]) for partition in tiered}
+        )
     groups = yield from at(TARGET, _move_groups_back, cuts)
     groups += yield from at(
         TARGET, move_share_groups_back, {partition: cut.offset for partition, cut in cuts.items()}
@@ -446,6 +464,8 @@ def _rewind(
         partition: 0 if ends[partition] > cut.offset and partition in compacted else cut.offset
         for partition, cut in cuts.items()
     }
+    # An object records which of its transactions are aborted, so those that may end otherwise are copied again.
+    offsets |= {partition: cuts[partition].unchanged_end for partition in tiered}
     # If an unproven log is emptied, all its records are saved, because the source may not bring them back.
     whole = {partition: PartitionCut(0) for partition in unproven if not offsets[partition]}
     saved = yield from save_lost({**cuts, **whole}, ends, codecs)
@@ -453,6 +473,16 @@ def _rewind(
         yield from at(TARGET, lambda _: delete_acls(revoked))
     yield from truncate_logs(name, topics, {partition: offsets.get(partition, -1) for partition in ends})
     return Rewinding({partition: cut.offset for partition, cut in cuts.items()}, saved, groups, list(whole))
+
+
+def earlier_cuts(
+    ends: Mapping[TopicPartition, int], prefix: str = ""
+) -> MirrorProcedure[dict[TopicPartition, PartitionCut]]:
+    """Return cuts for those tiered partitions that differ from the source's below these ends."""
+    cuts = {}
+    for partition, offset in (yield from first_differences(ends, prefix)).items():
+        cuts[partition] = PartitionCut(offset, (yield from open_at(partition, offset)))
+    return cuts
 
 
 def replicated_ends(
@@ -549,7 +579,7 @@ def save_lost(
     counts: dict[str, int] = {}
     for partition, cut in cuts.items():
         saved = saved_name(partition.topic)
-        start = max(starts[partition], min([cut.offset, *cut.aborted.values()]))
+        start = max(starts[partition], cut.unchanged_end)
         stable_end = max(start, min(stable[partition], ends[partition]))
         decided = _reader(partition, range(start, stable_end), READ_COMMITTED)
         undecided = _reader(partition, range(stable_end, ends[partition]), READ_UNCOMMITTED)
@@ -593,14 +623,26 @@ def _create_saved(topology: Topology, topic: str) -> Steps[None]:
     """Create the topic for a topic's saved records: as well replicated and encrypted, and without retention."""
     wanted = yield from _like(topology, topic)
     key = (yield from settings_of(topology, [topic], [ENCRYPTION_KEY]))[topic].get(ENCRYPTION_KEY)
-    configs = {"cleanup.policy": "delete", "retention.ms": "-1", "retention.bytes": "-1"}
-    configs |= {"max.message.bytes": str(INT32_MAX), "message.timestamp.type": "CreateTime"}
-    configs |= {f"message.timestamp.{side}.max.ms": str(INT64_MAX) for side in ("before", "after")}
+    configs = {"cleanup.policy": "delete", "message.timestamp.type": "CreateTime"}
+    unlimited = {"retention.ms": "-1", "retention.bytes": "-1", "max.message.bytes": str(INT32_MAX)}
+    unlimited |= {f"message.timestamp.{side}.max.ms": str(INT64_MAX) for side in ("before", "after")}
     configs |= {ENCRYPTION_KEY: key} if key else {}
     wanted.name = saved_name(topic)
     wanted.origins = [topic]
-    wanted.configs = [CreatableTopicConfig(name=name, value=text) for name, text in configs.items()]
-    yield from _create(topology, wanted)
+    try:
+        yield from _create(topology, _with_configs(wanted, configs | unlimited))
+    except BrokerError as error:
+        if error.code != ErrorCode.POLICY_VIOLATION:
+            raise
+        # The cluster's topic bounds forbid that. The original's limits admit all its records.
+        limits = (yield from settings_of(topology, [topic], unlimited))[topic]
+        yield from _create(topology, _with_configs(wanted, configs | limits))
+
+
+def _with_configs(topic: CreatableTopic, configs: Mapping[str, str]) -> CreatableTopic:
+    return replaced(
+        topic, configs=[CreatableTopicConfig(name=name, value=text) for name, text in configs.items()]
+    )
 
 
 def _produce(topology: Topology, origin: TopicPartition, batch: bytearray) -> Steps[None]:

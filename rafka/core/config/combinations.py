@@ -132,9 +132,8 @@ FOLLOWS_SOURCE: Final = (
 _STAYS_DISKLESS: Final = (
     "diskless.enable cannot change once a topic exists: create another topic, and copy the records."
 )
-_ONLY_ITS_LOG: Final = "A mirrored topic can neither have receipts nor be tiered."
 _CANNOT_FOLLOW: Final = (
-    "{topic} is tiered or has receipts, so it cannot be truncated to follow another cluster."
+    "{topic} is diskless or has receipts, so it cannot be truncated to follow another cluster."
 )
 _NOT_MIRRORED: Final = "A mirror does not copy the topics of tenants."
 _CONFIG: Final = ErrorCode.INVALID_CONFIG
@@ -153,8 +152,8 @@ CONFLICTS: Final = (
     Conflict(
         TopicKind.FORK, TopicKind.DISKLESS, _CONFIG, "A fork is tiered, and cannot have diskless.enable=true."
     ),
-    Conflict(TopicKind.MIRRORED, TopicKind.TIERED, _CONFIG, _ONLY_ITS_LOG),
-    Conflict(TopicKind.MIRRORED, TopicKind.RECEIPTS, _CONFIG, _ONLY_ITS_LOG),
+    Conflict(TopicKind.MIRRORED, TopicKind.DISKLESS, _CONFIG, "A mirrored topic cannot be diskless."),
+    Conflict(TopicKind.MIRRORED, TopicKind.RECEIPTS, _CONFIG, "A mirrored topic cannot have receipts."),
     Conflict(TopicKind.MIRRORED, TopicKind.TENANT, None, _NOT_MIRRORED),
     # Operations that a kind refuses.
     Conflict(TopicOperation.DISKLESS_ON, TopicOperation.DISKLESS_ON, _CONFIG, _STAYS_DISKLESS),
@@ -184,7 +183,7 @@ CONFLICTS: Final = (
         "Only a tiered topic can be forked: set remote.storage.enable=true on {topic}.",
         needs_first=True,
     ),
-    Conflict(TopicKind.TIERED, TopicOperation.FAIL_BACK, ErrorCode.INVALID_REQUEST, _CANNOT_FOLLOW),
+    Conflict(TopicKind.DISKLESS, TopicOperation.FAIL_BACK, ErrorCode.INVALID_REQUEST, _CANNOT_FOLLOW),
     Conflict(TopicKind.RECEIPTS, TopicOperation.FAIL_BACK, ErrorCode.INVALID_REQUEST, _CANNOT_FOLLOW),
     Conflict(
         TopicKind.ENCRYPTED,
@@ -210,6 +209,13 @@ CONFLICTS: Final = (
         TopicOperation.ADD_PARTITIONS,
         _POLICY,
         "A mirrored topic gets its partitions from its source.",
+    ),
+    Conflict(
+        TopicKind.MIRRORED,
+        TopicOperation.TIERING_OFF,
+        _POLICY,
+        "The copy would lose the records in the object store. To have it copied again without tiering, add "
+        "remote.storage.enable to topic.properties.exclude of the mirror {mirror}, and delete the topic.",
     ),
     Conflict(TopicKind.MIRRORED, TopicOperation.COMPACTION_ON, _POLICY, f"cleanup.policy {FOLLOWS_SOURCE}"),
     Conflict(TopicKind.MIRRORED, TopicOperation.COMPACTION_OFF, _POLICY, f"cleanup.policy {FOLLOWS_SOURCE}"),
@@ -237,7 +243,7 @@ CONFLICTS: Final = (
 )
 """The combinations that are refused. A row that names one operation twice refuses it for every topic."""
 
-_NOT_IN_A_MIRROR: Final = (TopicKind.TIERED, TopicKind.DISKLESS, TopicKind.RECEIPTS)
+_NOT_IN_A_MIRROR: Final = (TopicKind.DISKLESS, TopicKind.RECEIPTS)
 KINDS_LOST: Final = {
     TopicOperation.RESTORE_CLUSTER: (TopicKind.DISKLESS, TopicKind.RECEIPTS),
     TopicOperation.PROMOTE: _NOT_IN_A_MIRROR,

@@ -194,7 +194,9 @@ def log_config(own: Mapping[str, str], layers: Layers) -> LogConfig:
     restore = restore_mark_in(values[RESTORE_MARK])
     checks_keys, checks_values = (values[name] == "true" for name in SCHEMA_VALIDATION)
     tiering = tiering_of(values)
-    if is_preserved(values):  # a legal hold stops every deletion
+    # A legal hold stops every deletion. A mirrored log follows its source's start offset, and after a drill, a trial
+    # failover, it must be able to do so again.
+    if is_preserved(values) or is_mirrored or is_in_drill:
         deletes = False
         # Local retention goes on, because it deletes only what the object store has.
         tiering = None if tiering is None else evolve(tiering, retention_ms=-1, retention_bytes=-1)
@@ -207,9 +209,6 @@ def log_config(own: Mapping[str, str], layers: Layers) -> LogConfig:
         retention_bytes = local_retention(values, "bytes")
         deletes = True
         compacts = False
-    # A mirrored log follows its source's start offset. After a drill, a trial failover, it must be able to do so again.
-    if is_mirrored or is_in_drill:
-        deletes = False
     # A segment's indexes are loaded whole.
     index_bytes_max = max(INDEX_BYTES, int(layers.static.get("log.index.size.max.bytes", 0)))
 

@@ -48,6 +48,11 @@ _OF_THE_STORE: Final = SettingTransfer(
     "A topic that is restored alone keeps these settings if the cluster that receives it accepts them. Otherwise "
     "`rafka restore` reports that the topic is not tiered.",
 )
+_OF_TIERING: Final = _OF_THE_STORE._replace(
+    mirror=_TRANSLATED,
+    translation="A mirror tiers its copy if the target has an object store. The copy starts with the source's local "
+    f"retention, which you may then change. {_OF_THE_STORE.translation}",
+)
 _OF_A_MIRROR: Final = SettingTransfer(
     _TRANSLATED,
     _STAYS,
@@ -66,12 +71,12 @@ TRANSFERS: Final[dict[str, SettingTransfer]] = {
     "confluent.value.schema.validation": _OF_RECORDS,
     "delete.retention.ms": _OF_RECORDS,
     "diskless.enable": SettingTransfer(
-        _STAYS,
         _TRANSLATED,
         _TRANSLATED,
         _TRANSLATED,
-        "In a restored cluster and in a fork, the topic is tiered but not diskless. A topic that is restored alone "
-        "stays diskless if the cluster that receives it has an object store.",
+        _TRANSLATED,
+        "In a mirror, a restored cluster and a fork, the topic is tiered but not diskless. A topic that is restored "
+        "alone stays diskless if the cluster that receives it has an object store.",
     ),
     "encryption.key": SettingTransfer(
         _TRANSLATED,
@@ -103,8 +108,8 @@ TRANSFERS: Final[dict[str, SettingTransfer]] = {
         _STAYS,
         "A mirror copies changes to the source's legal hold, but never lifts a hold that was placed at the target.",
     ),
-    "local.retention.bytes": _OF_THE_STORE,
-    "local.retention.ms": _OF_THE_STORE,
+    "local.retention.bytes": _OF_TIERING,
+    "local.retention.ms": _OF_TIERING,
     "max.compaction.lag.ms": _OF_RECORDS,
     "max.decompressed.message.bytes": _OF_RECORDS,
     "max.message.bytes": _OF_RECORDS,
@@ -136,7 +141,7 @@ TRANSFERS: Final[dict[str, SettingTransfer]] = {
     "remote.copy.lag.ms": _OF_THE_STORE,
     "remote.log.copy.disable": _OF_THE_STORE,
     "remote.log.delete.on.disable": _OF_THE_STORE,
-    "remote.storage.enable": _OF_THE_STORE,
+    "remote.storage.enable": _OF_TIERING,
     "restore.in.progress": SettingTransfer(_STAYS, _FOLLOWS, _STAYS, _STAYS),
     "retention.bytes": _OF_RECORDS,
     "retention.ms": _OF_RECORDS,

@@ -32,6 +32,7 @@ from rafka.core.config.security.topic_bounds import BOUND_SETTINGS
 from rafka.core.config.topic import (
     MIRROR_DRILL,
     MIRROR_STATE,
+    MIRRORING,
     READ_ONLY,
     SCHEMA_VALIDATION,
     is_held,
@@ -43,6 +44,7 @@ from rafka.core.metadata.decision import ControllerContext, Refusal
 from rafka.core.metadata.features import (
     ENCRYPTION_FEATURE,
     PREVIOUS_RELEASE,
+    RELEASE,
     STORE_FEATURE,
     Range,
     release_of,
@@ -215,6 +217,10 @@ def _is_in_drill(own: Mapping[str, str]) -> bool:
     return MIRROR_DRILL in own
 
 
+def _is_tiered_copy(own: Mapping[str, str]) -> bool:
+    return own.get(MIRROR_STATE) == MIRRORING and is_tiered(own)
+
+
 def _has_mirrored_entities(image: Image) -> bool:
     return any(key[:2] == (CONFIG, MIRRORED_ENTITY) for key in image.carried)
 
@@ -284,6 +290,7 @@ MIRRORED_ENTITIES: Final = Capability(
 )
 UNDONE_FAILOVERS: Final = Capability("records of undone failovers", is_required=_has_discarded_epochs)
 RESUMABLE_PROMOTIONS: Final = Capability("records of interrupted promotions", is_required=_has_freezes)
+TIERED_COPIES: Final = Capability("tiered copies in mirrors", release=RELEASE, is_on_topic=_is_tiered_copy)
 
 TIERING: Final = Capability("tiered topics", is_required=_has_extents, is_on_topic=is_tiered)
 DISKLESS_TOPICS: Final = Capability("diskless topics", is_on_topic=is_diskless)
@@ -300,7 +307,7 @@ CAPABILITIES: Final[tuple[Capability, ...]] = (
     *(TENANTS, RECEIPTS, SCHEMA_CHECKS, ENCRYPTION, GROUP_ACLS, TOPIC_BOUNDS, REVOCATIONS),
     *(RACKS, DELAYED_RETRIES, TOPIC_ORIGINS),
     *(MIRRORS, HISTORIES, MIRROR_PROTECTIONS, MIRROR_RECOVERY, MIRRORED_ENTITIES),
-    *(UNDONE_FAILOVERS, RESUMABLE_PROMOTIONS),
+    *(UNDONE_FAILOVERS, RESUMABLE_PROMOTIONS, TIERED_COPIES),
     *(TIERING, DISKLESS_TOPICS, TIERING_ENDS, OBJECT_STORE, STORE_IDENTITIES),
     *(BACKUPS, CLOSED_RESTORES, ERASURES),
 )

@@ -57,6 +57,10 @@ class PartitionPolicy:
         """Prepare an intact log for its next role. Return the offset to which it must be truncated first, if any."""
         return None
 
+    def rewind_offset(self, _topic: str, _index: int, /) -> int | None:
+        """Return the offset to which the partition is being truncated, on its disks and in the object store, if any."""
+        return None
+
     def epoch_at_end(self, _log: Log, leader_epoch: int, _end_offset: int, /) -> int:
         """Return the leader epoch that ListOffsets reports with the partition's latest offset."""
         return leader_epoch

@@ -107,6 +107,10 @@ class PartitionHistory:
     """The last committed batch."""
     start: int = 0
     """The highest log start offset that a replica has had."""
+    local_start: int = 0
+    """The same for the local files, with which a tiered log forgets the leader epochs of their records."""
+    rewind_offset: int | None = None
+    """The offset of the rewind in progress."""
     ever: dict[int, list[StoredBatch]] = attrs.field(factory=dict)
     """All batches that were ever committed here, also those that were cut off, by their end offsets."""
     offsets: set[int] = attrs.field(factory=set)

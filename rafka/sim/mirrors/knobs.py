@@ -36,3 +36,8 @@ WORK: Final = Knob(
     f"are then: {', '.join(WORK_STEPS)}.",
     default=False,
 )
+TIERED: Final = Knob(
+    "mirror_tiered",
+    "Whether the plain topic and its copies are tiered, keep almost nothing on the disks, and use a store that fails.",
+    default=False,
+)

@@ -29,7 +29,13 @@ from rafka.core.node.node import Node
 from rafka.core.replication.partition import Partition
 from rafka.core.types import Uuid
 from rafka.sim.mirrors.history import PartitionHistory, StoredBatch, StoredRecord, stored_batches
-from rafka.sim.oracles.allowances import COMPACTED_AWAY, GAP_IN_CHAIN, PARTED_UNSEEN, UNCONFIRMED
+from rafka.sim.oracles.allowances import (
+    COMPACTED_AWAY,
+    GAP_IN_CHAIN,
+    PARTED_UNSEEN,
+    RECOPIED_IN_PART,
+    UNCONFIRMED,
+)
 from rafka.sim.oracles.ledger import Ledger, Violation
 from rafka.sim.oracles.node_probe import OPENED
 from rafka.sim.world.disk import SimDisk
@@ -50,6 +56,8 @@ class MirrorOracle:
         """The partitions and offsets of all values of the keys for which COMPACTED_AWAY or UNCONFIRMED was needed."""
         self._given_up: list[tuple[PartitionHistory, StoredRecord]] = []
         """The records that rewinds have cut off or hidden, and that must have been saved."""
+        self._straddling: set[StoredRecord] = set()
+        """The committed records that the brokers have kept when they lowered a rewind past their marker."""
         self._own_deletions: set[Partition] = set()
         """The replicas that began to raise their log start before they copied, and have not finished."""
 
@@ -76,6 +84,7 @@ class MirrorOracle:
             state = (
                 partition.high_watermark,
                 log.log_start_offset,
+                log.remote_start,
                 node.image.offset,
                 partition.following is None,
                 partition in self._own_deletions and not log.start_checkpoint.updates,
@@ -132,6 +141,8 @@ class MirrorOracle:
         if fact(image, topic, index, MirrorFact.DIVERGED) and not may_diverge:
             raise Violation("MR2", f"{history} has stopped as diverged, and its source has lost nothing")
         if is_newest:
+            if not fact(image, topic, index, MirrorFact.REWIND):
+                history.rewind_offset = None
             for offset in fact(image, topic, index, MirrorFact.REWIND):
                 self._rewound(history, offset, partition.leader_epoch)
         # From this leader epoch on, a topic that is no longer mirrored has batches of its own producers.
@@ -142,7 +153,7 @@ class MirrorOracle:
                 history.add(_again(stored, history), stored)
             else:
                 history.add(self._original(stored, history, source), stored)
-        history.deleted.update(batch for batch in history.batches() if batch.end <= log.log_start_offset)
+        history.deleted.update(batch for batch in history.batches() if batch.end <= log.earliest_offset)
 
     def _check_start(
         self,
@@ -153,25 +164,31 @@ class MirrorOracle:
         is_copying: bool,
     ) -> None:
         """Check that a mirror deletes only what its source has deleted (MR3), and record the log start offset."""
-        log = partition.log
+        log, start = partition.log, partition.log.earliest_offset
         # A pass of this cluster's own retention may outlast the rewind that makes the topic a mirror.
         is_raising_start = log.start_checkpoint.updates > 0
         if not is_copying and is_raising_start:
             self._own_deletions.add(partition)
-        if is_copying and partition not in self._own_deletions and log.log_start_offset > history.start:
+        if is_copying and partition not in self._own_deletions and start > history.start:
             self.ledger.count("MR3")
-            if source is None or log.log_start_offset > source.start:
-                raise Violation("MR3", f"{history} starts at {log.log_start_offset}, after its source")
+            if source is None or start > source.start:
+                raise Violation("MR3", f"{history} starts at {start}, after its source")
         if not is_raising_start:
             self._own_deletions.discard(partition)
-        history.start = max(history.start, log.log_start_offset)
+        history.start = max(history.start, start)
+        history.local_start = max(history.local_start, log.log_start_offset)
 
     def _rewound(self, history: PartitionHistory, offset: int, leader_epoch: int) -> None:
         """Cut a history at an offset, and remember the records that the rewind must have saved."""
         before = [record for record in history.needed() if record.offset in history.offsets]
+        is_lowered = history.rewind_offset is not None
         history.cut(offset)
-        history.cut_epoch = leader_epoch
+        history.cut_epoch, history.rewind_offset = leader_epoch, offset
         kept = set(history.visible())
+        if is_lowered:
+            self._straddling.update(
+                record for record in before if record.offset < offset and record not in kept
+            )
         self._given_up += [(history, record) for record in before if record not in kept]
 
     def _original(
@@ -278,7 +295,7 @@ class MirrorOracle:
             for history in self.named(place)
             for batch in history.ever.get(found.offset, ())
         }
-        is_deleted = any(found.offset <= history.start for history in self.named(place))
+        is_deleted = any(found.offset <= history.local_start for history in self.named(place))
         is_unknown = found.leader_epoch < 0 and (
             is_deleted or len(epochs) > 1 or self._is_fork(place, found.offset)
         )
@@ -319,6 +336,19 @@ class MirrorOracle:
             if record.value not in values:
                 raise Violation("MR8", f"{history} has given up {record}, which is saved nowhere")
 
+    def served(self, history: PartitionHistory, offsets: range, records: list[StoredRecord]) -> None:
+        """Check what a consumer has read from a tiered partition, mostly from the object store."""
+        self.ledger.count("MR14")
+        visible = [record for record in history.visible() if record.offset in offsets]
+        extra = set(records).difference(visible)
+        if extra & self._straddling:
+            self.ledger.excuse(RECOPIED_IN_PART)
+        if extra := extra - self._straddling:
+            raise Violation("MR14", f"{history} serves {min(extra)}, which it has not committed")
+        needed = (record for record in history.needed() if record.offset < offsets.stop)
+        if missing := {record for record in needed if record.offset in history.offsets}.difference(records):
+            raise Violation("MR14", f"{history} does not serve {min(missing)}")
+
     def drill_ended(self, cluster: str) -> None:
         """Note that a cluster has discarded the records of a drill, which need not be saved."""
         self._given_up = [entry for entry in self._given_up if entry[0].cluster != cluster]
@@ -347,7 +377,8 @@ class MirrorOracle:
                 raise Violation(
                     "MR1", f"a replica of {history} has another batch at {batch.header.base_offset}"
                 )
-        self._check_needed_records(history, stored, gap_end)
+        if log.config.tiering is None:  # otherwise `served` checks that
+            self._check_needed_records(history, stored, gap_end)
         self.ledger.count("replicas compared")
 
     def _check_needed_records(

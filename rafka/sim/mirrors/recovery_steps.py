@@ -32,6 +32,7 @@ from rafka.sim.mirrors.site import MIRROR, OperatedCluster
 from rafka.sim.mirrors.steps import PATIENCE_MS, MirrorOperator
 from rafka.sim.oracles.ledger import Violation
 from rafka.sim.random_streams import RandomStream
+from rafka.sim.transactions.oracle import JOURNAL
 
 POINT_WAIT_MS: Final = 4_000
 """After this time without a consistent point, the producers are stopped, because they outrun the link."""
@@ -153,8 +154,11 @@ class RecoverySteps:
 
     def _rejoin(self) -> None:
         """End the drill, and check that each partition is truncated exactly to where its copied records ended."""
+        # A tiered partition also copies the transactions again that the failover has aborted.
         cuts = {
-            (topic.name, partition.index): partition.cut_offset
+            (topic.name, partition.index): min([partition.cut_offset, *partition.aborted.values()])
+            if self._operator.is_tiered and topic.name == JOURNAL
+            else partition.cut_offset
             for topic in self._operator.standby.status().topics
             for partition in topic.partitions
         }

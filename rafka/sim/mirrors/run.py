@@ -26,7 +26,10 @@ from typing import Final
 
 from rafka.client.mirrors.verify import verify
 from rafka.client.offsets import Position, TopicPartition
+from rafka.core.config.remote import tiering
+from rafka.core.config.remote.store import STORE_URL
 from rafka.core.machine import Entropy
+from rafka.core.replication.partition import Partition
 from rafka.core.shape import evolve
 from rafka.core.time_units import MS
 from rafka.core.types import Now
@@ -35,6 +38,7 @@ from rafka.sim.chaos.nemesis import NEMESIS_MS, Nemesis
 from rafka.sim.chaos.sites import SITE_FAULTS, SiteFaults
 from rafka.sim.clients.broker_route import RoutedClients, RoutedScript
 from rafka.sim.clients.shared_state import SharedState
+from rafka.sim.fault_profiles import SWARM
 from rafka.sim.mirrors.clients import (
     BUSY,
     IDLE,
@@ -53,6 +57,7 @@ from rafka.sim.mirrors.knobs import (
     RECOVERY_STEPS,
     STEP,
     STEPS,
+    TIERED,
     WORK,
     WORK_STEPS,
 )
@@ -72,6 +77,7 @@ from rafka.sim.world.broker import CheckedBroker
 from rafka.sim.world.cluster import PORT, cluster
 from rafka.sim.world.host import Host
 from rafka.sim.world.process import Boot
+from rafka.sim.world.store import STORE_FAULTS
 from rafka.sim.world.world import Stuck, World
 
 NAMES: Final = ("east", "west", "north")
@@ -92,6 +98,11 @@ SETTINGS: Final = {
     "log.cleaner.delete.retention.ms": "3600000",
     "replica.fetch.wait.max.ms": "500",
     "replica.fetch.backoff.ms": "200",
+}
+TIERING_SETTINGS: Final = {
+    STORE_URL: "s3://simulated",
+    tiering.TASK_INTERVAL: "300",
+    tiering.CHUNK_BYTES: "1000",
 }
 
 
@@ -121,6 +132,7 @@ class MirrorRun:
         self._segment_bytes = min(knobs.segment_bytes, SEGMENT_BYTES_MAX)
         self._has_groups = bool(self._knobs[GROUPS_AND_ACLS])
         self._has_work = bool(self._knobs[WORK])
+        self._is_tiered = bool(self._knobs[TIERED])
         if len(kinds := [knob.name for knob in (GROUPS_AND_ACLS, DRILLS, WORK) if self._knobs[knob]]) > 1:
             raise ProfileError(f"{' and '.join(kinds)} choose different steps: set only one")
         order = chance.fork("sizes")
@@ -128,9 +140,13 @@ class MirrorRun:
         shuffled = sorted(NAMES, key=lambda name: order.draw() + (0.5 if name == "north" else 0))
         large = shuffled[: (nodes - 3) // 2]
         boots = {name: self._boots(name, 3 if name in large else 1, wrap) for name in NAMES}
+        if self._is_tiered:
+            profile = evolve(profile, faults={**dict.fromkeys(STORE_FAULTS, SWARM), **profile.faults})
         levels = levels_of(profile, chance.fork("levels"), nodes)
         world = self.world = World(seed, boots, keep_trace=keep_trace, levels=levels, only=only)
         world.book.add_kinds(SITE_FAULTS)
+        if self._is_tiered:
+            world.book.add_kinds(STORE_FAULTS)
         self._ledger = Ledger(world.disk, {})
         self._oracle = MirrorOracle(self._ledger)
         self._clusters = [OperatedCluster(world, name, POLL_MS) for name in NAMES]
@@ -153,7 +169,9 @@ class MirrorRun:
         """A drill is a rehearsed failover, which is undone afterwards."""
         choices = chance.fork("operator")
         mirror_settings, is_thin = self._connect()
-        self._operator = MirrorOperator(self._clusters, self._oracle, choices, mirror_settings, is_thin)
+        self._operator = MirrorOperator(
+            self._clusters, self._oracle, choices, mirror_settings, is_thin, self._is_tiered
+        )
         self._recovery = RecoverySteps(self._operator, self._oracle, choices)
         self._work = WorkSteps(self._operator, self._recovery, self._ledger, chance.fork("work"))
         self._operator.begin_writes, self._operator.end_writes = self._begin_writes, self._end_writes
@@ -173,6 +191,7 @@ class MirrorRun:
         settings = (
             SETTINGS | factors | min_isr | (_for_groups(size) if self._has_groups or self._has_work else {})
         )
+        settings |= TIERING_SETTINGS if self._is_tiered else {}
         plain = cluster(hosts, settings, f"{name}-cluster", out_of_bounds)
         boots: list[Boot] = [partial(self._boot, boot, name, index) for index, boot in enumerate(plain)]
         return boots if wrap is None else list(map(wrap, boots))
@@ -322,6 +341,7 @@ class MirrorRun:
         if self._has_drills:
             self._recovery.check_application(operator.writer)
         for site in self._clusters:
+            operator.check_served(site)
             for host, node in zip(site.hosts, site.nodes(), strict=True):
                 for topic_partition in PLACES:
                     partition = node.partitions.find(*topic_partition)
@@ -365,9 +385,7 @@ class MirrorRun:
                         f"{operator.problems(site)}"
                     )
                 source = operator.sources.get(site, site)
-                start = min(
-                    (replica.log.log_start_offset for replica in replicas[source] if replica), default=0
-                )
+                start = min(_starts(replicas[source]), default=0)
                 for replica in site_replicas:
                     if (
                         replica is None
@@ -375,7 +393,7 @@ class MirrorRun:
                         or replica.log.log_end_offset != last.end
                     ):
                         return f"a replica of {history} is behind"
-                    if replica.log.log_start_offset < start:
+                    if min(_starts([replica]), default=start) < start:
                         return f"MR3: a replica of {history} starts before its source, which does at {start}"
                     if replica.log.transactions is not None and replica.log.transactions.open:
                         return f"a transaction stays open in {history}"
@@ -453,6 +471,15 @@ class MirrorRun:
             self._oracle.group_offset(name, partition, position)
         elif name == "west" and position.offset < 2 and not self._has_drills:
             raise Violation("MR6", f"the group that has moved to the west is back at {position.offset}")
+
+
+def _starts(replicas: Iterable[Partition | None]) -> list[int]:
+    """Return the log start offsets of replicas. Of a tiered partition, only the leader knows it."""
+    return [
+        replica.log.earliest_offset
+        for replica in replicas
+        if replica is not None and (replica.log.config.tiering is None or replica.following is None)
+    ]
 
 
 def _for_groups(size: int) -> dict[str, str]:

@@ -17,16 +17,19 @@ from functools import partial
 from math import inf
 from typing import Final, TypeVar
 
+from rafka.client.batches.ranges import AtDeleted, AtOpenTransaction, RangeReader
 from rafka.client.errors import BrokerError, ClientError, TimedOut, check
 from rafka.client.mirrors.failover import fail_over, promote
+from rafka.client.mirrors.procedure import offsets_of
 from rafka.client.mirrors.rewind import reverse, truncate
 from rafka.client.mirrors.status import alter_mirror
 from rafka.client.network.topology import Topology
-from rafka.client.offsets import TopicPartition
+from rafka.client.offsets import EARLIEST, LATEST, READ_COMMITTED, TopicPartition
 from rafka.client.script import Steps, call
 from rafka.core.api.delete_topics_request import DeleteTopicsRequest, DeleteTopicState
 from rafka.core.api.delete_topics_response import DeleteTopicsResponse
 from rafka.core.config.remote.mirror import SERVERS
+from rafka.core.config.remote.tiering import IS_TIERED
 from rafka.core.config.topic import MIRRORING
 from rafka.core.errors import ErrorCode
 from rafka.core.metadata.mirrors.model import MirrorAction, MirrorFact
@@ -36,7 +39,7 @@ from rafka.core.time_units import MS
 from rafka.core.types import Uuid
 from rafka.net.compression import Compression
 from rafka.sim.mirrors.clients import BUSY, IDLE, PLACES
-from rafka.sim.mirrors.history import PartitionHistory
+from rafka.sim.mirrors.history import PartitionHistory, StoredRecord
 from rafka.sim.mirrors.oracle import MirrorOracle
 from rafka.sim.mirrors.site import MIRROR, OperatedCluster
 from rafka.sim.oracles.ledger import Violation
@@ -69,8 +72,9 @@ class MirrorOperator:
         chance: RandomStream,
         settings: dict[str, str],
         is_thin: bool,
+        is_tiered: bool,
     ) -> None:
-        self._is_thin = is_thin
+        self._is_thin, self.is_tiered = is_thin, is_tiered
         self.writer, self.standby, self.north = clusters
         self._north_source = chance.one_of(self.standby, self.standby, self.writer)
         self._world, self._oracle, self._chance, self._settings = self.writer.world, oracle, chance, settings
@@ -141,6 +145,8 @@ class MirrorOperator:
     def create_topic(self, name: str) -> None:
         """Create a topic where the writes are."""
         configs = {"retention.bytes": str(self._retention_bytes)}
+        if self.is_tiered:  # retention would delete objects that the disks of the step `restore` still name
+            configs = {IS_TIERED: "true", "local.retention.bytes": "1", "segment.ms": "300"}
         if name == BALANCES:
             configs = {"cleanup.policy": "compact", "min.cleanable.dirty.ratio": "0", "segment.ms": "200"}
         count = sum(partition.topic == name for partition in PLACES)
@@ -211,6 +217,7 @@ class MirrorOperator:
     def turn_round(self) -> None:
         """Swap the roles of writer and standby, and reverse the mirror."""
         self.writer, self.standby = self.standby, self.writer
+        self.check_served(self.writer)
         self.begin_writes(self.writer)
         self.linger()
         self.end_writes(self.standby)
@@ -236,6 +243,13 @@ class MirrorOperator:
     def rewinds_ended(self) -> None:
         """Have the oracle check what was saved."""
         self._oracle.rewinds_ended(self.history(self.writer, partition) for partition in PLACES)
+
+    def check_served(self, cluster: OperatedCluster) -> None:
+        """Compare the tiered partitions of a cluster that copies nothing now with what it has committed."""
+        for partition in (BUSY, IDLE) if self.is_tiered else ():
+            served = self.insist("reading", partial(served_records, cluster, partition))
+            assert served is not None
+            self._oracle.served(self.history(cluster, partition), *served)
 
     def trim(self) -> None:
         """Delete all records of a partition at the writer, perhaps some that a paused mirror lacks."""
@@ -349,6 +363,29 @@ class MirrorOperator:
             ):
                 cluster.drive(truncate(MIRROR, Compression()), None, PATIENCE_MS)
                 self._oracle.ledger.count("truncations")
+
+
+def served_records(cluster: OperatedCluster, partition: TopicPartition) -> tuple[range, list[StoredRecord]]:
+    """Return the offsets and the records that a read_committed consumer gets."""
+    with cluster.session() as perform:
+        start, end = (
+            perform(
+                partial(offsets_of, topics=[partition.topic], timestamp=timestamp, isolation=READ_COMMITTED)
+            )[partition]
+            for timestamp in (EARLIEST, LATEST)
+        )
+        reader = RangeReader(
+            partition,
+            range(start, end),
+            isolation=READ_COMMITTED,
+            at_open_transaction=AtOpenTransaction.WAIT,
+            at_deleted=AtDeleted.FAIL,
+        )
+        records = []
+        while not reader.is_done:
+            rows = perform(partial(reader.fetch_rows, codecs=Compression()))
+            records += [StoredRecord(offset, key, value) for key, value, _, _, offset in rows]
+    return reader.offsets, records
 
 
 def delete_by_id(_topology: Topology, topic_id: Uuid) -> Steps[None]:

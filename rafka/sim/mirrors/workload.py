@@ -4,7 +4,7 @@ from typing import Any, Final
 
 from rafka.sim.chaos.sites import SITE_FAULTS
 from rafka.sim.fault_profiles import ALL, DAMAGING, FAILING, LYING, REPLACING, SWARM, Profile, swarm
-from rafka.sim.mirrors.knobs import DRILLS, GROUPS_AND_ACLS, MIRRORS, STEP, WORK
+from rafka.sim.mirrors.knobs import DRILLS, GROUPS_AND_ACLS, MIRRORS, STEP, TIERED, WORK
 from rafka.sim.workloads.interface import Simulation, Workload
 
 
@@ -23,7 +23,7 @@ WORKLOAD: Final = Workload(
         flush_os=0.0,
         knobs={MIRRORS.name: True},
     ),
-    knobs=[MIRRORS, STEP, DRILLS, GROUPS_AND_ACLS, WORK],
+    knobs=[MIRRORS, STEP, DRILLS, GROUPS_AND_ACLS, WORK, TIERED],
     promises={
         "MR1": "Below its high watermark a mirror holds exactly the batches that its source has committed",
         "MR2": "A mirror never joins two histories unreported, and stops as diverged only if there are two",
@@ -38,6 +38,7 @@ WORKLOAD: Final = Workload(
         "MR11": "Groups of every type follow, and none is behind after a promotion",
         "MR12": "ACLs and group settings follow the cluster that takes the writes, and no revoked ACL returns",
         "MR13": "Every job that the surviving cluster has gets its result or its dead letter there",
+        "MR14": "A tiered topic serves exactly its committed records in each cluster, after every move and rewind",
     },
     run=_mirror_run,
     is_in_all=False,

@@ -304,3 +304,11 @@ GAP_IN_CHAIN: Final = _define(
     is_temporary=True,
     loss="one missed record that only the middle of a chain reports",
 )
+RECOPIED_IN_PART: Final = _define(
+    "mirror-recopied-in-part",
+    "If a failover comes while a tiered log is copied again after a rewind, a committed transaction may be served "
+    "in part.",
+    "MR14",
+    is_temporary=True,
+    loss="a part of a committed transaction whose marker a rewind has dropped",
+)

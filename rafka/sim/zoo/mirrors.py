@@ -25,6 +25,7 @@ from rafka.core.node.mirrors.group_rounds import GroupRounds
 from rafka.core.node.mirrors.history_guard import HistoryGuard
 from rafka.core.node.mirrors.link import MirrorLink
 from rafka.core.node.mirrors.share_rounds import ShareGroupRounds
+from rafka.core.node.tiering import rewinds
 from rafka.core.record.batch import Header, patch
 from rafka.core.record.marker import PRODUCER_RESET, ProducerIdAndEpoch, TransactionMarker
 from rafka.sim.zoo.registry import Plant, family
@@ -339,3 +340,15 @@ def _forgets_placed_starts(plant: Plant) -> None:
 def _keeps_deleted_groups(plant: Plant) -> None:
     plant.replace_result(DeletionRounds, "_unseen_offsets", lambda *_: [])
     _promote_groups_that_are_ahead(plant)
+
+
+@bug(
+    "MR20",
+    "here",
+    "a rewind divides an object of a tiered log",
+    "MR14",
+    mirror_tiered=True,
+    mirror_step=FAILOVER,
+)
+def _divides_an_object(plant: Plant) -> None:
+    plant.replace_result(rewinds, "extent_boundary", lambda _boundary, _extents, _list_start, offset: offset)

@@ -54,6 +54,13 @@ def test_every_job_has_its_effect_after_a_consistent_failover_and_after_a_reset(
     assert run_until_checked(profile, ("MR13", "steps: consistent_failover", "steps: redo"), 2000)
 
 
+@pytest.mark.long
+def test_tiered_copies_serve_their_records_after_a_failover():
+    profile = PROFILES["mirrors"]
+    profile = evolve(profile, knobs={**profile.knobs, "mirror_tiered": True, "nodes": 3})
+    assert run_until_checked(profile, ("MR14", "MR8", "steps: failover"), 2000)
+
+
 def test_a_segment_is_read_while_the_cleaner_renames_it():
     disk = SimDisk.of({"0.log": bytes(build_batch([Record(b"k", b"v")], timestamp=0))})
     log = SimpleNamespace(

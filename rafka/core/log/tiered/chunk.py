@@ -188,6 +188,9 @@ class RemoteLog(Protocol):
     def erasure_problem(self) -> str:
         """What the erasure of objects waits for, or why it has failed."""
 
+    def allow_uploads(self, offset: int) -> None:
+        """Let a mirror's copy upload the records below an offset. It uploads none until this is called."""
+
     def bytes_after(self, offset: int) -> int:
         """Return about the size of the log behind the extent of an offset, with its local part."""
 

@@ -32,6 +32,7 @@ from rafka.core.config.remote.mirror import (
     wrong_with_mirror,
     wrong_with_source,
 )
+from rafka.core.config.remote.tiering import is_tiered
 from rafka.core.config.setting import entries
 from rafka.core.config.topic import (
     MIRROR_DRILL,
@@ -52,6 +53,7 @@ from rafka.core.metadata.capabilities import (
     MIRROR_RECOVERY,
     MIRRORED_ENTITIES,
     MIRRORS,
+    TIERED_COPIES,
     capability_refusal,
     is_available,
 )
@@ -79,8 +81,7 @@ from rafka.core.metadata.mirrors.model import (
     topics_of,
 )
 from rafka.core.metadata.mirrors.points import without_point
-from rafka.core.metadata.mirrors.records import EPOCH_MAX, with_epoch, without_facts
-from rafka.core.metadata.partition_image import RECOVERING
+from rafka.core.metadata.mirrors.records import EPOCH_MAX, rewind_records, with_epoch, without_facts
 from rafka.core.metadata.producer_ids import leap_records
 from rafka.core.metadata.topics.histories import (
     earlier_ids,
@@ -92,7 +93,6 @@ from rafka.core.metadata.topics.holds import refusal_of_removal
 from rafka.core.metadata.topics.kinds import refusal_of_operation
 from rafka.core.metadata.topics.names import BROKERS_TOPICS
 from rafka.core.security.acl.wire import acl_of
-from rafka.core.stored.partition_change_record import PartitionChangeRecord
 from rafka.core.stored.remove_topic_record import RemoveTopicRecord
 from rafka.core.types import ZERO_UUID
 
@@ -165,10 +165,10 @@ def _decide(request: AlterMirrorRequest, entry: dict[str, str], context: Control
         case MirrorAction.REWIND if request.is_to_point:
             if entry[STATE] != PAUSED or POINT_TIME not in entry:
                 raise _Refused(f"The mirror {name} must be paused at a consistent point.")
-            return [record for wanted in request.topics for record in _rewind(request, wanted, image)]
+            return [record for wanted in request.topics for record in _rewind(request, wanted, context)]
         case MirrorAction.REWIND:
             entry[STATE] = MIRRORING
-            records = [record for wanted in request.topics for record in _rewind(request, wanted, image)]
+            records = [record for wanted in request.topics for record in _rewind(request, wanted, context)]
             return records + without_point(name, entry, image)
         case _:
             raise _Refused(f"Unknown action {request.action}.")
@@ -359,13 +359,15 @@ def _fail_over(topic: TopicImage, image: Image, request: AlterMirrorRequest) -> 
     ]
 
 
-def _rewind(request: AlterMirrorRequest, wanted: AlteredMirrorTopic, image: Image) -> list[Message]:
+def _rewind(
+    request: AlterMirrorRequest, wanted: AlteredMirrorTopic, context: ControllerContext
+) -> list[Message]:
     """Return the records that truncate a topic's partitions, and make the topic follow the source from there.
 
     The leader epochs are raised above the source's at once, because a failover back must get the later epoch even
     if the source was never reached.
     """
-    mirror = request.name
+    mirror, image = request.name, context.image
     topic, overrides = image.topic(wanted.name), image.own_config(wanted.name)
     if topic is None:
         raise _Refused(f"There is no topic {wanted.name}.", ErrorCode.UNKNOWN_TOPIC_OR_PARTITION)
@@ -375,7 +377,7 @@ def _rewind(request: AlterMirrorRequest, wanted: AlteredMirrorTopic, image: Imag
         raise _Refused(f"The source of {topic.name} has an impossible leader epoch.")
     records: list[Message] = []
     if overrides.get(MIRROR_STATE, STOPPED) == STOPPED:
-        records += _adopt(mirror, wanted, image)
+        records += _adopt(mirror, wanted, context)
         if request.is_rejoin:
             records += without_failover(image, topic.name)
             # The metadata remembers the discarded leader epochs, from which consumers learn of the truncation.
@@ -386,14 +388,8 @@ def _rewind(request: AlterMirrorRequest, wanted: AlteredMirrorTopic, image: Imag
         if offset < 0:
             continue
         records += without_facts(image, topic.name, partition.index, *_outdated_facts(request))
-        records.append(fact_record(topic.name, partition.index, MirrorFact.REWIND, [offset]))
-        # As after an unclean election, a follower that hears of it late may lose committed records.
-        records.append(
-            PartitionChangeRecord(
-                topic_id=topic.topic_id, partition_id=partition.index, leader_recovery_state=RECOVERING
-            )
-        )
-        records.append(with_epoch(topic, partition, max(partition.leader_epoch, wanted.source_epoch) + 1))
+        epoch = max(partition.leader_epoch, wanted.source_epoch) + 1
+        records += rewind_records(topic, partition, offset, epoch)
     return records
 
 
@@ -406,12 +402,15 @@ def _outdated_facts(request: AlterMirrorRequest) -> list[MirrorFact]:
     return [kind for kind in MirrorFact if kind not in kept]
 
 
-def _adopt(mirror: str, wanted: AlteredMirrorTopic, image: Image) -> list[Message]:
+def _adopt(mirror: str, wanted: AlteredMirrorTopic, context: ControllerContext) -> list[Message]:
     """Return the records that turn a topic with records of its own into a mirrored one."""
-    name, overrides = wanted.name, image.own_config(wanted.name)
+    image, name = context.image, wanted.name
+    overrides = image.own_config(name)
     if name in BROKERS_TOPICS:
         raise _Refused(f"{name} is internal: it cannot be truncated.")
     if refusal := refusal_of_operation(name, TopicOperation.FAIL_BACK, image):
+        raise _Refused(refusal.message or "", refusal.code)
+    if is_tiered(overrides) and (refusal := capability_refusal(TIERED_COPIES, context)):
         raise _Refused(refusal.message or "", refusal.code)
     if overrides.get(READ_ONLY) != "true":
         raise _Refused(f"{name} still takes writes, which would be lost: set {READ_ONLY}=true first.")

@@ -10,9 +10,10 @@ from rafka.core.config.setting import INT32_MAX
 from rafka.core.message import Message
 from rafka.core.metadata.image import Image, TopicImage
 from rafka.core.metadata.mirrors.model import MirrorFact, fact, fact_record
-from rafka.core.metadata.partition_image import PartitionImage
+from rafka.core.metadata.partition_image import RECOVERING, PartitionImage
 from rafka.core.metadata.snapshot import whole_partition
 from rafka.core.shape import evolve
+from rafka.core.stored.partition_change_record import PartitionChangeRecord
 
 EPOCH_MAX: Final = INT32_MAX // 2
 """The highest leader epoch that a source may have."""
@@ -28,3 +29,15 @@ def with_epoch(topic: TopicImage, partition: PartitionImage, leader_epoch: int) 
 def without_facts(image: Image, topic: str, index: int, *kinds: MirrorFact) -> list[Message]:
     """Return the records that remove some kinds of fact from a partition."""
     return [fact_record(topic, index, kind) for kind in kinds if fact(image, topic, index, kind)]
+
+
+def rewind_records(topic: TopicImage, partition: PartitionImage, offset: int, epoch: int) -> list[Message]:
+    """Return the records that have a partition's replicas truncate their logs to an offset, in a new leader epoch."""
+    return [
+        fact_record(topic.name, partition.index, MirrorFact.REWIND, [offset]),
+        # As after an unclean election, a follower that hears of it late may lose committed records.
+        PartitionChangeRecord(
+            topic_id=topic.topic_id, partition_id=partition.index, leader_recovery_state=RECOVERING
+        ),
+        with_epoch(topic, partition, epoch),
+    ]

@@ -8,8 +8,8 @@ A mirror copies topics from another cluster, its source. A request reports one o
     topics      the source's topics, and possibly its ACLs
 
 A failover makes a topic writable once each leader has reported its CUT fact, the offset at which the copied records
-end. A rewind truncates a topic, and lasts until the leader reports its REWIND fact back. The fact HELD says that a
-topic's legal hold was copied from the source.
+end. A rewind truncates a topic, and lasts until the leader reports its REWIND fact back. If the leader reports a lower
+offset, the rewind begins again with that. The fact HELD says that a topic's legal hold was copied from the source.
 
 What was read at the source is accepted only if the mirror's revision has not changed since. A fact that ends a step
 of a failover or a rewind is accepted only from the current leader epoch. A stale report is dropped without an error,
@@ -68,7 +68,8 @@ from rafka.core.metadata.mirrors.model import (
     topic_marks,
 )
 from rafka.core.metadata.mirrors.points import point_records
-from rafka.core.metadata.mirrors.records import EPOCH_MAX, with_epoch
+from rafka.core.metadata.mirrors.records import EPOCH_MAX, rewind_records, with_epoch
+from rafka.core.metadata.mirrors.tiering import added_tiering, with_local_retention
 from rafka.core.metadata.partition_image import PartitionImage
 from rafka.core.metadata.topics.creation import (
     PARTITIONS_MAX,
@@ -213,9 +214,15 @@ def _follow_settings(
     """Return the records that give an existing copy its source's settings. Facts about a topic go to partition 0."""
     overrides = context.image.own_config(name)
     kept = {key: text for key, text in overrides.items() if key not in mirror.followed_settings}
-    after = checked(name, kept | _followed(mirror, wanted), context)
+    followed, source = kept | _followed(mirror, wanted), _unexcluded(mirror, wanted)
+    after = checked(name, followed, context)
+    if isinstance(after, Refusal):  # the source's retention may have become shorter than the copy's local one
+        after = checked(name, with_local_retention(followed, source), context)
     if isinstance(after, Refusal):
         return after
+    if tiering := added_tiering(name, source, mirror, context.image, context.settings):
+        tiered = checked(name, after | tiering, context)
+        after = after if isinstance(tiered, Refusal) else tiered  # the brokers report what stays behind
     after = _with_protections(name, after, _protections(mirror, wanted, context), mirror, context)
     records: list[Message] = [*config_changes(TOPIC, name, overrides, after)]
     if after.get(LEGAL_HOLD) != overrides.get(LEGAL_HOLD):
@@ -225,11 +232,15 @@ def _follow_settings(
     return records
 
 
-def _protections(mirror: Mirror, wanted: SourceTopic, context: ControllerContext) -> dict[str, str]:
-    """Return the settings that give a copy the encryption and the legal hold that its source has."""
-    source = {
+def _unexcluded(mirror: Mirror, wanted: SourceTopic) -> dict[str, str]:
+    return {
         setting.name: setting.value for setting in wanted.settings or () if not mirror.excludes(setting.name)
     }
+
+
+def _protections(mirror: Mirror, wanted: SourceTopic, context: ControllerContext) -> dict[str, str]:
+    """Return the settings that give a copy the encryption and the legal hold that its source has."""
+    source = _unexcluded(mirror, wanted)
     protections = {}
     if source.get(ENCRYPTION_KEY):
         protections[ENCRYPTION_KEY] = default_key(context.image, context.settings) or source[ENCRYPTION_KEY]
@@ -284,6 +295,7 @@ def _create(
     protections = _protections(mirror, wanted, context)
     durability = {} if mirror.replication_factor else default_durability(name, similar_factor, context)
     settings = durability | _followed(mirror, wanted) | with_named_hold(protections)
+    settings |= added_tiering(name, _unexcluded(mirror, wanted), mirror, context.image, context.settings)
     if ENCRYPTION_KEY in protections:
         keyed = with_encryption(name, {ENCRYPTION_KEY: protections[ENCRYPTION_KEY]}, context)
         if isinstance(keyed, Refusal):
@@ -375,11 +387,11 @@ def _finding(topic: TopicImage, reported: ReportedMirrorFact, image: Image) -> l
     """Return the records for a fact about a partition that is being mirrored."""
     index, numbers = reported.partition_index, tuple(reported.numbers)
     if reported.kind == MirrorFact.REWIND:
-        if (
-            not _is_from_leader(topic, reported)
-            or fact(image, topic.name, index, MirrorFact.REWIND) != numbers
-        ):
+        rewind = fact(image, topic.name, index, MirrorFact.REWIND)
+        if not _is_from_leader(topic, reported) or not (0,) <= numbers <= rewind:
             return []
+        if numbers < rewind:
+            return rewind_records(topic, topic.partitions[index], numbers[0], reported.leader_epoch + 1)
         # The new epoch keeps new records from a follower that still knows of the rewind, and would cut them off.
         raised = with_epoch(topic, topic.partitions[index], reported.leader_epoch + 1)
         return [fact_record(topic.name, index, MirrorFact.REWIND), raised]

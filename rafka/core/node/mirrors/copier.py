@@ -16,7 +16,7 @@ The copier fetches, appends and trims. It leaves the rest to five parts:
     HistoryGuard      compares batches with the source's, where equal epochs are no proof of equal records
     CopyFacts         reports losses and divergence to the controller, which records them in the metadata
     CopyLag           measures how far the copy is behind
-    PointFloor        tells to which consistent points the copy could be truncated
+    PointFloor        tells to which consistent points the copy could be truncated, and what a tiered copy may upload
 
 A consistent point is a set of the source's offsets at which each transaction is committed in all its partitions or
 in none. Each `facts.is_..._recorded` call also reports its finding to the controller, if the metadata lacks it.
@@ -52,6 +52,7 @@ OLD_FORMAT: Final = (
     "the topic here, add it to topics.exclude, and copy it with MirrorMaker 2"
 )
 BACKOFF_NS: Final = 200_000_000
+TRIM_TIMEOUT_MS: Final = 30_000
 BATCH_BYTES: Final = 16 << 10
 """Every this many bytes of a batch count as one more batch against the budget of `step`."""
 _NOTHING: Final = b""
@@ -71,7 +72,8 @@ class PartitionCopier:
     """Copies one mirrored partition, for as long as this broker leads it.
 
     A `SourceFetcher` calls `position` for each fetch and `received` with the response. The `MirrorLink` calls
-    `step`, which appends. The copier is in one or more of these states:
+    `step`, which appends. A tiered copy first waits for its list of objects. The copier is then in one or more of these
+    states:
 
      state         expressed by                    ends when
      ------------  ------------------------------  -----------------------------------------------------
@@ -141,6 +143,7 @@ class PartitionCopier:
             and partition.high_watermark >= min(self._awaited, partition.log.log_end_offset)
             and now.mono >= self.retry_at
             and partition.following is None
+            and not partition.log.awaits_remote
             and not self.history.is_reading
         )
 
@@ -159,7 +162,7 @@ class PartitionCopier:
     def received(self, data: PartitionData, now: Now) -> None:
         """Handle this partition's part of a Fetch response, which has no error."""
         log = self.partition.log
-        if self._end != log.log_end_offset:
+        if self._end != log.log_end_offset or log.awaits_remote:
             return
         if self._divergence is not None:
             self.diverged(self._divergence.offset, now)
@@ -248,6 +251,14 @@ class PartitionCopier:
             self.lag.source_answered(self.source.end_offset, self.partition.high_watermark, now)
             if self.history.checked_epoch is not None and self._divergence is None:
                 self.floor.confirmed(self.history.checked_epoch, self.source.end_offset)
+                self.allow_uploads()
+
+    def allow_uploads(self) -> None:
+        """Let a tiered copy upload the records that no failover will remove."""
+        partition = self.partition
+        if partition.log.remote is not None:
+            offsets = partition.last_stable_offset, partition.high_watermark, self.source.end_offset
+            partition.log.remote.allow_uploads(self.floor.final_end(*offsets))
 
     def pause(self, now: Now) -> None:
         """Leave the partition out of the fetches for a while."""
@@ -261,6 +272,18 @@ class PartitionCopier:
         self.history.interrupted()
 
     def diverged(self, offset: int, now: Now) -> None:
+        """Handle the finding that the logs differ at `offset`, or earlier.
+
+        The rewind of a tiered log may drop more than it saves, so the first difference is looked for before.
+        """
+        log = self.partition.log
+        is_reported = self._divergence is not None and self._divergence.is_reported
+        if log.config.tiering is None or is_reported or not self.history.begin_search(self, offset):
+            self.report_divergence(offset, now)
+        else:
+            self._divergence, self._unread, self._skip_to = None, _NOTHING, 0
+
+    def report_divergence(self, offset: int, now: Now) -> None:
         """Report that the source no longer has the records from `offset` on. The recorded fact ends this copier."""
         log = self.partition.log
         if self._divergence is None or not self._divergence.is_reported:
@@ -286,7 +309,7 @@ class PartitionCopier:
         return (
             bool(self._unread)
             or self._skip_to > log.log_end_offset
-            or self._wanted_start > log.log_start_offset
+            or self._wanted_start > log.earliest_offset
         )
 
     def step(self, batches_left: int, now: Now) -> int:
@@ -297,6 +320,8 @@ class PartitionCopier:
         """
         partition, log = self.partition, self.partition.log
         if partition.following is not None or self.node.partitions.of_log(log) is None:
+            return batches_left
+        if log.awaits_remote:
             return batches_left
         self._trim(now)
         if self._end != log.log_end_offset:
@@ -410,9 +435,12 @@ class PartitionCopier:
         if log.config.is_preserved and not follows_source_hold(self.node.image, self.partition.topic):
             return
         start = min(self._wanted_start, self.partition.high_watermark)
-        if start > log.log_start_offset and not self._is_trimming and now.mono >= self._trim_at:
+        if start > log.earliest_offset and not self._is_trimming and now.mono >= self._trim_at:
             self._is_trimming = True
-            run(log.delete_before(start, now), self.node.out, self._trimmed)
+            if log.remote is not None and start > log.remote_start:
+                log.remote.trim(start, TRIM_TIMEOUT_MS, self._trimmed, now)
+            else:
+                run(log.delete_before(start, now), self.node.out, self._trimmed)
 
     def _trimmed(self, refusal: ErrorCode | None, now: Now) -> None:
         self._is_trimming = False

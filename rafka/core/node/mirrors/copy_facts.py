@@ -41,7 +41,7 @@ class CopyFacts:
         `start` is the log start offset in the source's response. Returns True if there are no such records, or the
         fact is recorded.
         """
-        if not 0 <= start < fetch_offset <= max(self.partition.log.log_start_offset, source.start_offset):
+        if not 0 <= start < fetch_offset <= max(self.partition.log.earliest_offset, source.start_offset):
             return True
         self.revived_to = fetch_offset
         if self._recorded(MirrorFact.REVIVED)[1:] == (fetch_offset,):

@@ -28,6 +28,8 @@ from rafka.core.time_units import MS
 from rafka.core.types import Now, TopicIdPartition
 
 WAIT_MS: Final = 500
+SESSION_MS: Final = 10_000
+"""The time between full fetches. A session does not report that an idle source has deleted records from its store."""
 SOON_MS: Final = 10
 """The shorter `max_wait_ms` of a fetch that leaves out a partition which will soon be ready again.
 
@@ -66,6 +68,8 @@ class SourceFetcher:
     _size_bytes: int = FIRST_BYTES
     """The current size limit of a response."""
     _asked_ns: int = 0
+    _renew_at: int = 0
+    """The monotonic time in nanoseconds from which the next fetch is a full one."""
 
     def fetch(self, bytes_max: int, now: Now) -> None:
         """Send a Fetch, unless one is in flight or no partition is ready."""
@@ -78,12 +82,13 @@ class SourceFetcher:
         }
         if not ready:
             return
-        if any(
+        if now.mono >= self._renew_at or any(
             key in self._told and (copier.problem or not copier.history.is_checked)
             for key, copier in ready.items()
         ):
             # An incremental fetch omits unchanged partitions, but these need an answer, so send a full fetch.
             self._session_epoch, self._told = 0, {}
+            self._renew_at = now.mono + SESSION_MS * MS
         recent_ns = now.mono - WAIT_MS * MS
         expects_more_soon = any(
             copier.appended_ns > recent_ns or copier.history.is_reading

@@ -8,13 +8,14 @@ again. All markers have at least the failover's leader epoch, which distinguishe
 
 A rewind truncates a partition to the history that it shares with the source, so that it can be mirrored. Every
 replica truncates its log before it takes its role (`replicas/manager.py`). The leader reports once every replica
-that could be elected has done so.
+that could be elected has done so, and the object store has no later record either. An object cannot be divided, so
+the leader of a tiered log may first have the rewind go back to where an object begins. The rest is copied again.
 
 Both reports go to the controller, which stores them in the metadata as a `MirrorFact`: a kind, and a list of
 numbers.
 """
 
-from typing import Final
+from typing import TYPE_CHECKING, Final, cast
 
 from rafka.core.errors import ErrorCode
 from rafka.core.metadata.mirrors.model import MirrorFact, fact
@@ -25,6 +26,9 @@ from rafka.core.record.marker import PRODUCER_RESET, ProducerIdAndEpoch, Transac
 from rafka.core.replication.partition import Partition
 from rafka.core.shape import mutable
 from rafka.core.types import Now
+
+if TYPE_CHECKING:
+    from rafka.core.node.tiering.service import TieringService
 
 ABORTED_MAX: Final = 500
 """The most aborted transactions that a partition's fact names."""
@@ -47,15 +51,23 @@ class Handover:
         if partition.following is not None or partition.leader_epoch != self.leader_epoch:
             return
         if rewind := fact(self.node.image, partition.topic, partition.index, MirrorFact.REWIND):
-            is_truncated = (
-                partition.log.log_end_offset <= rewind[0]
-            )  # the fact begins with the offset to return to
-            if is_truncated and self._have_all_fetched():
+            is_truncated = partition.log.log_end_offset <= rewind[0] and not partition.log.awaits_remote
+            if (boundary := self._rewind_boundary) is not None:
+                self.is_due = False
+                self.reporter.report(partition, MirrorFact.REWIND, [boundary])
+            elif is_truncated and self._have_all_fetched():
                 self.is_due = False
                 self.reporter.report(partition, MirrorFact.REWIND, rewind)
         elif self._failover_epoch <= self.leader_epoch and partition.log.refuses(now) is None:
             self.is_due = False
             self._append_markers(now)
+
+    @property
+    def _rewind_boundary(self) -> int | None:
+        """The lower offset that the objects of a tiered log require of the rewind, if any."""
+        tiering = cast("TieringService | None", self.node.services["tiering"])
+        archiver = None if tiering is None else tiering.archivers.get(self.partition)
+        return archiver.rewind_boundary if archiver is not None and archiver.is_current else None
 
     def _have_all_fetched(self) -> bool:
         """Whether every electable replica has fetched from this leader, which it does only after truncating."""

@@ -12,6 +12,7 @@ from enum import Enum, auto
 from rafka.core.errors import ErrorCode
 from rafka.core.log.log import Log
 from rafka.core.record.batch import Batch, Header
+from rafka.core.record.identity import may_be_same
 from rafka.core.script import run
 from rafka.core.shape import mutable
 from rafka.core.types import Now
@@ -42,13 +43,13 @@ class HistoryCheck:
     """The offset to fetch and compare next."""
     on_read: Callable[[Now], None]
     """Called when `read` has finished."""
+    _differs_at: int | None = None
+    """The upper bound of the binary search. None until a difference has been found."""
     is_reading: bool = False
     is_read: bool = False
     """Whether the local batch at `offset` has been read, so that `compare` may be called."""
     _own: Header | None = None
     """The header of the local batch at `offset`; None if that batch is gone."""
-    _differs_at: int | None = None
-    """The upper bound of the binary search. None until a difference has been found."""
 
     @property
     def has_difference(self) -> bool:
@@ -82,7 +83,8 @@ class HistoryCheck:
         last_offset = self.end - 1
         if remote.base_offset > last_offset:  # the source has removed the batch, and returned a later one
             return HistoryFinding.UNPROVEN
-        if remote.leader_epoch != self.log.epochs.at(last_offset):
+        # A tiered log forgets the epochs of the records that leave its disk.
+        if self.log.config.tiering is None and remote.leader_epoch != self.log.epochs.at(last_offset):
             self.offset = min(self.offset, remote.base_offset)
             return HistoryFinding.PARTED
         if self.offset < last_offset:
@@ -90,7 +92,7 @@ class HistoryCheck:
         if remote.last_offset == self.offset:
             if local is None:
                 return HistoryFinding.UNPROVEN
-            if _may_be_same(local, remote):
+            if may_be_same(local, remote):
                 return HistoryFinding.SAME if local.crc == remote.crc else HistoryFinding.UNPROVEN
         return self._bisect(remote, self.end)
 
@@ -99,7 +101,7 @@ class HistoryCheck:
         local = self._own
         if local is None:
             differs_at = self.offset
-        elif _may_be_same(local, remote):
+        elif may_be_same(local, remote):
             self.start = local.last_offset + 1
         else:
             differs_at = min(self.offset, local.base_offset)
@@ -113,14 +115,3 @@ class HistoryCheck:
         self.offset = offset
         self.read()
         return HistoryFinding.UNDECIDED
-
-
-def _may_be_same(local: Header, remote: Header) -> bool:
-    """Whether two batches agree in what compaction and erasure do not change."""
-    if (local.last_offset, local.leader_epoch) != (remote.last_offset, remote.leader_epoch):
-        return False
-    return (
-        local.crc == remote.crc
-        if local.is_intact and remote.is_intact
-        else local.producer_id == remote.producer_id
-    )

@@ -32,7 +32,7 @@ class GuardedCopier(Protocol):
     facts: CopyFacts
     problem: str
 
-    def diverged(self, offset: int, now: Now) -> None: ...
+    def report_divergence(self, offset: int, now: Now) -> None: ...
     def pause(self, now: Now) -> None: ...
     def own_batch_read(self, now: Now) -> None: ...
 
@@ -81,13 +81,21 @@ class HistoryGuard:
             self.check = None
         return None if self.check is None else self.check.offset
 
-    def begin_check(self, copier: GuardedCopier, offset: int) -> None:
+    def begin_check(self, copier: GuardedCopier, offset: int, differs_at: int | None = None) -> None:
         """Begin to compare the logs, with the batch at `offset`."""
         log = copier.partition.log
-        start = max(log.log_start_offset, copier.source.start_offset)
-        self.check = HistoryCheck(log, start, log.log_end_offset, offset, copier.own_batch_read)
+        self.check = HistoryCheck(
+            log, _common_start(copier), log.log_end_offset, offset, copier.own_batch_read, differs_at
+        )
         self._begun_epoch = self._asked_epoch
         self.check.read()
+
+    def begin_search(self, copier: GuardedCopier, differs_at: int) -> bool:
+        """Begin to look for a difference below a known one. Return False if there is no earlier record to compare."""
+        if differs_at <= _common_start(copier):
+            return False
+        self.begin_check(copier, differs_at - 1, differs_at)
+        return True
 
     def new_records(self, copier: GuardedCopier, records: Buffer, now: Now) -> Buffer | None:
         """Return the fetched records that continue the copier's log, or None while that is unknown.
@@ -96,7 +104,7 @@ class HistoryGuard:
         """
         log = copier.partition.log
         # Only a record that both logs still have can be compared.
-        if log.log_end_offset <= max(log.log_start_offset, copier.source.start_offset):
+        if log.log_end_offset <= _common_start(copier):
             return self._without_common_records(copier, records, now)
         if self.check is not None:
             return self._continue_check(copier, self.check, records, now)
@@ -112,7 +120,7 @@ class HistoryGuard:
         self.check = None
         if check is not None:
             if check.has_difference:
-                copier.diverged(check.start, now)
+                copier.report_divergence(check.start, now)
                 return None
             # Batches that were fetched for the check need not continue the log. A response without batches is
             # passed on, because an incremental fetch session would not repeat it.
@@ -145,7 +153,7 @@ class HistoryGuard:
         first = Header(records)
         finding = check.compare(first)
         if finding is HistoryFinding.PARTED:
-            copier.diverged(check.offset, now)
+            copier.report_divergence(check.offset, now)
         elif finding is HistoryFinding.UNDECIDED:
             copier.problem = "its records are being compared with the source's"
         elif finding is HistoryFinding.UNPROVEN and self._begun_epoch != self._asked_epoch:
@@ -171,3 +179,8 @@ class HistoryGuard:
         if is_at_cut and check.end == self.rewound_to and copier.partition.log.config.cleanup_compact:
             return True
         return copier.facts.is_unproven_recorded(check.offset, check.end)
+
+
+def _common_start(copier: GuardedCopier) -> int:
+    """Return the first offset that both logs have."""
+    return max(copier.partition.log.earliest_offset, copier.source.start_offset)

@@ -211,6 +211,16 @@ class MirrorLink:
             POINT_HOLD, keep_from=INT64_MAX, compact_to=point.stable if is_held else INT64_MAX
         )
 
+    def _hold_uploads(self, copier: PartitionCopier) -> None:
+        """Tell the copier of a tiered partition which point its uploads must stay below."""
+        image, partition = self.node.image, copier.partition
+        point = point_range(image, partition.topic, partition.index)
+        is_in_point = bool(fact(image, partition.topic, partition.index, MirrorFact.POINT))
+        copier.floor.awaits_points = awaits_points(image, partition.topic) and point.end >= 0
+        copier.floor.stored_stable = point.stable if is_in_point else None
+        if is_in_point:
+            copier.allow_uploads()
+
     def _is_chosen(self, mirror: Mirror) -> bool:
         """Whether this broker follows the source's metadata: the active broker with the highest hash does.
 
@@ -258,6 +268,8 @@ class MirrorLink:
                 self._wake,
                 is_new=(topic.topic_id, index) not in self._begun,
             )
+            if partition.log.config.tiering is not None:
+                self._hold_uploads(self.copiers[partition])
             if copier is not None and copier.has_work:  # a new point may let it trim the log
                 self._wake(copier)
 

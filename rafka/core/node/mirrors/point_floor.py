@@ -1,4 +1,9 @@
-"""What a partition's leader knows about the consistent points to which its copy can be truncated."""
+"""What a partition's leader knows about the consistent points to which its copy can be truncated.
+
+A failover to a point must not remove records from the object store, since it could not fill the gap that dropping
+whole objects leaves. So a tiered copy uploads only its *final* records, which every present or future point keeps
+together with the outcome of their transactions.
+"""
 
 from rafka.core.replication.follower import NO_EPOCH
 from rafka.core.shape import mutable
@@ -19,6 +24,13 @@ class PointFloor:
     later records are below this offset.
     """
 
+    awaits_points: bool = False
+    """Whether the mirror makes points that could truncate this copy."""
+    stored_stable: int | None = None
+    """The partition's last stable offset in the stored point; None if that point lacks the partition."""
+    _final_end: int | None = None
+    """The last stable offset that the copy had when it was last within `least_end`; None before the first answer."""
+
     def confirmed(self, source_epoch: int, source_end: int) -> None:
         """Note that the source has the same history as the copy."""
         self.confirmed_epoch = source_epoch
@@ -28,3 +40,14 @@ class PointFloor:
     def found_gap(self, source_end: int) -> None:
         """Note that the source no longer has some of the offsets that are being copied."""
         self.least_end = max(self.least_end, source_end)
+
+    def final_end(self, stable: int, high_watermark: int, source_end: int) -> int:
+        """Return the end of the copy's final records, and rule out the points that would remove any of them."""
+        if self.awaits_points and self.stored_stable is not None:
+            return self.stored_stable
+        # A backlog may be larger than the disk, so it cannot wait for the first point.
+        if not self.awaits_points or self._final_end is None:
+            self.least_end = max(self.least_end, source_end, high_watermark)
+        if self._final_end is None or high_watermark <= self.least_end:
+            self._final_end = stable
+        return self._final_end

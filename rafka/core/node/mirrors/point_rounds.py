@@ -30,6 +30,7 @@ from rafka.core.api.update_mirror_request import (
     UpdateMirrorRequest,
 )
 from rafka.core.api.update_mirror_response import UpdateMirrorResponse
+from rafka.core.config.remote.tiering import is_tiered
 from rafka.core.config.topic import MIRRORING
 from rafka.core.errors import ErrorCode, code_of
 from rafka.core.metadata.capabilities import MIRROR_RECOVERY, is_available
@@ -45,6 +46,7 @@ from rafka.core.metadata.mirrors.model import POINTS_SINCE, source_id, topics_of
 from rafka.core.metadata.mirrors.points import PointAction, PointRange
 from rafka.core.metadata.topics.names import CONSISTENT_POINTS_ID
 from rafka.core.node.context import NodeContext
+from rafka.core.node.free_space import NEARLY_FULL
 from rafka.core.node.mirrors.rounds import Rounds, StageOutcomes
 from rafka.core.node.mirrors.source import SourceCluster, all_topics
 from rafka.core.node.mirrors.topic_rounds import TopicRounds
@@ -65,6 +67,8 @@ RECUT_MS: Final = 5_000
 """The longest wait for a new cut once the newest can no longer be copied, however long the mirror's interval is."""
 FAILING_MS_MAX: Final = 3_600_000
 """Compaction waits for the stored point, so it is given up if a reachable source gives no new one for this long."""
+BLOCKING_MS_MAX: Final = 10_000
+"""The same while a disk is full and copies are tiered. Their uploads wait for a new point, which waits for space."""
 
 
 @value
@@ -165,7 +169,8 @@ class PointRounds(Rounds):
         # No candidate has been copied. Only the time in which the source is reachable counts towards giving up.
         if self.source.problem or self._failing_since is None:
             self._failing_since = now.mono
-        if self._was_prepared and now.mono - self._failing_since > FAILING_MS_MAX * MS:
+        patience_ms = BLOCKING_MS_MAX if self._may_block_uploads() else FAILING_MS_MAX
+        if self._was_prepared and now.mono - self._failing_since > patience_ms * MS:
             self._failing_since = None
             self._cut_at = now.mono + REST_MS * MS
             self.ask(
@@ -173,6 +178,12 @@ class PointRounds(Rounds):
             )
         else:
             self._ask_versions([], now)
+
+    def _may_block_uploads(self) -> bool:
+        is_full = any(progress.problem == NEARLY_FULL for progress in self._progress.values())
+        return is_full and any(
+            is_tiered(self.node.image.own_config(topic.name)) for topic in self._followed()
+        )
 
     def _why_not_copied(self, candidate: _Candidate) -> str:
         """Return why the topics here cannot be truncated to a candidate; empty if they can."""

@@ -18,11 +18,15 @@ class MirroredPolicy(PartitionPolicy):
 
     def prepare_for_role(self, topic: str, index: int, log: Log, /) -> int | None:
         """Return the offset to which the operator has rewound the mirror, if the log still goes beyond it."""
-        for offset in fact(self._context.image, topic, index, MirrorFact.REWIND):
-            if offset < log.log_end_offset:
-                return offset
+        offset = self.rewind_offset(topic, index)
+        if offset is not None and offset < log.log_end_offset:
+            return offset
         log.forget_deleted_transactions()  # recovery and truncation bring them back
         return None
+
+    def rewind_offset(self, topic: str, index: int, /) -> int | None:
+        """Return the offset to which the operator is rewinding the mirror, if any."""
+        return next(iter(fact(self._context.image, topic, index, MirrorFact.REWIND)), None)
 
     def epoch_at_end(self, log: Log, _leader_epoch: int, end_offset: int, /) -> int:
         """Return the epoch of the last record, because the next records have lower epochs than the local leader."""

@@ -51,13 +51,14 @@ from rafka.core.metadata.mirrors.model import (
     is_epoch_due,
     source_id,
 )
+from rafka.core.metadata.mirrors.tiering import added_tiering
 from rafka.core.metadata.topics.histories import lacks_history
 from rafka.core.metadata.topics.origins import copied_origin_records
 from rafka.core.node.context import NodeContext
 from rafka.core.node.mirrors.rounds import FULL_EVERY, Receiver, Rounds, StageOutcomes
 from rafka.core.node.mirrors.source import SourceCluster, all_topics
 from rafka.core.node.mirrors.uncopied_settings import (
-    PROTECTIONS,
+    TRANSLATED,
     differs_in_protections,
     notices_of_settings,
     uncopied_settings,
@@ -102,7 +103,7 @@ class TopicRounds(Rounds):
         self._passed_over: set[Uuid] = set()
         """The source's ids of the selected topics that are not mirrored, because the source has them from elsewhere."""
         self._protected: set[str] = set()
-        """The topics of this round that differ only in their protections or their history id."""
+        """The topics of this round that differ only in their protections, their tiering or their history id."""
 
     def first_stage(self, now: Now) -> None:
         """Ask for the source's topics."""
@@ -248,7 +249,8 @@ class TopicRounds(Rounds):
                 needs_history = lacks_history(image, local_name, topic.earlier_ids)
                 needs_origins = bool(copied_origin_records(image, local_name, derived_from))
                 needs_protection = differs_in_protections(local_name, uncopied, source.mirror, image)
-                if not (needs_history or needs_origins or needs_protection):
+                needs_tiering = added_tiering(local_name, uncopied, source.mirror, image, self.node.settings)
+                if not (needs_history or needs_origins or needs_protection or needs_tiering):
                     return None
                 self._protected.add(name)
         elif not self._admit_new_topic(name, topic, source_config):
@@ -257,7 +259,7 @@ class TopicRounds(Rounds):
         described.origins = [*origins, source.cluster_id]
         described.earlier_ids = topic.earlier_ids
         described.derived_from = derived_from
-        settings |= {key: text for key, text in uncopied.items() if key in PROTECTIONS}
+        settings |= {key: text for key, text in uncopied.items() if key in TRANSLATED}
         described.settings = [SourceTopicSetting(name=key, value=text) for key, text in settings.items()]
         return described
 

@@ -7,7 +7,8 @@ coordinator of `__remote_extents`. The archiver has one request to the shard in 
           ▲               │ cut                        │ a stale version
           └───────────────┴────────────────────────────┘
 
-A trim drops extents from the start of the list. A cut drops extents from its end, if the leader's log lacks them.
+A trim drops extents from the start of the list. A cut drops extents from its end, if the leader's log lacks them or
+a mirror rewinds the partition.
 
 The list always changes first, and the local files follow. A hold on the log (TIER_HOLD) keeps retention from
 deleting the files until an append or a trim is committed, and followers delete only what their leader has deleted.
@@ -38,6 +39,7 @@ from rafka.core.node.tiering.damage import DamagedObjects
 from rafka.core.node.tiering.eraser import StoreEraser
 from rafka.core.node.tiering.pending_trims import OnTrimmed, PendingTrims
 from rafka.core.node.tiering.reader import RemoteReader
+from rafka.core.node.tiering.rewinds import rewind_boundary
 from rafka.core.node.tiering.tails import TailWait
 from rafka.core.note_limit import LimitedNote
 from rafka.core.record.compression import Codecs
@@ -45,7 +47,7 @@ from rafka.core.replication.partition import Partition
 from rafka.core.script import Script, run, run_inline, until
 from rafka.core.shape import field, mutable, value
 from rafka.core.store.extents import Extent, Extents, extents_in
-from rafka.core.store.failures import backoff_ns
+from rafka.core.store.failures import READ_RETRY_NS, backoff_ns
 from rafka.core.types import MonoNs, Now
 
 if TYPE_CHECKING:
@@ -113,6 +115,10 @@ class Archiver:
     """Whether that wait has ended."""
     _wanted_end: int = 0
     """The records below this offset are uploaded without waiting for their segments to close. See `upload`."""
+    _allowed_end: int = 0
+    """The offset below which a mirror's copy may be uploaded. A failover may still remove the later records."""
+    rewind_boundary: int | None = None
+    """Set if the list cannot be cut at the offset of a mirror's rewind: the lower offset to go to instead."""
     _uploaded: Extent | None = None
     """An uploaded extent that has yet to be appended to the list."""
     _has_strays: bool = False
@@ -126,6 +132,7 @@ class Archiver:
     _retry_at: int = 0
     """The monotonic time in nanoseconds before which a failed upload is not repeated."""
     _is_uploading: bool = False
+    """Whether a script of this archiver is in the pool of uploads."""
     _is_moving_start: bool = False
     """Whether the local log's start offset is being changed."""
     _is_closed: bool = False
@@ -185,6 +192,10 @@ class Archiver:
         self._wanted_end = max(self._wanted_end, offset)
         self.advance(now)
         return offset
+
+    def allow_uploads(self, offset: int) -> None:
+        """See `RemoteLog`."""
+        self._allowed_end = offset
 
     def bytes_after(self, offset: int) -> int:
         """Estimate the size of the records after the extent that has `offset`, including those not uploaded yet."""
@@ -409,6 +420,10 @@ class Archiver:
         lacks.
         """
         log = self.partition.log
+        rewind = self.partition.policy.rewind_offset(self.partition.topic, self.partition.index)
+        if rewind is not None and rewind < head.end_offset:
+            self._rewind(rewind, head, now)
+            return False
         if head.end_offset and not log.log_end_offset:
             self._is_moving_start = True
             run_inline(
@@ -429,6 +444,23 @@ class Archiver:
         log.attach_remote(self, head.start_offset)
         self._take_head(head)
         return True
+
+    def _rewind(self, offset: int, head: UpdateExtentsResponse, now: Now) -> None:
+        """Find out where the list can be cut for a mirror's rewind to an offset."""
+        if self.rewind_boundary is None and not self._is_uploading and now.mono >= self._retry_at:
+            self._is_uploading = True
+            script = rewind_boundary(self.reader, head.start_offset, offset)
+            self.tools.uploads.add(script, bind(self._boundary_found, offset))
+
+    def _boundary_found(self, rewind: int, boundary: int | None, now: Now) -> None:
+        self._is_uploading = False
+        if boundary is None:
+            self._retry_at = now.mono + READ_RETRY_NS
+        elif boundary < rewind:
+            self.rewind_boundary = boundary
+        elif self.is_current:
+            self._ask(ExtentOperation.CUT, self._was_cut, rewind)
+        self.advance(now)
 
     def _common_end(self, head: UpdateExtentsResponse) -> int:
         """Return the end of the newest extent that the local log continues, or the lower start if there is none."""
@@ -464,6 +496,8 @@ class Archiver:
         """Return the offsets of the next upload; an empty range if no upload is due."""
         log = self.partition.log
         stable = self.partition.last_stable_offset
+        if log.config.is_mirrored and not log.config.is_restoring:
+            stable = min(stable, self._allowed_end)
         start = max(self.end_offset, log.log_start_offset)
         tiering = log.config.tiering
         if log.has_erased_records() or tiering is None:
