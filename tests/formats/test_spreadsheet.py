@@ -1,6 +1,5 @@
 """LibreOffice Calc opens the CSV files of every writer, and judges whether users' text has stayed text."""
 
-import csv
 import json
 import shutil
 import subprocess
@@ -11,8 +10,8 @@ import pytest
 from rafka import testing
 from rafka.connect.connectors.files.sink import FileSink
 from rafka.connect.testing import SinkHarness
-from rafka.web.console.records.spreadsheet import as_text
 from tests.cli.command import in_process
+from tests.web.console.support import console_of
 
 pytestmark = [
     pytest.mark.long,
@@ -22,6 +21,7 @@ pytestmark = [
 ]
 
 TABLE = "{urn:oasis:names:tc:opendocument:xmlns:table:1.0}"
+OFFICE = "{urn:oasis:names:tc:opendocument:xmlns:office:1.0}"
 TEXT = "{urn:oasis:names:tc:opendocument:xmlns:text:1.0}"
 FORMULAS = ["=1+1", "=SUM(1)", '=HYPERLINK("a")', "\0=SUM(1)", "====", "=-"]
 HIDDEN_CALLS = ["a;=SUM(1);b", "a,=SUM(1),b", "a\n=SUM(1)\nb", 'a";=SUM(1);b', "a;\0=SUM(1);b"]
@@ -53,7 +53,7 @@ def formulas_in(rows):
 
 
 def texts_in(rows):
-    return ["\n".join("".join(line.itertext()) for line in row[1].iter(f"{TEXT}p")) for row in rows[1:]]
+    return ["\n".join("".join(line.itertext()) for line in row[-1].iter(f"{TEXT}p")) for row in rows[1:]]
 
 
 def write_by_sink(path, rows, **settings):
@@ -68,8 +68,11 @@ def write_by_query(path, rows):
 
 
 def write_by_console(path, rows):
-    with path.open("w", encoding="utf-8", newline="") as file:
-        csv.writer(file).writerows([("id", "text"), *((row["id"], as_text(row["text"])) for row in rows)])
+    """Save the console's CSV download, whose last column has the texts."""
+    with testing.broker(topics={"notes": 1}) as broker, console_of(broker) as console:
+        broker.produce("notes", *map(json.dumps, rows))
+        link = console.go("/topics/notes", columns="text").links["Download CSV"]
+        path.write_bytes(console.client.get(link).content)
 
 
 def rows_of(texts):
@@ -97,3 +100,22 @@ def test_other_text_arrives_unchanged(tmp_path, write):
     path = tmp_path / "notes.csv"
     write(path, rows_of(ORDINARY))
     assert texts_in(opened(path, ",")) == ORDINARY
+
+
+def test_a_download_keeps_every_digit_and_letter_and_its_numbers_can_be_summed(tmp_path):
+    altered = [
+        "007",
+        "1-2",
+        "2026-03-01",
+        "1e5",
+        "-5",
+        "12%",
+        "TRUE",
+        "+47 22 55 01 00",
+        12345678901234567890,
+    ]
+    kept = ["a; -b", "buy:\n- milk\n- tea", 'Åse, "東京"', -12.5, 3500]
+    write_by_console(path := tmp_path / "notes.csv", rows_of(altered + kept))
+    rows = opened(path, ",")
+    assert texts_in(rows) == [f"'{cell}" for cell in altered] + list(map(str, kept))
+    assert [row[-1].get(f"{OFFICE}value-type") for row in rows[1:]] == ["string"] * 12 + ["float"] * 2

@@ -265,9 +265,21 @@ def test_a_cell_stays_text_in_a_spreadsheet():
         "#N/A",
     ]
     assert [as_text(one) for one in changed] == [f"'{one}" for one in changed]
-    kept = ["", "pear", "c-101", "may", "a=b", "Köln 7", "2026-03-01T12:00:00Z", '{"a":-1}']
+    kept = [
+        "",
+        "pear",
+        "c-101",
+        "may",
+        "a=b",
+        "Köln 7",
+        "2026-03-01T12:00:00Z",
+        '{"a":-1}',
+        "a; -b",
+        "x\n- y",
+    ]
     assert [as_text(one) for one in kept] == kept
-    assert as_text("a;=1+1") == "a;'=1+1"
+    for hidden in ("a;'=1+1", "a;'-SUM(A1)", "a\n'+cmd|x!y", "a\t'@b"):
+        assert as_text(hidden.replace("'", "")) == hidden
 
 
 def test_a_value_that_is_too_deep_to_write_breaks_no_column_or_filter():

@@ -10,7 +10,7 @@ import re
 from collections.abc import Callable, Iterable, Sequence
 from io import StringIO
 
-from rafka.formats.shown_text import FORMULA, INNER_FORMULA
+from rafka.formats.shown_text import FORMULA, escaped_formula
 from rafka.formats.strict_json import json_line
 from rafka.formats.timestamps import iso
 from rafka.schemas.numbers import NUMBER_FORMATS
@@ -28,6 +28,11 @@ NOT_KEPT = re.compile(
     re.IGNORECASE,
 )
 """The beginning of a formula, or all of a text that would become a number, a date, a truth value or an error."""
+INNER_START = re.compile(r"[;\r\n][ \"\0]*+(?==)|\t[ \"\0]*+(?=[-=+@])")
+"""Where a spreadsheet that expects another separator would begin a formula.
+
+A dash after a semicolon or a line break is usually prose, so `escaped_formula` escapes it only before a call.
+"""
 
 
 def csv_head(columns: Sequence[str] | None, *, is_escaped: bool = True) -> bytes:
@@ -44,7 +49,7 @@ def csv_rows(records: Iterable[ShownRecord], *, is_escaped: bool = True) -> byte
 def as_text(text: str) -> str:
     """Return the cell for a text."""
     prefix = "'" if NOT_KEPT.match(text) else ""
-    return prefix + INNER_FORMULA.sub(r"\1'", text)
+    return escaped_formula(prefix + INNER_START.sub(r"\g<0>'", text))
 
 
 def _row(record: ShownRecord, escape: Callable[[str], str]) -> list[object]:
