@@ -9,12 +9,30 @@ from pathlib import Path
 from typing import Any
 from urllib.request import Request, urlopen
 
+from rafka.hosting.ports import steady_port
 from tests.jvm.support import FLAGS, LOGGING, jars, tool
 
 COMPLAINTS = re.compile(
     r"isvalid: false|Mismatches in|mismatch|out of order|Non-consecutive|corrupt|No data log|Exception"
     r"|(?-i:Error|ERROR|error)",  # in any other case, random ids may spell it
     re.I,
+)
+WORKER = """
+bootstrap.servers={bootstrap}
+listeners={url}
+group.id=connect
+exactly.once.source.support=enabled
+session.timeout.ms=6000
+heartbeat.interval.ms=1000
+scheduled.rebalance.max.delay.ms=0
+plugin.discovery=service_load
+key.converter=org.apache.kafka.connect.converters.ByteArrayConverter
+value.converter=org.apache.kafka.connect.converters.ByteArrayConverter
+offset.storage.partitions=1
+status.storage.partitions=1
+""" + "".join(
+    f"{one}.storage.topic=connect-{one}\n{one}.storage.replication.factor=1\n"
+    for one in ("config", "offset", "status")
 )
 
 
@@ -34,6 +52,30 @@ def application(log: Path, *arguments: str) -> Iterator[None]:
             raise
         finally:
             process.kill()
+
+
+@contextmanager
+def until_killed(log, *arguments):
+    """Run a Java program during the block, and end it with SIGKILL."""
+    command = ["java", *FLAGS, LOGGING, f"-Djava.io.tmpdir={log.parent}", "-cp", f"{jars('applications')}/*"]
+    with (
+        log.open("ab") as output,
+        subprocess.Popen([*command, *arguments], stdout=output, stderr=output) as process,
+    ):
+        try:
+            yield
+        except BaseException as error:
+            error.add_note(log.read_text()[-10_000:])
+            raise
+        finally:
+            process.kill()
+
+
+def connect_worker(bootstrap, folder):
+    """Return the URL of a distributed Kafka Connect worker, and the arguments with which `until_killed` runs it."""
+    url, properties = f"http://127.0.0.1:{steady_port()}", folder / "worker.properties"
+    properties.write_text(WORKER.format(bootstrap=bootstrap, url=url))
+    return url, [folder / "log", "org.apache.kafka.connect.cli.ConnectDistributed", properties]
 
 
 def is_accepted(url, config):

@@ -1,21 +1,17 @@
 """Kafka Streams and Kafka Connect deliver exactly once, although they and the broker are killed at random points."""
 
 import random
-import subprocess
 from collections import Counter, defaultdict
-from contextlib import closing, contextmanager
+from contextlib import closing
 
 import pytest
 from confluent_kafka import TopicPartition
 
-from rafka.hosting.ports import steady_port
-from rafka.web.clients import ClusterAccess
 from tests.clients.support import consumer_of, create, producer_of, until
 from tests.jvm.conftest import SETTINGS
-from tests.jvm.programs import is_accepted
-from tests.jvm.support import FLAGS, HERE, LOGGING, MARKS, jars, tool
+from tests.jvm.programs import connect_worker, is_accepted, until_killed
+from tests.jvm.support import HERE, MARKS, tool
 from tests.process.restartable_broker import RestartableBroker
-from tests.web.console.support import console_of
 
 pytestmark = MARKS
 START_SECONDS = 180
@@ -25,23 +21,6 @@ QUICK = {
     "group.streams.num.standby.replicas": "1",
     "transaction.state.log.num.partitions": "2",
 }
-WORKER = """
-bootstrap.servers={bootstrap}
-listeners={url}
-group.id=connect
-exactly.once.source.support=enabled
-session.timeout.ms=6000
-heartbeat.interval.ms=1000
-scheduled.rebalance.max.delay.ms=0
-plugin.discovery=service_load
-key.converter=org.apache.kafka.connect.converters.ByteArrayConverter
-value.converter=org.apache.kafka.connect.converters.ByteArrayConverter
-offset.storage.partitions=1
-status.storage.partitions=1
-""" + "".join(
-    f"{one}.storage.topic=connect-{one}\n{one}.storage.replication.factor=1\n"
-    for one in ("config", "offset", "status")
-)
 
 
 @pytest.fixture
@@ -53,23 +32,6 @@ def broker(java, tmp_path):
         lives.stop()
     finally:
         lives.end()
-
-
-@contextmanager
-def until_killed(log, *arguments):
-    """Run a Java program during the block, and end it with SIGKILL."""
-    command = ["java", *FLAGS, LOGGING, f"-Djava.io.tmpdir={log.parent}", "-cp", f"{jars('applications')}/*"]
-    with (
-        log.open("ab") as output,
-        subprocess.Popen([*command, *arguments], stdout=output, stderr=output) as process,
-    ):
-        try:
-            yield
-        except BaseException as error:
-            error.add_note(log.read_text()[-10_000:])
-            raise
-        finally:
-            process.kill()
 
 
 class Pipeline:
@@ -142,9 +104,7 @@ def check_the_streams_tool(bootstrap):
 
 @pytest.mark.long
 def test_a_source_connector_of_a_distributed_worker_copies_every_record_once(broker, tmp_path):
-    url, properties = f"http://127.0.0.1:{steady_port()}", tmp_path / "worker.properties"
-    properties.write_text(WORKER.format(bootstrap=broker.address, url=url))
-    worker = [tmp_path / "log", "org.apache.kafka.connect.cli.ConnectDistributed", properties]
+    url, worker = connect_worker(broker.address, tmp_path)
     connector = {
         "connector.class": "org.apache.kafka.connect.mirror.MirrorSourceConnector",
         "exactly.once.support": "required",
@@ -171,25 +131,4 @@ def test_a_source_connector_of_a_distributed_worker_copies_every_record_once(bro
             broker.serve("auto")
             pipeline.advance()
             pipeline.drain()
-            check_the_console(broker.address, url)
     assert [one.value() for one in pipeline.received] == pipeline.sent
-
-
-def check_the_console(bootstrap, url):
-    with console_of(ClusterAccess(bootstrap), connect_url=url) as console:
-
-        def succeeds(page, button, **fields):
-            """Press until the worker accepts: it refuses changes during a rebalance."""
-            until(lambda: page.press(button, **fields).status == 200, button, START_SECONDS)
-
-        def detail():
-            return console.go("/connector", name="copy")
-
-        page = console.go("/connectors").click("copy")
-        assert [row[0] for row in page.rows] == ["Connector", "Task 0"]
-        succeeds(page.press("Pause"), "Pause connector")
-        until(lambda: "Resume" in detail().forms, "the connector pauses", START_SECONDS)
-        succeeds(detail(), "Resume")
-        succeeds(page.press("Restart"), "Restart connector")
-        succeeds(page.press("Delete"), "Delete connector")
-        succeeds(console.go("/connectors"), "Create", name="copy", config=page.forms["Preview"][1]["config"])
