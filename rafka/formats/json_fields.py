@@ -23,8 +23,12 @@ def json_object(content: object, about: str, fields: Collection[str] | None = No
     """Return a value that is an object and, if fields are given, has no others. Raises HttpError."""
     if not isinstance(content, dict):
         raise HttpError(422, f"{about} must be a JSON object.")
-    if fields is not None and (unknown := [name for name in content if name not in fields]):
-        raise HttpError(422, f"{about} cannot have '{unknown[0][:100]}': its fields are {', '.join(fields)}.")
+    if fields is not None:
+        for name in content:
+            if name not in fields:
+                raise HttpError(
+                    422, f"{about} cannot have '{name[:100]}': its fields are {', '.join(fields)}."
+                )
     return content
 
 
@@ -33,9 +37,9 @@ def optional(body: Mapping[str, Any], name: str, kind: type[T]) -> T | None:
     content = body.get(name)
     if content is None:
         return None
-    if type(content) is not kind or (isinstance(content, int) and abs(content) > INT32_MAX):
+    if type(content) is not kind or (type(content) is int and abs(content) > INT32_MAX):
         raise HttpError(422, f"The field {name} must be {_KINDS[kind]}.")
-    if isinstance(content, str) and _SURROGATE.search(content):
+    if type(content) is str and not content.isascii() and _SURROGATE.search(content):
         raise HttpError(422, f"The field {name} has half of a surrogate pair.")
     return content
 

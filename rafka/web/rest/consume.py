@@ -118,20 +118,19 @@ class _Reader:
             {"name": name, "value": None if data is None else b64encode(data).decode()}
             for name, data in record.headers
         ]
-        items = self._items(record)
-        key, value = [
-            await payload_json(
-                data, wanted, item, self.call.registry, decoded, has_bare_unions=self.has_bare_unions
-            )
-            for data, wanted, item in zip((record.key, record.value), self.types, items, strict=True)
-        ]
+        (key_item, value_item), (key_type, value_type) = self._items(record), self.types
+        registry, is_bare = self.call.registry, self.has_bare_unions
+        key = await payload_json(record.key, key_type, key_item, registry, decoded, has_bare_unions=is_bare)
+        value = await payload_json(
+            record.value, value_type, value_item, registry, decoded, has_bare_unions=is_bare
+        )
         return b'{"partition_id":%d,"offset":%d,"timestamp":"%b","key":%b,"value":%b,"headers":%b}' % (
             record.partition,
             record.offset,
             iso(record.timestamp).encode(),
             key,
             value,
-            dump_standard_json(headers),
+            dump_standard_json(headers) if headers else b"[]",
         )
 
     async def follow_topic(self) -> None:

@@ -14,7 +14,7 @@ from uuid import UUID
 from rafka.core.record.schema_id import PREFIX_BYTES
 from rafka.formats.http_error import HttpError
 from rafka.formats.json_fields import JsonObject, json_object, optional, required
-from rafka.formats.strict_json import dump_json, load_json
+from rafka.formats.strict_json import dump_json, dump_standard_json, load_json
 from rafka.schemas.client import RECENT_S, AbstractRegistry, DecodedRecord, SchemaValue, subject_path
 from rafka.schemas.errors import RegistryError
 from rafka.schemas.source import AVRO, JSON, PROTOBUF
@@ -26,6 +26,7 @@ from rafka.web.rest.shapes import PAYLOAD_TYPES, REMARKS, fields_of
 KINDS = {"AVRO": AVRO, "JSONSCHEMA": JSON, "PROTOBUF": PROTOBUF}
 """The registry's name for each payload type that has a schema."""
 _TYPES = {kind: name for name, kind in KINDS.items()}
+_SCHEMALESS_FIELDS = ("type", "data", *REMARKS)
 _INEXACT = {"is_exact": False}
 _LINE_ENDS = bytes.maketrans(b"\r\n", b"  ")
 
@@ -66,8 +67,9 @@ async def read_payload(
         if payload.get("schema") is not None:
             await call.need_write()
         return await _with_schema(call.registry, f"{call.name('topic_name')}-{side}", payload, kind)
-    if any(value is not None for name, value in payload.items() if name not in ("type", "data", *REMARKS)):
-        raise HttpError(400, f"The type {kind} has no schema: leave the type out to use one.")
+    for name, field in payload.items():
+        if name not in _SCHEMALESS_FIELDS and field is not None:
+            raise HttpError(400, f"The type {kind} has no schema: leave the type out to use one.")
     if kind == "JSON":
         if isinstance(data, HttpError):
             raise data
@@ -171,8 +173,8 @@ async def payload_json(
     is_binary = wanted == "BINARY" or (wanted == "AUTO" and b"\0" in data)
     if not is_binary:
         with suppress(UnicodeDecodeError):
-            return dump_json({"type": "STRING", "data": data.decode(), **problem})
-    return dump_json({"type": "BINARY", "data": b64encode(data).decode(), **problem})
+            return dump_standard_json({"type": "STRING", "data": data.decode(), **problem})
+    return dump_standard_json({"type": "BINARY", "data": b64encode(data).decode(), **problem})
 
 
 def _payload_of(decoded: DecodedRecord, *, is_id_in_header: bool) -> JsonObject:

@@ -212,8 +212,9 @@ async def _producing(call: RestCall) -> AsyncIterator[Producer]:
 
 async def _parse(call: RestCall, data: bytes, *, is_batch: bool) -> JsonObject:
     """Parse a body. A large one is parsed only for a caller who may write, because that occupies a worker."""
-    if is_large(data):
-        await call.need_write()
+    if not is_large(data):
+        return json_object(parse_records(data, is_batch), "The body")
+    await call.need_write()
     return json_object(await off_loop(parse_records, data, is_batch), "The body")
 
 
@@ -221,11 +222,11 @@ async def _check(call: RestCall, shape: str, record: JsonObject) -> _CheckedReco
     """Validate a record against the JSON Schema named `shape`. A mistake is returned as the record's report."""
     try:
         json_object(record, "A record", fields_of(shape))
-        partition = optional(record, "partition_id", int)
-        timestamp = _timestamp(record)
+        partition = optional(record, "partition_id", int) if "partition_id" in record else None
+        timestamp = _timestamp(record) if "timestamp" in record else None
         if timestamp is not None:
             await _check_retention(call, timestamp)
-        headers = _headers(record)
+        headers = _headers(record) if "headers" in record else []
         if partition is not None:
             call.partition(str(partition))
         payloads = {}
@@ -274,12 +275,8 @@ def _schema_values(records: Iterable[_CheckedRecord | _Report]) -> list[SchemaVa
     ]
 
 
-async def _serialized(
-    call: RestCall, payload: bytes | SchemaValue, encoded: dict[SchemaValue, bytes]
-) -> bytes:
+async def _serialized(call: RestCall, payload: SchemaValue, encoded: dict[SchemaValue, bytes]) -> bytes:
     """Return a payload's bytes. A value that `encoded` lacks is encoded by itself, which raises its error."""
-    if not isinstance(payload, SchemaValue):
-        return payload
     assert call.registry is not None
     return encoded.get(payload) or await call.registry.encode(
         payload.value, payload.schema_id, payload.message, payload.subject
@@ -292,8 +289,10 @@ async def _enqueue(
     try:
         contents, fields, headers = {}, {}, record.headers
         for side, (content, about) in record.payloads.items():
-            contents[side] = await _serialized(call, content, encoded)
-            if isinstance(content, SchemaValue):
+            if not isinstance(content, SchemaValue):
+                contents[side] = content
+            else:
+                contents[side] = await _serialized(call, content, encoded)
                 # Readers prefer a header to a prefix, so one copied from another record must be replaced.
                 header = None
                 if isinstance(content.schema_id, UUID):
