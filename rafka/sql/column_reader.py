@@ -7,7 +7,7 @@ leaves them to the caller's reader of single records, which alone defines what t
 
 from collections.abc import Callable, Collection, Iterable, Sequence
 from decimal import Decimal
-from functools import cache
+from functools import cache, lru_cache
 from itertools import chain, repeat
 from operator import attrgetter, itemgetter
 from typing import Any, NamedTuple, TypeVar
@@ -80,9 +80,12 @@ def field_reader(
 
 
 def read_all_fields(
-    records: Sequence[RecordRow], schemas: SchemaReaders | None
-) -> tuple[FieldColumns, list[dict[str, Any]]]:
-    """Decode all fields of usual records in JSON or Avro. Return them as columns, and as one object for each record."""
+    records: Sequence[RecordRow], schemas: SchemaReaders | None, is_wanted: Callable[[str], bool]
+) -> tuple[FieldColumns, list[Any]]:
+    """Decode usual records in JSON or Avro. Return their fields as columns, and as one object for each record.
+
+    A field of JSON that is not wanted has a column without cells, and is left out of the objects.
+    """
     values = column(records, 1)
     schema_id, header = _declaration(records, values)
     if schemas and schema_id is not None:
@@ -93,9 +96,15 @@ def read_all_fields(
     names = dict.fromkeys(chain.from_iterable(objects))
     if len(names) * len(objects) > 4 * sum(map(len, objects)):
         raise ValueError("the columns would be mostly empty")
-    return FieldColumns(
-        {name: list(map(dict.get, objects, repeat(name))) for name in names}, header=header
-    ), objects
+    wanted = {name: list(map(dict.get, objects, repeat(name))) for name in names if is_wanted(name)}
+    if len(wanted) < len(names):
+        objects = list(map(_row_type(*wanted), *wanted.values())) if wanted else [{}] * len(objects)
+    return FieldColumns({name: wanted.get(name, []) for name in names}, header=header), objects
+
+
+@lru_cache(64)
+def _row_type(*names: str) -> Any:
+    return object_type(names)
 
 
 def _declaration(

@@ -183,6 +183,7 @@ class SqlSession:
                 # Traits say how the source database compares a column, as an enum or with a collation.
                 traits=views[topic].details.traits if topic in views else None,
                 uses=uses,
+                only_columns=self.statement.columns if self.statement.reads_only_named_columns else None,
             )
             file = self._directory / f"{len(self.spools)}.jsonl"
             schemas = choices.schemas and choices.schemas.of_topic(topic)

@@ -13,7 +13,7 @@ A *trait* is a fact about a captured column that its type does not show, such as
 
 import re
 from collections import Counter
-from collections.abc import Container, Iterable, Iterator, Sequence
+from collections.abc import Collection, Container, Iterable, Iterator, Sequence
 from functools import partial
 from itertools import repeat
 from pathlib import Path
@@ -101,6 +101,8 @@ class SpoolFormat:
     """Those of a view. Other topics have theirs in their records."""
     uses: ColumnUses | None = None
     """How the query uses its columns. Without it, no column is converted."""
+    only_columns: Collection[str] | None = None
+    """The names, in lower case, of all columns that the query reads, if they are known. Others may be left empty."""
 
 
 class TopicSpool:
@@ -248,18 +250,27 @@ class TopicSpool:
             with self._path.open("ab") as file:
                 file.write(b"\n".join([*lines, b""]))
 
+    def _is_wanted(self, field: str) -> bool:
+        """Whether the query may read a field. Its column may have underscores appended (see `_fields`)."""
+        columns = self._form.only_columns
+        return columns is None or any(name.rstrip("_") == field.lower().rstrip("_") for name in columns)
+
     def _usual_lines(self, partition: int, rows: Sequence[RecordRow]) -> list[bytes]:
         """Do for usual records what `_line` does, but column by column (see `column_reader.py`)."""
         times = column(rows, 3)
         if self._wants_text or min(times) < 0 or max(times) > _LATEST_TIME:
             raise ValueError("the lines need more than the values' fields")
-        decoded, objects = read_all_fields(rows, self._schemas)
+        decoded, objects = read_all_fields(rows, self._schemas, self._is_wanted)
         table = None if self._form.is_view else decoded.header
         cells = columns_with_header_types(decoded.cells, table) if table else decoded.cells
-        keys = [
-            None if row[0] is None else key_text(row[0], row[2], self._form.key, self._schemas)
-            for row in rows
-        ]
+        keys = column(rows, 0)
+        if self._form.key == "text" and not self._schemas and None not in keys:
+            keys = list(map(bytes.decode, keys, repeat("utf-8"), repeat("backslashreplace")))
+        else:
+            keys = [
+                None if row[0] is None else key_text(row[0], row[2], self._form.key, self._schemas)
+                for row in rows
+            ]
         headers: Iterable[Any] = repeat(None)
         if self._wants_headers:
             headers = [{name: text_of(content) for name, content in row[2]} for row in rows]

@@ -216,6 +216,26 @@ class SqlStatement:
             for node in self._nodes
         )
 
+    @cached_property
+    def reads_only_named_columns(self) -> bool:
+        """Whether `columns` surely has all that the query reads. A star, a position or a whole row reads others."""
+        tables = [node for node in self._nodes if node.get("type") == "BASE_TABLE"]
+        table_names = {name.lower() for node in tables for name in (node["table_name"], node["alias"])}
+        return (
+            not any(node["column_name_alias"] for node in tables)
+            and not any(
+                node.get("class") in ("STAR", "POSITIONAL_REFERENCE")
+                or node.get("type") in ("SHOW_REF", "PIVOT", "TABLE_FUNCTION")
+                or node.get("ref_type") == "NATURAL"
+                or node.get("using_columns")
+                or (
+                    "function_name" in node and node.get("schema") not in (None, "", "main")
+                )  # as in name.upper()
+                or any(name.lower() in table_names for name in node.get("column_names", ())[-1:])
+                for node in self._nodes
+            )
+        )
+
     @property
     def has_group_by(self) -> bool:
         return any(node.get("group_expressions") for node in self._nodes)

@@ -50,6 +50,7 @@ def fill(cli, topic, values, partitions=1):
 @pytest.fixture(scope="module")
 def sql(cli):
     fill(cli, "orders", ORDERS, 2)
+    fill(cli, "named", [{"a": 1, "b": 2, "c": "x"}, {"a": 1, "b": 4, "c": "y", "A": 8, "_key": "own"}])
     fill(cli, "my-lines.v1", [b"plain \x1b text", b"\xff", b"1.10", None])
 
     def run(query, *options, code=0, text=None):
@@ -61,6 +62,28 @@ def sql(cli):
     run.rows = lambda *words: [json.loads(line) for line in run(*words, "--json").stdout.splitlines()]
     run.column = lambda *words: [cell for row in run.rows(*words) for cell in row.values()]
     return run
+
+
+@pytest.mark.parametrize(
+    ("query", "expected"),
+    [
+        ("SELECT sum(b) FROM named GROUP BY a", [6]),
+        ("SELECT count(*) FROM named", [2]),
+        ("SELECT max(A_) FROM named", [8]),
+        ("SELECT max(_key_) FROM named", ["own"]),
+        ("SELECT max(c.upper()) FROM named", ["Y"]),
+        ("SELECT max(to_json(named) ->> 'c') FROM named", ["y"]),
+        ("SELECT max(to_json(n) ->> 'c') FROM latest(named) n", ["y"]),
+        ("SELECT max(COLUMNS('^b$')) FROM named", [4]),
+        ("SELECT max(#6) FROM named", [4]),
+        ("SELECT max(v) FROM named n(p, o, t, k, u, v)", [4]),
+        ("SELECT count(*) FROM named JOIN (SELECT 4 AS b) USING (b)", [1]),
+        ("SELECT count(*) FROM named NATURAL JOIN (SELECT 4 AS b)", [1]),
+        ("SELECT max FROM (SUMMARIZE named) WHERE column_name = 'b'", ["4"]),
+    ],
+)
+def test_a_query_gets_each_field_that_it_reads_in_any_way(sql, query, expected):
+    assert sql.column(query) == expected
 
 
 def test_a_topic_is_a_table_of_places_and_fields(sql):
