@@ -125,7 +125,7 @@ class AvroWriters:
             case "record":
                 return self._record(avro_type)
             case "union":
-                return partial(self._write_union, avro_type)
+                return self._union(avro_type)
             case "array" | "map":
                 return partial(
                     _write_array if avro_type.kind == "array" else _write_map, self.of(avro_type.item)
@@ -145,8 +145,29 @@ class AvroWriters:
                     avro_type.kind
                 ]
 
-    def _write_union(self, union: AvroType, value: Any, out: bytearray) -> None:
-        self.write_branch(union, value, out)
+    def _union(self, union: AvroType) -> AvroWrite:
+        def write_any(value: Any, out: bytearray) -> None:
+            self.write_branch(union, value, out)
+
+        kinds = [branch.kind for branch in union.branches]
+        if len(kinds) != 2 or "null" not in kinds:
+            return write_any
+        null_index = kinds.index("null")
+        write_other: AvroWrite | None = None
+
+        def write_optional(value: Any, out: bytearray) -> None:
+            """Only a value that may name its branch leaves a choice."""
+            nonlocal write_other
+            if value is None:
+                out.append(2 * null_index)
+            elif type(value) is UnionValue or (isinstance(value, dict) and len(value) == 1):
+                write_any(value, out)
+            else:
+                write_other = write_other or self.of(union.branches[1 - null_index])
+                out.append(2 - 2 * null_index)
+                write_other(value, out)
+
+        return write_optional
 
     def _record(self, avro_type: AvroType) -> AvroWrite:
         names = {field.name for field in avro_type.fields}
