@@ -12,6 +12,7 @@ from base64 import b64decode, b64encode
 from collections.abc import Callable, Iterable, Iterator
 from contextlib import suppress
 from functools import partial
+from json.encoder import encode_basestring
 
 from rafka.core.record.builder import Record
 from rafka.core.record.reader import Headers, RecordRow
@@ -78,7 +79,7 @@ def _contents(
     """Return the JSON fields for key, value and headers. If any is not UTF-8, its base64 twin is added."""
     try:
         pairs = (
-            ", ".join([f"[{_encode(name)}, {_text(data, errors)}]" for name, data in headers])
+            ", ".join([f"[{encode_basestring(name)}, {_text(data, errors)}]" for name, data in headers])
             if headers
             else ""
         )
@@ -112,7 +113,7 @@ def _base64(data: bytes | None) -> str | None:
 
 
 def _text(data: bytes | None, errors: str) -> str:
-    return "null" if data is None else _encode(data.decode("utf-8", errors))
+    return "null" if data is None else encode_basestring(data.decode("utf-8", errors))
 
 
 def _nested(data: bytes | None, errors: str) -> str:

@@ -12,6 +12,7 @@ from collections.abc import Callable, Iterable, Iterator, Mapping
 from contextlib import suppress
 from functools import cache
 from itertools import chain, islice
+from json.encoder import encode_basestring
 from statistics import mode
 from typing import Literal, NamedTuple
 
@@ -177,9 +178,18 @@ class TableFormat(NamedTuple):
                 f"line {header_line} is taken as the header, with a column named {excerpt(odd)};"
                 " add a header if there is none, or use --header-line"
             )
+        # A usual row has text in each column, and needs no more than this template of its object.
+        template = "{" + ",".join(encode_basestring(name).replace("%", "%%") + ":%s" for name in names) + "}"
+        usual_width = -1 if casts or unnamed else len(names)
+        key_index = None if key_name is None else names.index(key_name)
         for line, cells in rows:
             if cells == header and width > 1:
                 notify_once("rows that repeat the header are skipped")
+                continue
+            if len(cells) == usual_width and (self.null is None or self.null not in cells):
+                key = None if key_index is None else cells[key_index]
+                value = template % tuple(map(encode_basestring, cells))
+                yield InputRecord(line, Record(key.encode() if key else None, value.encode()))
                 continue
             if len(cells) < width or any(map(str.strip, cells[len(names) :])):
                 problem = (
