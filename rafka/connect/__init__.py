@@ -13,6 +13,7 @@ where the worker (`worker/`) drives the connector (`connectors/`):
 Role: processing.
 """
 
+from rafka.connect.batches import SinkBatch, SourceBatch
 from rafka.connect.connector import ConnectorContext, SinkConnector, SourceConnector
 from rafka.connect.errors import (
     ConnectionBroken,
@@ -23,15 +24,7 @@ from rafka.connect.errors import (
     UnexplainedError,
 )
 from rafka.connect.positions import SinkOffset, position_in, resumed
-from rafka.connect.records import (
-    ConnectRecord,
-    RecordOrigin,
-    SinkBatch,
-    SourceBatch,
-    SourcePositions,
-    fields_of,
-    to_bytes,
-)
+from rafka.connect.records import ConnectRecord, RecordOrigin, SourcePositions, fields_of, to_bytes
 from rafka.connect.settings import ByteSize
 from rafka.core.config.security.secret import Secret
 from rafka.formats.datatypes import DataType, NativeType, UnionValue, struct_type

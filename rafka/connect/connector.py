@@ -13,10 +13,11 @@ from typing import Any, ClassVar
 import attrs
 
 from rafka.client.offsets import TopicPartition
+from rafka.connect.batches import SinkBatch, SourceBatch
 from rafka.connect.cluster import ConnectCluster
 from rafka.connect.errors import RetriableError
 from rafka.connect.positions import OffsetLedger, SinkOffset
-from rafka.connect.records import ConnectRecord, SinkBatch, SourceBatch, SourcePositions
+from rafka.connect.records import ConnectRecord, SourcePositions
 
 
 @attrs.frozen

@@ -1,18 +1,16 @@
-"""Records and batches, as connectors and transforms see them."""
+"""Records, as connectors and transforms see them."""
 
-from collections.abc import Callable, Iterable, Mapping, Sequence
+from collections.abc import Mapping, Sequence
 from contextlib import suppress
-from itertools import repeat
 from typing import Any, NamedTuple, TypeAlias
 
 import attrs
 import msgspec
 
 from rafka.client.consumer.partition import ConsumerRecord
-from rafka.client.offsets import TopicPartition
 from rafka.connect.errors import RejectedRecord
 from rafka.formats.datatypes import DataType, exact_number, plain_json
-from rafka.formats.quick_json import json_lines
+from rafka.formats.quick_json import json_lines, json_number
 from rafka.formats.strict_json import JsonText, json_line, json_reader
 from rafka.formats.table_header import TABLE_HEADER
 
@@ -20,6 +18,7 @@ SourcePositions: TypeAlias = Mapping[str, Any]
 """How far a source has read: for each of its streams, by a name of its choice, any value that JSON can hold."""
 RecordOrigin: TypeAlias = ConsumerRecord
 """A record as it is in its topic: topic, partition, offset, timestamp, and key, value and headers as bytes."""
+RecordHeaders: TypeAlias = tuple[tuple[str, bytes | None], ...]
 UPDATE_HEADER = ("__op", b"u")
 """Marks a row without a key that replaces an earlier one."""
 NEW_COLUMNS_HEADER = "rafka.new-columns"
@@ -71,26 +70,27 @@ _UnfrozenRecord = type("_UnfrozenRecord", (ConnectRecord,), {"__slots__": (), **
 """A mutable subclass for the functions below. Setting the fields of a frozen class takes several times as long."""
 
 
-def new_record(  # noqa: PLR0913
+def new_record(  # noqa: PLR0913, PLR0917
     value: Any,
     key: Any,
     topic: str,
-    headers: tuple[tuple[str, bytes | None], ...],
+    headers: RecordHeaders,
     value_schema: DataType | None = None,
     key_schema: DataType | None = None,
     origin: RecordOrigin | None = None,
+    timestamp: int | None = None,
+    partition: int | None = None,
     *,
     is_new: bool = False,
     place: str = "",
 ) -> ConnectRecord:
-    """Return a record in a fraction of the constructor's time. It has the timestamp of its origin, if any."""
+    """Return a record in a fraction of the constructor's time."""
     record = _UnfrozenRecord()
     record.value, record.key, record.topic = value, key, topic
     record.headers, record.value_schema, record.key_schema = headers, value_schema, key_schema
     record.origin, record.is_new, record.place = origin, is_new, place
-    record.timestamp = None if origin is None else origin.timestamp
-    record.partition = record.dropped_row = None
-    record.refusal = ""
+    record.timestamp, record.partition = timestamp, partition
+    record.dropped_row, record.refusal = None, ""
     record.__class__ = ConnectRecord
     return record  # type: ignore[no-any-return]
 
@@ -109,51 +109,6 @@ def with_content(
     return record  # type: ignore[no-any-return]
 
 
-@attrs.define
-class SourceBatch:
-    """The result of a poll. Its records and positions are committed in one transaction, or not at all."""
-
-    records: list[ConnectRecord] = attrs.field(factory=list)
-    positions: dict[str, Any] = attrs.field(factory=dict)
-    """The streams that have moved, with their positions after these records. None forgets a stream."""
-    receipts: list[Any] = attrs.field(factory=list)
-    """Whatever the connector needs in `acknowledge`, such as delivery tags."""
-    is_last: bool = False
-    """Whether the source has ended."""
-    written: int = attrs.field(default=0, kw_only=True)
-    """The records that a source with `writes_topics` has written."""
-    written_topics: frozenset[str] = attrs.field(default=frozenset(), kw_only=True)
-    """The topics of those records."""
-    renewed_tables: list[str] = attrs.field(factory=list, kw_only=True)
-    """The tables, by their records' `topic`, that start a generation after this batch. See `marks_rows`."""
-    swept_tables: list[str] = attrs.field(factory=list, kw_only=True)
-    """The tables whose rows of earlier generations are deleted after this batch, before the next poll."""
-    new_columns: dict[str, list[str]] = attrs.field(factory=dict, kw_only=True)
-    """The present columns of those swept tables that lose all their rows because their key has changed."""
-    rejected: list[tuple[ConnectRecord, str]] = attrs.field(factory=list)
-
-    def reject(self, record: ConnectRecord, reason: str) -> None:
-        """Make a dead letter of unreadable input. A pipeline without dead letters stops instead."""
-        self.rejected.append((record, reason))
-
-
-@attrs.frozen
-class SinkBatch:
-    """The records for one `write` of a sink, in the order of each partition."""
-
-    records: list[ConnectRecord]
-    offsets: Mapping[TopicPartition, range]
-    """The range of offsets that the batch covers in each partition; its `stop` is the next offset to read.
-
-    Filters and dead letters leave gaps, so a range may include offsets that have no record.
-    """
-    reject: Callable[[ConnectRecord, str], None]
-    """Call it with a record that can never be written, and the reason; then go on without that record.
-
-    It returns once the dead letter is stored. In a pipeline without dead letters it raises FatalError.
-    """
-
-
 class EncodedRecord(NamedTuple):
     """A record that is ready for a producer."""
 
@@ -163,11 +118,6 @@ class EncodedRecord(NamedTuple):
     headers: tuple[tuple[str, bytes | None], ...] = ()
     timestamp: int | None = None
     partition: int | None = None
-
-
-def encoded_records(fields: Iterable[tuple[Any, ...]]) -> list[EncodedRecord]:
-    """Return a record of each tuple of all six fields, without the cost of calling the constructor."""
-    return list(map(tuple.__new__, repeat(EncodedRecord), fields))
 
 
 def to_json(content: object) -> str:
@@ -201,7 +151,7 @@ def to_json_each(contents: list[Any]) -> list[bytes]:
 
 
 _read = json_reader(exact_number)
-_read_usual = msgspec.json.Decoder(float_hook=exact_number).decode
+_read_usual = msgspec.json.Decoder(float_hook=json_number).decode
 """Faster than `_read`, which is left the documents that this refuses, to accept them or to explain."""
 _REFUSALS = (msgspec.MsgspecError, ValueError, ArithmeticError, RecursionError)
 

@@ -134,11 +134,12 @@ def type_of_values(values: Sequence[Any]) -> DataType:
     if kinds and kinds <= {"int64", "float64", "decimal"}:
         # A float64 holds integers exactly up to 2**53. Larger ones need a decimal.
         limit = 1 << (53 if "float64" in kinds else 63)
-        is_wide = "decimal" in kinds or any(
-            type(value) is int and not -limit <= value < limit for value in values
+        integers = [value for value in values if type(value) is int] if "int64" in kinds else []
+        is_wide = (
+            "decimal" in kinds or not -limit <= min(integers, default=0) <= max(integers, default=0) < limit
         )
         return DataType("decimal" if is_wide else "float64" if "float64" in kinds else "int64")
-    has_zone = any(getattr(value, "tzinfo", None) for value in values)
+    has_zone = kinds in ({"timestamp"}, {"time"}) and any(getattr(value, "tzinfo", None) for value in values)
     return DataType(kinds.pop(), has_zone=has_zone) if len(kinds) == 1 else DataType("string")
 
 

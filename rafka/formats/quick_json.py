@@ -1,4 +1,4 @@
-"""Writes JSON with msgspec, with the same bytes as `strict_json.json_line`.
+"""Writes JSON with msgspec, with the same bytes as `strict_json.json_line`, and helps it to read numbers.
 
 msgspec is several times faster, but spells some values differently: very large and very small floats, times, and all
 classes of our own. Those are replaced by their finished text first.
@@ -9,14 +9,21 @@ from typing import Any
 from msgspec import Raw
 from msgspec.json import Encoder
 
-from rafka.formats.datatypes import plain_json
-from rafka.formats.strict_json import json_line
+from rafka.formats.datatypes import exact_number, plain_json
+from rafka.formats.strict_json import JsonText, json_line
 from rafka.speedups import hot
 
 ENCODE = Encoder().encode
 
 
 def _written(value: Any) -> Any:
+    if (
+        type(value) is JsonText
+        and value.data.isascii()
+        and b"\n" not in value.data
+        and b"\r" not in value.data
+    ):
+        return Raw(value.data)
     return Raw(json_line(value, plain_json).encode())
 
 
@@ -64,3 +71,12 @@ def _prepared(value: Any) -> Any:
 def json_lines(values: list[Any]) -> list[bytes]:
     """Return each value as JSON in UTF-8. Raises TypeError, ValueError and RecursionError."""
     return [ENCODE(_prepared(value)) for value in values]
+
+
+@hot
+def json_number(text: str) -> Any:
+    """Return `exact_number` of a JSON number with a fraction or an exponent. A short, plain one needs no printing."""
+    is_plain = len(text) < 16 and "e" not in text and "E" not in text and "0.0000" not in text
+    if is_plain and (not text.endswith("0") or text.endswith(".0")):
+        return float(text)
+    return exact_number(text)

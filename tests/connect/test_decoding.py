@@ -9,6 +9,7 @@ import pytest
 from rafka.connect import ConnectRecord, RejectedRecord
 from rafka.connect.pipeline.topics import READERS, TopicDecoder, TopicSourceSettings
 from rafka.connect.records import RecordOrigin, from_json_each, new_record, with_content
+from rafka.connect.runs import BatchRuns
 from rafka.formats.datatypes import exact_number
 from rafka.formats.documents import documents, element, usual_element
 from rafka.formats.strict_json import json_reader
@@ -57,7 +58,10 @@ def test_documents_are_read_as_the_standard_library_reads_them():
 def test_records_keep_their_order_and_one_that_is_rejected_takes_no_other_along(form, key_form):
     decode = TopicDecoder(TopicSourceSettings(topic=("t",), key_format=key_form), form)
     polled = [origin(key, value) for key, value in product([None, b"\xff", *VALID], repeat=2)]
-    for read, decoded in zip(polled, decode.each(polled), strict=True):
+    by_number = BatchRuns(decode.runs(polled, rejected := {})).by_number
+    assert sorted([*by_number, *rejected]) == list(range(len(polled)))
+    for number, read in enumerate(polled):
+        decoded = rejected.get(number) or by_number[number]
         try:
             key, value = (
                 part and READERS[how](part) for part, how in ((read.key, key_form), (read.value, form))

@@ -553,9 +553,11 @@ def test_a_row_that_skips_the_checks_of_its_cells_needs_none(tmp_path, separator
         "a|b",
     ]
     rows = [{"a": first, "b": second} for first in cells for second in cells]
+    # With a column for each, every cell is also judged apart from the others.
+    rows += [{f"only {index}": cell} for index, cell in enumerate([*cells, 1.5, True, 1e-7])]
     contents = []
     for name in ("quick.csv", "checked.csv"):
         SinkHarness(FileSink, {"path": str(tmp_path / name), "separator": separator}).write(rows)
         contents.append((tmp_path / name).read_bytes())
-        monkeypatch.setattr("rafka.connect.connectors.files.sink._plain_row", lambda _: re.compile("(?!)"))
+        monkeypatch.setattr("rafka.connect.connectors.files.sink.PLAIN_CELLS", re.compile("(?!)"))
     assert contents[0] == contents[1]

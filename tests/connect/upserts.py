@@ -283,6 +283,13 @@ class UpsertSinkTests:
         assert found == sorted((key, *map(fields.get, "abc")) for key, fields in model.items())
         assert len(harness.dead_letters) == refused
 
+    def test_a_record_erases_only_what_records_before_it_have_written(self, database):
+        database.run(f"CREATE TABLE {(table := unique())} (id INTEGER PRIMARY KEY, a INTEGER, b INTEGER)")
+        database.run(f"INSERT INTO {table} VALUES (1, 0, 7), (3, 0, 7)")
+        records = [row(1, a=1), row(2, a=2, b=2), row(3, a=3), row(2, a=4)]
+        harness_of(database, table, missing_fields="null").write(records)
+        assert rows(database, table) == [(1, 1, 7), (2, 4, None), (3, 3, None)]
+
     def test_sparse_records_are_appended_with_the_defaults_of_their_columns(self, database):
         database.run(f"CREATE TABLE {(table := unique())} (n INTEGER, a TEXT, b INTEGER DEFAULT 7)")
         records = [{"n": 1, "a": "\\N\t\n"}, {"n": 2}, {"b": None, "n": 3}, {"n": 4, "a": ""}]

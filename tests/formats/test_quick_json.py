@@ -4,8 +4,8 @@ import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
-from rafka.formats.datatypes import ExactDecimal, UnionValue, plain_json
-from rafka.formats.quick_json import json_lines
+from rafka.formats.datatypes import ExactDecimal, UnionValue, exact_number, plain_json
+from rafka.formats.quick_json import json_lines, json_number
 from rafka.formats.strict_json import ExactFloat, JsonText, json_line
 
 ODD = [
@@ -58,3 +58,9 @@ def circle():
 def test_what_json_cannot_hold_is_refused(cell):
     with pytest.raises((TypeError, ValueError, RecursionError)):
         json_lines([{"a": cell}])
+
+
+@given(st.from_regex(r"-?(0|[1-9][0-9]{0,15})\.0{0,6}[0-9]{1,12}([eE]-?[0-9])?", fullmatch=True))
+def test_a_number_keeps_its_text(text):
+    number = json_number(text)
+    assert (type(number), str(number)) == (type(exact_number(text)), text)

@@ -15,10 +15,11 @@ from typing import TypeVar
 
 import attrs
 
+from rafka.connect.batches import SourceBatch
 from rafka.connect.connector import ConnectorContext, SourceConnector
 from rafka.connect.errors import FatalError, RetriableError, SettingError, UnexplainedError
 from rafka.connect.positions import position_in, split_position
-from rafka.connect.records import ConnectRecord, SourceBatch, SourcePositions
+from rafka.connect.records import ConnectRecord, SourcePositions
 from rafka.formats.address import split_address
 from rafka.hosting.listener import ThreadedListener
 

@@ -10,8 +10,9 @@ from urllib.parse import quote
 
 import attrs
 
+from rafka.connect.batches import SinkBatch
 from rafka.connect.errors import ConnectionBroken, FatalError, RetriableError, SettingError, UnexplainedError
-from rafka.connect.records import ConnectRecord, SinkBatch
+from rafka.connect.records import ConnectRecord
 from rafka.formats.urls import url_problem
 from rafka.tls.https import default_context_for
 from rafka.tls.renewal import DelegatingContext, Renewal

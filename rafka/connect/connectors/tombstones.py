@@ -2,7 +2,9 @@
 
 from typing import Literal, TypeAlias
 
-from rafka.connect.records import ConnectRecord, SinkBatch
+from rafka.connect.batches import SinkBatch
+from rafka.connect.records import ConnectRecord
+from rafka.connect.runs import BatchRuns, ConnectRun
 from rafka.formats.table_header import MOVED_HEADER
 
 Tombstones: TypeAlias = Literal["reject", "skip"]
@@ -15,3 +17,10 @@ def refuse_tombstone(batch: SinkBatch, record: ConnectRecord, setting: Tombstone
             record,
             'it is a tombstone, and this sink cannot delete: to leave deletions out, set tombstones = "skip"',
         )
+
+
+def without_tombstones(batch: SinkBatch, setting: Tombstones) -> list[ConnectRun]:
+    """Return the runs that have values, after `refuse_tombstone` for all other records."""
+    for record in BatchRuns(run for run in batch.runs if run.has_tombstones).records:
+        refuse_tombstone(batch, record, setting)
+    return [run for run in batch.runs if not run.has_tombstones]

@@ -6,13 +6,14 @@ A value may be wrapped: `JsonText` holds unparsed JSON, and `UnionValue` holds a
 `all_opened` replaces these wrappers by plain values at any depth.
 """
 
-from collections.abc import Callable, Mapping
+from collections.abc import Callable, Hashable, Mapping
 from functools import lru_cache
 from typing import Any, TypeAlias
 
 from rafka.connect.errors import RejectedRecord
-from rafka.connect.pipeline.fields import all_opened
+from rafka.connect.pipeline.fields import all_opened, all_opened_each
 from rafka.connect.records import ConnectRecord, to_json, with_content
+from rafka.connect.runs import ConnectRun
 from rafka.connect.typed.conversions import JSON, SCHEMAS_MAX
 from rafka.formats.datatypes import DataType, struct_type
 
@@ -88,6 +89,19 @@ def without_wrappers(record: ConnectRecord) -> ConnectRecord:
     return with_content(record, value, key, record.value_schema, record.key_schema)
 
 
+def runs_without_wrappers(run: ConnectRun) -> list[ConnectRun]:
+    """Like `without_wrappers`, for a run."""
+    if run.value_schema is None and run.key_schema is None:
+        return [run]
+    return run.replace(keys=all_opened_each(run.keys), values=all_opened_each(run.values)).by_class()
+
+
+@lru_cache(SCHEMAS_MAX)
+def _shared(declared: DataType, _traits: Hashable) -> DataType:
+    """Return one object for equal types, so that their records make one run. Equal types may differ in their traits."""
+    return declared
+
+
 def _is_unchanged(old: Any, new: Any) -> bool:
     """Compare strictly: `==` alone would treat 1 as equal to True, and 1.10 as equal to 1.1."""
     plain = all_opened(old)
@@ -108,4 +122,5 @@ def restored(old: Any, declared: DataType | None, new: Any) -> tuple[Any, DataTy
         for name, content in new.items()
     }
     types = {name: field_type for name, (_, field_type) in fields.items() if field_type}
-    return {name: content for name, (content, _) in fields.items()}, struct_type(types)
+    new_type = struct_type(types)
+    return {name: content for name, (content, _) in fields.items()}, _shared(new_type, new_type.field_traits)

@@ -8,6 +8,7 @@ import math
 import re
 from collections.abc import Callable
 from decimal import Decimal
+from itertools import chain
 from typing import Any, Final
 
 from rafka.connect.errors import RejectedRecord
@@ -45,6 +46,14 @@ def all_opened(content: Any) -> Any:
         return all_opened(content.value) if isinstance(content, UnionValue) else opened(content)
     except RecursionError:
         raise RejectedRecord("it is nested too deeply") from None
+
+
+def all_opened_each(contents: list[Any]) -> list[Any]:
+    """Return `all_opened` of each, or the very list if it plainly has no wrapper. Raises RejectedRecord."""
+    classes = set(map(type, contents))
+    if classes == {dict}:
+        classes = set(map(type, chain.from_iterable(map(dict.values, contents))))
+    return contents if classes <= _SCALARS else list(map(all_opened, contents))
 
 
 def field_at(content: Any, name: str) -> Any:

@@ -6,36 +6,45 @@ between a pipeline's two connectors, in which each record's last header has its 
 """
 
 import re
+from bisect import bisect_left
 from collections.abc import Callable, Iterable, Sequence
 from contextlib import suppress
 from functools import lru_cache, partial
 from itertools import repeat
 from math import inf
-from operator import attrgetter
-from typing import TYPE_CHECKING, Any, Literal, NamedTuple, TypeAlias
+from operator import itemgetter
+from typing import TYPE_CHECKING, Any, Literal, NamedTuple
 
 import attrs
 
 from rafka.client.reports.pipelines import STATUS_TOPIC
 from rafka.connect.errors import RejectedRecord, SettingError
-from rafka.connect.pipeline.field_types import without_wrappers
+from rafka.connect.pipeline.field_types import runs_without_wrappers
 from rafka.connect.pipeline.registry import REGISTRY_FORMATS, RegistrySettings, check_registry
-from rafka.connect.pipeline.runs import in_runs
 from rafka.connect.records import (
     GENERATION_HEADER,
     ConnectRecord,
     EncodedRecord,
+    RecordHeaders,
     RecordOrigin,
-    encoded_records,
     from_json,
     from_json_each,
-    new_record,
     to_bytes,
     to_json,
     to_json_each,
 )
+from rafka.connect.runs import (
+    ConnectRun,
+    Rejections,
+    convert_runs,
+    is_constant,
+    mapped,
+    raw_runs,
+    runs_of,
+    split,
+)
 from rafka.connect.settings import ByteSize, check_range
-from rafka.connect.typed.conversions import converted
+from rafka.connect.typed.conversions import converted_each
 from rafka.connect.typed.embedded import read_embedded, write_embedded
 from rafka.connect.typed.link import LinkReading, link_reading, link_writing
 from rafka.connect.typed.view_keys import view_key, with_decimals_of_key
@@ -57,7 +66,6 @@ RECORD_BYTES = ByteSize(1_000_000)
 RECORD_BYTES_MAX = 64 << 20
 TOPICS_KEPT = 2000
 """The size of the cache of checked topic names."""
-_Headers: TypeAlias = tuple[tuple[str, bytes | None], ...]
 
 
 @attrs.frozen(kw_only=True)
@@ -172,7 +180,7 @@ def _remembering(content: Any, data: bytes) -> Any:
 class _HeaderFacts(NamedTuple):
     """What a record's headers say about it."""
 
-    headers: _Headers
+    headers: RecordHeaders
     """Those that are left without Rafka's own."""
     link: LinkReading | None
     table: TableHeader | None
@@ -191,7 +199,7 @@ def _registry_format(
 
 
 class TopicDecoder:
-    """Decodes the records that a consumer has read into ConnectRecords.
+    """Decodes the records that a consumer has read.
 
     `preferred` is the sink's format, which applies unless the settings name one. `is_link` says that the topic
     joins two connectors (see `typed/link.py`), and `is_copy` that the records go on to another topic. With
@@ -236,12 +244,14 @@ class TopicDecoder:
 
     def __call__(self, read: RecordOrigin) -> ConnectRecord:
         """Decode one record. Raises RejectedRecord."""
-        return self._decode_run([read])[0]
+        return self._decode_run(*raw_runs([read]))[0].first()
 
-    def each(self, polled: Sequence[RecordOrigin]) -> Sequence[ConnectRecord | RejectedRecord]:
-        """Return each record decoded, or the reason to reject it."""
-        kinds = [(read.key is None, read.value is None, self._has_view_key(read)) for read in polled]
-        return in_runs(self._decode_run, polled, kinds)
+    def runs(self, polled: Sequence[RecordOrigin], rejected: Rejections) -> list[ConnectRun]:
+        """Decode records, each of which is numbered by its index."""
+        runs = raw_runs(polled)
+        if self._reads_view_keys:
+            runs = [part for run in runs for part in split(run, map(self._has_view_key, run.origins))]
+        return convert_runs(self._decode_run, runs, rejected)
 
     def _has_view_key(self, read: RecordOrigin) -> bool:
         # The registry's wire format begins with a zero byte.
@@ -251,23 +261,24 @@ class TopicDecoder:
         return table is not None and table.key is not None
 
     def _read_side(
-        self, run: Sequence[RecordOrigin], side: str, form: str
-    ) -> tuple[Iterable[Any], Iterable[Any]]:
+        self, parts: list[Any], origins: list[RecordOrigin], side: str, form: str
+    ) -> tuple[list[Any], list[Any]]:
         """Return the keys or the values of a run, and their types."""
-        parts = list(map(attrgetter(side), run))
         if parts[0] is None:
             return parts, parts
         if form in READERS:
             contents = _read_each(form, parts)
-            return map(_remembering, contents, parts) if self._is_copy else contents, repeat(None)
+            return list(map(_remembering, contents, parts)) if self._is_copy else contents, [None] * len(
+                parts
+            )
         if self._registry and form in REGISTRY_FORMATS:
-            typed = map(partial(self._registry.read, side), parts, run)
+            typed = map(partial(self._registry.read, side), parts, origins)
         else:
             typed = map(read_embedded, parts)
         typed_contents, types = zip(*typed, strict=True)
-        return typed_contents, types
+        return list(typed_contents), list(types)
 
-    def _facts_of(self, headers: _Headers) -> _HeaderFacts:
+    def _facts_of(self, headers: RecordHeaders) -> _HeaderFacts:
         headers = tuple(header for header in headers if header[0] not in self._dropped_headers)
         if link := link_reading(headers[-1]) if self._is_link and headers else None:
             headers = headers[:-1]
@@ -278,29 +289,45 @@ class TopicDecoder:
         headers = tuple(header for header in headers if header[0] not in own)
         return _HeaderFacts(headers, link, table if self._types_rows else None)
 
-    def _decode_run(self, run: Sequence[RecordOrigin]) -> list[ConnectRecord]:
-        """Decode records of which all or none have a key, and likewise a value."""
-        key_format = "registry" if self._has_view_key(run[0]) else self._formats["key"]
-        keys, key_types = self._read_side(run, "key", key_format)
-        values, value_types = self._read_side(run, "value", self._formats["value"])
-        known: dict[_Headers, _HeaderFacts] = {}
-        records = []
-        for read, key, key_type, value, value_type in zip(run, keys, key_types, values, value_types):  # noqa: B905
-            facts = known.get(read.headers) or known.setdefault(read.headers, self._facts_of(read.headers))
-            headers, link, table = facts
-            if link:
-                if isinstance(key, dict):
-                    key, key_type = converted(link.key.convert, key), link.key.type  # noqa: PLW2901
-                if isinstance(value, dict):
-                    value, value_type = converted(link.value.convert, value), link.value.type  # noqa: PLW2901
-            if table:
-                value_type = value_type or table.row_type  # noqa: PLW2901
-                if table.key is not None:
-                    key = view_key(key, table)  # noqa: PLW2901
-                    value = with_decimals_of_key(value, key, table)  # noqa: PLW2901
-            topic = link.stream if link else read.topic
-            records.append(new_record(value, key, topic, headers, value_type, key_type, read))
-        return list(map(without_wrappers, records)) if self._opens_wrappers else records
+    def _decode_run(self, raw: ConnectRun) -> list[ConnectRun]:
+        key_format = "registry" if self._has_view_key(raw.origins[0]) else self._formats["key"]
+        keys, key_types = self._read_side(raw.keys, raw.origins, "key", key_format)
+        values, value_types = self._read_side(raw.values, raw.origins, "value", self._formats["value"])
+        facts = mapped(self._facts_of, raw.headers)
+        headers, links, tables = (list(map(itemgetter(index), facts)) for index in range(3))
+        typings = (key_types, value_types, links, tables)
+        runs = []
+        for run in split(
+            raw.replace(keys=keys, values=values, headers=headers),
+            map(type, keys),
+            map(type, values),
+            *(map(id, cells) for cells in typings if any(cells)),
+        ):
+            index = bisect_left(raw.numbers, run.numbers[0])
+            run.key_schema, run.value_schema = key_types[index], value_types[index]
+            if link := links[index]:
+                _apply_link(run, link)
+            if table := tables[index]:
+                _apply_table(run, table)
+            runs += runs_without_wrappers(run) if self._opens_wrappers else [run]
+        return runs
+
+
+def _apply_link(run: ConnectRun, link: LinkReading) -> None:
+    """Give a new run the topic and the types that its link header names."""
+    run.topic = link.stream
+    if isinstance(run.keys[0], dict):
+        run.keys, run.key_schema = converted_each(link.key.convert, run.keys), link.key.type
+    if isinstance(run.values[0], dict):
+        run.values, run.value_schema = converted_each(link.value.convert, run.values), link.value.type
+
+
+def _apply_table(run: ConnectRun, table: TableHeader) -> None:
+    """Give a new run the types and the keys that its table header declares."""
+    run.value_schema = run.value_schema or table.row_type
+    if table.key is not None:
+        run.keys = list(map(view_key, run.keys, repeat(table)))
+        run.values = list(map(with_decimals_of_key, run.values, run.keys, repeat(table)))
 
 
 def _header_bytes(headers: Iterable[tuple[str, bytes | None]]) -> int:
@@ -308,12 +335,8 @@ def _header_bytes(headers: Iterable[tuple[str, bytes | None]]) -> int:
     return sum(4 * len(name) + len(content or b"") + 10 for name, content in headers)
 
 
-def _column(records: Sequence[ConnectRecord], field: str) -> list[Any]:
-    return list(map(attrgetter(field), records))
-
-
 class TopicEncoder:
-    """Encodes ConnectRecords for a producer, and chooses their topics.
+    """Encodes records for a producer, and chooses their topics.
 
     `fallback` stands in for the `topic` of a record that has none. `is_link` says that the topic joins two
     connectors, and `has_types` that it also carries the records' types (see `typed/link.py`).
@@ -371,53 +394,42 @@ class TopicEncoder:
             return to_bytes(write_embedded(content, declared))
         return self._registry.write(form, content, declared, f"{topic}-{side}")
 
-    def _table_header(self, record: ConnectRecord) -> tuple[str, bytes] | None:
-        """Return the header that keeps the types of a row which is written as plain JSON."""
-        is_plain_json = self._settings.format in ("auto", "json") and isinstance(record.value, dict)
-        if self._is_link or not (is_plain_json and self.adds_table_headers) or record.value_schema is None:
+    def _table_header(self, run: ConnectRun) -> tuple[str, bytes] | None:
+        """Return the header that keeps the types of rows which are written as plain JSON."""
+        is_plain_json = self._settings.format in ("auto", "json") and isinstance(run.values[0], dict)
+        if self._is_link or not (is_plain_json and self.adds_table_headers) or run.value_schema is None:
             return None
-        return header_for_rows(record.value_schema, record.key_schema)
+        return header_for_rows(run.value_schema, run.key_schema)
 
     def __call__(self, record: ConnectRecord) -> EncodedRecord:
         """Encode one record. Raises RejectedRecord."""
-        return self._encode_run([record])[0]
+        (run,) = self._encode_run(*runs_of([record]))
+        return EncodedRecord(
+            run.topic, run.keys[0], run.values[0], run.headers[0], record.timestamp, run.partition
+        )
 
-    def each(self, records: Sequence[ConnectRecord]) -> Sequence[EncodedRecord | RejectedRecord]:
-        """Return each record as it is written, or the reason to reject it."""
-        # Types are compared by identity, which is faster, and tells apart those that differ only in their traits.
-        kinds: list[tuple[Any, ...]] = [
-            (
-                record.topic,
-                type(record.key),
-                type(record.value),
-                id(record.key_schema),
-                id(record.value_schema),
-            )
-            for record in records
-        ]
-        return in_runs(self._encode_run, records, kinds)
+    def runs(self, runs: Iterable[ConnectRun], rejected: Rejections) -> list[ConnectRun]:
+        """Return runs with the topics, bytes and headers with which they are written."""
+        return convert_runs(self._encode_run, runs, rejected)
 
-    def _encode_run(self, run: Sequence[ConnectRecord]) -> list[EncodedRecord]:
-        """Encode records that have the same topic and schemas, and keys and values of the same classes."""
-        settings, first = self._settings, run[0]
-        keys, values, headers = _column(run, "key"), _column(run, "value"), _column(run, "headers")
-        topic = self.topic_of(stream := first.topic or self._fallback)
-        partitions = repeat(None) if self._is_link else _column(run, "partition")
-        link_headers: _Headers = ()
+    def _encode_run(self, run: ConnectRun) -> list[ConnectRun]:
+        settings = self._settings
+        keys, values, headers = run.keys, run.values, run.headers
+        topic = self.topic_of(stream := run.topic or self._fallback)
+        link_headers: RecordHeaders = ()
         if self._is_link:
             link = link_writing(
                 stream,
-                first.key_schema if self._has_types and isinstance(first.key, dict) else None,
-                first.value_schema if self._has_types and isinstance(first.value, dict) else None,
+                run.key_schema if self._has_types and isinstance(keys[0], dict) else None,
+                run.value_schema if self._has_types and isinstance(values[0], dict) else None,
             )
-            keys = [converted(link.key, key) for key in keys] if link.key else keys
-            values = [converted(link.value, value) for value in values] if link.value else values
+            keys, values = converted_each(link.key, keys), converted_each(link.value, values)
             link_headers = (link.header,)
-        keys = self._bytes_each(keys, first.key_schema, settings.key_format, topic, "key")
-        values = self._bytes_each(values, first.value_schema, settings.format, topic, "value")
-        table = self._table_header(first)
+        keys = self._bytes_each(keys, run.key_schema, settings.key_format, topic, "key")
+        values = self._bytes_each(values, run.value_schema, settings.format, topic, "value")
+        table = self._table_header(run)
 
-        def completed(own: _Headers, content_bytes: int) -> _Headers:
+        def completed(own: RecordHeaders, content_bytes: int) -> RecordHeaders:
             """Check a record's size, and return its headers. The table header is left out where it has no room."""
             size = content_bytes + _header_bytes((*own, *link_headers))
             self._check_size(topic, size)
@@ -430,18 +442,17 @@ class TopicEncoder:
             return (*own, *link_headers)
 
         largest = sum(max(map(len, parts)) for parts in (keys, values) if parts[0] is not None)
-        all_headers = (*first.headers, *link_headers, *filter(None, [table]))
+        all_headers = (*headers[0], *link_headers, *filter(None, [table]))
         is_small = largest + _header_bytes(all_headers) < min(settings.max_record, RECORD_BYTES) // 2
-        if is_small and headers.count(first.headers) == len(run):
-            headers = [completed(first.headers, largest)] * len(run)
+        if is_small and is_constant(headers):
+            headers = [completed(headers[0], largest)] * len(run)
         else:
             sizes = (len(key or b"") + len(value or b"") for key, value in zip(keys, values, strict=True))
             headers = list(map(completed, headers, sizes))
-        if first.key is None and settings.compact:
+        if keys[0] is None and settings.compact:
             raise RejectedRecord("it has no key, which a compacted topic needs")
-        return encoded_records(
-            zip(repeat(topic), keys, values, headers, _column(run, "timestamp"), partitions)
-        )
+        partition = None if self._is_link else run.partition
+        return [run.replace(topic=topic, partition=partition, keys=keys, values=values, headers=headers)]
 
     def _bytes_max(self, topic: str, size: int) -> float:
         """Return the limit for a record of about this size. The cluster is asked only about large records."""

@@ -9,11 +9,12 @@ still finds its row. A record's declared types are changed together with its fie
 
 import hmac
 import re
+from abc import ABC, abstractmethod
 from collections.abc import Callable, Iterable, Mapping, Sequence
 from contextlib import suppress
 from functools import cached_property, partial
 from inspect import signature
-from typing import Any, Literal
+from typing import Any, ClassVar, Literal
 
 import attrs
 from attrs import evolve
@@ -34,6 +35,7 @@ from rafka.connect.pipeline.fields import (
     with_field,
 )
 from rafka.connect.records import UPDATE_HEADER, ConnectRecord, fields_of, from_json, with_content
+from rafka.connect.runs import ConnectRun
 from rafka.connect.settings import SettingsReader, suggestion
 from rafka.connect.typed.embedded import has_schema, payload_of
 from rafka.connect.typed.logical import is_placeholder
@@ -69,6 +71,31 @@ def _changed(
     if key and isinstance(new_key, dict):
         new_key, key_schema = change(new_key), types(key_schema)
     return [with_content(record, value, new_key, types(record.value_schema), key_schema)]
+
+
+class _FieldChange(ABC):
+    """A transform that changes the fields of each record in the same way, and so can take a whole run."""
+
+    changes_keys: ClassVar[bool] = False
+
+    @abstractmethod
+    def _change(self, fields: dict[str, Any]) -> dict[str, Any]: ...
+
+    @cached_property
+    @abstractmethod
+    def _types(self) -> TypeChange: ...
+
+    def __call__(self, record: ConnectRecord) -> list[ConnectRecord]:
+        return _changed(record, self._change, self._types, key=self.changes_keys)
+
+    def change_run(self, run: ConnectRun) -> ConnectRun:
+        values = run.values if run.has_tombstones else list(map(self._change, run.rows()))
+        keys, key_schema = run.keys, run.key_schema
+        if self.changes_keys and isinstance(keys[0], dict):
+            keys, key_schema = list(map(self._change, keys)), self._types(key_schema)
+        return run.replace(
+            keys=keys, values=values, key_schema=key_schema, value_schema=self._types(run.value_schema)
+        )
 
 
 def _required(record: ConnectRecord, name: str) -> Any:
@@ -143,7 +170,7 @@ def _is_same(left: Any, right: Any) -> bool:
 
 
 @attrs.frozen(kw_only=True)
-class _Select:
+class _Select(_FieldChange):
     """Keeps some fields, or removes some."""
 
     fields: tuple[str, ...] = ()
@@ -155,14 +182,11 @@ class _Select:
         if bool(self.fields) == bool(self.without):
             raise SettingError("fields", "give either fields or without")
 
-    def __call__(self, record: ConnectRecord) -> list[ConnectRecord]:
-        return _changed(record, self._select, self._types, key=False)
-
     @cached_property
     def _types(self) -> TypeChange:
-        return type_change(self._select)
+        return type_change(self._change)
 
-    def _select(self, fields: dict[str, Any]) -> dict[str, Any]:
+    def _change(self, fields: dict[str, Any]) -> dict[str, Any]:
         for name in self.without:
             fields = with_field(fields, name, ABSENT)
         if self.without:
@@ -177,22 +201,21 @@ class _Select:
 
 
 @attrs.frozen(kw_only=True)
-class _Rename:
+class _Rename(_FieldChange):
     """Renames fields."""
 
     fields: dict[str, str]
     """New names by old ones."""
 
-    def __call__(self, record: ConnectRecord) -> list[ConnectRecord]:
-        return _changed(record, self._rename, self._types, key=True)
+    changes_keys: ClassVar[bool] = True
 
     @cached_property
     def _types(self) -> TypeChange:
         moved = new_types({new: None for old, new in self.fields.items() if "." in old})
-        renamed = type_change(self._rename)
+        renamed = type_change(self._change)
         return lambda declared: renamed(moved(declared))
 
-    def _rename(self, fields: dict[str, Any]) -> dict[str, Any]:
+    def _change(self, fields: dict[str, Any]) -> dict[str, Any]:
         renamed = dict(zip(map(self.fields.get, fields, fields), fields.values(), strict=True))
         if len(renamed) < len(fields):
             raise RejectedRecord.plain("a rename gives two of its fields the same name")
@@ -203,19 +226,16 @@ class _Rename:
 
 
 @attrs.frozen(kw_only=True)
-class _Set:
+class _Set(_FieldChange):
     """Sets fields to constants."""
 
     fields: dict[str, Any]
-
-    def __call__(self, record: ConnectRecord) -> list[ConnectRecord]:
-        return _changed(record, self._set, self._types, key=False)
 
     @cached_property
     def _types(self) -> TypeChange:
         return new_types(dict.fromkeys(self.fields))
 
-    def _set(self, fields: dict[str, Any]) -> dict[str, Any]:
+    def _change(self, fields: dict[str, Any]) -> dict[str, Any]:
         for name, content in self.fields.items():
             fields = with_field(fields, name, content)
         return fields
@@ -353,21 +373,20 @@ class _Key:
 
 
 @attrs.frozen(kw_only=True)
-class _Cast:
+class _Cast(_FieldChange):
     """Converts fields, such as the text of a CSV file."""
 
     fields: dict[str, Literal["int", "float", "decimal", "bool", "text", "json"]]
     """Types by field. Empty text becomes null."""
     decimal_mark: Literal[".", ","] = "."
 
-    def __call__(self, record: ConnectRecord) -> list[ConnectRecord]:
-        return _changed(record, self._cast, self._types, key=True)
+    changes_keys: ClassVar[bool] = True
 
     @cached_property
     def _types(self) -> TypeChange:
         return new_types({name: CAST_TYPES[kind] for name, kind in self.fields.items()})
 
-    def _cast(self, fields: dict[str, Any]) -> dict[str, Any]:
+    def _change(self, fields: dict[str, Any]) -> dict[str, Any]:
         for name, kind in self.fields.items():
             content = field_at(fields, name)
             if content is not ABSENT:

@@ -34,7 +34,9 @@ from rafka.connect.records import (
     to_json,
 )
 from rafka.connect.results.connectors import opened_connector, plain_transforms, runs_user_code
+from rafka.connect.runs import Rejections
 from rafka.connect.typed.embedded import has_schema
+from rafka.connect.worker.encoding import encode_batch, encoded_records
 from rafka.connect.worker.kafka.positions_topic import POSITIONS_CONFIGS, stored_positions
 from rafka.connect.worker.position_records import PositionRecords
 from rafka.connect.worker.rebuilds import BEGUN, FINISHED, REQUESTED, without_rebuilds
@@ -255,19 +257,14 @@ class CaptureResult:
         with opened_connector(task, self._cluster, is_dry_run=True) as source:
             source.open(self._dry_run_positions())
             self.streams = [] if task.transforms else list(source.table_keys())
-            while (batch := source.poll(0)) and (batch.records or not batch.is_last):
-                records: list[EncodedRecord] = []
-                for record in batch.records:
-                    try:
-                        records += (
-                            list(map(encode, task.transformed(record)))
-                            if task.transforms
-                            else [encode(record)]
-                        )
-                    except RejectedRecord as error:
-                        outcome.rejected_keys.add(self._identity(record))
-                        example = task.scrub(str(error))
-                yield records
+            while (batch := source.poll(0)) and (batch.record_count or not batch.is_last):
+                rows = batch.runs()
+                rejected: Rejections = {}
+                runs, _ = encode_batch(task, encode, rows.runs, rejected)
+                for number, error in sorted(rejected.items()):
+                    outcome.rejected_keys.add(self._identity(rows.by_number[number]))
+                    example = task.scrub(str(error))
+                yield encoded_records(runs)
             includes_scan = source.progress_check()
 
             def has_caught_up() -> bool:

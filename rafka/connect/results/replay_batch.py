@@ -18,6 +18,7 @@ from rafka.connect.connectors.sql.staging import KeyMark
 from rafka.connect.errors import RejectedRecord
 from rafka.connect.pipeline.topics import PLACEHOLDER
 from rafka.connect.records import ConnectRecord, RecordOrigin, fields_of
+from rafka.connect.runs import BatchRuns, Rejections
 from rafka.connect.worker.task import ConnectTask
 from rafka.core.shape import evolve
 
@@ -85,15 +86,16 @@ class ReplayDecoder:
         batch.records_by_table = {table_name(task, topic): by_topic[topic] for topic in by_topic}
 
     def _records(self, batch: ReplayBatch) -> list[ConnectRecord]:
-        records = []
-        for origin, decoded in zip(batch.origins, self._decode.each(batch.origins), strict=True):
-            try:
-                if isinstance(decoded, RejectedRecord):
-                    raise decoded
-                records += self._task.transformed(decoded) if self._task.transforms else [decoded]
-            except RejectedRecord as error:
-                batch.rejection_reasons[id(origin)] = str(error)
-                records += self._rejected_keys(batch, origin)
+        rejected: Rejections = {}
+        runs, _ = self._task.transformed_runs(self._decode.runs(batch.origins, rejected), rejected)
+        records = BatchRuns(runs).records
+        for number, error in sorted(rejected.items()):
+            origin = batch.origins[number]
+            batch.rejection_reasons[id(origin)] = str(error)
+            records += self._rejected_keys(batch, origin)
+        if rejected:
+            places = {id(origin): number for number, origin in enumerate(batch.origins)}
+            records.sort(key=lambda record: places[id(record.origin)])
         return records
 
     def _rejected_keys(self, batch: ReplayBatch, origin: RecordOrigin) -> list[ConnectRecord]:

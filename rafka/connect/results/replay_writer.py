@@ -1,24 +1,25 @@
 """Writes the batches of a replay (`replay.py`) to *staged tables*, which are temporary copies of a sink's tables.
 
 The sink's own code turns each record into a `RowChange` of the real table: a tuple of an action (the table, its
-columns, and whether the row is deleted), the row's key, its cells, and the record. The change is then redirected to the
-staged table. `replay_batch.py` explains a batch's origins and marks.
+columns, and whether the row is deleted), the row's key, its cells, and the record's number. The change is then
+redirected to the staged table. `replay_batch.py` explains a batch's origins and marks.
 """
 
 from collections.abc import Iterable, Mapping
-from contextlib import suppress
+from operator import attrgetter
 
 import attrs
 
 from rafka.client.offsets import TopicPartition
+from rafka.connect.batches import SinkBatch
 from rafka.connect.connectors.sql.database import OFFSETS_TABLE, RowAction, SqlDatabase
 from rafka.connect.connectors.sql.missing_fields import WrittenColumns
-from rafka.connect.connectors.sql.rows import RowChange, TableWriter
+from rafka.connect.connectors.sql.rows import RowChange, RowRun, TableWriter, in_batch_order
 from rafka.connect.connectors.sql.staging import StagedTable
 from rafka.connect.connectors.sql.statements import apply_changes, plan_changes
-from rafka.connect.errors import RejectedRecord
-from rafka.connect.records import ConnectRecord, RecordOrigin, SinkBatch
+from rafka.connect.records import ConnectRecord, RecordOrigin
 from rafka.connect.results.replay_batch import ReplayBatch
+from rafka.connect.runs import Rejections, runs_of, without
 from rafka.connect.worker.task import ConnectTask
 
 
@@ -101,13 +102,17 @@ class ReplayWriter:
         mark_count = len(batch.marks)
         if self.tries_real_tables(batch):
             self._try_dead_lettered(batch, changes, sink_batch)
-        apply_changes(database, staged.redirected(changes, batch.marks, batch.dead_lettered), sink_batch)
+        apply_changes(
+            database, staged.redirected(changes, records, batch.marks, batch.dead_lettered), sink_batch
+        )
         # For each row that the database refuses, `apply_changes` calls `batch.reject`, which adds a mark.
         has_refused_rows = len(batch.marks) > mark_count
         if has_refused_rows and staged.key:
             # Write the whole batch again, with the new marks, so that each key still ends with its last record.
             changes = _changes(batch, writer, records)
-            apply_changes(database, staged.redirected(changes, batch.marks, batch.dead_lettered), sink_batch)
+            apply_changes(
+                database, staged.redirected(changes, records, batch.marks, batch.dead_lettered), sink_batch
+            )
 
     def _staged_table(self, name: str, action: RowAction) -> StagedTable:
         """Return a table's staged copy, created or extended to have the columns that the table has now."""
@@ -121,9 +126,9 @@ class ReplayWriter:
     def _try_dead_lettered(self, batch: ReplayBatch, changes: list[RowChange], sink_batch: SinkBatch) -> None:
         """Reject the rows with dead letters that the real table still refuses. A staged table has no constraints."""
         upserts = [
-            (action, key, cells, record)
-            for action, key, cells, record in changes
-            if id(record.origin) in batch.dead_lettered and not action.is_deletion
+            (action, key, cells, number)
+            for action, key, cells, number in changes
+            if id(sink_batch.records[number].origin) in batch.dead_lettered and not action.is_deletion
         ]
         self._database.execute("SAVEPOINT rafka_trial")
         apply_changes(self._database, upserts, sink_batch)
@@ -132,21 +137,28 @@ class ReplayWriter:
 
 def _changes(batch: ReplayBatch, writer: TableWriter, records: list[ConnectRecord]) -> list[RowChange]:
     """Return the records' changes. That of a record with a mark has only the key, as a deletion does."""
-    marks = batch.marks
-    changes = []
-    for record in records:
-        change = None
-        if id(record) not in marks:
-            try:
-                change = writer.change(record, writer.fields(record))
-            except RejectedRecord as error:
-                batch.reject(record, str(error))
-        if marks and id(record) in marks:  # also a record that was rejected just now
-            with suppress(RejectedRecord):
-                if change := writer.change(attrs.evolve(record, value=None), writer.fields(record)):
-                    # A change ends with its record, which must be the marked one and not the copy.
-                    change = (*change[:3], record)
-                    batch.unmarked_rows.discard(id(record.origin))
-        if change:
+    runs = runs_of(records)
+
+    def marked() -> set[int]:
+        return (
+            {number for number, record in enumerate(records) if id(record) in batch.marks}
+            if batch.marks
+            else set()
+        )
+
+    rejected: Rejections = {}
+    unmarked = without(runs, marked()) if batch.marks else runs
+    changes = writer.changes([rows for run in unmarked for rows in writer.rows(run, rejected)], rejected)
+    for number, error in sorted(rejected.items()):
+        batch.reject(records[number], str(error))
+    if numbers := marked():  # also those of the records that were rejected just now
+        marked_runs = without(runs, set(range(len(records))) - numbers)
+        keys = [
+            RowRun(run if run.has_tombstones else run.replace(values=[None] * len(run)), rows)
+            for marked_run in marked_runs
+            for run, rows in map(attrgetter("run", "rows"), writer.rows(marked_run, {}))
+        ]
+        for change in writer.changes(keys, {}):
             changes.append(change)
-    return changes
+            batch.unmarked_rows.discard(id(records[change[3]].origin))
+    return in_batch_order(changes)

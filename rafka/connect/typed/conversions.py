@@ -62,6 +62,11 @@ def converted(convert: Conversion, content: Any) -> Any:
         raise RejectedRecord(f"it does not fit its schema: {error}") from error
 
 
+def converted_each(convert: Conversion, contents: list[Any]) -> list[Any]:
+    """Apply a conversion to the keys or the values of a run. Raises RejectedRecord."""
+    return contents if convert is None else [converted(convert, content) for content in contents]
+
+
 def each_field(conversions: Mapping[str, Conversion]) -> Conversion:
     """Return the conversion of a struct."""
     steps = [(name, conversion) for name, conversion in conversions.items() if conversion is not None]

@@ -4,8 +4,10 @@ from contextlib import suppress
 from typing import Final
 
 from rafka.client.errors import NotAuthorized, NotThere
-from rafka.connect.records import GENERATION_HEADER, ConnectRecord, EncodedRecord
+from rafka.connect.records import GENERATION_HEADER, ConnectRecord
+from rafka.connect.runs import BatchRuns, without
 from rafka.connect.worker.ports import SourceOutput
+from rafka.connect.worker.task import TransformedRuns
 
 RECORDS_MAX: Final = 100_000
 """The most records that are read."""
@@ -42,9 +44,20 @@ class SnapshotTombstones:
         """The hash of the topic and the key of each row. A collision only keeps a tombstone."""
         self._had_rows: dict[str, bool] = {}
 
-    def is_needed(self, read: ConnectRecord, record: EncodedRecord) -> bool:
-        """Whether a record must be written. `read` is the source's record that it was made of."""
-        if not self.is_active or read.value is None:
+    def needed(self, inputs: BatchRuns, encoded: TransformedRuns) -> TransformedRuns:
+        """Return the records that must be written. `inputs` are the source's records that they were made of."""
+        if not self.is_active:
+            return encoded
+        deletions = {number for run in inputs.runs if run.has_tombstones for number in run.numbers}
+        needless = {
+            number
+            for number, record in BatchRuns(encoded.runs).by_number.items()
+            if encoded.inputs[number] not in deletions and not self._is_needed(record)
+        }
+        return encoded._replace(runs=without(encoded.runs, needless))
+
+    def _is_needed(self, record: ConnectRecord) -> bool:
+        if not self.is_active:
             return True
         row = hash((record.topic, record.key))
         if record.value is None:

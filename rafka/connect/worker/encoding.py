@@ -1,47 +1,33 @@
-"""Transforms and encodes the records of a batch, of which any may be rejected."""
+"""Transforms and encodes the runs of a batch, of whose records any may be rejected."""
 
-from collections.abc import Callable, Sequence
-from typing import Generic, NamedTuple, TypeVar
+from collections.abc import Sequence
+from itertools import repeat
 
-from rafka.connect.errors import RejectedRecord
 from rafka.connect.pipeline.topics import TopicEncoder
-from rafka.connect.records import ConnectRecord, EncodedRecord
-
-Input = TypeVar("Input")
-
-
-class EncodedBatch(NamedTuple, Generic[Input]):
-    """What has become of a batch's input. An input that is rejected has no record at all."""
-
-    records: list[EncodedRecord]
-    inputs: Sequence[Input]
-    """For each of the records, the input that it was made of."""
-    rejected: list[tuple[Input, RejectedRecord]]
+from rafka.connect.records import EncodedRecord
+from rafka.connect.runs import ConnectRun, Rejections, in_order, without
+from rafka.connect.worker.task import ConnectTask, TransformedRuns
 
 
 def encode_batch(
-    inputs: Sequence[Input], transform: Callable[[Input], list[ConnectRecord]] | None, encode: TopicEncoder
-) -> EncodedBatch[Input]:
-    """Encode what `transform` makes of each input. Without a transform, the inputs are records."""
-    errors: dict[int, RejectedRecord] = {}
-    records: Sequence[ConnectRecord] = inputs  # type: ignore[assignment]
-    indices: Sequence[int] = range(len(inputs))
-    if transform is not None:
-        records, indices = [], []
-        for index, each_input in enumerate(inputs):
-            try:
-                results = transform(each_input)
-            except RejectedRecord as error:
-                errors[index] = error
-                continue
-            records += results
-            indices += [index] * len(results)
-    encoded = encode.each(records)
-    if set(map(type, encoded)) != {EncodedRecord}:
-        for index, result in zip(indices, encoded, strict=True):
-            if isinstance(result, RejectedRecord):
-                errors.setdefault(index, result)
-        encoded = [result for index, result in zip(indices, encoded, strict=True) if index not in errors]
-        indices = [index for index in indices if index not in errors]
-    rejected = [(inputs[index], errors[index]) for index in sorted(errors)]
-    return EncodedBatch(list(encoded), list(map(inputs.__getitem__, indices)), rejected)  # type: ignore[arg-type]
+    task: ConnectTask, encode: TopicEncoder, runs: list[ConnectRun], rejected: Rejections
+) -> TransformedRuns:
+    """Return the encoded runs. An input of which one result cannot be encoded is in `rejected`, and has no record."""
+    runs, inputs = task.transformed_runs(runs, rejected)
+    unencodable: Rejections = {}
+    runs = encode.runs(runs, unencodable)
+    if unencodable:
+        for number in sorted(unencodable):
+            rejected.setdefault(inputs[number], unencodable[number])
+        runs = without(runs, {number for run in runs for number in run.numbers if inputs[number] in rejected})
+    return TransformedRuns(runs, inputs)
+
+
+def encoded_records(runs: Sequence[ConnectRun]) -> list[EncodedRecord]:
+    """Return the records of encoded runs, in their order."""
+    fields = [
+        zip(repeat(run.topic), run.keys, run.values, run.headers, run.timestamps, repeat(run.partition))
+        for run in runs
+    ]
+    # `tuple.__new__` saves the cost of the constructor.
+    return in_order(runs, [map(tuple.__new__, repeat(EncodedRecord), of_run) for of_run in fields])

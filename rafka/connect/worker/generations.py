@@ -19,7 +19,7 @@ import sqlite3
 from collections.abc import Callable, Collection, Iterable, Iterator, Sequence
 from contextlib import closing, suppress
 from enum import IntEnum
-from functools import cache
+from functools import cache, partial
 from secrets import token_hex
 from typing import Any, TypeAlias
 
@@ -28,6 +28,7 @@ import attrs
 from rafka.client.continuity.guard import ContinuityGuard
 from rafka.client.errors import NotAuthorized, NotThere
 from rafka.client.reports.lineage.divergence import DivergenceKind
+from rafka.connect.batches import SourceBatch
 from rafka.connect.connector import ConnectorContext
 from rafka.connect.errors import RejectedRecord
 from rafka.connect.pipeline.old_rows import reshaped
@@ -37,14 +38,13 @@ from rafka.connect.records import (
     ConnectRecord,
     EncodedRecord,
     RecordOrigin,
-    SourceBatch,
     SourcePositions,
-    encoded_records,
     to_bytes,
 )
+from rafka.connect.runs import ConnectRun, in_order, mapped, picked, split
 from rafka.connect.worker.earlier_rows import row_writers
 from rafka.connect.worker.ports import SourceOutput
-from rafka.connect.worker.task import ConnectTask
+from rafka.connect.worker.task import ConnectTask, TransformedRuns
 from rafka.formats.table_header import MOVED_HEADER
 
 STREAM_PREFIX = "rafka.generation/"
@@ -271,15 +271,16 @@ class RowGenerations:
     def _header(self, table: str) -> bytes:
         return f"{self._task.pipeline}/{table}/{self._tables[table].name}".encode()
 
-    def marked(self, tables: Sequence[str | None], records: Sequence[EncodedRecord]) -> list[EncodedRecord]:
-        """Return records with their generation headers. `tables` has each one's table, or None if it gets no header."""
+    def marked(self, inputs: Sequence[ConnectRun], encoded: TransformedRuns) -> list[ConnectRun]:
+        """Return encoded runs with their generation headers. A record gets one if its input has a key."""
+        tables = in_order(inputs, [[None if run.keys[0] is None else run.topic] * len(run) for run in inputs])
         marked = []
-        known: dict[tuple[str | None, str, int], _Headers] = {}  # the records of a run share one object
-        for table, (topic, key, value, headers, timestamp, partition) in zip(tables, records, strict=True):
-            if (new := known.get(kind := (table, topic, id(headers)))) is None:
-                new = known[kind] = self._marked_headers(table, topic, headers)
-            marked.append((topic, key, value, new, timestamp, partition))
-        return encoded_records(marked)
+        for run in encoded.runs:
+            for part in split(run, picked(tables, picked(encoded.inputs, run.numbers))):
+                table = tables[encoded.inputs[part.numbers[0]]]
+                headers = mapped(partial(self._marked_headers, table, part.topic), part.headers)
+                marked.append(part.replace(headers=headers))
+        return marked
 
     def _marked_headers(self, table: str | None, topic: str, headers: _Headers) -> _Headers:
         if table is None:

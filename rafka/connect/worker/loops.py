@@ -13,7 +13,7 @@ import threading
 import time
 from collections.abc import Callable, Mapping, Sequence
 from contextlib import closing, suppress
-from itertools import compress, groupby
+from itertools import groupby
 from operator import attrgetter
 
 import attrs
@@ -22,22 +22,17 @@ from rafka.client.continuity.guard import ContinuityGuard
 from rafka.client.cuts import CaptureState
 from rafka.client.offsets import TopicPartition
 from rafka.client.reports.lineage.divergence import DivergenceKind
+from rafka.connect.batches import SinkBatch, SourceBatch
 from rafka.connect.connector import ConnectorContext, SinkConnector, SourceConnector
 from rafka.connect.errors import FatalError, RejectedRecord, RetriableError
 from rafka.connect.pipeline.old_rows import TableTransforms, filter_settings
 from rafka.connect.positions import OffsetLedger, SinkOffset
-from rafka.connect.records import (
-    ConnectRecord,
-    EncodedRecord,
-    RecordOrigin,
-    SinkBatch,
-    SourceBatch,
-    SourcePositions,
-)
+from rafka.connect.records import ConnectRecord, EncodedRecord, RecordOrigin, SourcePositions
 from rafka.connect.results.table_source import TableSource
+from rafka.connect.runs import BatchRuns, Rejections, without
 from rafka.connect.worker.cuts import TransactionalSource, state_of
 from rafka.connect.worker.earlier_rows import SnapshotTombstones
-from rafka.connect.worker.encoding import encode_batch
+from rafka.connect.worker.encoding import encode_batch, encoded_records
 from rafka.connect.worker.generations import RowGenerations
 from rafka.connect.worker.other_writers import OtherWriters
 from rafka.connect.worker.policy import FailurePolicy, closed_afterwards, connecting
@@ -220,16 +215,16 @@ def _run_source_instance(run: TaskRun, output: SourceOutput) -> bool:
 
     def commit(batch: SourceBatch) -> None:
         dead_letters = [dead_letter(record, reason) for record, reason in batch.rejected]
-        transform = task.transformed if task.transforms else None
-        records, inputs, rejected = encode_batch(batch.records, transform, encode)
-        for record, error in rejected:
+        inputs = batch.runs()
+        rejected: Rejections = {}
+        encoded = encode_batch(task, encode, inputs.runs, rejected)
+        for number, error in sorted(rejected.items()):
+            record = inputs.by_number[number]
             dead_letters.append(dead_letter(record, error))
             source.note_rejection(batch, record, task.scrub(str(error)))
-        if first_snapshot.is_active:
-            are_needed = list(map(first_snapshot.is_needed, inputs, records))
-            records, inputs = list(compress(records, are_needed)), list(compress(inputs, are_needed))
-        if source.marks_rows():
-            records = generations.marked([None if row.key is None else row.topic for row in inputs], records)
+        encoded = first_snapshot.needed(inputs, encoded)
+        runs = generations.marked(inputs.runs, encoded) if source.marks_rows() else encoded.runs
+        records = encoded_records(runs)
         other_writers.check_topics(records)
         generations.check_first_snapshots(run.progress.topics)
         generations.follow(batch)
@@ -244,8 +239,8 @@ def _run_source_instance(run: TaskRun, output: SourceOutput) -> bool:
                     committed.pop(stream, None)
                 else:
                     committed[stream] = position
-        run.note_outputs({record.topic for record in records} | batch.written_topics)
-        read = len(batch.records) + len(batch.rejected) + batch.written
+        run.note_outputs({written.topic for written in runs} | batch.written_topics)
+        read = len(inputs) + len(batch.rejected) + batch.written
         run.count(read, len(records) + batch.written, len(dead_letters))
 
     def declare_tables() -> None:
@@ -373,31 +368,29 @@ class _Gathering:
         for part in self._run.policy.parts(polled):
             self._write(part)
 
-    def _records_of(self, polled: list[RecordOrigin], letters: list[EncodedRecord]) -> list[ConnectRecord]:
+    def _runs_of(self, polled: list[RecordOrigin], letters: list[EncodedRecord]) -> BatchRuns:
         """Decode and transform records, and add those that are rejected to `letters`."""
-        task = self._task
-        culprits = self._run.policy.culprits  # the records that have broken the connection at every attempt
-        records: list[ConnectRecord] = []
-        for consumed, decoded in zip(polled, self._decode.each(polled), strict=True):
-            if culprits and (reason := culprits.get((consumed.topic, consumed.partition, consumed.offset))):
-                letters.append(task.dead_letter(consumed, reason))
-            elif isinstance(decoded, RejectedRecord):
-                letters.append(task.dead_letter(consumed, decoded))
-            elif not task.transforms:
-                records.append(decoded)
-            else:
-                try:
-                    records += task.transformed(decoded)
-                except RejectedRecord as error:
-                    letters.append(task.dead_letter(consumed, error))
-        return records
+        rejected: Rejections = {}
+        runs = self._decode.runs(polled, rejected)
+        reasons: dict[int, str | RejectedRecord] = {}
+        if (
+            culprits := self._run.policy.culprits
+        ):  # the records that have broken the connection at every attempt
+            for number, consumed in enumerate(polled):
+                if reason := culprits.get((consumed.topic, consumed.partition, consumed.offset)):
+                    reasons[number] = reason
+            runs = without(runs, reasons)
+        runs, _ = self._task.transformed_runs(runs, rejected)
+        for number, cause in sorted({**rejected, **reasons}.items()):
+            letters.append(self._task.dead_letter(polled[number], cause))
+        return BatchRuns(runs)
 
     def _write(self, polled: list[RecordOrigin]) -> None:
         """Store the dead letters, then the records, then the group's offsets."""
         task = self._run.task
         topics = self._topics
         letters: list[EncodedRecord] = []
-        records = self._records_of(polled, letters)
+        records = self._runs_of(polled, letters)
         unreadable = len(letters)
 
         def reject(record: ConnectRecord, reason: str) -> None:
@@ -413,7 +406,7 @@ class _Gathering:
         self.context.ledger.note_write()
         topics.commit({partition: covered.stop for partition, covered in offsets.items()})
         rejected_by_sink = len(letters) - unreadable
-        filtered = sum(record.dropped_row is not None for record in records) if task.transforms else 0
+        filtered = sum(len(run) for run in records.runs if run.first().dropped_row is not None)
         self._run.count(len(polled), max(0, len(records) - rejected_by_sink - filtered), len(letters))
 
     @property
@@ -455,23 +448,20 @@ def run_copy(run: TaskRun, topics: SinkInput) -> None:
     encode = task.encoder()
     other_writers = OtherWriters(task, run.context.cluster)
 
-    def transformed(read: tuple[RecordOrigin, ConnectRecord | RejectedRecord]) -> list[ConnectRecord]:
-        if isinstance(decoded := read[1], RejectedRecord):
-            raise decoded
-        return task.transformed(decoded)
-
     topics.join(lambda _: None, run.new_context())
     while not run.context.stopping.is_set():
         polled = topics.poll(POLL_S, COPY_RECORDS, COPY_BYTES)
-        read = list(zip(polled, decode.each(polled), strict=True))
-        records, _, rejected = encode_batch(read, transformed, encode)
-        if not {record.topic for record in records}.isdisjoint(task.reads.topic):
+        rejected: Rejections = {}
+        runs, _ = encode_batch(task, encode, decode.runs(polled, rejected), rejected)
+        outputs = {encoded.topic for encoded in runs}
+        if not outputs.isdisjoint(task.reads.topic):
             raise FatalError(CIRCLE)
-        dead_letters = [task.dead_letter(consumed, error) for (consumed, _), error in rejected]
+        records = encoded_records(runs)
+        dead_letters = [task.dead_letter(polled[number], error) for number, error in sorted(rejected.items())]
         if polled:
             other_writers.check_topics(records)
             topics.forward(records + dead_letters)
-            run.note_outputs({record.topic for record in records})
+            run.note_outputs(outputs)
         run.count(len(polled), len(records), len(dead_letters))
         if is_drained(run, topics, 0, has_read=bool(polled)):
             return

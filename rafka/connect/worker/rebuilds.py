@@ -14,8 +14,9 @@ import attrs
 
 from rafka.client.script import PROBE_MS
 from rafka.client.views import stable_offsets
+from rafka.connect.batches import SourceBatch
 from rafka.connect.connector import SourceConnector
-from rafka.connect.records import SourceBatch, SourcePositions
+from rafka.connect.records import SourcePositions
 from rafka.connect.results.table_source import RereadableSource, TableSource
 from rafka.connect.worker.position_records import PositionRecords
 from rafka.core.errors import RafkaError

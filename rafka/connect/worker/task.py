@@ -1,10 +1,11 @@
 """A task is what one process does: it moves records between one connector and the cluster."""
 
+import sys
 from collections.abc import Callable, Iterable, Iterator, Sequence
 from contextlib import ExitStack, contextmanager
 from fnmatch import fnmatchcase
 from functools import cached_property
-from typing import Any, Protocol, TypeAlias, runtime_checkable
+from typing import Any, NamedTuple, Protocol, TypeAlias, runtime_checkable
 
 import attrs
 
@@ -12,7 +13,7 @@ from rafka.client.dead_letters.letters import WITHHELD_NOTE
 from rafka.connect.cluster import ConnectCluster
 from rafka.connect.connector import ConnectorBase, ConnectorContext, SinkConnector
 from rafka.connect.errors import FatalError, RejectedRecord, RetriableError
-from rafka.connect.pipeline.field_types import without_wrappers
+from rafka.connect.pipeline.field_types import runs_without_wrappers, without_wrappers
 from rafka.connect.pipeline.topics import (
     PLACEHOLDER,
     TopicDecoder,
@@ -21,6 +22,7 @@ from rafka.connect.pipeline.topics import (
     TopicSourceSettings,
 )
 from rafka.connect.records import ConnectRecord, EncodedRecord, RecordOrigin, to_bytes
+from rafka.connect.runs import BatchRuns, ConnectRun, Rejections, convert_runs, runs_of
 from rafka.formats.migrations import refuse_compatibility_variable
 
 RecordTransform: TypeAlias = Callable[[ConnectRecord], Iterable[ConnectRecord]]
@@ -38,6 +40,21 @@ class ConnectedTransform(Protocol):
 
     def connect(self, cluster: ConnectCluster, *, is_dry_run: bool) -> None: ...
     def close(self) -> None: ...
+
+
+@runtime_checkable
+class RunTransform(Protocol):
+    """A transform that makes one record of each, in the same place and without side effects. Raises RejectedRecord."""
+
+    def change_run(self, run: ConnectRun) -> ConnectRun: ...
+
+
+class TransformedRuns(NamedTuple):
+    """What the transforms have made of a batch."""
+
+    runs: list[ConnectRun]
+    inputs: Sequence[int] = range(sys.maxsize)
+    """By the number of each record, the number of the input that it was made of."""
 
 
 @attrs.frozen
@@ -215,7 +232,7 @@ class ConnectTask:
             is_link=self.is_linked,
             types_protobuf=self.connector.takes_protobuf_types,
             types_rows=self.connector.takes_table_headers,
-            opens_wrappers=not self.connector.takes_types,
+            opens_wrappers=self._opens_wrappers,
         )
 
     def encoder(self) -> TopicEncoder:
@@ -254,10 +271,44 @@ class ConnectTask:
             if self.hides_data and isinstance(cause := error.__cause__, ConnectionError | TimeoutError):
                 raise RetriableError(f"a transform raised {type(cause).__name__}") from None
             raise
-        is_plain = (
-            self.connector and issubclass(self.connector, SinkConnector) and not self.connector.takes_types
-        )
-        return list(map(without_wrappers, records)) if is_plain else records
+        return list(map(without_wrappers, records)) if self._opens_wrappers else records
+
+    def transformed_runs(self, runs: list[ConnectRun], rejected: Rejections) -> TransformedRuns:
+        """Apply all transforms to a batch. `rejected` gets the inputs that one of them rejects.
+
+        Unless all transforms take runs, they get one record after another, as the user's code expects.
+        """
+        if not self.transforms:
+            return TransformedRuns(runs)
+        if len(self._run_transforms) == len(self.transforms):
+            return TransformedRuns(convert_runs(self._transformed_run, runs, rejected))
+        records: list[ConnectRecord] = []
+        inputs: list[int] = []
+        for number, record in BatchRuns(runs).by_number.items():
+            try:
+                results = self.transformed(record)
+            except RejectedRecord as error:
+                rejected[number] = error
+            else:
+                records += results
+                inputs += [number] * len(results)
+        return TransformedRuns(runs_of(records), inputs)
+
+    def _transformed_run(self, run: ConnectRun) -> list[ConnectRun]:
+        run = run if run.topic else run.replace(topic=self.pipeline)
+        for transform in self._run_transforms:
+            run = transform.change_run(run)
+        return runs_without_wrappers(run) if self._opens_wrappers else [run]
+
+    @cached_property
+    def _run_transforms(self) -> list[RunTransform]:
+        transforms: Sequence[object] = self.transforms
+        return [transform for transform in transforms if isinstance(transform, RunTransform)]
+
+    @cached_property
+    def _opens_wrappers(self) -> bool:
+        connector = self.connector
+        return connector is not None and issubclass(connector, SinkConnector) and not connector.takes_types
 
     def dead_letter(self, record: ConnectRecord | RecordOrigin, cause: str | RejectedRecord) -> EncodedRecord:
         """Return the dead letter of a record, as it was before the transforms. Raises FatalError if there are none.

@@ -18,9 +18,9 @@ import pytest
 from rafka.client import TopicPartition
 from rafka.connect import ConnectRecord, FatalError, RetriableError, SinkOffset
 from rafka.connect.connectors.s3 import source
-from rafka.connect.connectors.s3.arrow import parquet_rows
+from rafka.connect.connectors.s3.arrow import arrow_writing, parquet_rows
 from rafka.connect.connectors.s3.manifest import PartitionManifest
-from rafka.connect.connectors.s3.parquet import parquet_file, typed_row
+from rafka.connect.connectors.s3.parquet import parquet_file, typed_cells
 from rafka.connect.connectors.s3.sink import S3Sink
 from rafka.connect.connectors.s3.source import S3Source
 from rafka.connect.testing import SinkHarness, SourceHarness, check_sink, check_sink_topics, check_source
@@ -34,6 +34,12 @@ from tests.connect.support import example, running, unique
 
 pytestmark = MARKS
 PLACE = TopicPartition("t", 0)
+
+
+def parquet_of(found, columns, types=None):
+    cells = {name: [row.get(name) for row in found] for name in (*columns, *found[0])}
+    cells |= {name: typed_cells(name, cells[name], kind) for name, kind in columns.items()}
+    return parquet_file(cells, columns, types)
 
 
 @pytest.fixture
@@ -188,7 +194,7 @@ def test_seconds_in_a_timestamp_column_are_rejected(bucket):
 
 def test_a_transforms_times_and_ids_become_text_without_quotes():
     columns, cells = {"declared": "text"}, {"declared": UUID(int=1), "at": datetime(2026, 1, 2, tzinfo=UTC)}
-    assert table(parquet_file([typed_row(cells, columns)], columns)).to_pylist() == [
+    assert table(parquet_of([cells], columns)).to_pylist() == [
         {"declared": str(UUID(int=1)), "at": "2026-01-02T00:00:00+00:00"}
     ]
 
@@ -281,18 +287,18 @@ def test_the_types_of_a_source_pass_through_parquet():
         }
     )
     ((types, found, _),) = parquet_rows(io.BytesIO(parquet(original)))
-    assert table(parquet_file(found, {}, types)).equals(original)
+    assert table(parquet_of(found, {}, types)).equals(original)
     odd = [{"day": "infinity", "small": 1.5, "days": "[0:1]={}"}]
-    assert table(parquet_file(odd, {}, types)).to_pylist() == odd
+    assert table(parquet_of(odd, {}, types)).to_pylist() == odd
 
 
 def test_a_declared_column_has_one_type_in_every_file():
     types = {kind: DataType(kind) for kind in ("uuid", "decimal", "duration")}
-    assert table(parquet_file([dict.fromkeys(types)], {}, types)).schema.types == [pa.string()] * 3
+    assert table(parquet_of([dict.fromkeys(types)], {}, types)).schema.types == [pa.string()] * 3
 
 
 def test_a_field_that_a_struct_does_not_declare_is_kept():
-    data = parquet_file([{"at": {"x": 1, "y": 2}}], {}, {"at": struct_type({"x": DataType("int8")})})
+    data = parquet_of([{"at": {"x": 1, "y": 2}}], {}, {"at": struct_type({"x": DataType("int8")})})
     assert table(data).to_pylist() == [{"at": '{"x":1,"y":2}'}]
 
 
@@ -464,3 +470,26 @@ def test_files_after_a_cut_get_new_names_and_the_manifest_keeps_the_epoch(bucket
     successor.take_over()
     assert successor.offset.position == after_cut.position
     assert successor.generation_of(SinkOffset(12, 7), 9) == 1
+
+
+@pytest.mark.parametrize(
+    ("declared", "texts"),
+    [
+        (DataType("date"), ["0000-01-01", "2024-02-29", "2023-02-29", "9999-12-31", "2024-02-29\n"]),
+        (DataType("timestamp"), ["0001-01-01T00:00:00", "1969-12-31T23:59:59.5", "2024-01-01T24:00:00"]),
+        (DataType("timestamp", has_zone=True), ["9999-12-31T23:59:59.999999Z", "2024-01-01T23:59:60Z"]),
+        (DataType("decimal", precision=4, scale=2), ["-99.99", "0.5", "-0", "100", "1.234", "1.230", "NaN"]),
+        (DataType("decimal", precision=2, scale=2), ["0.99", "-0.01", "1.0"]),
+        (DataType("decimal", precision=40, scale=0), ["9" * 40, "9" * 41, "007"]),
+    ],
+)
+def test_arrow_parses_usual_texts_to_the_values_that_the_conversion_gives(declared, texts):
+    def outcome(writing, text):
+        try:
+            return writing.array([text, None])
+        except (ValueError, TypeError):
+            return None
+
+    quick = arrow_writing(declared)
+    for text in texts:
+        assert outcome(quick, text) == outcome(quick._replace(usual_text=""), text), text

@@ -6,7 +6,7 @@ from itertools import product
 import pytest
 from pyiceberg import types as ice
 
-from rafka.connect import ConnectRecord, DataType, struct_type
+from rafka.connect import ConnectRecord, DataType, SinkBatch, struct_type
 from rafka.connect.connectors.iceberg.cells import column_array
 from rafka.connect.connectors.iceberg.rows import RowMaker
 from rafka.connect.connectors.iceberg.times import TIME_MS, TimeRules
@@ -31,7 +31,9 @@ ROWS = [
 
 def maker_of(rows, declared, reasons):
     records = [ConnectRecord(row, origin=ORIGIN, value_schema=declared) for row in rows]
-    return RowMaker(records, lambda _, why: reasons.append(why), {}, TimeRules(), is_key_value=False)
+    return RowMaker(
+        SinkBatch(records, {}, lambda _, why: reasons.append(why)), {}, TimeRules(), is_key_value=False
+    )
 
 
 @pytest.mark.parametrize("declared", [None, struct_type({"n": DataType("int64")})])

@@ -8,15 +8,14 @@ import time
 from collections.abc import Iterable, Mapping, Sequence
 from typing import Any, NamedTuple
 
-import attrs
-
+from rafka.connect.batches import SourceBatch
 from rafka.connect.connectors.debezium.encodings import INT64, STRING, Encoding, enum, struct_of
 from rafka.connect.connectors.debezium.java_json import java_json
 from rafka.connect.connectors.debezium.settings import DebeziumSettings
 from rafka.connect.connectors.sql.changes import TIMES, ChangeOp, ChangeRecords, TableRow, times_of
 from rafka.connect.errors import FatalError, RejectedRecord
 from rafka.connect.pipeline.topics import UnchangedFields
-from rafka.connect.records import ConnectRecord, SourceBatch, to_bytes, to_json
+from rafka.connect.records import ConnectRecord, RecordHeaders, new_record, to_bytes, to_json
 from rafka.connect.typed.conversions import MISFITS
 from rafka.connect.typed.logical import PLACEHOLDER
 from rafka.formats.strict_json import JsonText
@@ -98,28 +97,41 @@ class DebeziumRecords(ChangeRecords):
             except RejectedRecord as error:
                 batch.reject(ConnectRecord({"before": None, "after": row}, topic=self._topic), str(error))
 
+    def add_change(
+        self,
+        op: ChangeOp,
+        before: TableRow | None,
+        after: TableRow | None,
+        source: Mapping[str, Any],
+        batch: SourceBatch,
+        headers: RecordHeaders = (),
+    ) -> None:
+        batch.records += self.of_change(op, before, after, source, headers)
+
     def of_change(
-        self, op: ChangeOp, before: TableRow | None, after: TableRow | None, source: Mapping[str, Any]
+        self,
+        op: ChangeOp,
+        before: TableRow | None,
+        after: TableRow | None,
+        source: Mapping[str, Any],
+        headers: RecordHeaders = (),
     ) -> list[ConnectRecord]:
         settings = self._settings
         key = self._record_key(after or before or {})
         if op == "d" and settings.extract_new_record_state:
-            return [ConnectRecord(None, key, self._topic)]
-        records = [ConnectRecord(self._value(op, before, after, source), key, self._topic)]
+            return [new_record(None, key, self._topic, headers)]
+        records = [new_record(self._value(op, before, after, source), key, self._topic, headers)]
         if op == "d" and self.key and settings.tombstones_on_delete:
-            records.append(ConnectRecord(None, key, self._topic))
+            records.append(new_record(None, key, self._topic, headers))
         return records
 
-    def of_key_change(
-        self, before: TableRow, after: TableRow, source: Mapping[str, Any]
-    ) -> list[ConnectRecord]:
-        *deletions, creation = super().of_key_change(before, after, source)
+    def add_key_change(
+        self, before: TableRow, after: TableRow, source: Mapping[str, Any], batch: SourceBatch
+    ) -> None:
         new_key = ("__debezium.newkey", to_bytes(self._payload(after, self.key)))
         old_key = ("__debezium.oldkey", to_bytes(self._payload(before, self.key)))
-        return [
-            *(attrs.evolve(deletion, headers=(new_key,)) for deletion in deletions),
-            attrs.evolve(creation, headers=(old_key,)),
-        ]
+        deletions = self.of_change("d", before, None, source, (new_key,))
+        batch.records += deletions + self.of_change("c", None, after, source, (old_key,))
 
     def _payload(self, row: TableRow, names: Iterable[str]) -> TableRow:
         """Encode some columns of a row. Raises RejectedRecord."""

@@ -15,20 +15,22 @@ import os
 import re
 from collections.abc import Iterator, Mapping, Sequence
 from contextlib import contextmanager, suppress
-from functools import lru_cache
+from itertools import repeat
 from pathlib import Path
+from types import NoneType
 from typing import Any, BinaryIO, ClassVar, Literal
 
 import attrs
 
 from rafka.client.offsets import TopicPartition
+from rafka.connect.batches import SinkBatch
 from rafka.connect.connector import SinkConnector
-from rafka.connect.connectors.tombstones import Tombstones, refuse_tombstone
+from rafka.connect.connectors.tombstones import Tombstones, without_tombstones
 from rafka.connect.errors import FatalError, RejectedRecord, SettingError
 from rafka.connect.pipeline.fields import text_of_field
-from rafka.connect.pipeline.runs import in_runs
 from rafka.connect.positions import SinkOffset
-from rafka.connect.records import ConnectRecord, SinkBatch, fields_of, from_json, to_bytes, to_json_each
+from rafka.connect.records import from_json, to_bytes, to_json, to_json_each
+from rafka.connect.runs import BatchRuns, ConnectRun, Rejections, convert_runs, in_order, split
 from rafka.formats.encoding import MARK, UTF8
 from rafka.formats.shown_text import FORMULA, INNER_FORMULA, escaped_formula
 from rafka.formats.suffixes import BINARY, format_by_suffix, suffix_in
@@ -38,6 +40,9 @@ from rafka.syncs import sync_directory, sync_file
 
 QUOTED_CHARACTER = re.compile('["\r\n]')
 ESCAPE = re.compile(rf"""(?<![^,;\r\n])'(?=[\s"\x00]*+[-=+@]|{FORMULA.pattern})""")
+PLAIN_CELL = r"""(?:[0-9A-Za-z][^"\r\n\t;,(|]*+|-[0-9]++(?:\.[0-9]++)?)?"""
+PLAIN_CELLS = re.compile(rf"{PLAIN_CELL}(?:\n{PLAIN_CELL})*+")
+"""Matches lines of which none needs quotes or can be a formula, unless it has the file's separator."""
 HEADER_BYTES_MAX = 1 << 20
 NAME_MAX = 1000
 """The most characters in a field name that may become a column of the CSV header."""
@@ -92,31 +97,32 @@ def _column_name(cell: str) -> str:
     return ESCAPE.sub("", cell)
 
 
-def _json_lines(values: Sequence[Any]) -> list[bytes]:
-    """Write values of one class. Text and bytes are read as JSON first."""
-    return to_json_each(list(map(from_json, values) if isinstance(values[0], str | bytes) else values))
+def _json_lines(run: ConnectRun) -> list[ConnectRun]:
+    """Return a run whose values are lines of JSON. Text and bytes are read as JSON first."""
+    values = list(map(from_json, run.values)) if isinstance(run.values[0], str | bytes) else run.values
+    return [run.replace(values=to_json_each(values))]
 
 
-def _plain_lines(values: Sequence[Any]) -> list[bytes]:
-    lines = [to_bytes(value) or b"" for value in values]
+def _plain_lines(run: ConnectRun) -> list[ConnectRun]:
+    lines = [to_bytes(value) or b"" for value in run.values]
     if any(b"\n" in line for line in lines):
         raise RejectedRecord("its value has more than one line")
-    return lines
+    return [run.replace(values=lines)]
 
 
-@lru_cache(64)
-def _are_usual_names(names: tuple[Any, ...]) -> bool:
-    """Whether fields have the names of their columns."""
-    return bool(names) and all(
-        type(name) is str and len(name) <= NAME_MAX and "'" not in name for name in names
-    )
+def _joined(runs: list[ConnectRun], line_end: Any) -> Any:
+    """Return the values of runs as lines, in the order of the batch."""
+    return line_end.join([*in_order(runs, [run.values for run in runs]), line_end[:0]])
 
 
-def _plain_row(delimiter: str) -> re.Pattern[str]:
-    """Return a pattern for the lines of which no cell needs quotes or can be a formula."""
-    separator = re.escape(delimiter)
-    cell = rf"""(?:[0-9A-Za-z][^"\r\n\t;,(|{separator}]*+|-[0-9]++(?:\.[0-9]++)?)?"""
-    return re.compile(f"{cell}(?:{separator}{cell})*+")
+def _texts(cells: list[Any]) -> list[str]:
+    """Return a column's cells as text. A null is empty."""
+    classes = set(map(type, cells))
+    if classes == {str}:
+        return cells
+    if classes <= {int, float, bool, NoneType}:
+        return to_json(cells)[1:-1].replace("null", "").split(",")
+    return ["" if cell is None else text_of_field(cell) for cell in cells]
 
 
 class FileSink(SinkConnector):
@@ -125,6 +131,7 @@ class FileSink(SinkConnector):
     settings: FileSinkSettings
     format: ClassVar[str] = "auto"
     retriable: ClassVar[tuple[type[Exception], ...]] = (OSError,)
+    batch_records = 10_000
 
     def check(self) -> None:
         path = self.settings.path
@@ -222,65 +229,65 @@ class FileSink(SinkConnector):
 
     def _lines(self, batch: SinkBatch, head: str) -> Iterator[bytes]:
         """Yield the bytes to append. `head` is the beginning of the existing file, which has the CSV header."""
-        records = []
-        for record in batch.records:
-            if record.value is None:
-                refuse_tombstone(batch, record, self.settings.tombstones)
-            else:
-                records.append(record)
+        runs = without_tombstones(batch, self.settings.tombstones)
+        rejected: Rejections = {}
         kind = self.settings.kind
         if kind == "csv":
-            yield from self._table(records, batch, head)
-            return
-        values = [record.value for record in records]
-        lines = in_runs(_json_lines if kind == "jsonl" else _plain_lines, values, map(type, values))
-        for record, line in zip(records, lines, strict=True):
-            if isinstance(line, RejectedRecord):
-                batch.reject(record, str(line))
-            else:
-                yield line + b"\n"
+            yield from self._table(runs, rejected, head)
+        else:
+            yield _joined(
+                convert_runs(_json_lines if kind == "jsonl" else _plain_lines, runs, rejected), b"\n"
+            )
+        batch.reject_numbers(rejected)
 
-    def _table(self, records: list[ConnectRecord], batch: SinkBatch, head: str) -> Iterator[bytes]:
-        rows = []
-        for record in records:
-            try:
-                rows.append((record, self._cells(record)))
-            except RejectedRecord as error:
-                batch.reject(record, str(error))
+    def _table(self, runs: list[ConnectRun], rejected: Rejections, head: str) -> Iterator[bytes]:
+        runs = BatchRuns(convert_runs(self._by_columns, runs, rejected)).runs
         wanted = list(map(_column_name, self.settings.columns))
         if head.removeprefix(MARK):
             header = self._header(head, wanted)
-        elif header := wanted or list({name: None for _, fields in rows for name in fields}):
-            byte_order_mark = MARK.encode() if self.settings.bom and not head else b""
-            yield byte_order_mark + self._row(list(map(self._cell, header)))
-        delimiter, known = self.settings.delimiter, set(header)
-        is_plain_row = _plain_row(delimiter).fullmatch
-        for record, fields in rows:
-            if not wanted and (new := fields.keys() - known):
-                batch.reject(record, f"the file has no column {min(new)}: set columns, or begin a new file")
-            else:
-                texts = ["" if cell is None else text_of_field(cell) for cell in map(fields.get, header)]
-                line = delimiter.join(texts)
-                if line and line.count(delimiter) == len(texts) - 1 and is_plain_row(line):
-                    yield f"{line}\r\n".encode(errors="backslashreplace")
-                else:
-                    yield self._row(list(map(self._cell, texts)))
+        elif header := wanted or list({name: None for run in runs for name in run.values[0]}):
+            byte_order_mark = MARK if self.settings.bom and not head else ""
+            (line,) = self._csv_lines([[name] for name in header])
+            yield f"{byte_order_mark}{line}\r\n".encode(errors="backslashreplace")
 
-    def _cells(self, record: ConnectRecord) -> dict[str, Any]:
-        """Return a record's fields by column. Raises RejectedRecord for one that would spoil the header."""
-        fields = fields_of(record)
-        if _are_usual_names(tuple(fields)):
-            return fields
-        if not self.settings.columns and (not fields or max(map(len, map(str, fields))) > NAME_MAX):
-            raise RejectedRecord(f"it has no field, or one with a name of more than {NAME_MAX:,} characters")
-        cells = {_column_name(text_of_field(name)): content for name, content in fields.items()}
-        if len(cells) < len(fields):
-            raise RejectedRecord("two of its fields would share a column: rename one")
-        return cells
+        def with_lines(run: ConnectRun) -> list[ConnectRun]:
+            if not wanted and (new := run.values[0].keys() - header):
+                raise RejectedRecord(f"the file has no column {min(new)}: set columns, or begin a new file")
+            columns = [list(map(dict.get, run.values, repeat(name))) for name in header]
+            return [run.replace(values=self._csv_lines(columns))]
 
-    def _cell(self, content: Any) -> str:
-        text = "" if content is None else text_of_field(content)
-        return escaped_formula(text, self.settings.delimiter) if self.settings.escape_formulas else text
+        yield _joined(convert_runs(with_lines, runs, rejected), "\r\n").encode(errors="backslashreplace")
+
+    def _by_columns(self, run: ConnectRun) -> Iterator[ConnectRun]:
+        """Yield runs whose values have the same columns. Raises RejectedRecord for one that would spoil the header."""
+        rows = run.rows()
+        for part in split(run.replace(values=rows), map(tuple, rows)):
+            fields = list(part.values[0])
+            if not self.settings.columns and (not fields or max(map(len, map(str, fields))) > NAME_MAX):
+                raise RejectedRecord(
+                    f"it has no field, or one with a name of more than {NAME_MAX:,} characters"
+                )
+            names = [_column_name(text_of_field(field)) for field in fields]
+            if len(set(names)) < len(names):
+                raise RejectedRecord("two of its fields would share a column: rename one")
+            if names != fields:
+                part.values = [dict(zip(names, row.values(), strict=True)) for row in part.values]
+            yield part
+
+    def _csv_lines(self, columns: list[list[Any]]) -> list[str]:
+        lines = map(self.settings.delimiter.join, zip(*map(self._cells, columns), strict=True))
+        return [line or '""' for line in lines]  # a blank line is no row
+
+    def _cells(self, column: list[Any]) -> list[str]:
+        """Return a column's cells as they are written. Usually one look at all shows that none needs a change."""
+        delimiter = self.settings.delimiter
+        texts = _texts(column)
+        joined = "\n".join(texts)
+        if delimiter not in joined and joined.count("\n") == len(texts) - 1 and PLAIN_CELLS.fullmatch(joined):
+            return texts
+        if self.settings.escape_formulas:
+            texts = [escaped_formula(text, delimiter) for text in texts]
+        return [self._quoted(text, delimiter) for text in texts]
 
     def _header(self, head: str, wanted: list[str]) -> list[str]:
         path = self.settings.path
@@ -291,13 +298,6 @@ class FileSink(SinkConnector):
                 f"{path} has other columns than the pipeline: move it away, and a new file is begun"
             )
         return header
-
-    def _row(self, cells: list[str]) -> bytes:
-        delimiter = self.settings.delimiter
-        line = (
-            delimiter.join([self._quoted(cell, delimiter) for cell in cells]) or '""'
-        )  # a blank line is no row
-        return f"{line}\r\n".encode(errors="backslashreplace")
 
     def _quoted(self, cell: str, delimiter: str) -> str:
         """Quote a cell only if it needs that, since loaders read an empty cell as null unless it has quotes."""

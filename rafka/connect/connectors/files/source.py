@@ -12,6 +12,7 @@ from itertools import islice
 
 import attrs
 
+from rafka.connect.batches import SourceBatch
 from rafka.connect.connector import SourceConnector
 from rafka.connect.connectors.files.folder import FileFolder
 from rafka.connect.connectors.files.marks import FileMoved
@@ -19,7 +20,7 @@ from rafka.connect.connectors.files.names import suffix_of
 from rafka.connect.connectors.files.packed import PackingError
 from rafka.connect.connectors.files.reader import FileEntry, FileRound, FileSourceSettings
 from rafka.connect.errors import FatalError
-from rafka.connect.records import SourceBatch, SourcePositions, new_record
+from rafka.connect.records import SourcePositions, new_record
 from rafka.connect.settings import suggestion
 from rafka.formats.suffixes import why_not_text
 

@@ -111,7 +111,7 @@ def _primitive_writing(column: ice.IcebergType, path: str, times: TimeRules) -> 
 
 def _member(field: ice.NestedField, path: str, times: TimeRules) -> tuple[Any, Callable[[Any], Any]]:
     """Return the Arrow field for a nested Iceberg field, and a conversion that also accepts null."""
-    arrow_type, convert = _writing(field.field_type, path, times)
+    arrow_type, convert, _ = _writing(field.field_type, path, times)
     name, is_required = field.name, field.required
 
     def member(content: Any) -> Any:

@@ -132,7 +132,7 @@ class SchemaWidener:
         fields = {field.name: field for field in column.fields}
         is_changed = False
         # Visit the declared fields, then all others that the rows have. Rows with the same names count once.
-        layouts = dict.fromkeys(tuple(row) for row in rows)
+        layouts = dict.fromkeys(map(tuple, rows))
         names = dict.fromkeys(chain(declared_fields, *layouts))
         for name in names:
             field = fields.get(name)

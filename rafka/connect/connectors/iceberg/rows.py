@@ -1,17 +1,31 @@
 """Turns a batch of records into an Arrow table, and computes the columns that the Iceberg table needs for it."""
 
 from collections import defaultdict
-from collections.abc import Callable, Mapping, Sequence
+from collections.abc import Callable, Iterable, Mapping
+from itertools import chain, repeat
+from operator import attrgetter
 from typing import Any, NamedTuple
 
 import pyarrow as pa
 from pyiceberg import types as ice
 
-from rafka.connect import ConnectRecord, FatalError, RejectedRecord, fields_of, to_bytes
+from rafka.connect import FatalError, RejectedRecord, SinkBatch, to_bytes
 from rafka.connect.connectors.iceberg.cells import column_array
 from rafka.connect.connectors.iceberg.evolution import SchemaWidener
 from rafka.connect.connectors.iceberg.header_types import applicable_types
 from rafka.connect.connectors.iceberg.times import TimeRules
+from rafka.connect.records import RecordHeaders, to_json_each
+from rafka.connect.runs import (
+    BatchRuns,
+    ConnectRun,
+    Rejections,
+    column,
+    convert_runs,
+    in_order,
+    mapped,
+    split,
+    without,
+)
 from rafka.connect.typed.view_keys import PrimaryKey
 from rafka.formats.datatypes import DataType, struct_type
 from rafka.formats.table_header import table_header
@@ -39,6 +53,14 @@ class IcebergRows(NamedTuple):
     data: Any
 
 
+def _header_cell(headers: RecordHeaders) -> list[dict[str, Any]] | None:
+    return [{"key": name, "value": content} for name, content in headers] or None
+
+
+def _has_table_header(headers: RecordHeaders) -> bool:
+    return table_header(headers) is not None
+
+
 class RowMaker:
     """Converts the records of one batch into rows, and rejects those that do not fit the table.
 
@@ -46,55 +68,42 @@ class RowMaker:
     """
 
     def __init__(
-        self,
-        records: Sequence[ConnectRecord],
-        reject: Callable[[ConnectRecord, str], None],
-        chosen: Mapping[str, ice.IcebergType],
-        times: TimeRules,
-        *,
-        is_key_value: bool,
+        self, batch: SinkBatch, chosen: Mapping[str, ice.IcebergType], times: TimeRules, *, is_key_value: bool
     ) -> None:
-        self._reject = reject
+        self._batch = batch
         self._chosen = chosen
         self._is_key_value = is_key_value
         self._times = times
-        self._records = list(records)
-        self._rows: list[dict[str, Any]] = []
-        self._keys: list[bytes | None] = []
-        misfits: dict[int, str] = {}
-        for index, record in enumerate(records):
-            row = record.value
-            key = record.key
-            if isinstance(key, PrimaryKey):
-                key = key.text
-            try:
-                if is_key_value:
-                    row = {"value": to_bytes(row)}
-                elif type(row) is not dict:
-                    row = {} if row is None else fields_of(record)
-                if key is not None:
-                    key = key.encode() if type(key) is str and key.isascii() else to_bytes(key)
-            except RejectedRecord as error:
-                row = {}
-                misfits[index] = str(error)
-            self._rows.append(row)
-            self._keys.append(key)
-        self._names = set[str]().union(*self._rows)
-        if reserved := self._names & RECORD_COLUMNS.by_name.keys():
-            for index, row in enumerate(self._rows):
-                if clashing := reserved & row.keys():
-                    misfits[index] = f"its field {min(clashing)} has the name of the sink's own column"
-        self._drop(misfits)
+        rejected: Rejections = {}
+        self._take(convert_runs(self._as_rows, batch.runs, rejected))
+        batch.reject_numbers(rejected)
+
+    def _as_rows(self, run: ConnectRun) -> list[ConnectRun]:
+        """Return a run whose values are the fields of rows, and whose keys are bytes. Raises RejectedRecord."""
+        if self._is_key_value:
+            rows = [{"value": to_bytes(value)} for value in run.values]
+        else:
+            rows = [{}] * len(run) if run.has_tombstones else run.rows()
+        keys = column(run.keys, "text") if isinstance(run.keys[0], PrimaryKey) else run.keys
+        keys = to_json_each(keys) if isinstance(keys[0], dict) else list(map(to_bytes, keys))
+        if clashing := set[str]().union(*rows) & RECORD_COLUMNS.by_name.keys():
+            raise RejectedRecord(f"its field {min(clashing)} has the name of the sink's own column")
+        return [run.replace(keys=keys, values=rows)]
+
+    def _take(self, runs: list[ConnectRun]) -> None:
+        """Make these the runs to write. A record's index is its place in their order."""
+        self._runs = runs
+        self._rows: list[dict[str, Any]] = self._column(attrgetter("values"))
+
+    def _column(self, of_run: Callable[[ConnectRun], Iterable[Any]]) -> list[Any]:
+        return in_order(self._runs, list(map(of_run, self._runs)))
 
     def _drop(self, misfits: Mapping[int, str]) -> None:
-        """Reject and remove records. `misfits` has the reason for each, by its index in the batch."""
-        for index in sorted(misfits):
-            self._reject(self._records[index], misfits[index])
-        if misfits:
-            kept = [index for index in range(len(self._records)) if index not in misfits]
-            self._records = [self._records[index] for index in kept]
-            self._rows = [self._rows[index] for index in kept]
-            self._keys = [self._keys[index] for index in kept]
+        """Reject and remove records. `misfits` has the reason for each, by its index."""
+        numbers = self._column(attrgetter("numbers"))
+        rejected = {numbers[index]: RejectedRecord(reason) for index, reason in misfits.items()}
+        self._batch.reject_numbers(rejected)
+        self._take(without(self._runs, rejected))
 
     def rows_for(self, table: ice.StructType, last_id: int) -> IcebergRows:
         """Return the rows for a table with these columns, after rejecting the records that it cannot take.
@@ -124,37 +133,37 @@ class RowMaker:
         return arrays
 
     def _cells(self, name: str) -> list[Any]:
-        return [row.get(name) for row in self._rows]
+        return list(map(dict.get, self._rows, repeat(name)))
 
     def _record_cells(self) -> dict[str, list[Any]]:
-        records = self._records
-        origins = [record.origin for record in records if record.origin]
+        origins = self._column(attrgetter("origins"))
         cells = (
-            [record.topic for record in records],
-            [origin.partition for origin in origins],
-            [origin.offset for origin in origins],
-            [None if record.timestamp == -1 else record.timestamp for record in records],
-            self._keys,
-            [
-                [{"key": k, "value": v} for k, v in record.headers] if record.headers else None
-                for record in records
-            ],
+            self._column(lambda run: [run.topic] * len(run)),
+            column(origins, "partition"),
+            column(origins, "offset"),
+            [None if time_ms == -1 else time_ms for time_ms in self._column(attrgetter("timestamps"))],
+            self._column(attrgetter("keys")),
+            self._column(lambda run: mapped(_header_cell, run.headers)),
         )
         return dict(zip(RECORD_COLUMNS.by_name, cells, strict=True))
 
     def _is_settled(self, table: ice.StructType) -> bool:
         """Whether each field has a primitive column, which only a declared type could change."""
         primitive = {field.name for field in table.fields if field.field_type.is_primitive}
-        return self._names <= primitive and {record.value_schema for record in self._records} == {None}
+        is_untyped = {run.value_schema for run in self._runs} == {None}
+        return is_untyped and primitive.issuperset(chain.from_iterable(self._rows))
 
     def _groups(self, table: ice.StructType) -> list[tuple[DataType | None, list[int]]]:
         """Return each declared type that applies to the table, with the indices of its records."""
         groups: dict[tuple[DataType | None, bool], list[int]] = defaultdict(list)
-        for index, record in enumerate(self._records):
-            has_header = record.origin is not None and table_header(record.origin.headers) is not None
-            groups[record.value_schema, has_header].append(index)
+        index_of = {number: index for index, number in enumerate(self._column(attrgetter("numbers")))}
+        for run in BatchRuns(self._runs).runs:
+            for part in split(run, mapped(_has_table_header, column(run.origins, "headers"))):
+                has_header = _has_table_header(part.origins[0].headers)
+                groups[part.value_schema, has_header] += map(index_of.__getitem__, part.numbers)
         typed_groups: list[tuple[DataType | None, list[int]]] = []
         for (declared, has_header), indices in groups.items():
+            indices.sort()
             if has_header and declared is not None:
                 rows = [self._rows[index] for index in indices]
                 typed_groups.append((applicable_types(declared, table, rows), indices))

@@ -154,8 +154,7 @@ class IcebergSink(SinkConnector):
         settings = self.settings
         table = self._table
         maker = RowMaker(
-            batch.records,
-            batch.reject,
+            batch,
             settings.column_types(),
             self._times,
             is_key_value=settings.mode == "key_value",

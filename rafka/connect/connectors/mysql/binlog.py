@@ -11,6 +11,7 @@ import time
 import zlib
 from collections.abc import Iterator
 from contextlib import suppress
+from functools import lru_cache
 from itertools import islice
 from typing import Any, NamedTuple, cast
 from uuid import UUID
@@ -53,6 +54,10 @@ UNAVAILABLE = 1236
 """The server's error for a log that it cannot send."""
 HEADER = struct.Struct("<IBIIIH")
 """An event's header: time, type, server id, size, the offset at which the event ends, and flags."""
+BODY_START = 1 + HEADER.size
+CRC_RESIDUE = 0x2144DF1C
+"""The CRC-32 of any bytes that end with their own."""
+PIECE_HEADER = struct.Struct("<I")
 PACKET_BYTES_MAX = 0xFFFFFF
 READ_BYTES = 1 << 18
 FIRST_OFFSET = 4
@@ -120,6 +125,11 @@ def _serialized_integers(data: bytes) -> Iterator[tuple[int, int]]:
         yield number, position
 
 
+@lru_cache(64)
+def _uuid_text(data: bytes) -> str:
+    return str(UUID(bytes=data))
+
+
 def gtid_of(event: BinlogEvent) -> Gtid:
     """Return the id of the transaction that an event begins."""
     body = event.body
@@ -127,7 +137,7 @@ def gtid_of(event: BinlogEvent) -> Gtid:
         number, domain = struct.unpack_from("<QI", body)
         return Gtid(f"{domain}-{event.server_id}", number)
     if event.kind == GTID:
-        return Gtid(str(UUID(bytes=body[1:17])), int.from_bytes(body[17:25], "little"))
+        return Gtid(_uuid_text(body[1:17]), int.from_bytes(body[17:25], "little"))
     # A tagged GTID is a series of integers: three of a header, and then each field after its field number. So 6 to
     # 21 are the bytes of the UUID, 23 is the transaction number shifted by a sign bit, and 25 is the length of the
     # tag, whose text follows.
@@ -185,9 +195,15 @@ class BinlogStream:
     def __init__(self, access: MysqlConnector) -> None:
         self._connection = connection = cast("Any", access.connect())
         self._socket: socket.socket = connection._sock  # noqa: SLF001
-        self._buffer = bytearray()
+        self._buffer = b""
+        self._position = 0
+        """Where the unread part of `_buffer` begins."""
+        self._received: list[bytes] = []
+        """What has arrived after `_buffer`. It is joined only when it completes a piece, which may be large."""
+        self._received_bytes = 0
         self._pieces: list[bytes] = []
-        self._unpacking: Iterator[BinlogEvent] = iter(())
+        self._unpacking: Iterator[BinlogEvent] | None = None
+        """The rest of a compressed transaction."""
         self._has_checksums = False
         self._silent_s = 0.0
         self.file = ""
@@ -228,9 +244,10 @@ class BinlogStream:
 
     def read(self, timeout_s: float) -> BinlogEvent | None:
         """Return the next event; None if none came in time. Raises EOFError if the server has ended the log."""
-        event = next(self._unpacking, None)
-        if event is not None:
-            return event
+        if self._unpacking is not None:
+            if event := next(self._unpacking, None):
+                return event
+            self._unpacking = None
         packet = self._packet(timeout_s)
         if packet is None:
             return None
@@ -246,24 +263,27 @@ class BinlogStream:
         time_s, kind, server_id, size, end, flags = HEADER.unpack_from(packet, 1)
         if kind in HEARTBEATS:
             return None
-        body = packet[1 + HEADER.size :]
+        body_end = len(packet)
         if kind == FORMAT:
             # The byte before the 4-byte checksum names the algorithm, and 1 is CRC32.
             self._has_checksums = packet[-5] == 1
         elif self._has_checksums:
-            body = body[:-4]
-            if zlib.crc32(packet[1:-4]) != int.from_bytes(packet[-4:], "little"):
+            body_end -= 4
+            if zlib.crc32(packet[1:]) != CRC_RESIDUE:
                 raise UnexplainedError(f"the event before offset {end} of {self.file} has a wrong checksum")
         if (
             not end and kind != FORMAT
         ):  # since 11.4, MariaDB writes no end into the events within a transaction
             end = self.offset + size
+        body = packet[BODY_START:body_end]
         if kind == ROTATE:
             self.file = body[8:].decode()
             self.offset = FIRST_OFFSET
         elif end and not flags & ARTIFICIAL:
             self.offset = end
-        event = BinlogEvent(kind, time_s, server_id, end - size, flags, body)
+        event = tuple.__new__(
+            BinlogEvent, (kind, time_s, server_id, end - size, flags, body)
+        )  # a third of the cost
         self.has_begun |= kind in GTIDS
         if kind == PAYLOAD:
             self._unpacking = _unpacked(event)
@@ -276,19 +296,24 @@ class BinlogStream:
         Each piece of a packet has a 4-byte header, of which 3 bytes are the length. A piece of the maximum length
         is followed by another.
         """
-        buffer = self._buffer
         while True:
-            end = 4 + int.from_bytes(buffer[:3], "little")
-            if len(buffer) < end:
-                if not self._receive(timeout_s):
-                    return None
-                continue
-            self._pieces.append(bytes(buffer[4:end]))
-            del buffer[:end]
-            if end - 4 < PACKET_BYTES_MAX:
-                packet = b"".join(self._pieces)
-                self._pieces = []
-                return packet
+            buffer = self._buffer
+            end = start = self._position + 4
+            if start <= len(buffer):
+                end += PIECE_HEADER.unpack_from(buffer, start - 4)[0] & PACKET_BYTES_MAX
+            if end <= len(buffer):
+                self._position = end
+                if not self._pieces and end - start < PACKET_BYTES_MAX:
+                    return buffer[start:end]
+                self._pieces.append(buffer[start:end])
+                if end - start < PACKET_BYTES_MAX:
+                    packet, self._pieces = b"".join(self._pieces), []
+                    return packet
+            elif end <= len(buffer) + self._received_bytes:
+                self._buffer = b"".join([buffer[self._position :], *self._received])
+                self._position, self._received, self._received_bytes = 0, [], 0
+            elif not self._receive(timeout_s):
+                return None
 
     def _receive(self, timeout_s: float) -> bool:
         self._socket.settimeout(max(timeout_s, 0.001))
@@ -304,7 +329,8 @@ class BinlogStream:
             raise ConnectionBroken(f"the connection for the binary log broke: {error}") from error
         if not data:
             raise ConnectionBroken("the server has closed the connection for the binary log")
-        self._buffer += data
+        self._received.append(data)
+        self._received_bytes += len(data)
         self._silent_s = 0.0
         return True
 

@@ -24,6 +24,7 @@ from typing import Any
 
 import attrs
 
+from rafka.connect.batches import SourceBatch
 from rafka.connect.connector import ConnectorContext
 from rafka.connect.connectors.mysql.alterations import (
     TableDefinition,
@@ -43,7 +44,7 @@ from rafka.connect.connectors.sql.keys import KeyForm, is_same_key
 from rafka.connect.connectors.sql.selection import TableSelection, check_topics
 from rafka.connect.connectors.sql.snapshots import GoneRows, delete_all_rows
 from rafka.connect.errors import FatalError
-from rafka.connect.records import SourceBatch, SourcePositions
+from rafka.connect.records import SourcePositions
 
 DEFINITION_PREFIX = "table/"
 """The start of the names under which the tables' definitions are stored among the source's positions."""

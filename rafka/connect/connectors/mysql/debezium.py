@@ -15,10 +15,11 @@ from rafka.connect.connectors.debezium import encodings
 from rafka.connect.connectors.debezium.encodings import INT16, INT32, INT64, STRING, Encoding
 from rafka.connect.connectors.debezium.records import COMMON_SOURCE_FIELDS, DebeziumColumn
 from rafka.connect.connectors.debezium.settings import DebeziumSettings
+from rafka.connect.connectors.mysql.cells import is_zero_date
 from rafka.connect.connectors.mysql.columns import SYMBOL
 from rafka.connect.connectors.mysql.server import WHERE, MysqlServer
 from rafka.connect.connectors.mysql.statements import TableName
-from rafka.connect.connectors.mysql.values import FLOAT, INTEGER_BYTES, MysqlColumn, is_zero_date, short_float
+from rafka.connect.connectors.mysql.values import FLOAT, INTEGER_BYTES, MysqlColumn, short_float
 from rafka.connect.typed.conversions import MISFITS
 from rafka.connect.typed.logical import TIME
 

@@ -14,6 +14,7 @@ from typing import Any
 
 import attrs
 
+from rafka.connect.batches import SourceBatch
 from rafka.connect.connectors.mysql import binlog
 from rafka.connect.connectors.mysql.binlog import BinlogEvent
 from rafka.connect.connectors.mysql.capture import MysqlCapture
@@ -33,11 +34,11 @@ from rafka.connect.connectors.mysql.xa import PREPARED_BYTES_MAX, HeldEvents, St
 from rafka.connect.connectors.sql.changes import (
     times_of,
 )
-from rafka.connect.connectors.sql.chunks import BATCH_BYTES, CELL_BYTES, FULL_SHARE
+from rafka.connect.connectors.sql.chunks import BATCH_BYTES, CELL_BYTES, NEARLY_FULL_BYTES
 from rafka.connect.connectors.sql.gaps import gap_id
 from rafka.connect.errors import FatalError, RejectedRecord
 from rafka.connect.migrations import unfiltered_transactions
-from rafka.connect.records import ConnectRecord, SourceBatch
+from rafka.connect.records import ConnectRecord
 
 OPERATIONS = {"insert": "c", "update": "u", "delete": "d"}
 """Debezium's code for each operation."""
@@ -54,6 +55,8 @@ class _Group:
     """The transaction that is being read. MySQL calls the events of one GTID a group."""
 
     gtid: Gtid
+    name: str
+    """The text of its GTID."""
     has_end: bool
     """Whether a COMMIT or a similar event will end it. Otherwise it consists of a single statement."""
     held: HeldEvents | None
@@ -135,12 +138,11 @@ class BinlogDecoder:
             self._file = events.stream.file
             self._remaining_bytes -= len(event.body) + CELL_BYTES
             self._dispatch(event, batch)
-            if self.is_between_transactions and (
-                is_continuation or self._remaining_bytes < (1 - FULL_SHARE) * BATCH_BYTES
-            ):
-                return
-            if self._group is None and snapshots.view and self.done.covers(snapshots.view.point):
-                return
+            if self._group is None:
+                if not self._partial and (is_continuation or self._remaining_bytes < NEARLY_FULL_BYTES):
+                    return
+                if snapshots.view and self.done.covers(snapshots.view.point):
+                    return
 
     def _gap(self, what: str, tables: list[TableName] | None = None) -> None:
         """Handle a gap in the current transaction. All gaps of one transaction have the same id."""
@@ -179,14 +181,15 @@ class BinlogDecoder:
         # MySQL's GTID event has no such flags. There, a later BEGIN or XA START shows that the group has an end.
         flags = event.body[12] if event.kind == binlog.MARIADB_GTID else STANDALONE
         held = HeldEvents() if flags & PREPARED_XA else None
-        self._group = _Group(binlog.gtid_of(event), has_end=not flags & STANDALONE, held=held)
+        gtid = binlog.gtid_of(event)
+        self._group = _Group(gtid, str(gtid), not flags & STANDALONE, held)
         self.anchor = LogAnchor(self._file, event.offset, event.fingerprint)
         self._maps.clear()
 
     def _end(self) -> None:
         assert self._group is not None
         self.done.add(self._group.gtid)
-        self._partial.pop(str(self._group.gtid), None)
+        self._partial.pop(self._group.name, None)
         if self._group.held is None:
             self._prepared.pop(self._group.xid, None)
         self._group = None
@@ -227,7 +230,7 @@ class BinlogDecoder:
         if self._capture.may_write_selected(effects):
             self._gap(f"a session with another binlog_format than ROW has logged {statement} as a statement")
         # CREATE TABLE … SELECT is followed by its rows. If some were delivered, it has been handled before.
-        if not (effects.is_creation and str(group.gtid) in self._partial):
+        if not (effects.is_creation and group.name in self._partial):
             self._capture.follow(effects, statement, batch)
         self._layouts.clear()
 
@@ -318,14 +321,17 @@ class BinlogDecoder:
         label = self._capture.label(table)
         op = ROW_EVENTS[event.kind]
         source = self._envelope_source(event, table)
+        supersede = self._capture.snapshots.supersede
         first_new = self._count_changes(label, len(pairs))
         for number, (before, after) in enumerate(pairs[first_new:], first_new):
             # A snapshot that is being read must leave out its own version of these rows.
-            for row in filter(None, (before, after)):
-                self._capture.snapshots.supersede(table, row)
+            if before:
+                supersede(table, before)
+            if after:
+                supersede(table, after)
             row_source = source | {"row": number} if source else {}
             try:
-                batch.records += layout.records_of(op, before, after, row_source)
+                layout.add_change(op, before, after, row_source, batch)
             except RejectedRecord as error:
                 batch.reject(ConnectRecord({"before": before, "after": after}, topic=label), str(error))
 
@@ -333,7 +339,7 @@ class BinlogDecoder:
         """Count an event's changes in the position. Return how many to skip, since they were delivered before."""
         group = self._group
         assert group is not None
-        delivered_by_table = self._partial.setdefault(str(group.gtid), {})
+        delivered_by_table = self._partial.setdefault(group.name, {})
         delivered = delivered_by_table.get(label, 0)
         seen_before = group.seen.get(label, 0)
         group.seen[label] = seen_before + count
@@ -350,7 +356,7 @@ class BinlogDecoder:
             **times_of(event.time_s * 10**9),
             "snapshot": "false",
             "server_id": event.server_id,
-            "gtid": str(self._group.gtid),
+            "gtid": self._group.name,
             "file": self._file,
             "pos": event.offset,
         }

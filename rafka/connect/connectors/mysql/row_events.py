@@ -3,6 +3,7 @@
 from collections.abc import Mapping
 from typing import Any, NamedTuple, TypeAlias
 
+from rafka.connect.batches import SourceBatch
 from rafka.connect.connectors.mysql import binlog
 from rafka.connect.connectors.mysql.binlog import BinlogEvent
 from rafka.connect.connectors.mysql.capture import MysqlCapture
@@ -18,7 +19,6 @@ from rafka.connect.connectors.sql.changes import (
     TableRow,
 )
 from rafka.connect.connectors.sql.keys import key_form
-from rafka.connect.records import ConnectRecord
 
 LAYOUTS_MAX = 1000
 """The most table layouts that are cached. The cache is cleared when it is full."""
@@ -42,14 +42,20 @@ class MappedTable(NamedTuple):
             return [(row, None) for row in rows]
         return list(zip(rows[::2], rows[1::2], strict=True))
 
-    def records_of(
-        self, op: ChangeOp, before: TableRow | None, after: TableRow | None, source: Mapping[str, Any]
-    ) -> list[ConnectRecord]:
-        """Return a change's records. An update of the key is a deletion and an insert. Raises RejectedRecord."""
+    def add_change(
+        self,
+        op: ChangeOp,
+        before: TableRow | None,
+        after: TableRow | None,
+        source: Mapping[str, Any],
+        batch: SourceBatch,
+    ) -> None:
+        """Add a change's records. An update of the key is a deletion and an insert. Raises RejectedRecord."""
         records = self.records
         if before and after and records.key_of(before) != records.key_of(after):
-            return records.of_key_change(before, after, source)
-        return records.of_change(op, before, after, source)
+            records.add_key_change(before, after, source, batch)
+        else:
+            records.add_change(op, before, after, source, batch)
 
 
 class MappedTables:

@@ -6,7 +6,7 @@ A value's "raw form" is that common form, from which a `RowFinisher` makes the v
 import threading
 from collections.abc import Callable, Iterator, Sequence
 from contextlib import closing, contextmanager, suppress
-from typing import Any, TypeAlias
+from typing import Any, TypeAlias, cast
 
 import attrs
 import pymysql
@@ -14,6 +14,7 @@ from pymysql.cursors import SSCursor
 
 from rafka.connect.connector import ConnectorContext
 from rafka.connect.connectors.mysql.binlog import hang_up
+from rafka.connect.connectors.mysql.cells import raw_cells, text_row
 from rafka.connect.connectors.mysql.connection import error_code
 from rafka.connect.connectors.mysql.envelopes import table_records
 from rafka.connect.connectors.mysql.gtids import GtidSet
@@ -290,11 +291,7 @@ class _RowQuery:
         self._finisher = finisher
         self._records = records
         self._key = [column for key_name in table.key for column in table.columns if column.name == key_name]
-        self._converters = [
-            (index, convert)
-            for index, column in enumerate(table.columns)
-            if (convert := _select_expression(column)[1])
-        ]
+        self._converters = [_select_expression(column)[1] for column in table.columns]
         self._rows_read = 0
         self.size_bytes = 0
         """The size of the last chunk."""
@@ -302,19 +299,18 @@ class _RowQuery:
     def execute(self, progress: ScanPlace, limit: int) -> None:
         self._rows_read = progress.rows
         self._cursor.execute(_query(self._name, self._table, self._key, progress, limit))
+        # PyMySQL's own method takes several calls for each value.
+        cast("Any", self._cursor)._result._read_row_from_packet = text_row  # noqa: SLF001
 
     def next_chunk(self, rows_max: int) -> MysqlChunk:
         """Return the next rows. The table counts as complete if the result ends before the chunk is full."""
         rows: list[TableRow] = []
         width = len(self._table.columns)
         size_bytes = 0
-        while size_bytes < BATCH_BYTES and len(rows) < rows_max and (texts := self._cursor.fetchone()):
+        next_row: Callable[[], Any] = self._cursor.fetchone
+        while size_bytes < BATCH_BYTES and len(rows) < rows_max and (texts := next_row()):
             size_bytes += sum(map(len, filter(None, texts))) + CELL_BYTES * width
-            raw = list(texts[:width])
-            for index, convert in self._converters:
-                if raw[index] is not None:
-                    raw[index] = convert(raw[index])
-            rows.append(self._finisher.row(raw))
+            rows.append(self._finisher.row(raw_cells(self._converters, texts)))
         self._rows_read += len(rows)
         self.size_bytes = size_bytes
         after = None

@@ -15,6 +15,7 @@ from typing import Any
 
 import attrs
 
+from rafka.connect.batches import SourceBatch
 from rafka.connect.connector import ConnectorContext
 from rafka.connect.connectors.mysql.gtids import GtidSet
 from rafka.connect.connectors.mysql.scans import MysqlChunk, ScanPlace, TableScanner
@@ -22,7 +23,6 @@ from rafka.connect.connectors.mysql.server import MysqlServer
 from rafka.connect.connectors.mysql.settings import MysqlSourceSettings
 from rafka.connect.connectors.mysql.statements import TableName
 from rafka.connect.connectors.sql.snapshots import ChunkedSnapshots, GoneRows
-from rafka.connect.records import SourceBatch
 
 
 @attrs.define

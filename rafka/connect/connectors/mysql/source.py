@@ -26,6 +26,7 @@ from typing import Any, ClassVar, Literal
 import attrs
 import pymysql
 
+from rafka.connect.batches import SourceBatch
 from rafka.connect.connector import SourceConnector
 from rafka.connect.connectors.mysql.binlog import UNAVAILABLE, BinlogStream
 from rafka.connect.connectors.mysql.capture import MysqlCapture
@@ -45,7 +46,7 @@ from rafka.connect.connectors.sql.snapshots import GoneRows
 from rafka.connect.errors import ConnectionBroken, FatalError, RetriableError, UnexplainedError
 from rafka.connect.migrations import DEFAULT_TRUNCATE, default_truncate
 from rafka.connect.positions import position_in, split_position
-from rafka.connect.records import ConnectRecord, SourceBatch, SourcePositions
+from rafka.connect.records import ConnectRecord, SourcePositions
 from rafka.connect.settings import suggestion
 
 BINLOG = "binlog"
@@ -379,7 +380,7 @@ class MysqlSource(SourceConnector):
             name: position for name, position in positions.items() if position != self._stored.get(name)
         }
         batch.positions |= self._capture.changed_definitions()
-        has_changes = batch.records or batch.rejected or batch.swept_tables
+        has_changes = batch.record_count or batch.rejected or batch.swept_tables
         has_other_positions = any(name != BINLOG for name in batch.positions)
         is_heartbeat_due = BINLOG in batch.positions and time.monotonic() >= self._heartbeat_at
         if not (has_changes or has_other_positions or is_heartbeat_due):

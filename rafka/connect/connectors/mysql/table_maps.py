@@ -10,7 +10,7 @@ its earlier values are delivered as plain text or bytes.
 
 import struct
 from collections.abc import Iterator, Mapping, Sequence
-from functools import partial
+from functools import lru_cache, partial
 from typing import Any, NamedTuple
 
 from rafka.connect.connectors.mysql import cells
@@ -79,11 +79,17 @@ class ServerDialect(NamedTuple):
     charsets: CharacterSets
 
 
+@lru_cache(1000)
 def mapped_name(body: bytes) -> tuple[str, str, int]:
     """Return the database and the name in a table's map, and their end."""
     schema, position = cells.counted(1, body, NAMES_OFFSET)
     name, position = cells.counted(1, body, position + 1)
     return schema.decode(), name.decode(), position + 1
+
+
+def _bitmap(count: int, data: bytes, position: int) -> tuple[int, int]:
+    end = position + (count + 7) // 8
+    return int.from_bytes(data[position:end], "little"), end
 
 
 def _integers(data: bytes) -> list[int]:
@@ -220,7 +226,7 @@ class TableMap:
         _, _, position = mapped_name(body)
         type_codes, position = _string(body, position)
         parameters, position = _string(body, position)
-        nullable_bits, position = cells.integer((len(type_codes) + 7) // 8, False, body, position)
+        nullable_bits, position = _bitmap(len(type_codes), body, position)
         fields = _metadata_fields(body, position)
         if NAMES not in fields:
             raise UnreadableRows("it was logged without binlog_row_metadata = FULL")
@@ -251,25 +257,17 @@ class TableMap:
         if event.kind in WITH_EXTRAS:
             position += int.from_bytes(data[position : position + 2], "little")
         count, position = packed_integer(data, position)
-        bitmap_bytes = (count + 7) // 8
         all_columns = (1 << len(readers)) - 1
         images_per_row = 2 if ROW_EVENTS[event.kind] == "u" else 1
         for _ in range(images_per_row):
-            present, position = cells.integer(bitmap_bytes, False, data, position)
+            present, position = _bitmap(count, data, position)
             if present & all_columns != all_columns:
                 raise UnreadableRows("it was logged without binlog_row_image = FULL")
         if event.kind >= FIRST_COMPRESSED:
             data = inflated(data[position:])
             position = 0
         while position < len(data):
-            nulls, position = cells.integer(bitmap_bytes, False, data, position)
-            row = []
-            for read in readers:
-                content = None
-                if not nulls & 1:
-                    content, position = read(data, position)
-                row.append(content)
-                nulls >>= 1
+            row, position = cells.raw_row(readers, data, position)
             yield row
 
 

@@ -19,6 +19,7 @@ from uuid import UUID
 
 import attrs
 
+from rafka.connect.connectors.mysql import cells
 from rafka.connect.connectors.mysql.settings import MysqlSourceSettings
 from rafka.connect.connectors.sql.changes import TableRow
 from rafka.connect.connectors.sql.row_loops import named_cells
@@ -164,18 +165,6 @@ def _document(decode: Callable[[bytes], str], data: bytes) -> JsonText | str:
         return text
 
 
-def is_zero_date(text: str) -> bool:
-    """Return whether the month or the day of a date or timestamp is 00."""
-    return "00" in (text[5:7], text[8:10])
-
-
-def _moment(ending: str, keeps_zeros: bool, text: str) -> str | None:
-    """Return a date or timestamp in ISO 8601. One whose month or day is 00 becomes None, unless `keeps_zeros`."""
-    if keeps_zeros or not is_zero_date(text):
-        return text.replace(" ", "T") + ending
-    return None
-
-
 def _finish(column: MysqlColumn, charsets: CharacterSets, settings: MysqlSourceSettings) -> Finish | None:
     """Return the function that turns a column's raw value into a record's value; None if the two are the same."""
     if column.type in TEXTS:
@@ -186,7 +175,7 @@ def _finish(column: MysqlColumn, charsets: CharacterSets, settings: MysqlSourceS
         )
     if column.type in ("date", "datetime", "timestamp"):
         zone = "Z" if column.type == "timestamp" else ""
-        return partial(_moment, zone, settings.zero_dates == "text")
+        return partial(cells.moment, zone, settings.zero_dates == "text")
     others: dict[str, Finish | None] = {
         "decimal": ExactDecimal if settings.decimals == "number" else None,
         "float": short_float,

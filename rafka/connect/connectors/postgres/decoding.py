@@ -13,13 +13,13 @@ from collections import deque
 from collections.abc import Iterator
 from typing import Any
 
-import attrs
-
+from rafka.connect.batches import SourceBatch
 from rafka.connect.connector import ConnectorContext
 from rafka.connect.connectors.postgres.comparison import SnapshotOrder
 from rafka.connect.connectors.postgres.large_values import IncompleteUpdate, LargeValueReader
 from rafka.connect.connectors.postgres.layouts import TableLayout, UpdatedRow, layout_of
 from rafka.connect.connectors.postgres.pgoutput import (
+    UNCHANGED,
     WalBegin,
     WalChange,
     WalCommit,
@@ -34,11 +34,11 @@ from rafka.connect.connectors.postgres.scans import PostgresChunk
 from rafka.connect.connectors.postgres.server import keyless_log_error
 from rafka.connect.connectors.postgres.settings import PostgresSourceSettings
 from rafka.connect.connectors.postgres.snapshots import WATERMARK, TableSnapshots
-from rafka.connect.connectors.sql.changes import ChangeOp, TableRow
-from rafka.connect.connectors.sql.chunks import BATCH_BYTES, CELL_BYTES, FULL_SHARE
+from rafka.connect.connectors.sql.changes import TableRow
+from rafka.connect.connectors.sql.chunks import BATCH_BYTES, CELL_BYTES, NEARLY_FULL_BYTES
 from rafka.connect.connectors.sql.snapshots import GoneRows, delete_all_rows
 from rafka.connect.errors import RejectedRecord
-from rafka.connect.records import ConnectRecord, SourceBatch
+from rafka.connect.records import ConnectRecord, RecordHeaders
 from rafka.formats.table_header import PARTIAL_HEADER
 
 PLACEHOLDER = "__debezium_unavailable_value"
@@ -67,6 +67,7 @@ class WalDecoder:
         self._snapshots = snapshots
         self._capture = snapshots.capture
         self._ops = {OPERATIONS[operation] for operation in settings.wanted}
+        self._is_wrapped = settings.format == "debezium"
         self.lsn = lsn
         self.partial = partial
         self.last_commit = last_commit
@@ -112,51 +113,42 @@ class WalDecoder:
         is_continuation = not self.is_between_transactions
         self._remaining_bytes = BATCH_BYTES
         while waiting and self._remaining_bytes > 0:
-            match message := waiting[0]:
-                case WalChange() | WalTruncate() | WalNote():
-                    assert self._transaction is not None
-                    message_position = (self._transaction.commit_lsn, self._changes_in_transaction + 1)
-                    if self.partial is None or message_position > self.partial:
-                        if not self._take_new(message, batch):
+            message = waiting[0]
+            # Tests of the exact class take a fraction of the time of `match`.
+            if type(message) is WalChange or type(message) is WalTruncate or type(message) is WalNote:
+                assert self._transaction is not None
+                message_position = (self._transaction.commit_lsn, self._changes_in_transaction + 1)
+                if self.partial is None or message_position > self.partial:
+                    if type(message) is WalChange:
+                        if not self._take_change(message, batch):
                             break
-                        self.partial = message_position
-                    self._changes_in_transaction += 1
-                case WalBegin():
-                    self._transaction = message
-                    self._changes_in_transaction = 0
-                    self._snapshots.unseen_xids.append(message.xid)
-                case WalCommit():
-                    self.lsn = self.last_commit = message.end_lsn
-                    self.partial = self._transaction = None
-                    if is_continuation or self._remaining_bytes < (1 - FULL_SHARE) * BATCH_BYTES:
-                        self._remaining_bytes = 0
-                case WalRelation():
-                    self._relations[message.oid] = message
-                    self._layouts.pop(message.oid, None)
-                case WalKeepalive():
-                    wants_reply |= message.wants_reply
-                    if self._transaction is None and self.partial is None:
-                        self.lsn = max(self.lsn, message.sent_lsn)
+                    elif type(message) is WalNote:
+                        self._handle_logical_message(message, batch)
+                    elif batch.record_count:
+                        break  # a TRUNCATE may stop the source, so the records before it are committed first
+                    elif type(message) is WalTruncate:
+                        self._truncate(message, batch)
+                    self.partial = message_position
+                self._changes_in_transaction += 1
+            elif type(message) is WalBegin:
+                self._transaction = message
+                self._changes_in_transaction = 0
+                self._snapshots.unseen_xids.append(message.xid)
+            elif type(message) is WalCommit:
+                self.lsn = self.last_commit = message.end_lsn
+                self.partial = self._transaction = None
+                if is_continuation or self._remaining_bytes < NEARLY_FULL_BYTES:
+                    self._remaining_bytes = 0
+            elif type(message) is WalRelation:
+                self._relations[message.oid] = message
+                self._layouts.pop(message.oid, None)
+            elif type(message) is WalKeepalive:
+                wants_reply |= message.wants_reply
+                if self._transaction is None and self.partial is None:
+                    self.lsn = max(self.lsn, message.sent_lsn)
             waiting.popleft()
             self._message_number += 1
         return wants_reply
-
-    def _take_new(self, message: WalChange | WalTruncate | WalNote, batch: SourceBatch) -> bool:
-        """Return False if the message has to wait for the next batch."""
-        if isinstance(message, WalChange):
-            layout = self._layout(message.oid) if message.op in self._ops else None
-            if layout and layout.labels and message.new and layout.learn_labels(message.new):
-                del self._layouts[message.oid]  # so that the record's header has the enum's new order
-                if layout := self._layout(message.oid):
-                    layout.learn_labels(message.new)  # the label may have been renamed since
-            return layout is None or self._add_change(layout, message, batch)
-        if isinstance(message, WalNote):
-            self._handle_logical_message(message, batch)
-            return True
-        if batch.records:
-            return False  # a TRUNCATE may stop the source, so the records before it are committed first
-        self._truncate(message, batch)
-        return True
 
     def _truncate(self, message: WalTruncate, batch: SourceBatch) -> None:
         for oid in message.oids:
@@ -172,61 +164,49 @@ class WalDecoder:
                     # End the batch: the deletion follows it, and would remove later rows too.
                     self._remaining_bytes = 0
 
-    def _add_change(self, layout: TableLayout, change: WalChange, batch: SourceBatch) -> bool:
+    def _take_change(self, change: WalChange, batch: SourceBatch) -> bool:
         """Add the records of one row change. Return False if the change has to wait for the next batch."""
-        supersede = self._snapshots.supersede
-        oid = change.oid
-        old = change.old
-        if change.op == "c":
-            after = layout.reader.row(change.new or ())
+        op, oid, old, new, lsn = change
+        layout = (self._layouts.get(oid) or self._layout(oid)) if op in self._ops else None
+        if layout and layout.labels and new and layout.learn_labels(new):
+            del self._layouts[oid]  # so that the record's header has the enum's new order
+            if layout := self._layout(oid):
+                layout.learn_labels(new)  # the label may have been renamed since
+        if layout is None:
+            return True
+        before = after = None
+        is_moved = False
+        headers: RecordHeaders = ()
+        if old is not None:
+            if any(old[index] is None for index in layout.key):
+                raise keyless_log_error(layout.label, self._context.pipeline)
+            before = layout.reader.row(old)
+        if new is None:
+            self._snapshots.supersede(oid, before or {})
+        elif op == "c" or (old is None and layout.key and UNCHANGED not in new):
+            after = layout.reader.row(new)
             if layout.key:
-                supersede(oid, after)
-            self._add(batch, layout, "c", None, after, change.lsn)
-            return True
-        if old is not None and any(old[index] is None for index in layout.key):
-            raise keyless_log_error(layout.label, self._context.pipeline)
-        before = None if old is None else layout.reader.row(old)
-        if change.op == "d":
-            supersede(oid, before or {})
-            self._add(batch, layout, "d", before, None, change.lsn)
-            return True
-        update = layout.updated(change)
-        if self._must_reread(update) and not self._read_ahead():
-            return False
-        after = self._completed(layout, update, before)
-        if update.is_moved:
-            self._add(batch, layout, "u", before, after, change.lsn, changes_key=True)
+                self._snapshots.supersede(oid, after)
         else:
-            first = len(batch.records)
-            self._add(batch, layout, "u", before if layout.has_whole_old_rows else None, after, change.lsn)
+            update = layout.updated(change)
+            if self._must_reread(update) and not self._read_ahead():
+                return False
+            after = self._completed(layout, update, before)
+            is_moved = update.is_moved
+            if not (is_moved or layout.has_whole_old_rows):
+                before = None
             if any(layout.reader.names[index] not in after for index in update.missing):
-                batch.records[first:] = [
-                    attrs.evolve(record, headers=(*record.headers, PARTIAL_HEADER))
-                    for record in batch.records[first:]
-                ]
-        return True
-
-    def _add(
-        self,
-        batch: SourceBatch,
-        layout: TableLayout,
-        op: ChangeOp,
-        before: TableRow | None,
-        after: TableRow | None,
-        lsn: int,
-        *,
-        changes_key: bool = False,
-    ) -> None:
+                headers = (PARTIAL_HEADER,)
         self._remaining_bytes -= CELL_BYTES * len(layout.reader.names)
-        is_wrapped = self._settings.format == "debezium"
-        source = self._source(layout.schema, layout.name, self._transaction, lsn) if is_wrapped else {}
+        source = self._source(layout.schema, layout.name, self._transaction, lsn) if self._is_wrapped else {}
         try:
-            if changes_key and before and after:
-                batch.records += layout.records.of_key_change(before, after, source)
+            if is_moved and before and after:
+                layout.records.add_key_change(before, after, source, batch)
             else:
-                batch.records += layout.records.of_change(op, before, after, source)
+                layout.records.add_change(op, before, after, source, batch, headers)
         except RejectedRecord as error:
             batch.reject(ConnectRecord({"before": before, "after": after}, topic=layout.label), str(error))
+        return True
 
     def _must_reread(self, update: UpdatedRow) -> bool:
         """Return whether an update's missing large values must be read from the table.

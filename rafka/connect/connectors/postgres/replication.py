@@ -21,7 +21,7 @@ from rafka.connect.errors import ConnectionBroken, RetriableError
 REPORT_S = 5.0
 """The interval between status updates to the server."""
 SILENCE_S = 120.0
-BATCH_MESSAGES = 10_000
+BATCH_MESSAGES = 20_000
 
 
 def lsn_of(text: str) -> int:
@@ -115,6 +115,7 @@ class WalStream:
         messages: list[WalMessage] = []
         size_bytes = 0
         deadline = time.monotonic() + timeout_s
+        enough_messages, enough_bytes = int(FULL_SHARE * BATCH_MESSAGES), int(FULL_SHARE * BATCH_BYTES)
         next_message = self._wire.get_copy_data
         while len(messages) < BATCH_MESSAGES and size_bytes < BATCH_BYTES:
             size, data = next_message(1)
@@ -125,8 +126,8 @@ class WalStream:
                 message = parse_message(copy)
                 if message is not None:
                     messages.append(message)
-                if isinstance(message, WalCommit) and (
-                    len(messages) > FULL_SHARE * BATCH_MESSAGES or size_bytes > FULL_SHARE * BATCH_BYTES
+                if type(message) is WalCommit and (
+                    len(messages) > enough_messages or size_bytes > enough_bytes
                 ):
                     break
             elif size < 0:

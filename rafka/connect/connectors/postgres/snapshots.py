@@ -13,6 +13,7 @@ from collections.abc import Mapping
 from typing import Any
 from uuid import uuid4
 
+from rafka.connect.batches import SourceBatch
 from rafka.connect.connectors.postgres.capture import TableCapture
 from rafka.connect.connectors.postgres.comparison import SnapshotOrder
 from rafka.connect.connectors.postgres.reading import (
@@ -21,7 +22,6 @@ from rafka.connect.connectors.postgres.reading import (
 from rafka.connect.connectors.postgres.scans import PART, PostgresChunk, PostgresScan
 from rafka.connect.connectors.postgres.settings import PostgresSourceSettings
 from rafka.connect.connectors.sql.snapshots import ChunkedSnapshots, GoneRows
-from rafka.connect.records import SourceBatch
 
 WATERMARK = b"watermark "
 

@@ -23,6 +23,7 @@ import attrs
 import psycopg
 from psycopg import sql
 
+from rafka.connect.batches import SourceBatch
 from rafka.connect.connector import SourceConnector
 from rafka.connect.connectors.postgres.capture import TableCapture
 from rafka.connect.connectors.postgres.comparison import SnapshotOrder
@@ -52,7 +53,7 @@ from rafka.connect.connectors.sql.snapshots import GoneRows
 from rafka.connect.errors import FatalError, RetriableError, rebuild_advice
 from rafka.connect.migrations import DEFAULT_TRUNCATE, default_truncate, postgres_catalogue
 from rafka.connect.positions import CATALOGUE
-from rafka.connect.records import ConnectRecord, SourceBatch, SourcePositions
+from rafka.connect.records import ConnectRecord, SourcePositions
 from rafka.core.backoff import Backoff
 
 WAL = "wal"
@@ -340,7 +341,7 @@ class PostgresSource(SourceConnector):
             must_commit = True
             if self._follow_tables(has_slot=True):
                 decoder.forget_layouts()
-        has_news = batch.records or batch.rejected or batch.swept_tables or self._has_unsaved_snapshots()
+        has_news = batch.record_count or batch.rejected or batch.swept_tables or self._has_unsaved_snapshots()
         return self._with_positions(batch) if has_news or must_commit else None
 
     @_sorted_errors()
@@ -358,7 +359,7 @@ class PostgresSource(SourceConnector):
             decoder.waiting.extend(self._stream.read(timeout_s))
         wants_reply = decoder.take(batch)
         self._snapshots.forget_seen()
-        is_stalled = bool(decoder.waiting) and not batch.records
+        is_stalled = bool(decoder.waiting) and not batch.record_count
         if not is_stalled:
             self._pause_s = UNSEEN_S
             return wants_reply

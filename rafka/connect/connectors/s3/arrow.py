@@ -14,9 +14,11 @@ from contextlib import suppress
 from datetime import UTC, date, datetime, time, timedelta
 from decimal import Decimal
 from functools import lru_cache, partial
+from types import NoneType
 from typing import Any, BinaryIO, NamedTuple, cast
 
 import pyarrow as pa
+import pyarrow.compute as pc
 import pyarrow.parquet as pq
 
 from rafka.connect import RejectedRecord
@@ -36,6 +38,8 @@ READ_ROWS = 1000
 READ_BYTES = 8 << 20
 DIGITS = {"s": 0, "ms": 3, "us": 6, "ns": 9}
 EPOCH = datetime(1970, 1, 1, tzinfo=UTC)
+USUAL_DATE = r"\d{4}-\d\d-\d\d"
+USUAL_MOMENT = USUAL_DATE + r"T\d\d:\d\d:\d\d(\.\d{1,6})?"
 NOT_FINITE = {"nan": "NaN", "inf": "Infinity", "-inf": "-Infinity"}
 PLAIN: dict[TypeKind, Any] = {
     "boolean": pa.bool_(),
@@ -64,10 +68,20 @@ class ArrowWriting(NamedTuple):
 
     type: Any
     convert: Conversion = None
+    usual_text: str = ""
+    """A pattern for the texts that Arrow itself parses, far more quickly, to the values that `convert` gives."""
 
     def array(self, cells: Sequence[Any]) -> Any:
         """Convert values into an Arrow array. Raises ArrowException and any of MISFITS."""
         convert = self.convert
+        classes = set(map(type, cells)) - {NoneType} if convert else set()
+        if classes == {UNCHANGED_CLASSES.get(convert)}:
+            convert = None
+        elif classes == {str} and self.usual_text:
+            texts = pa.array(cells, pa.string())
+            if pc.all(pc.match_substring_regex(texts, f"^{self.usual_text}$")).as_py():
+                with suppress(pa.ArrowInvalid):  # as for the time 24:00:00
+                    return texts.cast(self.type)
         return pa.array(
             [cell if cell is None else convert(cell) for cell in cells] if convert else cells, self.type
         )
@@ -244,16 +258,21 @@ def arrow_writing(declared: DataType) -> ArrowWriting | None:
             return ArrowWriting(pa.float32() if kind == "float32" else pa.float64(), float)
         case "decimal" if precision and scale is not None and 0 <= scale <= precision <= 76:
             decimal = pa.decimal128 if precision <= 38 else pa.decimal256
-            return ArrowWriting(decimal(precision, scale), lambda number: Decimal(str(number)))
+            whole = rf"\d{{1,{precision - scale}}}" if scale < precision else "0"
+            usual = f"-?{whole}" + (rf"(\.\d{{1,{scale}}})?" if scale else "")
+            return ArrowWriting(decimal(precision, scale), lambda number: Decimal(str(number)), usual)
         case "json":
             return ArrowWriting(pa.string(), json_string)
         case "date":
-            return ArrowWriting(pa.date32(), _of_text(temporal.date_days))
+            return ArrowWriting(pa.date32(), _of_text(temporal.date_days), USUAL_DATE)
         case "time" if not declared.has_zone:
             return ArrowWriting(pa.time64(unit), _of_text(partial(temporal.time_ticks, digits=DIGITS[unit])))
         case "timestamp":
             stamp = pa.timestamp(unit, "UTC" if declared.has_zone else None)
-            return ArrowWriting(stamp, _of_text(partial(temporal.timestamp_ticks, digits=DIGITS[unit])))
+            usual = USUAL_MOMENT + "Z" * declared.has_zone if unit == "us" else ""
+            return ArrowWriting(
+                stamp, _of_text(partial(temporal.timestamp_ticks, digits=DIGITS[unit])), usual
+            )
         case "array" | "map" if declared.item and (item := arrow_writing(declared.item)):
             if kind == "map":
                 return ArrowWriting(pa.map_(pa.string(), item.type), each_value(item.convert))
@@ -291,6 +310,10 @@ def _whole(number: Any) -> int:
     if type(number) is not int:
         raise TypeError("Arrow would cut off a fraction")
     return number
+
+
+UNCHANGED_CLASSES: dict[Conversion, type] = {_whole: int, float: float}
+"""For some conversions, the class of the values that they leave as they are."""
 
 
 def _of_text(count: Callable[[str], int]) -> Conversion:

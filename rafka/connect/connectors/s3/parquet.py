@@ -1,4 +1,4 @@
-"""Writes rows as a Parquet file, for the sink `s3`.
+"""Writes columns as a Parquet file, for the sink `s3`.
 
 A column's type comes from the setting `columns`, or else from the source's declared type, or else from its values.
 """
@@ -6,7 +6,6 @@ A column's type comes from the setting `columns`, or else from the source's decl
 from collections.abc import Callable, Mapping, Sequence
 from contextlib import suppress
 from datetime import UTC, date, datetime, timedelta
-from itertools import chain
 from typing import Any, Literal
 
 import pyarrow as pa
@@ -14,7 +13,7 @@ import pyarrow.parquet as pq
 
 from rafka.connect import RejectedRecord
 from rafka.connect.connectors.s3.arrow import EPOCH, arrow_writing, cell_text
-from rafka.connect.pipeline.fields import all_opened
+from rafka.connect.pipeline.fields import all_opened, all_opened_each
 from rafka.connect.records import to_json
 from rafka.connect.typed.conversions import MISFITS
 from rafka.formats.datatypes import DataType
@@ -76,16 +75,13 @@ TYPES: dict[str, tuple[Any, Callable[[Any], Any]]] = {
 }
 
 
-def typed_row(fields: Mapping[str, Any], columns: Mapping[str, ParquetType]) -> dict[str, Any]:
-    """Return fields with the declared ones converted. Raises RejectedRecord."""
-    row = dict(fields)
-    for name, kind in columns.items():
-        if (content := row.get(name)) is not None:
-            try:
-                row[name] = TYPES[kind][1](content if type(content) is int else all_opened(content))
-            except (ValueError, TypeError, OverflowError):
-                raise RejectedRecord(f"its field {name} does not fit a column of type {kind}") from None
-    return row
+def typed_cells(name: str, cells: list[Any], kind: ParquetType) -> list[Any]:
+    """Convert the cells of a field for a column whose type is set. Raises RejectedRecord."""
+    convert = TYPES[kind][1]
+    try:
+        return [None if cell is None else convert(cell) for cell in all_opened_each(cells)]
+    except (ValueError, TypeError, OverflowError):
+        raise RejectedRecord(f"its field {name} does not fit a column of type {kind}") from None
 
 
 def _inferred(cells: Sequence[Any]) -> Any:
@@ -93,7 +89,7 @@ def _inferred(cells: Sequence[Any]) -> Any:
     kinds = set(map(type, cells)) - {type(None)}
     if kinds == {str}:
         return pa.array(cells, pa.string())
-    numbers = [cell for cell in cells if type(cell) is int]
+    numbers = [cell for cell in cells if type(cell) is int] if int in kinds else []
     largest = max(map(abs, numbers), default=0)
     if not kinds:
         return pa.nulls(len(cells))
@@ -115,14 +111,13 @@ def _column(cells: Sequence[Any], declared: DataType | None) -> Any:
 
 
 def parquet_file(
-    rows: Sequence[Mapping[str, Any]],
+    cells_by_name: Mapping[str, Sequence[Any]],
     columns: Mapping[str, ParquetType],
     types: Mapping[str, DataType] | None = None,
 ) -> bytes:
-    """Return a Parquet file of rows that `typed_row` has made. `types` has the fields' declared types, if known."""
+    """Return a Parquet file. The cells of `columns` are from `typed_cells`, and `types` has declared types."""
     arrays = {}
-    for name in dict.fromkeys(columns) | dict.fromkeys(chain.from_iterable(rows)):
-        cells = [row.get(name) for row in rows]
+    for name, cells in cells_by_name.items():
         if name in columns:
             arrays[name] = pa.array(cells, TYPES[columns[name]][0])
         else:

@@ -3,33 +3,43 @@
 import gzip
 import re
 from collections import defaultdict
-from collections.abc import Mapping, Sequence
+from collections.abc import Iterable, Iterator, Mapping, Sequence
 from datetime import timedelta
-from functools import cache
-from typing import Any, Literal
+from functools import partial
+from itertools import accumulate, chain, pairwise, repeat
+from operator import floordiv, itemgetter
+from typing import Any, Literal, NamedTuple
 
 import attrs
 
 from rafka.client.offsets import TopicPartition
 from rafka.connect import (
     ByteSize,
-    ConnectRecord,
     RejectedRecord,
     SettingError,
     SinkBatch,
     SinkConnector,
     SinkOffset,
-    fields_of,
-    to_bytes,
 )
 from rafka.connect.connectors.endpoints import header_text
 from rafka.connect.connectors.s3.arrow import EPOCH
 from rafka.connect.connectors.s3.errors import connector_errors
 from rafka.connect.connectors.s3.manifest import PartitionManifest, check_conditions
-from rafka.connect.connectors.s3.parquet import ParquetType, looks_like_seconds, parquet_file, typed_row
-from rafka.connect.connectors.tombstones import Tombstones, refuse_tombstone
-from rafka.connect.pipeline.field_types import without_wrappers
-from rafka.connect.records import to_json
+from rafka.connect.connectors.s3.parquet import ParquetType, looks_like_seconds, parquet_file, typed_cells
+from rafka.connect.connectors.tombstones import Tombstones, without_tombstones
+from rafka.connect.pipeline.field_types import runs_without_wrappers
+from rafka.connect.pipeline.fields import all_opened_each
+from rafka.connect.records import to_json_each
+from rafka.connect.runs import (
+    BatchRuns,
+    ConnectRun,
+    Rejections,
+    column,
+    convert_runs,
+    in_order,
+    picked,
+    split,
+)
 from rafka.connect.settings import check_range
 from rafka.connect.typed.view_keys import PrimaryKey
 from rafka.formats.datatypes import DataType
@@ -39,6 +49,7 @@ FOLDERS = {"none": {}, "day": {"date": "%Y-%m-%d"}, "hour": {"date": "%Y-%m-%d",
 TIME_MS_MAX = 253_402_300_799_999
 """The end of the year 9999."""
 HOUR_MS = 3_600_000
+DAY_MS = 24 * HOUR_MS
 COLUMNS_MAX = 500
 METADATA: dict[str, ParquetType] = {
     "_key": "text",
@@ -79,6 +90,15 @@ class S3SinkSettings(BucketSettings):
         check_range("max_bytes", self.max_bytes, 1, 1 << 30)
         if self.columns and self.format != "parquet":
             raise SettingError("columns", "only Parquet has columns")
+
+
+class _FilePart(NamedTuple):
+    """What a run adds to one file: its lines of JSON, or for Parquet the cells of each column."""
+
+    run: ConnectRun
+    folder: str
+    lines: Sequence[bytes] = ()
+    cells: Mapping[Any, list[Any]] = {}
 
 
 class S3Sink(SinkConnector):
@@ -127,26 +147,16 @@ class S3Sink(SinkConnector):
                 manifest.check_unchanged()
 
     def write(self, batch: SinkBatch) -> None:
-        # For each partition and folder: the rows of one file, each with its record's schema.
-        rows: dict[tuple[str, int], dict[str, list[Any]]] = {
-            topic_partition: defaultdict(list) for topic_partition in batch.offsets
-        }
-        names: dict[str, set[str]] = defaultdict(set)
-        self._folder_of = cache(self._new_folder)
         settings = self.settings
-        keeps_types = settings.source_types and settings.format == "parquet"
-        for record in batch.records:
-            assert record.origin is not None
-            if record.value is None and (settings.tombstones == "skip" or not settings.metadata):
-                refuse_tombstone(batch, record, settings.tombstones)
-                continue
-            try:
-                plain = record if keeps_types else without_wrappers(record)
-                row, folder = self._row(plain, names[record.topic]), self._folder(plain)
-            except RejectedRecord as error:
-                batch.reject(record, str(error))
-            else:
-                rows[record.origin.topic, record.origin.partition][folder].append((row, record.value_schema))
+        has_tombstones = settings.metadata and settings.tombstones != "skip"
+        runs = batch.runs if has_tombstones else without_tombstones(batch, settings.tombstones)
+        rejected: Rejections = {}
+        runs = BatchRuns(convert_runs(self._by_file, runs, rejected)).runs
+        parts: dict[tuple[str, int], dict[str, list[_FilePart]]] = defaultdict(lambda: defaultdict(list))
+        for part in convert_runs(partial(self._file_part, defaultdict(set)), runs, rejected):
+            origin = part.run.origins[0]
+            parts[origin.topic, origin.partition][part.folder].append(part)
+        batch.reject_numbers(rejected)
         for topic_partition, covered in batch.offsets.items():
             manifest = self._manifests[topic_partition]
             offset = self.context.ledger.advanced(topic_partition, covered, manifest.offset)
@@ -155,17 +165,30 @@ class S3Sink(SinkConnector):
             stem = f"{self.context.pipeline}+{topic_partition.topic}+{topic_partition.partition}+{covered.start:020}"
             stem += f"+{generation}" if generation else ""
             files = (
-                (f"{folder}{stem}.{self.settings.format}", self._file(folder_rows))
-                for folder, folder_rows in rows[topic_partition].items()
+                (f"{folder}{stem}.{self.settings.format}", self._file(file_parts))
+                for folder, file_parts in parts[topic_partition].items()
             )
             with connector_errors():
                 manifest.commit(files, offset, covered.start)
 
-    def _folder(self, record: ConnectRecord) -> str:
-        names = tuple(record.value) if isinstance(record.value, dict) else ()
-        return self._folder_of(record.topic, _time_ms(record) // HOUR_MS, names)
+    def _by_file(self, whole: ConnectRun) -> Iterator[ConnectRun]:
+        """Yield the runs that each go to one file, and have the same fields. Raises RejectedRecord."""
+        settings = self.settings
+        keeps_types = settings.source_types and settings.format == "parquet"
+        for run in [whole] if keeps_types else runs_without_wrappers(whole):
+            values = run.values
+            if settings.format == "parquet" or settings.metadata:
+                values = [{}] * len(run) if run.has_tombstones else run.rows()
+            times = _times_ms(run)
+            yield from split(
+                run.replace(values=values, timestamps=times),
+                column(run.origins, "topic"),
+                column(run.origins, "partition"),
+                map(floordiv, times, repeat(DAY_MS if settings.folders == "day" else HOUR_MS)),
+                map(tuple, values) if isinstance(values[0], dict) else [None],
+            )
 
-    def _new_folder(self, topic: str, hour: int, names: tuple[Any, ...]) -> str:
+    def _folder(self, topic: str, hour: int, names: Iterable[Any]) -> str:
         # Readers such as Spark skip a folder whose name begins with a dot or an underscore.
         topic = re.sub(r"^[._]|[^\w.-]", "-", topic[:249], flags=re.ASCII) or "-"
         when = EPOCH + timedelta(hours=hour)
@@ -185,50 +208,73 @@ class S3Sink(SinkConnector):
             raise RejectedRecord('its fields have the names of its folders: set folders = "none"')
         return f"{topic}/" + "".join(f"{prefix}{key}={when:{pattern}}/" for key, pattern in keys.items())
 
-    def _row(self, record: ConnectRecord, names: set[str]) -> Any:
-        """Return a record as a line of JSON, or as a Parquet row. Raises RejectedRecord.
+    def _file_part(self, names_by_topic: Mapping[str, set[str]], run: ConnectRun) -> list[_FilePart]:
+        """Convert a run of `_by_file`. Raises RejectedRecord.
 
-        `names` has the Parquet columns of this batch so far, and is extended with the record's.
+        `names_by_topic` has the Parquet columns of this batch so far, and is extended with the run's.
         """
-        is_parquet, content = self.settings.format == "parquet", record.value
-        if is_parquet or self.settings.metadata:
-            content = {} if content is None else fields_of(record)
+        fields = list(run.values[0]) if isinstance(run.values[0], dict) else []
+        metadata: dict[str, list[Any]] = {}
         if self.settings.metadata:
-            assert record.origin is not None
-            if taken := content.keys() & METADATA.keys():
+            if taken := METADATA.keys() & fields:
                 raise RejectedRecord(
                     f"its field {min(taken)} is a column of the metadata: rename it, or set metadata = false"
                 )
-            metadata = (
-                _key_cell(record.key),
-                _time_ms(record),
-                record.origin.partition,
-                record.origin.offset,
-            )
-            content = content | dict(zip(METADATA, metadata, strict=True))
-        line = to_bytes(to_json(content) + "\n")  # for Parquet it shows that each cell can be written
-        if not is_parquet:
-            return line
-        if not content and not self._columns:
+            places = column(run.origins, "partition"), column(run.origins, "offset")
+            metadata = dict(zip(METADATA, (_key_cells(run.keys), run.timestamps, *places), strict=True))
+        folder = self._folder(run.topic, (run.timestamps[0] or 0) // HOUR_MS, fields)
+        if self.settings.format == "parquet":
+            return [
+                _FilePart(run, folder, cells=self._cells(run, fields, metadata, names_by_topic[run.topic]))
+            ]
+        rows = run.values
+        if metadata:
+            extras = zip(*metadata.values(), strict=True)
+            rows = [
+                row | dict(zip(METADATA, extra, strict=True)) for row, extra in zip(rows, extras, strict=True)
+            ]
+        return [_FilePart(run, folder, lines=to_json_each(rows))]
+
+    def _cells(
+        self, run: ConnectRun, fields: list[Any], metadata: dict[str, list[Any]], names: set[str]
+    ) -> dict[Any, list[Any]]:
+        """Return the Parquet columns of a run, and add their names to `names`. Raises RejectedRecord."""
+        if not fields and not self._columns:
             raise RejectedRecord("it has no fields")
-        if not names.issuperset(content):
-            if len(names.union(content)) > COLUMNS_MAX:
-                raise RejectedRecord(f"its fields would give a file more than {COLUMNS_MAX} columns")
-            names.update(content)
+        if len(names.union(fields, metadata)) > COLUMNS_MAX:
+            raise RejectedRecord(f"its fields would give a file more than {COLUMNS_MAX} columns")
+        cells = {name: list(map(itemgetter(name), run.values)) for name in fields}
+        to_json_each([cells])  # this shows that each cell can be written
         for name, kind in self.settings.columns.items():
-            if kind == "timestamp" and looks_like_seconds(content.get(name)):
+            if kind == "timestamp" and any(map(looks_like_seconds, cells.get(name, ()))):
                 raise RejectedRecord(
                     f"its field {name} is in 1970 if it counts milliseconds: in a transform, multiply seconds by 1000,"
                     " or give the time in ISO 8601"
                 )
-        return typed_row(content, self._columns)
+            if name in cells:
+                cells[name] = typed_cells(name, cells[name], kind)
+        if metadata:
+            microseconds = [1000 * time_ms for time_ms in metadata["_timestamp"]]
+            cells |= metadata | {"_key": _key_texts(metadata["_key"]), "_timestamp": microseconds}
+        names.update(cells)
+        return cells
 
-    def _file(self, typed_rows: list[tuple[Any, DataType | None]]) -> bytes:
-        rows, schemas = zip(*typed_rows, strict=True)
-        if self.settings.format == "parquet":
-            return parquet_file(rows, self._columns, _types(schemas) if self.settings.source_types else None)
-        lines = b"".join(rows)
-        return lines if self.settings.format == "jsonl" else gzip.compress(lines, 6, mtime=0)
+    def _file(self, parts: list[_FilePart]) -> bytes:
+        runs = [part.run for part in parts]
+        if self.settings.format != "parquet":
+            lines = b"\n".join([*in_order(runs, [part.lines for part in parts]), b""])
+            return lines if self.settings.format == "jsonl" else gzip.compress(lines, 6, mtime=0)
+        order = in_order(
+            runs, [range(start, end) for start, end in pairwise(accumulate(map(len, runs), initial=0))]
+        )
+        cells = {}
+        for name in dict.fromkeys(chain(self._columns, *(part.cells for part in parts))):
+            merged = list(
+                chain.from_iterable(part.cells.get(name) or [None] * len(part.run) for part in parts)
+            )
+            cells[name] = picked(merged, order) if len(parts) > 1 else merged
+        types = _types([run.value_schema for run in runs]) if self.settings.source_types else None
+        return parquet_file(cells, self._columns, types)
 
 
 def _types(schemas: Sequence[DataType | None]) -> dict[str, DataType]:
@@ -240,12 +286,23 @@ def _types(schemas: Sequence[DataType | None]) -> dict[str, DataType]:
     return types
 
 
-def _key_cell(key: Any) -> Any:
+def _key_cells(keys: list[Any]) -> list[Any]:
     """Return the content of the column `_key`. A view's key stays the text that it is in the topic."""
-    if isinstance(key, PrimaryKey):
-        return key.text
-    return header_text(key) if isinstance(key, bytes) else key
+    if isinstance(keys[0], PrimaryKey):
+        return column(keys, "text")
+    return list(map(header_text, keys)) if isinstance(keys[0], bytes) else keys
 
 
-def _time_ms(record: ConnectRecord) -> int:
-    return min(max(0, record.timestamp or 0), TIME_MS_MAX)
+def _key_texts(keys: list[Any]) -> list[Any]:
+    """Return the cells of `_key` as Parquet has them. Raises RejectedRecord."""
+    documents = to_json_each(keys := all_opened_each(keys))  # this also shows that each can be written
+    return (
+        list(map(bytes.decode, documents)) if isinstance(keys[0], dict) else typed_cells("_key", keys, "text")
+    )
+
+
+def _times_ms(run: ConnectRun) -> list[int]:
+    """Return the timestamps, within the range that a folder's name and Parquet can express."""
+    times = [time_ms or 0 for time_ms in run.timestamps]
+    is_in_range = min(times) >= 0 and max(times) <= TIME_MS_MAX
+    return times if is_in_range else [min(max(0, time_ms), TIME_MS_MAX) for time_ms in times]

@@ -13,10 +13,11 @@ from zlib import crc32
 
 import attrs
 
+from rafka.connect.batches import RecordKind, SourceBatch
 from rafka.connect.connectors.sql.row_loops import picked
 from rafka.connect.errors import FatalError, RejectedRecord
 from rafka.connect.pipeline.fields import text_of_field
-from rafka.connect.records import ConnectRecord, SourceBatch, new_record, to_bytes
+from rafka.connect.records import ConnectRecord, RecordHeaders, new_record, to_bytes
 from rafka.formats.datatypes import DataType, struct_type
 
 ChangeFormat = Literal["rows", "debezium", "outbox"]
@@ -74,20 +75,26 @@ class ChangeRecords(ABC):
         """Add the rows that a snapshot has read to a batch."""
 
     @abstractmethod
-    def of_change(
-        self, op: ChangeOp, before: TableRow | None, after: TableRow | None, source: Mapping[str, Any]
-    ) -> list[ConnectRecord]:
-        """Return the records of a change that keeps the key. Raises RejectedRecord if the format cannot express it."""
+    def add_change(
+        self,
+        op: ChangeOp,
+        before: TableRow | None,
+        after: TableRow | None,
+        source: Mapping[str, Any],
+        batch: SourceBatch,
+        headers: RecordHeaders = (),
+    ) -> None:
+        """Add the records of a change that keeps the key. Raises RejectedRecord if the format cannot express it."""
+
+    @abstractmethod
+    def add_key_change(
+        self, before: TableRow, after: TableRow, source: Mapping[str, Any], batch: SourceBatch
+    ) -> None:
+        """Add an update of the key as a deletion and a creation. Raises RejectedRecord, and then adds neither."""
 
     def blank_rows(self) -> list[ConnectRecord]:
         """Return the record for `SourceConnector.take_blank_rows`, if the records are the rows of a keyed table."""
         return []
-
-    def of_key_change(
-        self, before: TableRow, after: TableRow, source: Mapping[str, Any]
-    ) -> list[ConnectRecord]:
-        """Return an update of the key as a deletion and a creation. Raises RejectedRecord."""
-        return self.of_change("d", before, None, source) + self.of_change("c", None, after, source)
 
 
 class TableRecords(ChangeRecords):
@@ -123,48 +130,68 @@ class TableRecords(ChangeRecords):
         elif form == "outbox":
             self._outbox = outbox_columns(table, columns)
             self._value_type = columns[self._outbox["payload"]]
+        self._new_rows = RecordKind(self._topic, self._key_type, self._value_type, is_new=True)
+        self._changes: dict[RecordHeaders, RecordKind] = {
+            (): RecordKind(self._topic, self._key_type, self._value_type)
+        }
+        """The kind of all other records, by their headers."""
 
     def add_snapshot(self, rows: Iterable[TableRow], source: Mapping[str, Any], batch: SourceBatch) -> None:
         if self._form == "outbox":
             batch.records.extend(map(self._event, rows))
-        elif self._form == "rows":
-            batch.records.extend(self._record(row, row, is_new=True) for row in rows)
-        else:
-            rest = {"source": source, "op": "r", **times_of(time.time_ns())}
-            batch.records.extend(
-                self._record({"before": None, "after": row, **rest}, row, is_new=True) for row in rows
-            )
+            return
+        rest = {"source": source, "op": "r", **times_of(time.time_ns())}
+        is_wrapped = self._form == "debezium"
+        for row in rows:
+            value = {"before": None, "after": row, **rest} if is_wrapped else row
+            batch.add(self._new_rows, picked(row, self._key_names), value)
 
-    def of_change(
-        self, op: ChangeOp, before: TableRow | None, after: TableRow | None, source: Mapping[str, Any]
-    ) -> list[ConnectRecord]:
+    def add_change(
+        self,
+        op: ChangeOp,
+        before: TableRow | None,
+        after: TableRow | None,
+        source: Mapping[str, Any],
+        batch: SourceBatch,
+        headers: RecordHeaders = (),
+    ) -> None:
         row = before if after is None else after
         assert row is not None
+        if headers and headers not in self._changes:
+            self._changes[headers] = attrs.evolve(self._changes[()], headers=headers)
+        kind = self._new_rows if op == "c" else self._changes[headers]
+        key = picked(row, self._key_names)
         if self._form == "rows":
-            if op != "c" and not self.key:
+            if key is None and op != "c":
                 raise RejectedRecord(
                     f"{self._table} has no key, so no record can say which row has changed or is gone:"
                     ' give it one, or set format = "debezium"'
                 )
-            return [self._record(after, row, is_new=op == "c")]
-        if self._form == "outbox":
-            return [self._event(row)] if op == "c" else []
-        now_ns = time.time_ns()
-        envelope = {
-            "before": before, "after": after, "source": source, "op": op,
-            "ts_ms": now_ns // 1_000_000, "ts_us": now_ns // 1000, "ts_ns": now_ns,
-        }  # fmt: skip
-        record = self._record(envelope, row, is_new=op == "c")
-        return [record, self._record(None, row)] if op == "d" and self.key else [record]
+            batch.add(kind, key, after)
+        elif self._form == "debezium":
+            now_ns = time.time_ns()
+            envelope = {
+                "before": before, "after": after, "source": source, "op": op,
+                "ts_ms": now_ns // 1_000_000, "ts_us": now_ns // 1000, "ts_ns": now_ns,
+            }  # fmt: skip
+            batch.add(kind, key, envelope)
+            if op == "d" and key is not None:
+                batch.add(kind, key, None)
+        elif op == "c":
+            batch.records.append(self._event(row))
+
+    def add_key_change(
+        self, before: TableRow, after: TableRow, source: Mapping[str, Any], batch: SourceBatch
+    ) -> None:
+        self.add_change("d", before, None, source, batch)
+        self.add_change("c", None, after, source, batch)
 
     def blank_rows(self) -> list[ConnectRecord]:
         # A table without a key may get one before its first row, and then needs a compacted topic.
+        if self._form != "rows" or not self.key:
+            return []
         row = dict.fromkeys(self._value_type.by_name)
-        return [self._record(row, row)] if self._form == "rows" and self.key else []
-
-    def _record(self, value: object, row: TableRow, *, is_new: bool = False) -> ConnectRecord:
-        key = picked(row, self._key_names)
-        return new_record(value, key, self._topic, (), self._value_type, self._key_type, is_new=is_new)
+        return [new_record(row, self.key_of(row), self._topic, (), self._value_type, self._key_type)]
 
     def _event(self, row: TableRow) -> ConnectRecord:
         """Route as Debezium's outbox event router does by default."""

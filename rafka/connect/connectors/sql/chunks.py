@@ -9,6 +9,8 @@ BATCH_BYTES = 4 << 20
 """The limit on the size of a batch's values, as the database sends them. The row that exceeds it is the last."""
 FULL_SHARE = 0.8
 """A batch of changes that is this full ends with the next commit, so that views need not wait for the following one."""
+NEARLY_FULL_BYTES = int((1 - FULL_SHARE) * BATCH_BYTES)
+"""The room that such a batch has left."""
 CELL_BYTES = 32
 """The overhead counted for each value. Even a null takes memory, and has its column's name in the record."""
 FIRST_ROWS = 64

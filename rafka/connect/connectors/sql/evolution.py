@@ -12,7 +12,7 @@ from rafka.connect.connectors.sql.database import (
 from rafka.connect.connectors.sql.target_table import TargetTable
 from rafka.connect.connectors.sql.widening import wider_columns
 from rafka.connect.errors import FatalError, RejectedRecord
-from rafka.connect.records import ConnectRecord
+from rafka.connect.runs import ConnectRun
 from rafka.connect.settings import suggestion
 from rafka.formats.datatypes import DataType, type_of_values
 
@@ -29,24 +29,24 @@ class _NewField:
     """Its declared type; None if its records disagree about that, or declare none."""
     cells: list[Any] = attrs.field(factory=list)
 
-    def add(self, cell: Any, declared: DataType | None) -> None:
-        """Take the field's value and declared type in one more record."""
-        self.cells.append(cell)
+    def add(self, cells: list[Any], declared: DataType | None) -> None:
+        """Take the field's values and declared type in one more run."""
+        self.cells += cells
         if self.type and declared and self.type.kind == declared.kind:
             self.type = declared  # the later of two declarations is that of an altered column
         else:
             self.type = None
 
 
-def _declared_type(record: ConnectRecord, name: str) -> DataType | None:
-    for schema in (record.value_schema, record.key_schema):
+def _declared_type(run: ConnectRun, name: str) -> DataType | None:
+    for schema in (run.value_schema, run.key_schema):
         if schema and name in schema.by_name:
             return schema.by_name[name]
     return None
 
 
 class TableEvolution:
-    """The changes that one batch needs in a table's definition. Call `note` for each row, then `check` and `apply`."""
+    """The changes that one batch needs in a table's definition. Call `note` for each run, then `check` and `apply`."""
 
     def __init__(self, table: TargetTable, settings: UpsertSettings) -> None:
         self._table = table
@@ -54,39 +54,41 @@ class TableEvolution:
         self._settings = settings
         self._new_fields: dict[str, _NewField] = {}
         """The fields that need a column, by their case-folded names."""
-        self._unknown_by_layout: dict[tuple[str, ...], list[str]] = {}
-        """For each tuple of field names that a record has had, the names without a column."""
+        self._field_names: set[str] = set()
         self._row_types: dict[DataType | None, None] = {}
         """The declared types of the records' values, in the order in which they first occur."""
 
-    def note(self, record: ConnectRecord, fields: dict[str, Any]) -> None:
-        """Remember a record's type, and its fields that have no column. Raises RejectedRecord."""
-        self._row_types[record.value_schema] = None
-        layout = tuple(fields)
-        unknown = self._unknown_by_layout.get(layout)
-        if unknown is None:
-            unknown = [name for name in layout if not self._table.column_for(name)]
-            self._unknown_by_layout[layout] = unknown
-        if unknown and (self._table.shape is None or self._settings.new_fields != "ignore"):
-            self._note_unknown(record, fields, unknown)
+    def note(self, run: ConnectRun, rows: list[dict[str, Any]]) -> None:
+        """Remember a run's type, and its fields that have no column. Raises RejectedRecord.
 
-    def _note_unknown(self, record: ConnectRecord, fields: dict[str, Any], unknown: list[str]) -> None:
-        types = {name: _declared_type(record, name) for name in unknown}
-        needed = [name for name in unknown if self._needs_column(name, fields[name], types[name])]
+        All rows have the same field names.
+        """
+        self._row_types[run.value_schema] = None
+        self._field_names.update(rows[0])
+        unknown = [name for name in rows[0] if not self._table.column_for(name)]
+        if unknown and (self._table.shape is None or self._settings.new_fields != "ignore"):
+            self._note_unknown(run, rows, unknown)
+
+    def _note_unknown(self, run: ConnectRun, rows: list[dict[str, Any]], unknown: list[str]) -> None:
+        types = {name: _declared_type(run, name) for name in unknown}
+        needed = {
+            name: cells for name in unknown if (cells := self._cells_for_column(name, rows, types[name]))
+        }
         first_seen = {name.casefold(): name for name in needed if name.casefold() not in self._new_fields}
         if first_seen:
             self._check_new_names(list(first_seen.values()))
         for folded_name, name in first_seen.items():
             self._new_fields[folded_name] = _NewField(name, types[name])
-        for name in needed:
-            self._new_fields[name.casefold()].add(fields[name], types[name])
+        for name, cells in needed.items():
+            self._new_fields[name.casefold()].add(cells, types[name])
 
-    def _needs_column(self, name: str, cell: Any, declared: DataType | None) -> bool:
-        """Return whether a field needs a column now. A null gets one only if its type is known and its name valid."""
-        if cell is not None:
-            return True
+    def _cells_for_column(
+        self, name: str, rows: list[dict[str, Any]], declared: DataType | None
+    ) -> list[Any]:
+        """Return the cells that need a column now. A null needs one only if its type is known and its name valid."""
         may_add_columns = self._table.shape is None or self._settings.new_fields == "add"
-        return may_add_columns and declared is not None and self._database.is_name(name)
+        counts_nulls = may_add_columns and declared is not None and self._database.is_name(name)
+        return [row[name] for row in rows if counts_nulls or row[name] is not None]
 
     def _check_new_names(self, names: list[str]) -> None:
         for name in names:
@@ -135,8 +137,7 @@ class TableEvolution:
 
     def filled_columns(self) -> set[str]:
         """Return the columns for which any noted record has a field."""
-        field_names = {name for layout in self._unknown_by_layout for name in layout}
-        columns = map(self._table.column_for, field_names)
+        columns = map(self._table.column_for, self._field_names)
         return {column for column in columns if column is not None}
 
     def _create_table(self, key_fields: Sequence[str]) -> None:

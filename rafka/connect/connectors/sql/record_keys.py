@@ -3,7 +3,8 @@
 For example, the key {"id": 7} and the value {"name": "Ada"} give the row {"id": 7, "name": "Ada"}.
 """
 
-from collections.abc import Iterable, Sequence
+from collections.abc import Hashable, Iterable, Sequence
+from operator import or_
 from typing import Any
 
 from rafka.connect.connectors.sql.database import (
@@ -13,6 +14,7 @@ from rafka.connect.connectors.sql.target_table import TargetTable
 from rafka.connect.connectors.sql.wide_keys import WideKey, WideKeyCheck
 from rafka.connect.errors import FatalError, RejectedRecord
 from rafka.connect.records import ConnectRecord, is_row_of_table
+from rafka.connect.runs import BatchRuns, ConnectRun
 from rafka.connect.settings import suggestion
 from rafka.connect.typed.view_keys import ROW_ID_COLUMN, PrimaryKey, RowId
 from rafka.formats.datatypes import DataType
@@ -20,6 +22,15 @@ from rafka.formats.datatypes import DataType
 
 def _has_name(names: Iterable[str], name: str) -> bool:
     return name.casefold() in map(str.casefold, names)
+
+
+def key_layouts(keys: list[Any]) -> Iterable[Hashable]:
+    """Return for each key of a run what decides, besides its class, which fields it adds to a row."""
+    if isinstance(keys[0], PrimaryKey):
+        return [(tuple(key), id(key.columns)) for key in keys]
+    if isinstance(keys[0], RowId):
+        return [id(key.columns) for key in keys]
+    return map(tuple, keys) if isinstance(keys[0], dict) else [None]
 
 
 class TableKeys:
@@ -30,32 +41,37 @@ class TableKeys:
         self._settings = settings
         self._key_types: dict[tuple[str, ...], DataType | None] = {}
         """The field names of the keys that are objects, in the order in which they first occur, each with its type."""
-        self._keyed_records: list[ConnectRecord] = []
-        """The records whose keys are objects."""
+        self._keyed_runs: list[ConnectRun] = []
+        """The runs whose keys are objects."""
         self._needs_key_check = settings.mode == "upsert" and settings.old_rows is None
         """Whether `_check_moving_key` has yet to see a row of this batch."""
 
-    def with_key(self, record: ConnectRecord, fields: dict[str, Any]) -> dict[str, Any]:
-        """Return the fields of a record's value, together with those of its key. Raises RejectedRecord."""
-        key = record.key
-        is_deletion = record.value is None
-        if isinstance(key, PrimaryKey | RowId):
-            key = self._key_of_view(key, is_deletion=is_deletion)
+    def with_keys(
+        self, run: ConnectRun, rows: list[dict[str, Any]], *, is_deletion: bool
+    ) -> list[dict[str, Any]]:
+        """Return the fields of a run's values, together with those of its keys. Raises RejectedRecord.
+
+        All rows have the same field names, and all keys the same `key_layouts`.
+        """
+        keys = run.keys
+        if isinstance(keys[0], PrimaryKey | RowId):
+            keys = [self._key_of_view(key, is_deletion=is_deletion) for key in keys]
+        key, fields = keys[0], rows[0]
         if key is None:
-            return fields
+            return rows
         if isinstance(key, dict):
-            self._key_types[tuple(key)] = record.key_schema
-            self._keyed_records.append(record)
+            self._key_types[tuple(key)] = run.key_schema
+            self._keyed_runs.append(run)
             if self._needs_key_check and not is_deletion:
-                self._check_moving_key(record, key, fields)
-            return fields if key.keys() <= fields.keys() else key | fields
+                self._check_moving_key(run.first(), key, fields)
+            return rows if key.keys() <= fields.keys() else list(map(or_, keys, rows))
         # A key that is no object goes into the one key column: that of the setting, or for a tombstone the table's.
-        if len(self._settings.key) == 1:
-            (column,) = self._settings.key
-            return fields if _has_name(fields, column) else {column: key} | fields
-        if is_deletion and len(self._table.primary_key) == 1:
-            return {self._table.primary_key[0]: key}
-        return fields
+        key_columns = self._settings.key
+        if is_deletion and len(key_columns) != 1:
+            key_columns = self._table.primary_key
+        if len(key_columns) != 1 or _has_name(fields, key_columns[0]):
+            return rows
+        return [{key_columns[0]: cell} | row for cell, row in zip(keys, rows, strict=True)]
 
     def _check_moving_key(self, record: ConnectRecord, key: dict[str, Any], fields: dict[str, Any]) -> None:
         """Raise FatalError if a key column is no part of the source's key, so that an update could move the row."""
@@ -146,9 +162,9 @@ class TableKeys:
         if not stores_whole_key or not set(table.primary_key).issubset(field_by_column):
             return True
         keys = []
-        for record in self._keyed_records:
+        for record in BatchRuns(self._keyed_runs).by_number.values():
             if tuple(record.key) == key_fields:
                 cells = {column: record.key[name] for column, name in field_by_column.items()}
-                keys.append(WideKey(cells, record.value is None))
+                keys.append(WideKey(cells, record.value is None and record.dropped_row is None))
         other_columns = [column for column in field_by_column if column not in table.primary_key]
         return WideKeyCheck(table.database, table.name, table.shape, other_columns).has_collision(keys)

@@ -24,8 +24,9 @@ from typing import Generic, NamedTuple, TypeVar
 
 import attrs
 
+from rafka.connect.batches import SourceBatch
 from rafka.connect.connectors.sql.changes import ChangeRecords, TableRow
-from rafka.connect.records import SourceBatch, to_json
+from rafka.connect.records import to_json
 
 Entry = TypeVar("Entry", bound=Hashable)
 Progress = TypeVar("Progress")

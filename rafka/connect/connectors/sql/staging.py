@@ -18,6 +18,7 @@ import attrs
 
 from rafka.connect.connectors.sql.database import LAYOUT_COLUMN, RowAction, SqlDatabase, TableShape
 from rafka.connect.connectors.sql.rows import RowChange
+from rafka.connect.records import ConnectRecord
 from rafka.formats.datatypes import DataType, NativeType
 from rafka.operations.results.model import (
     REJECTED,
@@ -68,22 +69,28 @@ class StagedTable:
         self._database.execute(f"DELETE FROM {earlier}")
 
     def redirected(
-        self, changes: Sequence[RowChange], marks: Mapping[int, KeyMark], lettered: Container[int]
+        self,
+        changes: Sequence[RowChange],
+        records: Sequence[ConnectRecord],
+        marks: Mapping[int, KeyMark],
+        lettered: Container[int],
     ) -> list[RowChange]:
         """Return changes of the table as changes of the copy. Raises UnsupportedResult.
 
-        `marks` are by the `id` of a record. `lettered` has the `id` of the origins that have dead letters.
+        `records` are by their numbers, and `marks` by the `id` of a record. `lettered` has the `id` of the origins that
+        have dead letters.
         """
         staged_actions: dict[tuple[RowAction, KeyMark | None, bool], tuple[RowAction, tuple[str, ...]]] = {}
         redirected: list[RowChange] = []
-        for action, identity, cells, record in changes:
+        for action, identity, cells, number in changes:
+            record = records[number]
             variant = action, marks.get(id(record)), id(record.origin) in lettered
             if variant[1] and not self.key:  # a mark, which needs a key to name its row
                 continue
             if not (staged := staged_actions.get(variant)):
                 staged = staged_actions[variant] = self._staged_action(*variant)
             staged_action, layout_cell = staged
-            redirected.append((staged_action, identity, (*cells, *layout_cell), record))
+            redirected.append((staged_action, identity, (*cells, *layout_cell), number))
         return redirected
 
     def _staged_action(

@@ -7,12 +7,14 @@ back and their two halves are tried in order, until the record at fault is found
 An "action" is what the rows of one statement have in common: the table, the columns, and whether they are deleted.
 """
 
+from collections import defaultdict
 from collections.abc import Callable, Hashable, Iterator, Mapping, Sequence
 from contextlib import suppress
 from graphlib import CycleError, TopologicalSorter
-from itertools import compress
+from itertools import chain, compress
 from typing import Any, TypeAlias
 
+from rafka.connect.batches import SinkBatch
 from rafka.connect.connectors.sql.database import (
     OFFSETS_TABLE,
     ColumnCells,
@@ -21,10 +23,10 @@ from rafka.connect.connectors.sql.database import (
     UpsertSettings,
 )
 from rafka.connect.connectors.sql.missing_fields import WrittenColumns
-from rafka.connect.connectors.sql.rows import RowChange, TableWriter
+from rafka.connect.connectors.sql.rows import RowChange, RowRun, TableWriter, in_batch_order
 from rafka.connect.connectors.sql.wide_keys import LOOKUP_ROWS
 from rafka.connect.errors import FatalError, RejectedRecord
-from rafka.connect.records import SinkBatch
+from rafka.connect.runs import Rejections
 
 _Round: TypeAlias = dict[RowAction, list[Sequence[Any]]]
 
@@ -42,32 +44,29 @@ def plan_changes(
     `default_topic` stands in for the topic of a record that has none. `before_creation` gets each new table's name.
     """
     writers: dict[str, TableWriter] = {}
-    readable = []
-    for record in batch.records:
-        name = settings.table.replace("{topic}", record.topic or default_topic)
-        writer = writers.get(name)
-        if writer is None:
-            if not database.is_table_name(name) or name.casefold() == OFFSETS_TABLE:
-                batch.reject(record, f"{name[:80]!r} cannot be the name of its table")
-                continue
-            writer = writers[name] = TableWriter(database, settings, name, written)
-        try:
-            readable.append((writer, record, writer.fields(record)))
-        except RejectedRecord as error:
-            batch.reject(record, str(error))
+    rows = defaultdict[str, list[RowRun]](list)
+    rejected: Rejections = {}
+    for run in batch.runs:
+        name = settings.table.replace("{topic}", run.topic or default_topic)
+        if not database.is_table_name(name) or name.casefold() == OFFSETS_TABLE:
+            error = RejectedRecord(f"{name[:80]!r} cannot be the name of its table")
+            rejected |= dict.fromkeys(run.numbers, error)
+            continue
+        if name not in writers:
+            writers[name] = TableWriter(database, settings, name, written)
+        rows[name] += writers[name].rows(run, rejected)
+    batch.reject_numbers(rejected)
     for writer in writers.values():
         writer.check()
     for name, writer in writers.items():
         if writer.creates_table:
             before_creation(name)
         writer.evolve_table()
-    changes = []
-    for writer, record, fields in readable:
-        try:
-            if change := writer.change(record, fields):
-                changes.append(change)
-        except RejectedRecord as error:
-            batch.reject(record, str(error))
+    rejected.clear()
+    changes = in_batch_order(
+        chain.from_iterable(writers[name].changes(rows[name], rejected) for name in writers)
+    )
+    batch.reject_numbers(rejected)
     return changes
 
 
@@ -83,13 +82,13 @@ def apply_changes(database: SqlDatabase, changes: Sequence[RowChange], batch: Si
         apply_changes(database, changes[:middle], batch)
         apply_changes(database, changes[middle:], batch)
         return
-    action, _, _, record = changes[0]
+    action, _, _, number = changes[0]
     # A CHECK constraint judges the row that an upsert would insert, even if only some columns of an existing row
     # are to be updated. So a refused record that lacks columns is tried once more, as an UPDATE.
     if action.lacking:
         refusal = _attempt(database, changes, updates_first=True)
     if refusal:
-        batch.reject(record, refusal)
+        batch.reject_numbers({number: RejectedRecord(refusal)})
 
 
 def _attempt(database: SqlDatabase, changes: Sequence[RowChange], *, updates_first: bool) -> str:

@@ -7,6 +7,7 @@ from contextlib import suppress
 from decimal import Decimal
 from functools import lru_cache, partial
 from pathlib import Path
+from types import NoneType
 from typing import Any, Literal
 
 from rafka.connect.connectors.sql.cells import bytes_cell, column_converter
@@ -160,15 +161,24 @@ class SqliteDatabase:
 
     def converter(self, column: DataType) -> Callable[[ColumnCells], ColumnCells]:
         convert = column_converter(column, partial(_parameter, column.kind))
-        if column.kind not in ("int64", "decimal"):
+        if column.kind not in ("int64", "decimal", "union"):
             return convert
         check = str if self._may_round else _unrounded
-        return lambda cells: [
-            check(str(cell))
-            if type(cell) is str or (type(cell) is int and not -(1 << 63) <= cell < 1 << 63)
-            else cell
-            for cell in convert(cells)
-        ]
+
+        def converted(cells: ColumnCells) -> ColumnCells:
+            classes = set(map(type, cells))
+            if classes <= {float, bool, NoneType} or (classes == {int} and max(map(abs, cells)) < 1 << 63):
+                return cells
+            if column.kind == "union":
+                return convert(cells)
+            return [
+                check(str(cell))
+                if type(cell) is str or (type(cell) is int and not -(1 << 63) <= cell < 1 << 63)
+                else cell
+                for cell in convert(cells)
+            ]
+
+        return converted
 
     def write(self, action: RowAction, columns: Sequence[ColumnCells]) -> None:
         if action.is_deletion:

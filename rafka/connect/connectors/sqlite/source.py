@@ -20,13 +20,14 @@ from typing import Any
 
 import attrs
 
+from rafka.connect.batches import SourceBatch
 from rafka.connect.connector import SourceConnector
 from rafka.connect.connectors.sql.changes import topic_of_table
 from rafka.connect.connectors.sqlite.database import SqliteDatabase, inode_of, is_passing
 from rafka.connect.connectors.sqlite.witnesses import OrderedTable, RowPlace, TableIdentity, place_of
 from rafka.connect.errors import FatalError, RetriableError, UnexplainedError
 from rafka.connect.positions import position_in, split_position
-from rafka.connect.records import ConnectRecord, SourceBatch, SourcePositions
+from rafka.connect.records import ConnectRecord, SourcePositions
 from rafka.connect.settings import check_range, suggestion
 
 BATCH_BYTES = 8 << 20

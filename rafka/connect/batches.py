@@ -1,0 +1,136 @@
+"""What a source returns from a poll, and what a sink gets to write.
+
+Users' connectors see a list of records. Rafka's own work on runs, and the list is made only if somebody asks for it.
+"""
+
+from collections.abc import Callable, Mapping
+from functools import cached_property
+from operator import itemgetter
+from typing import Any
+
+import attrs
+
+from rafka.client.offsets import TopicPartition
+from rafka.connect.records import ConnectRecord, RecordHeaders
+from rafka.connect.runs import BatchRuns, ConnectRun, Rejections, runs_of
+from rafka.formats.datatypes import DataType
+
+
+@attrs.frozen(eq=False)
+class RecordKind:
+    """What many records of a source share. Those that are added with the same object become one run."""
+
+    topic: str
+    key_schema: DataType | None
+    value_schema: DataType | None
+    is_new: bool = False
+    headers: RecordHeaders = ()
+
+
+@attrs.define
+class SourceBatch:
+    """The result of a poll. Its records and positions are committed in one transaction, or not at all."""
+
+    _records: list[ConnectRecord] = attrs.field(factory=list)
+    positions: dict[str, Any] = attrs.field(factory=dict)
+    """The streams that have moved, with their positions after these records. None forgets a stream."""
+    receipts: list[Any] = attrs.field(factory=list)
+    """Whatever the connector needs in `acknowledge`, such as delivery tags."""
+    is_last: bool = False
+    """Whether the source has ended."""
+    written: int = attrs.field(default=0, kw_only=True)
+    """The records that a source with `writes_topics` has written."""
+    written_topics: frozenset[str] = attrs.field(default=frozenset(), kw_only=True)
+    """The topics of those records."""
+    renewed_tables: list[str] = attrs.field(factory=list, kw_only=True)
+    """The tables, by their records' `topic`, that start a generation after this batch. See `marks_rows`."""
+    swept_tables: list[str] = attrs.field(factory=list, kw_only=True)
+    """The tables whose rows of earlier generations are deleted after this batch, before the next poll."""
+    new_columns: dict[str, list[str]] = attrs.field(factory=dict, kw_only=True)
+    """The present columns of those swept tables that lose all their rows because their key has changed."""
+    rejected: list[tuple[ConnectRecord, str]] = attrs.field(factory=list)
+    _added: dict[RecordKind, list[tuple[Any, Any, int]]] = attrs.field(factory=dict, init=False, repr=False)
+    """The key, value and number of the records from `add`. They come after `_records`."""
+    _added_count: int = attrs.field(default=0, init=False, repr=False)
+
+    @property
+    def records(self) -> list[ConnectRecord]:
+        if self._added:
+            self.records = self.runs().records
+        return self._records
+
+    @records.setter
+    def records(self, records: list[ConnectRecord]) -> None:
+        self._records, self._added, self._added_count = records, {}, 0
+
+    @property
+    def record_count(self) -> int:
+        return len(self._records) + self._added_count
+
+    def add(self, kind: RecordKind, key: Any, value: Any) -> None:
+        """Append a record without making an object of it."""
+        number = len(self._records) + self._added_count
+        self._added_count += 1
+        try:
+            self._added[kind].append((key, value, number))
+        except KeyError:
+            self._added[kind] = [(key, value, number)]
+
+    def runs(self) -> BatchRuns:
+        """Return all records as runs, numbered from 0."""
+        runs = runs_of(self._records)
+        for kind, entries in self._added.items():
+            keys, values, numbers = (list(map(itemgetter(index), entries)) for index in range(3))
+            nothing: list[Any] = [None] * len(entries)
+            runs += ConnectRun(
+                numbers=numbers,
+                keys=keys,
+                values=values,
+                headers=[kind.headers] * len(entries),
+                timestamps=nothing,
+                origins=nothing,
+                topic=kind.topic,
+                key_schema=kind.key_schema,
+                value_schema=kind.value_schema,
+                is_new=kind.is_new,
+            ).by_class()
+        return BatchRuns(runs)
+
+    def reject(self, record: ConnectRecord, reason: str) -> None:
+        """Make a dead letter of unreadable input. A pipeline without dead letters stops instead."""
+        self.rejected.append((record, reason))
+
+
+@attrs.frozen(slots=False)
+class SinkBatch:
+    """The records for one `write` of a sink, in the order of each partition."""
+
+    _records: list[ConnectRecord] | BatchRuns
+    offsets: Mapping[TopicPartition, range]
+    """The range of offsets that the batch covers in each partition; its `stop` is the next offset to read.
+
+    Filters and dead letters leave gaps, so a range may include offsets that have no record.
+    """
+    reject: Callable[[ConnectRecord, str], None]
+    """Call it with a record that can never be written, and the reason; then go on without that record.
+
+    It returns once the dead letter is stored. In a pipeline without dead letters it raises FatalError.
+    """
+
+    @property
+    def records(self) -> list[ConnectRecord]:
+        return self._records.records if isinstance(self._records, BatchRuns) else self._records
+
+    @property
+    def runs(self) -> list[ConnectRun]:
+        """The same records in the form that Rafka's own sinks read, which is described in `runs.py`."""
+        return self._runs.runs
+
+    @cached_property
+    def _runs(self) -> BatchRuns:
+        return self._records if isinstance(self._records, BatchRuns) else BatchRuns(runs_of(self._records))
+
+    def reject_numbers(self, rejected: Rejections) -> None:
+        """Call `reject` for records of the runs, in their order."""
+        for number in sorted(rejected):
+            self.reject(self._runs.by_number[number], str(rejected[number]))

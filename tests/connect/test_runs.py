@@ -1,0 +1,69 @@
+"""Records fare in runs as they do one by one."""
+
+import attrs
+from hypothesis import given
+from hypothesis import strategies as st
+
+from rafka.connect import ConnectRecord, DataType, RejectedRecord, SourceBatch, struct_type
+from rafka.connect.batches import RecordKind
+from rafka.connect.pipeline.topics import TopicSinkSettings
+from rafka.connect.pipeline.transforms import read_transform
+from rafka.connect.runs import BatchRuns, runs_of
+from rafka.connect.settings import SettingsReader
+from rafka.connect.worker.encoding import encode_batch, encoded_records
+from rafka.connect.worker.task import ConnectTask
+
+VALUES = [None, {"a": 1}, {"a": "2", "b": 3}, {"a": "x"}, {"a": 1, "c": 2}, {"b": {1}}, b'{"a":5}', "text", 7]
+RECORDS = st.builds(
+    ConnectRecord,
+    st.sampled_from(VALUES),
+    st.sampled_from([None, "k", {"a": "1"}, {"a": 2}]),
+    st.sampled_from(["", "t", "u", "no topic"]),
+    st.sampled_from([(), (("h", b"1"),), (("h", None),)]),
+    st.sampled_from([None, 5]),
+    st.sampled_from([None, 0, 1]),
+    value_schema=st.sampled_from([None, struct_type({"a": DataType("decimal")})]),
+)
+TRANSFORMS = [
+    *(
+        read_transform(name, settings, SettingsReader())
+        for name, settings in [
+            ("cast", {"fields": {"a": "int"}}),
+            ("rename", {"fields": {"a": "c"}}),
+            ("select", {"without": ["b"]}),
+            ("set", {"fields": {"d": 0}}),
+            ("filter", {"field": "a", "exists": True}),
+        ]
+    ),
+    lambda record: [attrs.evolve(record, value=None), record, attrs.evolve(record, topic="copy")],
+]
+
+
+@given(st.lists(RECORDS, max_size=80), st.lists(st.sampled_from(TRANSFORMS), max_size=3))
+def test_a_batch_is_transformed_and_encoded_as_each_of_its_records(records, transforms):
+    task = ConnectTask(pipeline="p", writes=TopicSinkSettings(), transforms=transforms)
+    expected, reasons = [], {}
+    for number, record in enumerate(records):
+        try:
+            expected += list(map(task.encoder(), task.transformed(record)))
+        except RejectedRecord as error:
+            reasons[number] = str(error)
+    runs, _ = encode_batch(task, task.encoder(), runs_of(records), rejected := {})
+    assert encoded_records(runs) == expected
+    assert {number: str(error) for number, error in rejected.items()} == reasons
+
+
+@given(st.lists(st.tuples(st.sampled_from([None, 0, 1]), st.sampled_from(VALUES))))
+def test_a_source_may_add_records_in_both_ways(steps):
+    kinds = [RecordKind("t", None, None), RecordKind("u", None, None, headers=(("h", b"1"),))]
+    batch, expected = SourceBatch(), []
+    for key, (index, value) in enumerate(steps):
+        kind = kinds[index or 0]
+        expected.append(ConnectRecord(value, key, kind.topic, kind.headers))
+        if index is None:
+            batch.records.append(expected[-1])
+        else:
+            batch.add(kind, key, value)
+    runs = batch.runs().runs
+    assert all(len(set(map(type, run.values))) == 1 for run in runs)
+    assert (batch.record_count, BatchRuns(runs).records, batch.records) == (len(steps), expected, expected)
