@@ -53,7 +53,7 @@ class Sleep:
 
 @value
 class Until:
-    """Wait for a condition. The code that makes it true must schedule a tick."""
+    """Wait for a condition. It is tested after each turn and each call of the application."""
 
     holds: Callable[[], bool]
 

@@ -113,13 +113,14 @@ class ScriptRunner:
 
     def deadline(self) -> MonoNs | None:
         """Return the time of the next tick."""
-        if not self._running:
-            return None
-        deadlines = [
-            running.due if running.wakes_at is None else min(running.due, running.wakes_at)
-            for running in self._running.values()
-        ]
-        return min(deadlines)
+        earliest = None
+        for running in self._running.values():
+            if running.until is not None and running.until.holds():
+                return MonoNs(0)
+            due = running.due if running.wakes_at is None else min(running.due, running.wakes_at)
+            if earliest is None or due < earliest:
+                earliest = due
+        return earliest
 
     def _advance(self, script: RunningScript[T], reply: object, now: Now) -> None:
         """Run a script until it yields or ends."""
