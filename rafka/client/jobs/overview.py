@@ -45,9 +45,12 @@ class QueueLoad(NamedTuple):
 
 
 def application_names(topics: Iterable[str]) -> list[str]:
-    """Return the applications that have these topics."""
-    names = (topic.removesuffix(_STATES_SUFFIX) for topic in topics if topic.endswith(_STATES_SUFFIX))
-    return sorted(filter(is_application_name, names))
+    """Return the applications all of whose topics are among these."""
+    existing = set(topics)
+    names = (topic.removesuffix(_STATES_SUFFIX) for topic in existing if topic.endswith(_STATES_SUFFIX))
+    return sorted(
+        name for name in filter(is_application_name, names) if existing.issuperset(JobTopics(name).settings)
+    )
 
 
 def queue_load(topology: Topology, application: str, codecs: Codecs) -> Steps[QueueLoad]:

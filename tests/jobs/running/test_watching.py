@@ -15,7 +15,7 @@ SECRET = "ada@example.com"
 
 @pytest.fixture(scope="module")
 def broker():
-    """The application `shop` has one job in each state, and `idle` has two jobs and no worker."""
+    """The application `shop` has one job in each state, `idle` has two jobs and no worker, and `stray` is none."""
     jobs, idle, release = Jobs("shop"), Jobs("idle"), threading.Event()
 
     @jobs.task(one_at_a_time="customer")
@@ -36,6 +36,7 @@ def broker():
             unread = idle.task(name="unread")(lambda: None)
             unread.enqueue()
             unread.enqueue()
+            broker.create_topic("stray-jobs-states")
             echo.enqueue(SECRET).result(PATIENCE_S)
             with pytest.raises(JobFailed):
                 mail.enqueue(SECRET).result(PATIENCE_S)
@@ -76,7 +77,7 @@ def test_the_console_shows_the_jobs(broker):
         assert [row[0][:4] for row in running.rows] == ["sync"]
         assert f"ConnectionError: cannot reach {SECRET} {MARKUP}" in running.click("Dead").text
         assert SECRET in running.click("Scheduled").text
-        assert console.go("/jobs/nothing").status == 404
+        assert [console.go(f"/jobs/{name}").status for name in ("nothing", "stray")] == [404, 404]
 
 
 @pytest.mark.parametrize("mask", ["email", "shop-jobs*:email"])
