@@ -22,6 +22,7 @@ OutboxRow = tuple[str, bytes, bytes]
 TABLE: Final = "rafka_outbox"
 POLL_S: Final = 0.1
 BATCH_ROWS: Final = 100
+LOCK_WAIT_MS: Final = 50
 PAUSES_S: Final = Backoff(0.2, 10.0)
 _COLUMNS: Final = (
     "application VARCHAR(249) NOT NULL, topic VARCHAR(249) NOT NULL, job_id {0} NOT NULL, job {0} NOT NULL"
@@ -55,6 +56,13 @@ async def insert_async(connection: Any, application: str, row: OutboxRow) -> Non
         raise TypeError("this connection is blocking: use `enqueue(…)`, in the thread of its transaction")
     with _explaining_missing_table():
         await _insert_row(connection, (application, *row))
+
+
+def waiting_event(connection: Any, application: str, job_id: str) -> bytes | None:
+    """Return the event of a job that has not left the outbox, as a blocking connection sees it."""
+    query = f"SELECT job FROM {TABLE} WHERE application = %s AND job_id = %s"  # noqa: S608
+    rows = _run(connection, query, [application, job_id.encode()])
+    return bytes(rows[0][0]) if rows else None
 
 
 def _is_async(connection: Any) -> bool:
@@ -150,6 +158,8 @@ class OutboxRelay:
         self._connect, self._application, self._send = connect, application, send
         self._stopping = threading.Event()
         self._pause_s = PAUSES_S.first
+        self._undeleted_id = 0
+        """In SQLite, the last row that was sent and is not deleted yet, or 0."""
         self._thread = threading.Thread(target=self._work, name="rafka-outbox", daemon=True)
 
     def start(self) -> None:
@@ -181,10 +191,14 @@ class OutboxRelay:
             connection.rollback()
             _run(connection, outbox_table(database))
         connection.commit()
+        self._undeleted_id = 0
         while not self._stopping.is_set():
-            count = (
-                self._relay_batch(connection) if database != "postgresql" or self._has_turn(connection) else 0
-            )
+            if database == "sqlite":
+                count = self._relay_from_sqlite(connection)
+            else:
+                count = (
+                    self._relay_batch(connection) if database == "mysql" or self._has_turn(connection) else 0
+                )
             connection.commit()
             self._pause_s = PAUSES_S.first
             if count < BATCH_ROWS:
@@ -200,11 +214,37 @@ class OutboxRelay:
         )
         return bool(has_lock)
 
-    def _relay_batch(self, connection: Any) -> int:
-        query = f"SELECT id, topic, job_id, job FROM {TABLE} WHERE application = %s ORDER BY id LIMIT {BATCH_ROWS}"  # noqa: S608
-        if rows := _run(connection, query, [self._application]):
+    def _send_rows(self, connection: Any, after_id: int = 0) -> list[int]:
+        """Send some rows, and return their ids."""
+        query = f"SELECT id, topic, job_id, job FROM {TABLE} WHERE application = %s AND id > %s ORDER BY id"  # noqa: S608
+        if rows := _run(connection, f"{query} LIMIT {BATCH_ROWS}", [self._application, after_id]):
             self._send([(topic, bytes(key), bytes(value)) for _, topic, key, value in rows])
+        return [row[0] for row in rows]
+
+    def _relay_batch(self, connection: Any) -> int:
+        if ids := self._send_rows(connection):
             # A range would also take the rows of transactions that have committed since.
-            ids = [row[0] for row in rows]
             _run(connection, f"DELETE FROM {TABLE} WHERE id IN ({', '.join(['%s'] * len(ids))})", ids)  # noqa: S608
-        return len(rows)
+        return len(ids)
+
+    def _relay_from_sqlite(self, connection: Any) -> int:
+        """Like `_relay_batch`, without waiting for the write lock, which a busy application may hardly ever leave.
+
+        With its single writer, SQLite commits rows in the order of their ids.
+        """
+        ids = self._send_rows(connection, self._undeleted_id)
+        self._undeleted_id = max(ids, default=self._undeleted_id)
+        if self._undeleted_id:
+            ((timeout_ms,),) = _run(connection, "PRAGMA busy_timeout")
+            _run(connection, f"PRAGMA busy_timeout = {LOCK_WAIT_MS}")
+            try:
+                statement = f"DELETE FROM {TABLE} WHERE application = %s AND id <= %s"  # noqa: S608
+                _run(connection, statement, [self._application, self._undeleted_id])
+                self._undeleted_id = 0
+            except Exception as error:  # Django wraps the driver's exception
+                if "is locked" not in str(error):
+                    raise
+                connection.rollback()
+            finally:
+                _run(connection, f"PRAGMA busy_timeout = {timeout_ms}")
+        return len(ids)

@@ -19,7 +19,7 @@ from sqlalchemy.orm import Session
 
 from rafka import testing
 from rafka.jobs import Jobs, outbox_table
-from rafka.jobs.outbox import OutboxRelay
+from rafka.jobs.outbox import BATCH_ROWS, OutboxRelay
 from tests.cli.process import ENVIRONMENT
 from tests.connect.mysql.server import mysql_process
 from tests.connect.postgres.server import postgres_server
@@ -175,6 +175,26 @@ def test_rows_stay_until_the_cluster_has_them(url):
     assert [topic for topic, _, _ in sent] == ["shop-jobs-events"]
 
 
+@pytest.mark.parametrize("url", ["sqlite"], indirect=True)
+def test_committed_jobs_do_not_wait_for_the_write_lock_of_sqlite(url):
+    sent, ship = [], Jobs("shop", outbox=url).task(name="ship")(lambda: None)
+    relay = OutboxRelay(
+        lambda: connect(url), "shop", lambda rows: sent.extend(key.decode() for _, key, _ in rows)
+    )
+    with closing(connect(url)) as connection:
+        ids = [ship.using(connection=connection).enqueue().id for _ in range(2 * BATCH_ROWS + 1)]
+        connection.commit()
+        late = ship.using(connection=connection).enqueue()
+        relay.start()
+        try:
+            wait(lambda: len(sent) >= len(ids))
+            connection.commit()
+            wait(lambda: not column(url, "SELECT id FROM rafka_outbox"))
+        finally:
+            relay.stop()
+    assert sent == [*ids, late.id]
+
+
 def test_a_job_that_no_relay_would_find_is_refused(tmp_path):
     with closing(sqlite3.connect(":memory:")) as connection:
         with pytest.raises(ValueError, match="outbox="):
@@ -218,7 +238,8 @@ ORDERING = """
 import itertools, sys, time, sqlalchemy
 from app import ship
 
-engine = sqlalchemy.create_engine(sys.argv[1])
+# On a busy machine, another process can keep SQLite's lock for longer than the default timeout.
+engine = sqlalchemy.create_engine(sys.argv[1], connect_args={"timeout": 120} if "sqlite:" in sys.argv[1] else {})
 for order in itertools.count(int(sys.argv[2])):
     with engine.connect() as connection:
         connection.execute(sqlalchemy.text(f"INSERT INTO orders VALUES ({order})"))
