@@ -50,6 +50,10 @@ FOLLOW_MS: Final = 5000
 _LOG: Final = logging.getLogger("rafka.jobs")
 
 
+class _ReportingWorker(Worker):
+    _stores_ends = True
+
+
 class JobWorker:
     """Runs an application's jobs. `Jobs.worker` makes it. Call `run`, or use it in a `with` or `async with` block.
 
@@ -74,7 +78,7 @@ class JobWorker:
         self._state_dir = state_dir
         self._threads = ThreadExecutor(tasks.__getitem__)
         self._execute = executor or self._threads
-        self._worker = Worker(
+        self._worker = _ReportingWorker(
             connection.bootstrap,
             *client.topics.queues.values(),
             group_id=client.topics.group,

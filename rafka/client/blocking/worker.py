@@ -40,6 +40,9 @@ class Worker:
     Call `run` or `run_async`, or let the worker run in the background of a `with` or an `async with` block.
     """
 
+    _stores_ends = False
+    """Whether the handler stores each job's end, and skips a job that is delivered again after it."""
+
     def __init__(
         self,
         bootstrap: str | Sequence[str],
@@ -67,7 +70,12 @@ class Worker:
             options,
             environment,
             WorkerSettings(
-                tuple(dict.fromkeys(topic_names(topics))), concurrency, prefetch, declare, by_priority
+                tuple(dict.fromkeys(topic_names(topics))),
+                concurrency,
+                prefetch,
+                declare,
+                by_priority,
+                looks_ahead=self._stores_ends and not prefetch,
             ),
             handler,
             iscoroutinefunction(handler) or iscoroutinefunction(type(handler).__call__),

@@ -160,6 +160,11 @@ class ShareSessionClient:
         """The acknowledgement for a record that the application has not seen."""
         return AcknowledgeKind.RETURN if self.takes_returns else AcknowledgeKind.RELEASE
 
+    @property
+    def only_accepts(self) -> bool:
+        """Whether all queued acknowledgements, if any, accept their records."""
+        return all(queued.kind is AcknowledgeKind.ACCEPT for queued in self._queued)
+
     def last_result(self) -> Pending[None] | None:
         """Return the result of the newest unanswered acknowledgement. All others are done before it."""
         waiting = self._queued or self._sent

@@ -9,6 +9,9 @@ A *job* is a record for the handler. The caller runs the handlers, in threads or
 The worker holds at most `concurrency + prefetch` jobs. A fetch carries the acknowledgements of the finished jobs, and a
 broker stores those before it locks further records. So a crash repeats at most that many jobs from each broker.
 
+With `looks_ahead`, a worker that has just finished short jobs fetches as many again, and returns those that have not
+started after `AHEAD_MS`. That is for handlers which store each job's end themselves, so that a crash repeats no more.
+
 A job can lose its lock while it runs: a broker restarts, a connection breaks, or the job keeps the interpreter from
 renewing it. The broker then delivers the job again. If that delivery comes to the same worker, it starts nothing: the
 running job takes over the new lock, and a job that has succeeded meanwhile is accepted.
@@ -45,6 +48,10 @@ TRIM_MS: Final = 3_600_000
 """How often the finished jobs are deleted, beginning at the start."""
 GATHER_MS: Final = 2
 """How long a fetch waits for the jobs of the previous one, so that short jobs share a request."""
+RECENT_MS: Final = 25
+"""A job is short if it takes less than this, and it counts for the next fetches for as long."""
+AHEAD_MS: Final = 2 * RECENT_MS
+AHEAD_JOBS_MAX: Final = 32
 UNACCEPTED_MAX: Final = 10_000
 """How many jobs are remembered that have succeeded, but that the broker may deliver again."""
 
@@ -59,6 +66,7 @@ class WorkerSettings(NamedTuple):
     prefetch: int
     declare: bool
     by_priority: bool = False
+    looks_ahead: bool = False
 
 
 class WorkerPhase(Enum):
@@ -118,7 +126,10 @@ class WorkerMachine(ShareConsumerMachine):
         self._suspects = Suspects()
         self._priorities = TopicPriorities(working.topics) if working.by_priority else None
         self._reports: list[_Report] = []
-        self._review_at = self._gather_until = self._trim_at = MonoNs(0)
+        self._short_job_ends: deque[MonoNs] = deque(maxlen=AHEAD_JOBS_MAX)
+        self._ahead = 0
+        """The number of jobs that the last fetch could ask for beyond the worker's room."""
+        self._review_at = self._gather_until = self._ahead_until = self._trim_at = MonoNs(0)
         self._topic_ids: set[Uuid] = set()
         """The ids that the topics had at the last tick."""
 
@@ -135,7 +146,7 @@ class WorkerMachine(ShareConsumerMachine):
                 self._needs_tick = True
                 continue
             self._started[_job_id(locked.record)] = now.mono
-            if self._is_hungry and self._gather_until <= now.mono:
+            if self._is_hungry and self._gather_until <= now.mono and not self._ahead:
                 self._needs_tick = True
             self._offer_jobs()
             return locked.record
@@ -206,8 +217,11 @@ class WorkerMachine(ShareConsumerMachine):
     @property
     def _room(self) -> int:
         """The number of further jobs that the worker may hold."""
-        if self._suspects.holds_worker:
-            return 0
+        return 0 if self._suspects.holds_worker else self._free_places
+
+    @property
+    def _free_places(self) -> int:
+        """It is negative while the worker holds jobs ahead."""
         return self.working.concurrency + self.working.prefetch - self.running - len(self._fetched)
 
     @property
@@ -220,7 +234,10 @@ class WorkerMachine(ShareConsumerMachine):
             self._on_startable()
 
     def _end_job(self, job: ShareRecord, kind: AcknowledgeKind, now: Now) -> None:
-        self._suspects.note_duration(now.mono - self._started.pop(_job_id(job)))
+        duration_ns = now.mono - self._started.pop(_job_id(job))
+        self._suspects.note_duration(duration_ns)
+        if duration_ns < RECENT_MS * MS and self.working.looks_ahead:
+            self._short_job_ends.append(now.mono)
         self._acknowledge(self._latest_delivery(job), kind, now)
         self._offer_jobs()
 
@@ -256,6 +273,8 @@ class WorkerMachine(ShareConsumerMachine):
         self._advance_phase(now)
         self._end_reported_jobs(now)
         self._take_records(now)
+        if self.working.looks_ahead and self._ahead_until <= now.mono:
+            self._return([self._fetched.pop() for _ in range(-self._free_places)], now)
         if self._review_at <= now.mono:
             self._review_at = MonoNs(now.mono + REVIEW_MS * MS)
             self.renew_due_locks(now)
@@ -274,10 +293,14 @@ class WorkerMachine(ShareConsumerMachine):
                 )
                 self.scripts.run(trim, now, "deleting finished jobs", TRIM_MS)
             if self._room > 0 and self._is_hungry:
-                self._demand = min(self._room, self.sharing.max_poll_records)
+                self._ahead = self._count_short_jobs(now)
+                self._demand = min(self._room + self._ahead, self.sharing.max_poll_records)
                 self._fetch(now)
+        # The next fetch will soon carry the acceptances, which saves the broker a write.
+        may_wait = self._ahead > 0 and self._free_places <= 0 and now.mono < self._ahead_until
         for session in self._sessions.values():
-            session.send_acknowledgements(now)
+            if not (may_wait and session.only_accepts and self.phase is WorkerPhase.WORKING):
+                session.send_acknowledgements(now)
         if self.phase is WorkerPhase.STOPPING and not self.running:
             self.out.settle(self.drained, None)
         elif self._inbox.error is not None and self.phase is not WorkerPhase.STOPPING:
@@ -287,6 +310,8 @@ class WorkerMachine(ShareConsumerMachine):
         due = super()._due()
         if self._given:
             own = self._gather_until if self._gather_until > self._ticked_at else self._review_at
+            if self._ahead and self._ticked_at < self._ahead_until < own:
+                own = self._ahead_until
             if own > self._ticked_at and (due is None or own < due):
                 return own
         return due
@@ -333,9 +358,16 @@ class WorkerMachine(ShareConsumerMachine):
             self._fetched.appendleft(suspect)
         self._offer_jobs()
 
+    def _count_short_jobs(self, now: Now) -> int:
+        """Return how many short jobs have just ended, or 0 if a broker would not take as many back."""
+        ends = self._short_job_ends
+        while ends and ends[0] < now.mono - RECENT_MS * MS:
+            ends.popleft()
+        return len(ends) if ends and all(session.takes_returns for session in self._sessions.values()) else 0
+
     def _wants(self, job: ShareRecord) -> bool:
         """Return whether to keep a fetched job. Another broker's may have come first, or more urgent ones may wait."""
-        if self._room <= 0:
+        if self._suspects.holds_worker or self._free_places + self._ahead <= 0:
             return False
         return self._priorities is None or not self._priorities.defers(job.topic, len(self._member.held))
 
@@ -359,7 +391,8 @@ class WorkerMachine(ShareConsumerMachine):
                 self._fetched.append(locked)
         if self._priorities:
             self._priorities.end_fetch()
-        self._gather_until = MonoNs(now.mono + GATHER_MS * MS)
+        self._gather_until = MonoNs(now.mono + (0 if self._ahead else GATHER_MS * MS))
+        self._ahead_until = MonoNs(now.mono + AHEAD_MS * MS)
         self._offer_jobs()
 
 

@@ -31,7 +31,7 @@ class JobStart(NamedTuple):
 class QueueWithWorkers:
     """The share group `g`, whose topics have a partition on each broker."""
 
-    def __init__(self, brokers=1, topics=("jobs",), **settings):
+    def __init__(self, brokers=1, topics=("jobs",), *, looks_ahead=False, **settings):
         settings = {
             "num.partitions": str(brokers),
             "default.replication.factor": "1",
@@ -48,6 +48,7 @@ class QueueWithWorkers:
         self.site = OperatedCluster(self.world, "east")
         self.world.run(lambda: self.site.is_serving)
         self.topics, self.workers, self.starts, self.done = topics, [], [], []
+        self._looks_ahead = looks_ahead
 
     @property
     def now_ms(self):
@@ -113,7 +114,7 @@ class QueueWithWorkers:
             ShareConsumerSettings("g", "explicit"),
             chance,
             Compression(),
-            WorkerSettings(self.topics, concurrency, prefetch, declare=True),
+            WorkerSettings(self.topics, concurrency, prefetch, declare=True, looks_ahead=self._looks_ahead),
             lambda: None,
         )
 

@@ -2,6 +2,7 @@
 
 import pytest
 
+from rafka.client.share.worker import AHEAD_MS
 from rafka.core.time_units import MS
 from tests.client.share.simulated_queue import QueueWithWorkers
 
@@ -87,6 +88,44 @@ def test_a_worker_returns_the_jobs_that_other_brokers_send_it_while_it_is_busy()
     queue.send("third 0", partition=2)
     queue.add_workers()
     assert (queue.deliveries("second"), queue.deliveries("third")) == ([1], [1])
+
+
+def held_jobs(worker):
+    return len(worker.machine._given)
+
+
+@pytest.mark.parametrize("brokers", [1, 3])
+def test_jobs_that_were_fetched_after_short_ones_go_back_behind_a_long_one(brokers):
+    queue = QueueWithWorkers(brokers, looks_ahead=True)
+    (worker,) = queue.add_workers(concurrency=4)
+    queue.send(*["short 0"] * 40, *["export 600000"] * 4, *["behind 0"] * 20)
+    most_held = 0
+    while len(queue.starts) < 44:
+        queue.world.pass_time(1)
+        most_held = max(most_held, held_jobs(worker))
+    assert (most_held > 4, held_jobs(worker) > 4) == (True, True)
+    queue.world.pass_time(AHEAD_MS + 1)
+    assert held_jobs(worker) == 4
+    queue.add_workers()
+    assert queue.deliveries("behind") == [1] * 20
+
+
+def test_nothing_is_fetched_ahead_after_longer_jobs():
+    queue = QueueWithWorkers(looks_ahead=True)
+    (worker,) = queue.add_workers(concurrency=2)
+    queue.send(*["job 40"] * 10)
+    while len(queue.done) < 10:
+        queue.world.pass_time(1)
+        assert held_jobs(worker) <= 2
+
+
+def test_a_job_that_kills_its_worker_spares_those_that_were_fetched_with_it():
+    queue = QueueWithWorkers(looks_ahead=True)
+    queue.add_workers(concurrency=4)
+    names = [f"job-{number}" for number in range(60)]
+    queue.send(*(f"{name} 0" for name in (*names[:30], "poison", *names[30:])))
+    queue.drain()
+    assert (queue.dead_letters(), set(queue.done)) == (["poison"], set(names))
 
 
 def test_a_stop_uses_up_no_delivery_of_the_jobs_that_were_fetched_ahead():
