@@ -56,7 +56,8 @@ class ScriptRunner:
         self._cluster = cluster
         self._out = out
         self._running: dict[int, RunningScript[Any]] = {}
-        self._count = 0
+        """By the `id` of their results."""
+        self._callers: dict[InFlightRequest, RunningScript[Any]] = {}
 
     def __len__(self) -> int:
         return len(self._running)
@@ -67,17 +68,15 @@ class ScriptRunner:
         """
         due = ENDLESS if timeout_ms is None else MonoNs(now.mono + timeout_ms * MS)
         script = RunningScript(steps, Pending[T](), about, due)
-        self._count += 1
-        self._running[self._count] = script
+        self._running[id(script.pending)] = script
         self._advance(script, None, now)
         return script.pending
 
     def stop(self, pending: Pending[T], error: ClientError) -> None:
         """Stop a script, and fail it with an error."""
-        for script in list(self._running.values()):
-            if script.pending is pending:
-                self._finish(script)
-                self._out.fail(pending, error)
+        if (script := self._running.get(id(pending))) is not None:
+            self._finish(script)
+            self._out.fail(pending, error)
 
     def stop_all(self, error: ClientError) -> None:
         """End every script."""
@@ -86,7 +85,7 @@ class ScriptRunner:
 
     def answered(self, call: InFlightRequest, now: Now) -> None:
         """Handle the outcome of a script's request."""
-        script = next((running for running in self._running.values() if call in running.calls), None)
+        script = self._callers.pop(call, None)
         if script is None:
             return
         script.missing -= 1
@@ -179,11 +178,12 @@ class ScriptRunner:
             )
             for ask in asks
         ]
+        self._callers.update(dict.fromkeys(script.calls, script))
         assert asks, "a script asks for something"
 
     def _finish(self, script: RunningScript[Any]) -> None:
-        for key in [key for key, running in self._running.items() if running is script]:
-            del self._running[key]
+        self._running.pop(id(script.pending), None)
         for call in script.calls:
+            self._callers.pop(call, None)
             self._cluster.cancel(call)
         script.steps.close()
