@@ -57,8 +57,12 @@ class JobClient:
         record = self._record(jobs, options)
         if options.connection is not None:
             insert(options.connection, self.name, record)
-        else:
-            self.connection.send([self.connection.record(*record)])
+            return
+        connection, job = self.connection, jobs[0]
+        records = [connection.record(*record)]
+        if job.is_direct and job.keeps_args:
+            records.append(connection.event_record(Enqueued(job.id, jobs)))
+        connection.send(records)
 
     async def submit_async(self, jobs: list[JobRecord], options: JobOptions) -> None:
         if options.connection is not None:

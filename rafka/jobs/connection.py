@@ -7,8 +7,8 @@ from rafka.client.admin import AdminMachine
 from rafka.client.blocking.base import BlockingClient
 from rafka.client.blocking.producer import Producer
 from rafka.client.drivers.factory import make_admin
-from rafka.client.errors import Closed
-from rafka.client.jobs.lookup import JobFinder
+from rafka.client.errors import Closed, Unanswered
+from rafka.client.jobs.lookup import JobWatcher
 from rafka.client.jobs.records import EVENT_BYTES_MAX, Asked, JobEvent, JobStatus, encode, record_time
 from rafka.client.jobs.topics import JobTopics, declare_topics
 from rafka.client.network.topology import Topology
@@ -41,7 +41,7 @@ class JobConnection(BlockingClient[AdminMachine]):
     ) -> None:
         def open_machine() -> AdminMachine:
             machine = make_admin(bootstrap, options)
-            self._finder = JobFinder(
+            self._finder = JobWatcher(
                 machine.cluster.topology,
                 topics,
                 Compression(),
@@ -117,8 +117,13 @@ class JobConnection(BlockingClient[AdminMachine]):
         return self.perform(lambda _: self._finder.status(job_id), "looking up a job")
 
     def ask(self, question: Asked) -> JobStatus:
+        def script(_: Topology) -> Steps[JobStatus]:
+            if (status := (yield from self._finder.answer(question))) is None:
+                raise Unanswered("no worker runs the dispatcher")
+            return status
+
         self.declare()
-        return self.perform(lambda _: self._finder.answer(question), "asking the dispatcher")
+        return self.perform(script, "asking the dispatcher")
 
     def watch(self, job_id: str, on_end: Callable[[], None] = lambda: None) -> Pending[JobStatus]:
         """Begin to wait for a job's final status, after `declare`. The caller must `end` the result."""

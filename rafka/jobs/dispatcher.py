@@ -43,6 +43,7 @@ from rafka.client.jobs.records import (
     encode,
     new_id,
     record_time,
+    result_key,
     status_after,
     step_id,
 )
@@ -61,7 +62,7 @@ LOST: Final = JobException(
     "WorkerLost", "no worker has lived to finish the job, in any of its deliveries", ""
 )
 
-_TIMERS, _GATE, _LINE, _UNIQUE, _RESULT, _SCHEDULES = (b"\0" + bytes([kind]) for kind in b"tglurs")
+_TIMERS, _GATE, _LINE, _UNIQUE, _SCHEDULES = (b"\0" + bytes([kind]) for kind in b"tglus")  # and `result_key`
 _DUE, _EXPIRY, _PERMIT, _CRON = b"d", b"e", b"p", b"c"
 """The kinds of timers. A timer's key is `_TIMERS`, its time, its kind and a name."""
 
@@ -147,6 +148,10 @@ class Dispatcher:
                 self._on_ended(event)
             case Started():
                 self._on_started(event)
+            case Enqueued(jobs=[JobRecord(is_direct=True)]):
+                row = self._row(event.id) or _direct_row(event.id)
+                row.status = status_after(row.status, event)
+                self._save(row)
             case Enqueued():
                 for job in event.jobs:
                     self._on_enqueued(job)
@@ -192,7 +197,8 @@ class Dispatcher:
         was_cancelled_first = earlier is not None and earlier.is_cancelled and not earlier.status.task
         if not job.id or (earlier is not None and not was_cancelled_first):
             return
-        row = _Row(JobStatus(job.id, JobState.BLOCKED, job.task), _Stage.STEPS, job)
+        status = JobStatus(job.id, JobState.BLOCKED, job.task, args=job.args if job.keeps_args else {})
+        row = _Row(status, _Stage.STEPS, job)
         row.missing = 1 if job.follows else job.gathers or 0
         successor = self._row(job.then[0]) if job.then else None
         if was_cancelled_first or (successor is not None and successor.is_cancelled):
@@ -310,7 +316,7 @@ class Dispatcher:
         for key in keys:
             self._store.delete(key)
         received = Raw(results[0] if job.follows else b"[" + b",".join(results) + b"]")
-        row.status = JobStatus(job.id, JobState.BLOCKED, job.task)
+        row.status = JobStatus(job.id, JobState.BLOCKED, job.task, args=row.status.args)
         if (job.into or not job.task) and len(received) > GATHERED_BYTES_MAX:
             message = (
                 f"the results for this step have over {GATHERED_BYTES_MAX} bytes: return references instead"
@@ -406,7 +412,7 @@ class Dispatcher:
         if step is None or not step.missing or step.status.state not in (JobState.BLOCKED, JobState.DEAD):
             return
         if status.state is JobState.DONE:
-            self._store.put(_result_key(step_name, position), bytes(status.result))
+            self._store.put(result_key(step_name, position), bytes(status.result))
             step.missing -= 1
             if step.missing:
                 self._store.put(step_name.encode(), encode(step))
@@ -552,7 +558,7 @@ class Dispatcher:
             row.status, event_offset=max(self._event_offset, row.status.event_offset)
         )
         # Most jobs succeed at once. Their events say so, and nobody wants them in a list.
-        row.is_published |= row.job is not None or status.state is not JobState.DONE
+        row.is_published |= row.job is not None or status.state is not JobState.DONE or bool(status.args)
         if row.is_published:
             self._write(self._topics.states, status.id, encode(status))
         self._store.put(status.id.encode(), encode(row))
@@ -579,12 +585,8 @@ def _timer_key(time_ms: int, kind: bytes, name: bytes) -> bytes:
     return _TIMERS + time_ms.to_bytes(8) + kind + name
 
 
-def _result_key(job_id: str, position: int) -> bytes:
-    return _RESULT + position.to_bytes(4) + job_id.encode()
-
-
 def _result_keys(job: JobRecord) -> list[bytes]:
-    return [_result_key(job.id, position) for position in range(1 if job.follows else job.gathers or 0)]
+    return [result_key(job.id, position) for position in range(1 if job.follows else job.gathers or 0)]
 
 
 def _digest(*parts: str | Raw) -> bytes:

@@ -77,7 +77,7 @@ class Job(Generic[R_co]):
         return True
 
     def forget(self) -> None:
-        """Cancel the job, and have the dispatcher drop its data, as before an erasure. This needs a running worker.
+        """Cancel the job, and have the dispatcher drop its data, as `rafka erase` does. This needs a running worker.
 
         For a flow, this applies to all steps. The job's key is free at once, even if the job is still running.
         """

@@ -38,6 +38,8 @@ class TaskOptions(TypedDict, total=False):
     priority: Priority
     unique: bool
     """Whether a job is dropped in favour of an unfinished one with the same arguments."""
+    keep_args: bool
+    """Whether the status of an enqueued job has its arguments, which costs another record."""
 
 
 class TaskPolicy(NamedTuple):
@@ -53,6 +55,7 @@ class TaskPolicy(NamedTuple):
     rate_per: str
     priority: Priority
     unique: bool
+    keep_args: bool
 
     def pause_after(self, attempt: int) -> int:
         """Return the ms between a failed attempt and the next."""
@@ -88,6 +91,7 @@ def task_policy(options: TaskOptions, parameters: Sequence[str]) -> TaskPolicy:
         options.get("rate_per", ""),
         checked_priority(options.get("priority", "normal")),
         bool(options.get("unique")),
+        bool(options.get("keep_args")),
     )
 
 

@@ -198,5 +198,6 @@ class Call(Generic[R_co]):
             gathers=gathers,
             follows=bool(self._awaited) and not self._gathers,
             into=self._into,
+            keeps_args=task.policy.keep_args,
         )
         return with_limits(job, task.policy, task.signature)

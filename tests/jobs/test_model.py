@@ -58,7 +58,7 @@ BUGS = {
         "early|rate",
     ),
     "results share a place": (
-        _wrapped(dispatcher, "_result_key", lambda key, job, _: key(job, 0)),
+        _wrapped(dispatcher, "result_key", lambda key, job, _: key(job, 0)),
         "wrong results",
     ),
     "the last step is not told": ((Dispatcher, "_tell_next_step", _nothing), "never ends"),

@@ -9,7 +9,7 @@ import rafka.testing
 from rafka.client import ShareConsumer
 from rafka.client.errors import ClientError
 from rafka.client.jobs import lookup
-from rafka.jobs import JobFailed, Jobs, current_job
+from rafka.jobs import JobFailed, Jobs, Retry, current_job
 from rafka.testing import Broker
 from tests.cli.command import CommandLine, output_of
 from tests.jobs.waiting import WAIT_S, status_once
@@ -68,7 +68,9 @@ def test_an_old_job_is_looked_up_without_reading_the_later_ones(
             assert (waiting.status().state, done.result(WAIT_S)) == ("scheduled", 1)
             assert jobs.job("nobody's").status().state == "unknown"
     monkeypatch.setattr(lookup, "ANSWER_POLLS", 1)
+    event_count = len(shared.records(jobs.topics.events))
     assert (waiting.status().state, done.result(0)) == ("scheduled", 1), "without a worker"
+    assert len(shared.records(jobs.topics.events)) == event_count + 1, "only one look-up waits for an answer"
 
 
 def test_waiting_jobs_outlast_retention_compaction_and_the_loss_of_the_local_state() -> None:
@@ -119,22 +121,53 @@ def test_an_encrypted_queue_protects_all_topics_and_an_erasure_reaches_them(tmp_
                 if "secret@" in command(f"consume {topic} --from-beginning --to-end").stdout
             }
 
-        with broker.run_jobs(jobs):
+        with broker.run_jobs(jobs) as settle:
             held = greet.using(delay="1h").enqueue("secret@a")
             done, dead = greet.enqueue("secret@b"), greet.enqueue("secret@c", fails=True)
             done.result(WAIT_S)
             broker.wait_for("dlq.shop-jobs", 1, timeout_s=WAIT_S)
-            for job in (held, done, dead):
-                job.forget()
+            flow = jobs.all([greet.call("secret@d"), greet.using(delay="1h").call("secret@e")]).enqueue()
+            jobs.job(f"{flow.id}.0").result(WAIT_S)
+            other = greet.using(delay="1h").enqueue("other")
+            settle()
             assert len(topics_with_secret()) == 5
             files = [path for path in Path(broker.data_dir).rglob("*") if path.is_file()]
             assert not [path for path in files if b"secret@" in path.read_bytes()]
-            keys = " ".join(f"--key {job.id}" for job in (held, done, dead))
-            command(f"erase shop-jobs {keys} --follow", code=3)
-            command(f"erase shop-jobs-dispatcher-state-changelog {keys}", code=3)
+            keys = " ".join(f"--key {job.id}" for job in (held, done, dead, flow))
+            command(f"erase shop-jobs {keys} --follow --dry-run")
+            assert held.status().state == "scheduled"
+            report = command(f"erase shop-jobs {keys} --key misspelt --follow")
+            assert "reset" not in report.stdout
+            assert "had the key 'misspelt'" in report.stderr
             assert not topics_with_secret()
             assert "secret@" not in repr([job.status() for job in (held, done, dead)])
             assert greet.enqueue("secret@a").result(WAIT_S) == "secret@a"
+        with broker.run_jobs(jobs):  # from the changelog alone
+            broker.advance(hours=1)
+            assert other.result(WAIT_S) == "other"
+
+
+def test_an_erasure_without_a_worker_blocks_no_key(
+    shared: Broker, jobs: Jobs, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    sync = jobs.task(lambda customer: customer, name="sync", one_at_a_time="customer")
+
+    @jobs.task(one_at_a_time="customer")
+    def fail(customer: int) -> None:
+        raise Retry(after="1h")
+
+    with shared.run_jobs(jobs) as settle:
+        erased, behind = fail.enqueue(7), sync.enqueue(7)
+        settle()
+    command, line = CommandLine(shared.bootstrap), f"erase {jobs.topics.queue} --key {erased.id} --follow"
+    with monkeypatch.context() as patch:
+        patch.setattr(lookup, "ANSWER_POLLS", 1)
+        report = command(line, code=3).stdout
+    assert ("start a worker" in report, "reset" in report) == (True, False)
+    with shared.run_jobs(jobs) as settle:
+        settle()
+        command(line)
+        assert behind.result(WAIT_S) == 7
 
 
 def test_a_tenants_users_need_only_the_manuals_permissions(tmp_path: Path) -> None:
@@ -160,6 +193,10 @@ def test_a_tenants_users_need_only_the_manuals_permissions(tmp_path: Path) -> No
             later.forget()
             with pytest.raises(JobFailed, match="ZeroDivisionError"):
                 invert.enqueue(0).result(WAIT_S)
+            erased = invert.using(delay="1h").enqueue(3)
+            erase = f"erase _tenant.team.1.shop-jobs --key {erased.id} --follow"
+            assert "state-changelog-0" in output_of(*erase.split(), "--command-config", properties)
+            assert erased.status().state != "scheduled"
 
 
 @pytest.mark.long

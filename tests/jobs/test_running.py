@@ -43,6 +43,23 @@ def test_a_job_gets_its_typed_arguments_and_any_process_its_result(shared: Broke
         assert without_code.job("other").status().state == "unknown"
 
 
+def test_a_status_has_the_arguments_only_if_the_task_keeps_them(shared: Broker, jobs: Jobs) -> None:
+    kept = jobs.task(lambda number: 1 // number, name="kept", keep_args=True, retries=1, pause=0)
+    plain = jobs.task(lambda number: number, name="plain")
+    enqueued = [kept.enqueue(1), kept.enqueue(0), kept.using(delay="1h").enqueue(2), plain.enqueue(3)]
+
+    def arguments() -> list[list[bytes]]:
+        return [list(map(bytes, job.status().args.values())) for job in enqueued]
+
+    assert arguments() == [[b"1"], [b"0"], [b"2"], []]
+    with shared.run_jobs(jobs) as settle:
+        settle()
+        assert [job.status().state for job in enqueued] == ["done", "dead", "scheduled", "done"]
+        assert arguments() == [[b"1"], [b"0"], [b"2"], []]
+        enqueued[0].forget()
+        assert not enqueued[0].status().args
+
+
 def test_any_client_enqueues_and_the_limits_of_the_task_apply(shared: Broker, jobs: Jobs) -> None:
     running: list[int] = []
 

@@ -203,5 +203,5 @@ def _moment(job: JobStatus) -> str | None:
 
 def _as_json(job: JobStatus) -> dict[str, object]:
     fields = msgspec.structs.asdict(job)
-    del fields["result"]  # no listed job has one
+    del fields["result"], fields["args"]
     return fields | {"error": job.error and job.error._asdict()}

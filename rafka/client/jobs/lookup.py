@@ -69,32 +69,23 @@ class _Tail:
 
     script: Pending[None] | None = None
     has_begun: bool = False
-
-    @property
-    def has_ended(self) -> bool:
-        return self.script is None or self.script.is_done
+    has_ended: bool = False
 
 
 class JobFinder:
-    """The look-ups of one client. `start` runs a script in the background. The scripts raise ClientError."""
+    """The look-ups of one client. The scripts raise ClientError."""
 
     def __init__(
-        self,
-        topology: Topology,
-        topics: JobTopics,
-        codecs: Codecs,
-        now_ms: Callable[[], int],
-        start: Callable[[Steps[None]], Pending[None]],
+        self, topology: Topology, topics: JobTopics, codecs: Codecs, now_ms: Callable[[], int]
     ) -> None:
         self._topology = topology
         self._codecs = codecs
         self._now_ms = now_ms
-        self._start = start
         self._events = TopicPartition(topics.events, 0)
         self._states = TopicPartition(topics.states, 0)
         self._knows_leaders = False
-        self._waiters: dict[bytes | None, list[_Waiter]] = {}
-        self._tails = {self._events: _Tail(), self._states: _Tail()}
+        self._silent_at = -1
+        """The end of the states when a question was last unanswered. A dispatcher that returns writes beyond it."""
 
     def status(self, job_id: str) -> Steps[JobStatus]:
         """Return a job's status. For a duplicate, it is that of the job that runs in its place."""
@@ -103,30 +94,12 @@ class JobFinder:
             status = yield from self._own_status(job_id)
             return (yield from self._own_status(status.duplicate_of)) if status.duplicate_of else status
 
-    def final_status(self, job_id: str) -> Steps[JobStatus]:
-        """Wait until a job is done, dead or cancelled."""
-        while True:
-            waiter, key = _Waiter(), job_id.encode()
-            self._waiters.setdefault(key, []).append(waiter)
-            try:
-                with self._noting_errors():
-                    status = yield from self._wait(job_id, waiter)
-            finally:
-                self._waiters[key].remove(waiter)
-                if not self._waiters[key]:
-                    del self._waiters[key]
-            if not status.duplicate_of:
-                return status
-            job_id = status.duplicate_of
-
-    def answer(self, question: Asked) -> Steps[JobStatus]:
-        """Wait until the dispatcher has dealt with a question, and so with all earlier events."""
+    def answer(self, question: Asked) -> Steps[JobStatus | None]:
+        """Wait until the dispatcher has dealt with a question, and so with all earlier events. None if none runs."""
         with self._noting_errors():
             yield from self._find_leaders()
             offset = yield from listed_offset(self._topology, self._states, LATEST)
-            if (status := (yield from self._ask(question, offset))) is None:
-                raise Unanswered("no worker runs the dispatcher")
-            return status
+            return (yield from self._ask(question, offset))
 
     @contextmanager
     def _noting_errors(self) -> Iterator[None]:
@@ -143,8 +116,6 @@ class JobFinder:
                 check_exists(topic.error_code, topic.name or "")
             self._knows_leaders = True
 
-    # ---- one look ------------------------------------------------------------------------------------
-
     def _own_status(self, job_id: str) -> Steps[JobStatus]:
         key, now_ms, logs = job_id.encode(), self._now_ms(), (self._events, self._states)
         starts = yield from offsets_at(self._topology, logs, first_record_time(job_id, now_ms))
@@ -153,7 +124,7 @@ class JobFinder:
             return status
         ends = yield from offsets_at(self._topology, logs, LATEST)
         events, states = (range(starts[log], ends[log]) if starts[log] >= 0 else range(0) for log in logs)
-        if len(events) + len(states) > READ_RECORDS_MAX:
+        if len(events) + len(states) > READ_RECORDS_MAX and ends[self._states] != self._silent_at:
             with suppress(NotAuthorized):  # a user who may only read has to read on
                 if (answer := (yield from self._ask(Asked(job_id), ends[self._states]))) is not None:
                     return status if answer.state is JobState.UNKNOWN else answer
@@ -188,6 +159,7 @@ class JobFinder:
             for status in (_readable_status(row[1]) for row in rows if row[0] == key):
                 if status and status.event_offset >= asked_at:
                     return status
+        self._silent_at = offset
         return None
 
     def _poll(self, log: TopicPartition, offset: int, lane: str) -> Steps[tuple[list[RecordRow], int]]:
@@ -208,7 +180,38 @@ class JobFinder:
                 return [row for batch in batches for row in batch.rows(self._codecs, offset, end)], end
         return [], offset
 
-    # ---- waiting -------------------------------------------------------------------------------------
+
+class JobWatcher(JobFinder):
+    """A finder that also waits for jobs. `start` runs a script in the background."""
+
+    def __init__(
+        self,
+        topology: Topology,
+        topics: JobTopics,
+        codecs: Codecs,
+        now_ms: Callable[[], int],
+        start: Callable[[Steps[None]], Pending[None]],
+    ) -> None:
+        super().__init__(topology, topics, codecs, now_ms)
+        self._start = start
+        self._waiters: dict[bytes | None, list[_Waiter]] = {}
+        self._tails = {log: _Tail(has_ended=True) for log in (self._events, self._states)}
+
+    def final_status(self, job_id: str) -> Steps[JobStatus]:
+        """Wait until a job is done, dead or cancelled."""
+        while True:
+            waiter, key = _Waiter(), job_id.encode()
+            self._waiters.setdefault(key, []).append(waiter)
+            try:
+                with self._noting_errors():
+                    status = yield from self._wait(job_id, waiter)
+            finally:
+                self._waiters[key].remove(waiter)
+                if not self._waiters[key]:
+                    del self._waiters[key]
+            if not status.duplicate_of:
+                return status
+            job_id = status.duplicate_of
 
     def _wait(self, job_id: str, waiter: _Waiter) -> Steps[JobStatus]:
         yield from self._find_leaders()
@@ -216,19 +219,25 @@ class JobFinder:
             if tail.has_ended:
                 tail = self._tails[log] = _Tail()  # noqa: PLW2901
                 tail.script = self._start(self._follow(log, tail))
-        tails = list(self._tails.values())
+        tails = events, states = self._tails[self._events], self._tails[self._states]
         # The look-up comes second, so that no record falls between it and the tails.
         yield Until(lambda: all(tail.has_begun or tail.has_ended for tail in tails))
         status = yield from self._own_status(job_id)
         if status.state.is_final:
             return status
-        yield Until(lambda: waiter.final is not None or any(tail.has_ended for tail in tails))
+        yield Until(lambda: waiter.final is not None or events.has_ended or states.has_ended)
         if waiter.final is None:
             errors = [tail.script.error for tail in tails if tail.script and tail.script.error]
             raise errors[0] if errors else Unanswered("the topics are no longer followed")
         return waiter.final
 
     def _follow(self, log: TopicPartition, tail: _Tail) -> Steps[None]:
+        try:
+            yield from self._read_tail(log, tail)
+        finally:
+            tail.has_ended = True
+
+    def _read_tail(self, log: TopicPartition, tail: _Tail) -> Steps[None]:
         # A status in an open transaction is hidden from the look-up, so the tail begins before it.
         offset = yield from listed_offset(self._topology, log, LATEST, READ_COMMITTED)
         tail.has_begun = True

@@ -30,6 +30,7 @@ CLOCK_LEAD_MS_MAX: Final = 1_800_000
 """How far another machine's clock may be ahead. Brokers refuse timestamps that are an hour ahead."""
 JOB_ID: Final = re.compile(r"\A[^\x00-\x20]{1,200}\Z")
 _TIMED_ID: Final = re.compile(r"([0-9a-f]{8})-([0-9a-f]{4})-7[0-9a-f]{3}-[0-9a-f]{4}-[0-9a-f]{12}(?:\.\d+)?")
+_RESULT_PREFIX: Final = b"\0r"
 NULL: Final = Raw(b"null")
 
 Priority = Literal["high", "normal", "low"]
@@ -76,6 +77,8 @@ class JobRecord(Struct, omit_defaults=True):
     """The argument that gets the awaited results, if any does."""
     steps: _Steps = 0
     """For the last job of a flow, the number of the others. `step_id` gives their ids."""
+    keeps_args: bool = False
+    """Whether the job's status has its arguments."""
 
 
 class JobState(StrEnum):
@@ -125,6 +128,8 @@ class JobStatus(Struct, frozen=True, omit_defaults=True):
     """Identifies the last attempt that has ended."""
     event_offset: int = -1
     """The offset of the last event that the dispatcher had read."""
+    args: dict[str, Raw] = {}
+    """The JSON of each argument, if the task has `keep_args`."""
 
     @property
     def enqueued_ms(self) -> int:
@@ -136,7 +141,10 @@ class _Event(Struct, omit_defaults=True, tag_field="event", tag=str.lower):
 
 
 class Enqueued(_Event):
-    """A job that cannot go straight to its queue, or a whole flow. A step comes before the jobs that it waits for."""
+    """A job that cannot go straight to its queue, or a whole flow. A step comes before the jobs that it waits for.
+
+    For a job that `is_direct`, the event only supplies the status's arguments, and may come after the job's end.
+    """
 
     jobs: list[JobRecord]
 
@@ -213,6 +221,10 @@ def queued_job(value: bytes | None, topic: str, partition: int, offset: int) -> 
 
 def status_after(status: JobStatus, event: JobEvent) -> JobStatus:
     """Return a job's status after an event. A job that has once succeeded stays done."""
+    if isinstance(event, Enqueued) and event.jobs and (job := event.jobs[0]).keeps_args:
+        if job.is_direct:
+            return replace(status, args=job.args)
+        status = status if status.task else replace(status, args=job.args)
     if status.state in (JobState.DONE, JobState.DUPLICATE):
         return status
     match event:
@@ -229,6 +241,7 @@ def status_after(status: JobStatus, event: JobEvent) -> JobStatus:
                 event.result,
                 event.error,
                 ticket=event.ticket,
+                args=status.args,
             )
         case Started():
             running = JobState.RUNNING
@@ -254,6 +267,16 @@ def new_id(time_ms: int, chance: bytes) -> str:
 def step_id(flow_id: str, number: int) -> str:
     """Return the id of one of a flow's earlier jobs."""
     return f"{flow_id}.{number}"
+
+
+def result_key(job_id: str, position: int) -> bytes:
+    """Return the key under which the dispatcher keeps one of the results that a job waits for."""
+    return _RESULT_PREFIX + position.to_bytes(4) + job_id.encode()
+
+
+def job_of_key(key: bytes) -> bytes:
+    """Return the id of the job whose data a record of the application's topics, or of its changelog, may hold."""
+    return key[len(result_key("", 0)) :] if key.startswith(_RESULT_PREFIX) else key
 
 
 def id_time(job_id: str) -> int:

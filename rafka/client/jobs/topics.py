@@ -52,6 +52,7 @@ class JobTopics:
         """The ids of the cancelled jobs that may be in a queue. Every worker holds them all."""
         self.dispatcher = name + DISPATCHER_SUFFIX
         """The name of the stream application."""
+        self.changelog = f"{self.dispatcher}-state-changelog"
 
     @property
     def settings(self) -> dict[str, dict[str, str]]:
@@ -62,6 +63,12 @@ class JobTopics:
             self.states: _TABLE,
             self.cancels: _TABLE,
         }
+
+
+def application_of_dispatcher(program: str) -> str | None:
+    """Return the application whose dispatcher has a name, or None if it is not a dispatcher's."""
+    name = program.removesuffix(DISPATCHER_SUFFIX)
+    return name if name != program and is_application_name(name) else None
 
 
 def is_job_queue(topic: str) -> bool:

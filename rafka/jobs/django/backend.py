@@ -26,7 +26,9 @@ from django.tasks.signals import task_enqueued, task_finished, task_started
 from django.utils import timezone
 from django.utils.json import normalize_json
 
+from rafka.client.jobs.records import JOB_ID, JobStatus, decode_event, status_after
 from rafka.jobs import Jobs, current_job
+from rafka.jobs.outbox import waiting_event
 
 _STATUSES: Final = {
     "running": TaskResultStatus.RUNNING,
@@ -54,7 +56,7 @@ class _Application:
     def __init__(self, options: dict[str, Any]) -> None:
         self.database = options.pop("database", DEFAULT_DB_ALIAS)
         # Django's other backends do not retry, so its tasks need not be safe to repeat after an exception.
-        self.policy: dict[str, Any] = {"retries": 0} | {
+        self.policy: dict[str, Any] = {"retries": 0, "keep_args": True} | {
             name: options.pop(name) for name in _POLICY if name in options
         }
         has_database = connections[self.database].vendor != "unknown"
@@ -123,11 +125,11 @@ class RafkaBackend(BaseTaskBackend):  # type: ignore[misc]
         return result
 
     def get_result(self, result_id: str) -> TaskResult:
-        """Return a job's state. Its arguments are not stored there, so the result has none."""
         job_id, _, checksum = result_id.rpartition(".")
         task = self._application.tasks.get(checksum)
-        if task is None or not job_id or (status := self.jobs.job(job_id).status()).state == "unknown":
+        if task is None or not JOB_ID.match(job_id) or not (status := self._status(job_id)).args:
             raise TaskResultDoesNotExist(result_id)
+        call = inspect.BoundArguments(_signature(task), msgspec.json.decode(status.args["arguments"]))
         errors = []
         if status.error is not None and status.state != "done":
             errors.append(
@@ -139,6 +141,8 @@ class RafkaBackend(BaseTaskBackend):  # type: ignore[misc]
             task,
             job_id,
             _STATUSES.get(status.state, TaskResultStatus.READY),
+            args=list(call.args),
+            kwargs=call.kwargs,
             enqueued_at=_time(status.enqueued_ms),
             started_at=_time(status.started_ms),
             last_attempted_at=_time(status.started_ms),
@@ -149,6 +153,16 @@ class RafkaBackend(BaseTaskBackend):  # type: ignore[misc]
         if status.state == "done":
             object.__setattr__(result, "_return_value", msgspec.json.decode(status.result))
         return result
+
+    def _status(self, job_id: str) -> JobStatus:
+        """Return a job's status. It has no arguments if the job was rolled back, is forgotten or is over a week old."""
+        job = self.jobs.job(job_id)
+        status = job.status()
+        if status.args or status.state != "queued" or self.jobs.client.connect_to_outbox is None:
+            return status
+        event = waiting_event(connections[self._application.database], self.jobs.name, job_id)
+        # A relay may have moved the job between the two looks.
+        return job.status() if event is None else status_after(status, decode_event(event))
 
     def _run(self, task: Task, arguments: dict[str, Any], retries: int) -> Any:
         attempt = current_job()

@@ -17,6 +17,7 @@ from rafka.client.reports.lineage.graph import (
 from rafka.client.reports.lineage.record import APPLICATION
 from rafka.client.views import APPLICATION_PREFIX
 from rafka.core.tenant.names import prefix_of, visible_name
+from rafka.operations.erasure.jobs import job_topics_of
 from rafka.operations.erasure.lineage import COPY, LEFTOVER
 from rafka.operations.erasure.outcome import AGAIN, NOT_DONE, CopyOutcome
 
@@ -33,6 +34,8 @@ def advice_for(graph: LineageGraph, node: LineageNode) -> str:
         return "it has read the records: ask its owner whether it has stored them"
     if is_tenants_view(node):
         return "it is a tenant's view: have the tenant drop it and create it again"
+    if topics := job_topics_of(node):
+        return f"it may hold jobs of the person: run `rafka erase {topics.queue} --follow` with their ids as keys"
     if node.kind == APPLICATION:
         return "its state may have the person: delete the person there, or run `rafka streams reset`"
     if node.kind in (VIEW, INSERT):
@@ -41,6 +44,8 @@ def advice_for(graph: LineageGraph, node: LineageNode) -> str:
     writers = ", ".join(graph.nodes[edge.source].title for edge in edges)
     if node.kind == SYSTEM:
         return f"written by {writers}: delete the person there"
+    if any(edge.role == INTERNAL and job_topics_of(graph.nodes[edge.source]) for edge in edges):
+        return f"it has the state of {writers}: erasing the jobs with --follow erases them here, while a worker runs"
     if any(edge.role == INTERNAL for edge in edges):
         return f"it has the state of {writers}, and is deleted with that state"
     if any(edge.role == LEFTOVER for edge in edges):

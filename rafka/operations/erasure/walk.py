@@ -41,6 +41,7 @@ from rafka.client.reports.lineage.record import APPLICATION, PIPELINE, TRANSFORM
 from rafka.core.errors import RafkaError
 from rafka.core.tenant.names import visible_name
 from rafka.formats.units import counted
+from rafka.operations.erasure.jobs import LOCAL_COPIES, find_jobs, forget_jobs, job_topics_of
 from rafka.operations.erasure.lineage import COPY, LEFTOVER, lineage_of_copies
 from rafka.operations.erasure.matching import KeyMatcher
 from rafka.operations.erasure.outcome import (
@@ -126,6 +127,10 @@ class LineageErasure:
         """The ids of the nodes that are certain to get records from the named topics."""
         self._deleted_by_sink: set[tuple[str, str]] = set()
         """Each topic whose tombstones have deleted the person in a database, with the id of the pipeline."""
+        self._job_keys: dict[str, set[bytes]] = {}
+        """For each topic of background jobs that may be erased, the keys of the jobs' steps and results."""
+        self._dispatchers: dict[str, str] = {}
+        """The id of each dispatcher of the named topics, by its changelog. `_end_jobs` reports these."""
 
     def find_topics(self) -> list[str]:
         """Return the readable topics that have the keys, or may have them. Raises RafkaError."""
@@ -151,6 +156,9 @@ class LineageErasure:
         # The erasure may remove the records by which these copies are recognised.
         for topic in topics if self._choices.follows else ():
             self._check_unrecorded_copies(topic, nodes)
+        for node in self._graph.parts():
+            with self._outcome.noting_failure(node.title):
+                self._end_jobs(node)
         for node in nodes:
             is_only_topic = node.kind == TOPIC and topics == [node.name]
             with nullcontext() if is_only_topic else self._outcome.noting_failure(node.title):
@@ -175,6 +183,8 @@ class LineageErasure:
         return self._outcome
 
     def _visit(self, node: LineageNode) -> None:
+        if node.id in self._dispatchers.values():
+            return
         if node.kind in (VIEW, INSERT):
             self._visit_query(node)
         elif node.kind in (PIPELINE, TRANSFORM):
@@ -188,6 +198,24 @@ class LineageErasure:
             self._check_topic(node)
         elif node.id not in self._owned:
             self._list_as_not_done(node)
+
+    def _end_jobs(self, part: LineageNode) -> None:
+        """If a program is the dispatcher of a named topic, have it drop the jobs whose ids are the keys."""
+        topics = job_topics_of(part)
+        if topics is None or {*topics.settings, topics.changelog}.isdisjoint(self._topics):
+            return
+        self._dispatchers[topics.changelog] = part.id
+        given = {key.data for key in self._matcher.keys}
+        found = find_jobs(self._cluster, topics, given)
+        downstream = self._graph.downstream_in_order([part.id])
+        names = {*topics.settings, *(node.name for node in downstream if node.kind == TOPIC)}
+        self._job_keys |= dict.fromkeys(names - {topics.changelog}, set(found) - given)
+        if self._choices.is_dry_run:
+            self._outcome.add(CopyOutcome(part.title, PLANNED, "cancel the jobs, and drop their data"))
+        else:
+            forget_jobs(self._cluster, topics, given.intersection(found.values()))
+            self._outcome.add(CopyOutcome(part.title, NOT_DONE, LOCAL_COPIES, is_known=False))
+        self._job_keys[topics.changelog] = set(found) - given
 
     def _visit_query(self, query: LineageNode) -> None:
         self._owned.update(edge.target for edge in self._graph.outgoing(query.id))
@@ -243,6 +271,10 @@ class LineageErasure:
         """Whether the user has asked for a topic's erasure. The keys of a fork mean the same as those of its source."""
         is_fork = any(edge.role == FORK for edge in self._graph.incoming(node.id))
         is_followed = bool(self._origins_of(node)) and (is_fork or self._choices.erases_outputs)
+        if node.name in self._dispatchers:
+            # Without its row, a job that has not ended would keep its key and its permits for ever.
+            is_followed = self._choices.erases_outputs
+            return node.name in self._job_keys and (node.name in self._topics or is_followed)
         return node.name in self._topics or is_followed
 
     def _list_as_not_done(self, node: LineageNode) -> None:
@@ -274,12 +306,13 @@ class LineageErasure:
             if other_spellings := search.spellings.difference(given):
                 self._outcome.other_spellings[topic] = len(other_spellings)
         was_erased_earlier = _NEVER_HAD_PERSON < cleaned_ms < _NOT_CLEAN_YET
-        if was_erased_earlier and not self._has_newly_erased_origin(node):
+        if was_erased_earlier and not (self._has_newly_erased_origin(node) or self._job_keys.get(topic)):
             self._eraser.watch(topic)
         else:
             # Files and backups may still have a spelling that consumers no longer get from this topic.
             searches = [search, *(self._searches[origin] for origin in self._origins_of(node))]
             spellings = {spelling for seen in searches if seen for spelling in seen.spellings}
+            spellings |= self._job_keys.get(topic, set())
             behind = []
             if search and not self._choices.is_dry_run:
                 behind = readers_behind(self._cluster, self._graph, node, search)
@@ -408,7 +441,8 @@ class LineageErasure:
             self._outcome.add(CopyOutcome(f"similar keys in {node.name}", NOT_DONE, advice))
         origins = self._origins_of(node)
         samples = [seen.sample for origin in origins if (seen := self._searches[origin])]
-        is_output = any(edge.role == WRITES for edge in self._graph.incoming(node.id))
+        writers = {edge.source for edge in self._graph.incoming(node.id) if edge.role == WRITES}
+        is_output = bool(writers.difference(self._dispatchers.values()))  # a dispatcher keeps the jobs' ids
         if not (is_output and samples and any(self._eraser.cleaned_ms[origin] for origin in origins)):
             return
         if search.foreign_share(samples):

@@ -83,22 +83,27 @@ def raises(kind, function, *arguments):
 result = finished(add.enqueue(1, 2, 3, factor=2))
 assert (result.status, result.return_value, result.attempts, len(result.id) < 64) == ("SUCCESSFUL", 12, 1, True), result
 assert result.enqueued_at <= result.finished_at
-assert default_task_backend.get_result(result.id).task.func is add.func
+stored = default_task_backend.get_result(result.id)
+assert (stored.task.func, stored.args, stored.kwargs) == (add.func, [1, 2, 3], {"factor": 2}), stored
+tomorrow = ship.using(run_after=timezone.now() + datetime.timedelta(days=1)).enqueue("tomorrow")
+assert ship.get_result(tomorrow.id).args == ["tomorrow"]
 raises(TaskResultMismatch, ship.get_result, result.id)
-for wrong in ("", "nothing", "nothing" + result.id[-9:]):
+for wrong in ("", "nothing", "nothing" + result.id[-9:], "no thing" + result.id[-9:]):
     raises(TaskResultDoesNotExist, add.get_result, wrong)
 raises(TypeError, add.enqueue)
 raises(TypeError, add.enqueue, object())
 
 with contextlib.suppress(ZeroDivisionError), transaction.atomic():
-    ship.enqueue("rolled-back")
+    result = ship.enqueue("rolled-back")
+    assert ship.get_result(result.id).args == ["rolled-back"]
     1 / 0
+raises(TaskResultDoesNotExist, ship.get_result, result.id)
 with transaction.atomic():
     with contextlib.suppress(ZeroDivisionError), transaction.atomic():
         ship.enqueue("savepoint")
         1 / 0
     result = ship.enqueue("committed")
-assert finished(result).return_value == "committed"
+assert finished(result).return_value == ship.get_result(result.id).args[0] == "committed"
 
 result = finished(asyncio.run(flaky.aenqueue()))
 assert (result.return_value, result.attempts) == (result.id, 2), result
