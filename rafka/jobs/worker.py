@@ -50,10 +50,6 @@ FOLLOW_MS: Final = 5000
 _LOG: Final = logging.getLogger("rafka.jobs")
 
 
-class _ReportingWorker(Worker):
-    _stores_ends = True
-
-
 class JobWorker:
     """Runs an application's jobs. `Jobs.worker` makes it. Call `run`, or use it in a `with` or `async with` block.
 
@@ -78,13 +74,14 @@ class JobWorker:
         self._state_dir = state_dir
         self._threads = ThreadExecutor(tasks.__getitem__)
         self._execute = executor or self._threads
-        self._worker = _ReportingWorker(
+        self._worker = Worker(
             connection.bootstrap,
             *client.topics.queues.values(),
             group_id=client.topics.group,
             handler=self._handle,
             concurrency=concurrency,
             prefetch=prefetch,
+            looks_ahead=True,  # the stored ends keep a crash from repeating the finished jobs
             by_priority=True,
             **connection.options,
         )

@@ -1,4 +1,3 @@
-import asyncio
 from datetime import UTC, datetime
 
 import work
@@ -27,10 +26,6 @@ def schedule(due_s):
 def postpone(count):
     """Enqueue jobs for tomorrow, and wait until the dispatcher has stored the last."""
     tomorrow = double.using(delay="1d")
-
-    async def enqueue_all():
-        for first in range(0, count, 1000):
-            await asyncio.gather(*map(tomorrow.enqueue_async, range(first, min(count, first + 1000))))
-
-    asyncio.run(enqueue_all())
+    for first in range(0, count, 1000):  # a flow is the quickest way to store many jobs
+        jobs.all(map(tomorrow.call, range(first, min(count, first + 1000)))).enqueue()
     double.using(delay="1ms").enqueue(0).result(3600)

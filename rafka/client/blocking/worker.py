@@ -35,13 +35,11 @@ class Worker:
     starts at the beginning, runs committed jobs, retries with a growing pause, and has the dead letters `dlq.GROUP`.
     With `declare=False`, or without the permissions, a new group must already have a start and a dead-letter topic.
     `prefetch` is the number of further records that may wait for the handler. A stop or a crash uses up one of their
-    deliveries. With `by_priority`, the topics are in order of priority. The `options` are those of `ShareConsumer`.
+    deliveries. Without `prefetch`, `looks_ahead` lets up to 32 wait for 50 ms, and only after short jobs.
+    With `by_priority`, the topics are in order of priority. The `options` are those of `ShareConsumer`.
 
     Call `run` or `run_async`, or let the worker run in the background of a `with` or an `async with` block.
     """
-
-    _stores_ends = False
-    """Whether the handler stores each job's end, and skips a job that is delivered again after it."""
 
     def __init__(
         self,
@@ -52,6 +50,7 @@ class Worker:
         reject_on: type[Exception] | Sequence[type[Exception]] = (),
         declare: bool = True,
         prefetch: int = 0,
+        looks_ahead: bool = False,
         by_priority: bool = False,
         environment: ClientEnvironment = SYSTEM,
         **options: Unpack[ShareConsumerOptions],
@@ -75,7 +74,7 @@ class Worker:
                 prefetch,
                 declare,
                 by_priority,
-                looks_ahead=self._stores_ends and not prefetch,
+                looks_ahead=looks_ahead and not prefetch,
             ),
             handler,
             iscoroutinefunction(handler) or iscoroutinefunction(type(handler).__call__),

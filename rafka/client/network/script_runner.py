@@ -55,8 +55,7 @@ class ScriptRunner:
     def __init__(self, cluster: NetworkClient, out: ClientOutbox) -> None:
         self._cluster = cluster
         self._out = out
-        self._running: dict[int, RunningScript[Any]] = {}
-        """By the `id` of their results."""
+        self._running: dict[Pending[Any], RunningScript[Any]] = {}
         self._callers: dict[InFlightRequest, RunningScript[Any]] = {}
 
     def __len__(self) -> int:
@@ -68,13 +67,13 @@ class ScriptRunner:
         """
         due = ENDLESS if timeout_ms is None else MonoNs(now.mono + timeout_ms * MS)
         script = RunningScript(steps, Pending[T](), about, due)
-        self._running[id(script.pending)] = script
+        self._running[script.pending] = script
         self._advance(script, None, now)
         return script.pending
 
     def stop(self, pending: Pending[T], error: ClientError) -> None:
         """Stop a script, and fail it with an error."""
-        if (script := self._running.get(id(pending))) is not None:
+        if (script := self._running.get(pending)) is not None:
             self._finish(script)
             self._out.fail(pending, error)
 
@@ -182,7 +181,7 @@ class ScriptRunner:
         assert asks, "a script asks for something"
 
     def _finish(self, script: RunningScript[Any]) -> None:
-        self._running.pop(id(script.pending), None)
+        self._running.pop(script.pending, None)
         for call in script.calls:
             self._callers.pop(call, None)
             self._cluster.cancel(call)

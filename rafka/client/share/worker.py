@@ -10,7 +10,7 @@ The worker holds at most `concurrency + prefetch` jobs. A fetch carries the ackn
 broker stores those before it locks further records. So a crash repeats at most that many jobs from each broker.
 
 With `looks_ahead`, a worker that has just finished short jobs fetches as many again, and returns those that have not
-started after `AHEAD_MS`. That is for handlers which store each job's end themselves, so that a crash repeats no more.
+started after `AHEAD_MS`. A crash may repeat these too, unless the handler stores each job's end itself.
 
 A job can lose its lock while it runs: a broker restarts, a connection breaks, or the job keeps the interpreter from
 renewing it. The broker then delivers the job again. If that delivery comes to the same worker, it starts nothing: the
