@@ -14,7 +14,7 @@ from rafka.streams.dsl.sources import stream
 from rafka.streams.dsl.topology import StreamTopology
 from rafka.streams.operators.operation import Push, Wiring
 
-SETTINGS: Final = {"commit_interval_ms": 25, "state_commit_delay_ms": 2000}
+SETTINGS: Final = {"commit_interval_ms": 25, "fetch_interval_ms": 25, "state_commit_delay_ms": 2000}
 """The interval is also that of the timers. Most jobs succeed at once, and need no prompt transaction."""
 _LOG: Final = logging.getLogger("rafka.jobs")
 

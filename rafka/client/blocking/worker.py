@@ -41,7 +41,7 @@ class Worker:
     Call `run` or `run_async`, or let the worker run in the background of a `with` or an `async with` block.
     """
 
-    def __init__(
+    def __init__(  # noqa: PLR0913 – the keywords are options
         self,
         bootstrap: str | Sequence[str],
         *topics: str,

@@ -23,9 +23,19 @@ class TopicPriorities:
         self._fetches = 0
         self._yields_until = dict.fromkeys(topics, 0)
         """For each topic, the first fetch whose jobs need not wait for more urgent ones."""
+        self._last_topic = ""
+        self._mixed_until = 0
+
+    @property
+    def are_mixed(self) -> bool:
+        """Whether the last fetches had jobs of several topics. Those can take turns only in small fetches."""
+        return self._fetches < self._mixed_until
 
     def defers(self, topic: str, partitions: int) -> bool:
         """Return whether a job that has just been fetched should be returned. The worker reads `partitions` in all."""
+        if self._last_topic not in ("", topic):
+            self._mixed_until = self._fetches + _TURNS_MAX
+        self._last_topic = topic
         less_urgent = self._topics[self._topics.index(topic) + 1 :]
         for other in less_urgent:
             self._yields_until[other] = self._fetches + min(partitions, _TURNS_MAX)

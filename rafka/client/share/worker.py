@@ -359,10 +359,12 @@ class WorkerMachine(ShareConsumerMachine):
         self._offer_jobs()
 
     def _count_short_jobs(self, now: Now) -> int:
-        """Return how many short jobs have just ended, or 0 if a broker would not take as many back."""
+        """Return how many short jobs have just ended, or 0 if the worker must not fetch ahead."""
         ends = self._short_job_ends
         while ends and ends[0] < now.mono - RECENT_MS * MS:
             ends.popleft()
+        if self._priorities and self._priorities.are_mixed:
+            return 0
         return len(ends) if ends and all(session.takes_returns for session in self._sessions.values()) else 0
 
     def _wants(self, job: ShareRecord) -> bool:

@@ -188,15 +188,19 @@ class PartitionFeed(BatchReader):
 class FeedFetcher(BatchFetcher[PartitionFeed]):
     """Sends the fetch requests that fill the feeds. Its `error` is a refusal that no retry would change."""
 
-    def __init__(self, cluster: NetworkClient, buffer_bytes: int, wait_ms: int, rest_ms: int = 0) -> None:
+    def __init__(
+        self, cluster: NetworkClient, buffer_bytes: int, wait_ms: int, rest_ms: int = 0, interval_ms: int = 0
+    ) -> None:
         grace_ms = min(cluster.settings.request_timeout_ms, FETCH_GRACE_MS)
         super().__init__(cluster, max(wait_ms, rest_ms) + grace_ms)
         self.due: MonoNs | None = None
-        """When the next feed that is backing off may be fetched again."""
+        """When the next feed that is backing off or pausing may be fetched again."""
         self._buffer_bytes = self._share = buffer_bytes
         self._wait_ms = wait_ms
         self._rest_ms = rest_ms
         """The wait of a fetch while the engine rests."""
+        self._interval_ms = interval_ms
+        self._paused_until = MonoNs(0)
         self._held: list[InFlightRequest] | None = None
         """The responses that were set aside since `hold`, or None if responses are handled at once."""
 
@@ -223,18 +227,24 @@ class FeedFetcher(BatchFetcher[PartitionFeed]):
         for feed in feeds:
             if self._cluster.topology.topic_id(feed.place.topic) != feed.topic_id:
                 feed.break_reason = f"topic {feed.place.topic} was deleted and created again"
+        if now.mono < self._paused_until and not any(feed.is_behind for feed in feeds):
+            self.due = self._paused_until
+            return
         # A broker sends a batch above the limit only for the first partition with records, so they take turns.
         intact = sorted((feed for feed in feeds if not feed.break_reason), key=lambda feed: feed.served)
         brief_ms = min(BRIEF_WAIT_MS, self._wait_ms)
         wait_ms = max(self._rest_ms, self._wait_ms) if is_resting else self._wait_ms
         if any(feed.retry_at > now.mono for feed in feeds):
             wait_ms = brief_ms
+        in_flight = len(self._fetches)
         self.fetch(
             intact,
             FetchLimits(share, min(share * len(feeds), 1 << 30), READ_COMMITTED, wait_ms),
             now,
             brief_ms,
         )
+        if len(self._fetches) > in_flight:
+            self._paused_until = MonoNs(now.mono + self._interval_ms * MS)
         self.due = min((feed.retry_at for feed in feeds if feed.retry_at > now.mono), default=None)
 
     def _is_full(self, reader: PartitionFeed) -> bool:

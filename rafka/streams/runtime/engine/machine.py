@@ -161,7 +161,13 @@ class StreamsEngine(ClientMachine):
         )
         # Only the steps of views are known not to need the times at which their inputs were complete.
         rest_ms = RESTING_WAIT_MS if plan.has_batches else 0
-        self._fetcher = FeedFetcher(self.cluster, streaming.buffer_bytes, streaming.fetch_wait_ms, rest_ms)
+        self._fetcher = FeedFetcher(
+            self.cluster,
+            streaming.buffer_bytes,
+            streaming.fetch_wait_ms,
+            rest_ms,
+            streaming.fetch_interval_ms,
+        )
         self._rests_from = MonoNs(0)
         self._housekeeping = StreamsHousekeeping(group, self.scripts, storage, streaming)
         self._checks: TaskChecks | None = None

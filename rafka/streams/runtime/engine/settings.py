@@ -7,6 +7,14 @@ import attrs
 from rafka.client.settings import CODECS
 from rafka.core.errors import ConfigError
 
+_MAY_BE_ZERO: Final = (
+    "replication_factor",
+    "idle_ms",
+    "quiet_ms",
+    "state_commit_delay_ms",
+    "fetch_interval_ms",
+)
+
 
 @attrs.frozen
 class StreamsSettings:
@@ -30,6 +38,8 @@ class StreamsSettings:
     """The compression of produced batches."""
     fetch_wait_ms: int = 250
     """How long a fetch waits when there are no new records."""
+    fetch_interval_ms: int = 0
+    """The least time between two fetches that are not catching up, so that a trickle of records shares them."""
     turn_records: int = 4096
     """The most records to process before the engine attends to the network again."""
     replication_factor: int = 0
@@ -56,9 +66,7 @@ class StreamsSettings:
 
     def __attrs_post_init__(self) -> None:
         for name, value in attrs.asdict(self).items():
-            minimum = (
-                0 if name in ("replication_factor", "idle_ms", "quiet_ms", "state_commit_delay_ms") else 1
-            )
+            minimum = 0 if name in _MAY_BE_ZERO else 1
             if name not in ("compression_type", "gaps") and (
                 type(value) is not int or not minimum <= value < 1 << 31
             ):
