@@ -38,6 +38,7 @@ from rafka.sim.backup.application import APPLICATION, ExactlyOnceApplication
 from rafka.sim.backup.counters import (
     EMPTIED,
     GROUP,
+    JOB_RESULTS,
     KEYED,
     READ,
     RESULTS,
@@ -289,6 +290,7 @@ class BackupOracle:
             if cuts[topic].end_offset != acknowledged.counts[topic]:
                 raise Violation("BK2", f"{point.name} ends the idle {topic} at {cuts[topic].end_offset}")
         offsets = _group_offsets(files) | _share_offsets(files)
+        self._judge_jobs(point, files, offsets.get(SHARE, 0))
         records, schemas = cuts[READ].end_offset, cuts[SCHEMAS_TOPIC].end_offset
         for group in (GROUP, *GROUPS, APPLICATION):
             offset = offsets.pop(group, -1)
@@ -308,6 +310,14 @@ class BackupOracle:
             committed = {record.offset for record in committed_records(files, f"{JOURNAL}-{partition}")}
             for index in range(len(extents)):
                 self._judge_aborts(extents.at(index), committed)
+
+    def _judge_jobs(self, point: PointId, files: DiskCopy, start_offset: int) -> None:
+        """Check that a point has the result of each job that its share group will not deliver again."""
+        passed = {job for job in self.members.finished_jobs if job < start_offset}
+        results = {int(record.value or b"") for record in committed_records(files, f"{JOB_RESULTS}-0")}
+        if lost := passed - results:
+            raise Violation("BK12", f"{point.name} has finished the job {min(lost)}, and lacks its result")
+        self.transactions.ledger.count("BK12", len(passed))
 
     def _judge_aborts(self, extent: Extent, committed: set[int]) -> None:
         """Check that an extent's index lists exactly the aborted transactions.

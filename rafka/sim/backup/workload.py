@@ -43,6 +43,7 @@ WORKLOAD: Final = Workload(
         "BK9": "An exactly-once application has one result for each record that it has passed, also after a restore",
         "BK10": "Created and deleted ACLs reach the restore points",
         "BK11": "Groups of every kind, and an exactly-once application, continue in a restored cluster",
+        "BK12": "A restore point has the result of every job that its share group has finished",
     },
     settings=BROKER_SETTINGS | ACL_SETTINGS | SHARE_SETTINGS,
     run=_backup_run,

@@ -21,7 +21,7 @@ from rafka.core.backup.names import CHAINS
 from rafka.core.backup.reads import BackupError
 from rafka.core.coordinator.extents import shard
 from rafka.core.machine import bind
-from rafka.core.metadata.topics.names import CONSUMER_OFFSETS
+from rafka.core.metadata.topics.names import CONSUMER_OFFSETS, SHARE_GROUP_STATE
 from rafka.core.node.backup import chain_segments, copier, cutter, local_segments, upkeep
 from rafka.core.node.backup import round as rounds
 from rafka.core.node.backup.copier import Copier
@@ -215,13 +215,22 @@ def _segments_open_transactions(plant: Plant) -> None:
     plant.replace_result(local_segments, "decided_end", lambda _, partition: partition.high_watermark)
 
 
-def _delay_step(plant: Plant, step: BackupStep) -> None:
-    """Delay one step of each round by 100 ms, as a slow network would. A single node would take all steps at once."""
+def _delay_step(plant: Plant, step: BackupStep, delay_ms: int = 100) -> None:
+    """Delay one step of each round, as a slow network would. A single node would take all steps at once."""
 
     def ask(original: Any, cutting: rounds.Round, now: Now) -> None:
         if cutting._step is step:
-            cutting.brokers.out.alarms.set(bind(original, cutting), MonoNs(now.mono + 100_000_000))
+            cutting.brokers.out.alarms.set(bind(original, cutting), MonoNs(now.mono + delay_ms * 1_000_000))
         else:
             original(cutting, now)
 
     plant.patch(rounds.Round, "_ask", ask)
+
+
+@bug("BU18", "here", "the state of share groups is cut 700 ms after the results of their jobs", "BK12")
+def _cuts_share_groups_late(plant: Plant) -> None:
+    _delay_step(plant, BackupStep.SCHEMAS, 700)
+    for module in (cutter, rounds):
+        plant.replace_result(
+            module, "step_of", lambda step, topic: BackupStep.SCHEMAS if topic == SHARE_GROUP_STATE else step
+        )
