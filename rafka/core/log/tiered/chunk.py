@@ -23,8 +23,10 @@ HEADER_NS = 2_000
 """The estimated CPU time of passing a batch."""
 MANY_LOADS = 100
 """A fetch that waits for more loads than this lets them gather; see `ReadWindow.pause_ns`."""
-LOAD_NS = 250_000
+LOAD_NS = 500_000
 """A load takes the node at least about this long, so a pause of this much for each one does not slow a consumer."""
+PAUSE_MAX_NS = 5_000_000_000
+"""The longest pause, which stays far below the clients' timeouts."""
 
 
 class RemoteChunk:
@@ -121,7 +123,8 @@ class ReadWindow:
         Only a few loads run at once. If each round of them led to another pass over all partitions, the cost would
         grow with the square of their number.
         """
-        return self.loading * LOAD_NS if self.loading > max(MANY_LOADS, self.ready) else 0
+        is_gathering = self.loading > max(MANY_LOADS, self.ready)
+        return min(self.loading * LOAD_NS, PAUSE_MAX_NS) if is_gathering else 0
 
     def fill(self, now: Now) -> None:
         """Begin the loads that have room, in the order of the fetch."""

@@ -280,8 +280,14 @@ class FetchAttempt:
         window = self.window
         if window is None or self.lookups or self.size_bytes > (window.ready_bytes if self.is_first else 0):
             return 0
-        pause_ns = min(window.pause_ns, fetch.until_ns - now.mono)
-        return 0 if pause_ns and any(row.is_refused for row in self.rows) else pause_ns
+        pause_ns = window.pause_ns
+        if not pause_ns or any(row.is_refused for row in self.rows):
+            return 0
+        # As in Kafka, a read from the store may outlast the client's wait. Otherwise the number of fetches, each of
+        # which looks at all partitions, would grow with the number of partitions.
+        if self.is_first and fetch.request.max_wait_ms > 0:
+            fetch.until_ns = max(fetch.until_ns, now.mono + pause_ns)
+        return min(pause_ns, fetch.until_ns - now.mono)
 
     def is_outdated(self, fetch: DelayedFetch) -> bool:
         """Return whether a partition has changed since it was read or skipped."""

@@ -53,8 +53,11 @@ class RemoteReader:
     wake: Callable[[Partition, MonoNs], None]
     """Retries a partition's waiting fetches at the given time; 0 means now."""
     extents: Extents = field(factory=Extents)
-    _loading: dict[int, None] = field(factory=dict)
-    """The keys of the loads in progress: the end offset of the chunk, or of the extent while its index is unknown."""
+    _loading: dict[int, tuple[int, int]] = field(factory=dict)
+    """The offset and the estimated size of each load in progress, by its key.
+
+    The key is the end offset of the chunk, or of the extent while its index is unknown.
+    """
     _failed: dict[int, tuple[int, ErrorCode | None]] = field(factory=dict)
     """By the key of a failed load: when to try again, and the error that a fetch has yet to get."""
     _problem: tuple[int, int, str] = (-1, 0, "")
@@ -72,6 +75,12 @@ class RemoteReader:
 
         Returns an error if the chunk's load has recently failed, and None if the fetch must wait.
         """
+        # A fetch of many partitions finds most of them in this state, pass after pass.
+        for loading_offset, size_bytes in self._loading.values():
+            if loading_offset == offset:
+                window.used_bytes += size_bytes
+                window.loading += 1
+                return None
         chunk, end = self._cached(offset)
         if chunk is not None:
             window.used_bytes += len(chunk.data)
@@ -150,7 +159,7 @@ class RemoteReader:
 
     def _load(self, offset: int, end: int) -> None:
         if end not in self._loading and len(self._loading) < LOADS_MAX:
-            self._loading[end] = None
+            self._loading[end] = offset, self._size_at(offset)
             self.loads.add(self._load_once(offset, end), bind(self._loaded, (offset, end)))
 
     def _load_once(self, offset: int, end: int) -> Script[RemoteChunk | LoadedIndex | ErrorCode | None]:

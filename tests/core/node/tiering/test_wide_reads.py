@@ -1,5 +1,7 @@
 """A consumer of many tiered partitions costs the broker work in proportion to their number."""
 
+import pytest
+
 from rafka.core.node.tiering.reader import RemoteReader
 from tests.core.node.datapath.fetching import rows, values
 from tests.core.node.tiering.tiered import CHECK_MS, Tiered
@@ -18,7 +20,7 @@ def stored_records(count):
     return world
 
 
-def visits_to_read(count, monkeypatch):
+def visits_to_read(count, max_wait_ms, monkeypatch):
     """Read all partitions without a fetch session, from a store that takes 2 ms for each request."""
     world = stored_records(count)
     visits, peek = [], RemoteReader.peek
@@ -26,7 +28,7 @@ def visits_to_read(count, monkeypatch):
     consumer, offsets = world.connect(), dict.fromkeys(range(count), 0)
     world.stalled = []
     while not all(offsets.values()):
-        correlation = consumer.send(world.want(*offsets.items(), max_wait_ms=500))
+        correlation = consumer.send(world.want(*offsets.items(), max_wait_ms=max_wait_ms))
         while (response := consumer.answers().get(correlation)) is None:
             effects, world.stalled = world.stalled, []
             for effect in effects:
@@ -40,5 +42,6 @@ def visits_to_read(count, monkeypatch):
     return len(visits)
 
 
-def test_four_times_the_partitions_are_looked_at_at_most_five_times_as_often(monkeypatch):
-    assert visits_to_read(600, monkeypatch) <= 5 * visits_to_read(150, monkeypatch)
+@pytest.mark.parametrize("max_wait_ms", [10, 500])
+def test_four_times_the_partitions_are_looked_at_at_most_five_times_as_often(max_wait_ms, monkeypatch):
+    assert visits_to_read(600, max_wait_ms, monkeypatch) <= 5 * visits_to_read(150, max_wait_ms, monkeypatch)
