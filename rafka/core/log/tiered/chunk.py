@@ -191,6 +191,10 @@ class RemoteLog(Protocol):
     def erasure_problem(self) -> str:
         """What the erasure of objects waits for, or why it has failed."""
 
+    @property
+    def rewind_boundary(self) -> int | None:
+        """The lower offset to which a mirror's rewind must go, if the extents cannot be cut at the rewind's own."""
+
     def allow_uploads(self, offset: int) -> None:
         """Let a mirror's copy upload the records below an offset. It uploads none until this is called."""
 

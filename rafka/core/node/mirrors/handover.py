@@ -15,7 +15,7 @@ Both reports go to the controller, which stores them in the metadata as a `Mirro
 numbers.
 """
 
-from typing import TYPE_CHECKING, Final, cast
+from typing import Final
 
 from rafka.core.errors import ErrorCode
 from rafka.core.metadata.mirrors.model import MirrorFact, fact
@@ -26,9 +26,6 @@ from rafka.core.record.marker import PRODUCER_RESET, ProducerIdAndEpoch, Transac
 from rafka.core.replication.partition import Partition
 from rafka.core.shape import mutable
 from rafka.core.types import Now
-
-if TYPE_CHECKING:
-    from rafka.core.node.tiering.service import TieringService
 
 ABORTED_MAX: Final = 500
 """The most aborted transactions that a partition's fact names."""
@@ -52,22 +49,16 @@ class Handover:
             return
         if rewind := fact(self.node.image, partition.topic, partition.index, MirrorFact.REWIND):
             is_truncated = partition.log.log_end_offset <= rewind[0] and not partition.log.awaits_remote
-            if (boundary := self._rewind_boundary) is not None:
+            remote = partition.log.remote
+            if remote is not None and remote.rewind_boundary is not None:
                 self.is_due = False
-                self.reporter.report(partition, MirrorFact.REWIND, [boundary])
+                self.reporter.report(partition, MirrorFact.REWIND, [remote.rewind_boundary])
             elif is_truncated and self._have_all_fetched():
                 self.is_due = False
                 self.reporter.report(partition, MirrorFact.REWIND, rewind)
         elif self._failover_epoch <= self.leader_epoch and partition.log.refuses(now) is None:
             self.is_due = False
             self._append_markers(now)
-
-    @property
-    def _rewind_boundary(self) -> int | None:
-        """The lower offset that the objects of a tiered log require of the rewind, if any."""
-        tiering = cast("TieringService | None", self.node.services["tiering"])
-        archiver = None if tiering is None else tiering.archivers.get(self.partition)
-        return archiver.rewind_boundary if archiver is not None and archiver.is_current else None
 
     def _have_all_fetched(self) -> bool:
         """Whether every electable replica has fetched from this leader, which it does only after truncating."""

@@ -118,7 +118,7 @@ class Archiver:
     _allowed_end: int = 0
     """The offset below which a mirror's copy may be uploaded. A failover may still remove the later records."""
     rewind_boundary: int | None = None
-    """Set if the list cannot be cut at the offset of a mirror's rewind: the lower offset to go to instead."""
+    """See `RemoteLog`. Once it is set, the archiver rests until the lower rewind begins a new leader epoch."""
     _uploaded: Extent | None = None
     """An uploaded extent that has yet to be appended to the list."""
     _has_strays: bool = False
@@ -235,6 +235,8 @@ class Archiver:
         self._trims.complete(log.remote_start, now)
         self._set_alarm(now)
         if not self.is_current or log.is_offline or self._call is not None or self._is_moving_start:
+            return
+        if self.rewind_boundary is not None:
             return
         head = self._list_head
         if head is None:
@@ -447,18 +449,21 @@ class Archiver:
 
     def _rewind(self, offset: int, head: UpdateExtentsResponse, now: Now) -> None:
         """Find out where the list can be cut for a mirror's rewind to an offset."""
-        if self.rewind_boundary is None and not self._is_uploading and now.mono >= self._retry_at:
+        if not self._is_uploading and now.mono >= self._retry_at:
             self._is_uploading = True
             script = rewind_boundary(self.reader, head.start_offset, offset)
             self.tools.uploads.add(script, bind(self._boundary_found, offset))
 
     def _boundary_found(self, rewind: int, boundary: int | None, now: Now) -> None:
         self._is_uploading = False
+        if not self.is_current or self._list_head is None:
+            return
         if boundary is None:
             self._retry_at = now.mono + READ_RETRY_NS
         elif boundary < rewind:
             self.rewind_boundary = boundary
-        elif self.is_current:
+            self.partition.log.attach_remote(self, self._list_head.start_offset)
+        else:
             self._ask(ExtentOperation.CUT, self._was_cut, rewind)
         self.advance(now)
 
